@@ -1,0 +1,1 @@
+//! Balancing policies, queues and admission as pure state machines.

@@ -1,0 +1,1 @@
+//! Quorate's load balancer for layers 7 and 4.

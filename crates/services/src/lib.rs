@@ -1,0 +1,1 @@
+//! What a balanced service is: its listeners, routes and targets.
