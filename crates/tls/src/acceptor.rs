@@ -20,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::error::{advice, explain};
 use crate::policy::provider;
+use crate::sni::ByName;
 use crate::{Certificate, Error, Identity, Policy, Stream, Trust};
 
 /// How long a handshake may take, as in etcd.
@@ -65,6 +66,13 @@ impl Acceptor {
         let mut config = builder.with_cert_resolver(identity.resolver());
         config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();
         Ok(Self { config: Arc::new(config), verifier })
+    }
+
+    /// The same acceptor, which shows each client the identity for the name that the client asks for (SNI), and otherwise the first.
+    #[must_use]
+    pub fn with_identities(mut self, identities: &[Identity]) -> Self {
+        Arc::make_mut(&mut self.config).cert_resolver = Arc::new(ByName::new(identities));
+        self
     }
 
     /// Does the handshake, within [`HANDSHAKE_TIMEOUT`].

@@ -21,6 +21,7 @@ mod identity;
 mod issue;
 mod policy;
 mod reload;
+mod sni;
 mod stream;
 mod trust;
 

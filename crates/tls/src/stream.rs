@@ -53,6 +53,30 @@ impl Stream {
         }
     }
 
+    /// Waits until a read may make progress, so that an idle connection needs no buffer. The read can still have to wait.
+    ///
+    /// # Errors
+    /// When the runtime shuts down.
+    pub async fn readable(&mut self) -> io::Result<()> {
+        std::future::poll_fn(|cx| self.poll_readable(cx)).await
+    }
+
+    /// [`Stream::readable`] for a caller that polls.
+    pub fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.session() {
+            Some(session) if !session.wants_read() => Poll::Ready(Ok(())), // it holds plaintext, or the end of the stream
+            _ => self.socket().poll_read_ready(cx),
+        }
+    }
+
+    /// On the server's side, the name that the client asked for (SNI).
+    #[must_use]
+    pub fn server_name(&self) -> Option<&str> {
+        let Self::Tls(tls) = self else { return None };
+        let TlsStream::Server(server) = &**tls else { return None };
+        server.get_ref().1.server_name()
+    }
+
     /// The protocol that ALPN chose.
     #[must_use]
     pub fn alpn(&self) -> Option<&[u8]> {
