@@ -1,1 +1,32 @@
 //! What a balanced service is: its listeners, routes and targets.
+//!
+//! The same types are a section of `proxy.toml`, the JSON of `/v1/services`, and the values of the cluster's keys. They are plain data
+//! without I/O. Reading refuses unknown keys, so that a misspelt key is noticed, and writing leaves out what has its default.
+
+mod address;
+mod balancing;
+mod catalog;
+pub mod duration;
+mod file;
+mod health;
+mod key;
+mod route;
+mod service;
+mod settings;
+mod target;
+mod text;
+mod timeouts;
+mod tls;
+
+pub use address::{ListenAddress, Network, split_address};
+pub use balancing::{Outliers, Policy, Queue};
+pub use catalog::{Catalog, Problem, SERVICES_MAX, check_name};
+pub use file::{FILE_BYTES_MAX, File, FileError};
+pub use health::{Agent, Health, HealthKind};
+pub use key::Key;
+pub use route::Route;
+pub use service::{Protocol, ProxyProtocol, Service, TARGETS_MAX, TargetProtocol};
+pub use settings::ProxySettings;
+pub use target::{DEFAULT_GROUP, Target, WEIGHT_MAX};
+pub use timeouts::Timeouts;
+pub use tls::{Certificate, TargetTls, Tls};

@@ -1,0 +1,88 @@
+//! How a target is chosen, what happens when all are busy, and when a target is left out.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::duration;
+use crate::text::words;
+
+/// How a target is chosen.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Policy {
+    /// In turn, by weight.
+    #[default]
+    RoundRobin,
+    /// At random, by weight.
+    Random,
+    /// The busiest target that is below its limit.
+    MaxConnections,
+    /// The target with the fewest requests in flight.
+    LeastConnections,
+    /// The better of two random targets, by latency and requests in flight.
+    TwoChoices,
+    /// By consistent hashing with bounded load.
+    Hash,
+}
+words!(Policy {
+    RoundRobin = "round-robin",
+    Random = "random",
+    MaxConnections = "max-connections",
+    LeastConnections = "least-connections",
+    TwoChoices = "two-choices",
+    Hash = "hash",
+});
+
+/// The surge queue, in which requests wait while every target is at its limit.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(default, deny_unknown_fields)]
+pub struct Queue {
+    /// How many requests may wait. 0 is spillover: they are refused at once. Default: 1,024.
+    pub length_max: u32,
+    /// How long a request may wait. Default: 5 s.
+    #[serde(with = "duration")]
+    pub wait_max: Duration,
+}
+
+impl Default for Queue {
+    fn default() -> Self {
+        Self { length_max: 1_024, wait_max: Duration::from_secs(5) }
+    }
+}
+
+impl Queue {
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if self.length_max > 0 && self.wait_max.is_zero() {
+            return Err("wait_max is 0: to refuse at once, write length_max = 0".to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// When a failing target is ejected.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(default, deny_unknown_fields)]
+pub struct Outliers {
+    /// After how many errors in a row. 0 ejects nobody. Default: 5.
+    pub errors: u32,
+    /// For how long, the first time. Default: 1 s.
+    #[serde(with = "duration")]
+    pub ejection: Duration,
+    /// If a smaller share of the targets is healthy, all of them are used. 0 to 100. Default: 50.
+    pub panic_percent: u32,
+}
+
+impl Default for Outliers {
+    fn default() -> Self {
+        Self { errors: 5, ejection: Duration::from_secs(1), panic_percent: 50 }
+    }
+}
+
+impl Outliers {
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if self.panic_percent > 100 {
+            return Err("panic_percent is too large: write 0 to 100".to_owned());
+        }
+        Ok(())
+    }
+}

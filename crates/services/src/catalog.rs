@@ -1,0 +1,99 @@
+//! All services, and what can be wrong between them: two on one port, or a route that leads nowhere.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{ListenAddress, Protocol, Service};
+
+/// The most services of one proxy or cluster.
+pub const SERVICES_MAX: usize = 1_000;
+
+/// All services, by name.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
+#[serde(default, deny_unknown_fields)]
+pub struct Catalog {
+    /// The services. See [`check_name`] for the names.
+    pub services: BTreeMap<String, Service>,
+}
+
+impl Catalog {
+    /// What is wrong with each service, and between services.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut ports = BTreeMap::<(bool, u16), Vec<(ListenAddress, &str)>>::new();
+        for (at, (name, service)) in self.services.iter().enumerate() {
+            let own = if at < SERVICES_MAX {
+                service.problems(name)
+            } else {
+                vec![Problem::new(name, "", format!("there are more than {SERVICES_MAX} services: remove some"))]
+            };
+            if !own.is_empty() {
+                problems.extend(own);
+                continue;
+            }
+            for &address in &service.listen {
+                let users = ports.entry((service.protocol == Protocol::Udp, address.port)).or_default();
+                if let Some((taken, other)) = users.iter().find(|(taken, _)| taken.overlaps(address)) {
+                    let why = format!(
+                        "the service {other} already listens on {taken}: choose another port, or add a route to {other}"
+                    );
+                    problems.push(Problem::new(name, "listen", why));
+                }
+                users.push((address, name));
+            }
+            let wrong_route = service.routes.iter().find_map(|route| self.check_destination(&route.to).err());
+            problems.extend(wrong_route.map(|why| Problem::new(name, "routes", why)));
+        }
+        problems
+    }
+
+    fn check_destination(&self, name: &str) -> Result<(), String> {
+        match self.services.get(name) {
+            Some(service) if service.protocol.is_http() => Ok(()),
+            Some(service) => Err(format!("{name} is a {} service: route to an HTTP service", service.protocol)),
+            None => Err(format!("there is no service {name}: add it, or remove the route")),
+        }
+    }
+}
+
+/// Why a service cannot be used as it is written.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct Problem {
+    /// The service's name.
+    pub service: String,
+    /// The key within the service, or empty for the service as a whole.
+    pub key: String,
+    /// What is wrong, and what to do.
+    pub message: String,
+}
+
+impl Problem {
+    /// A problem with one key of a service.
+    pub fn new(service: &str, key: &str, message: impl Into<String>) -> Self {
+        Self { service: service.to_owned(), key: key.to_owned(), message: message.into() }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let dot = if self.key.is_empty() { "" } else { "." };
+        write!(f, "services.{}{dot}{}: {}", self.service.escape_debug(), self.key, self.message)
+    }
+}
+
+impl std::error::Error for Problem {}
+
+/// Checks the name of a service or a group, which becomes a DNS label.
+///
+/// # Errors
+/// What a name has to look like.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    if (1..=63).contains(&name.len()) && name.bytes().all(is_allowed) && !name.starts_with('-') && !name.ends_with('-')
+    {
+        return Ok(());
+    }
+    Err(format!("{name:?} cannot be a name: use 1 to 63 small letters and digits, with hyphens only between them"))
+}

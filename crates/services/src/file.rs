@@ -1,0 +1,142 @@
+//! `proxy.toml`: the section `[proxy]`, and a section `[services.NAME]` for each service.
+//!
+//! Values are checked after they have lost their place in the text, so the line of a wrong value is looked up again by its key.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+use serde::Deserialize;
+use toml::de::DeTable;
+
+use crate::{Catalog, Problem, Protocol, ProxySettings, Service};
+
+/// The largest file.
+pub const FILE_BYTES_MAX: usize = 4 << 20;
+/// How many errors of one file are told. Finding the line of each takes time.
+const ERRORS_MAX: usize = 20;
+
+/// A configuration file whose values have been checked.
+#[derive(Clone, PartialEq, Debug)]
+pub struct File {
+    /// The section `[proxy]`.
+    pub settings: ProxySettings,
+    /// The services.
+    pub catalog: Catalog,
+    text: String,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, deny_unknown_fields)]
+struct Sections {
+    proxy: ProxySettings,
+    services: BTreeMap<String, Service>,
+}
+
+impl File {
+    /// Reads and checks a file. Relative paths in it count from `directory`.
+    ///
+    /// # Errors
+    /// The first error of syntax or type; otherwise up to 20 wrong values.
+    pub fn parse(bytes: &[u8], directory: &Path) -> Result<Self, Vec<FileError>> {
+        let text = decode(bytes).map_err(|error| vec![error])?;
+        let Sections { proxy, services } = toml::from_str(text).map_err(|error| {
+            let line = error.span().map(|span| line_at(text.as_bytes(), span.start));
+            vec![FileError { line, message: error.message().replace(char::is_control, " ") }]
+        })?;
+        let mut file = Self { settings: proxy, catalog: Catalog { services }, text: text.to_owned() };
+        let mut errors = file.locate(&[file.catalog.problems(), file.clashes_with_settings()].concat());
+        if let Err((key, why)) = file.settings.check() {
+            let line = DeTable::parse(text).ok().and_then(|root| line_of(text, root.get_ref(), &["proxy", key]));
+            errors.insert(0, FileError { line, message: format!("proxy.{key}: {why}") });
+        }
+        // An editor may empty a file before it writes the new text. Obeying that would close every port.
+        if file.catalog.services.is_empty() {
+            let message = "there is no service: add a section like [services.web] with listen and targets".to_owned();
+            errors.push(FileError { line: None, message });
+        }
+        file.complete_paths(directory);
+        if errors.is_empty() { Ok(file) } else { Err(errors) }
+    }
+
+    /// Finds the lines of up to 20 problems.
+    pub fn locate(&self, problems: &[Problem]) -> Vec<FileError> {
+        let root = problems.first().and_then(|_| DeTable::parse(&self.text).ok());
+        let line = |problem: &Problem| {
+            line_of(&self.text, root.as_ref()?.get_ref(), &["services", &problem.service, &problem.key])
+        };
+        let located = problems.iter().map(|problem| FileError { line: line(problem), message: problem.to_string() });
+        located.take(ERRORS_MAX).collect()
+    }
+
+    fn clashes_with_settings(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for (name, service) in &self.catalog.services {
+            let admin = self.settings.admin.filter(|_| service.protocol != Protocol::Udp);
+            for (key, taken) in [("admin", admin), ("dns", self.settings.dns)] {
+                if let Some(taken) = taken.filter(|taken| service.listen.iter().any(|own| own.overlaps(*taken))) {
+                    problems.push(Problem::new(name, "listen", format!("proxy.{key} is {taken}: choose another port")));
+                }
+            }
+        }
+        problems
+    }
+
+    fn complete_paths(&mut self, directory: &Path) {
+        let log = self.settings.access_log.iter_mut().filter(|path| path.as_os_str() != "-");
+        let of_services = self.catalog.services.values_mut().flat_map(|service| {
+            let towards_clients = service.tls.iter_mut().flat_map(|tls| tls.paths());
+            towards_clients.chain(service.target_tls.iter_mut().flat_map(|tls| tls.paths()))
+        });
+        for path in log.chain(&mut self.settings.takeover).chain(of_services) {
+            *path = directory.join(&path);
+        }
+    }
+}
+
+/// Something that is wrong in a file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FileError {
+    /// The line, counted from 1, unless the file is wrong as a whole.
+    pub line: Option<usize>,
+    /// What is wrong, and what to do.
+    pub message: String,
+}
+
+impl FileError {
+    /// The error in the form that editors jump to: `proxy.toml:7: message`.
+    pub fn in_file(&self, path: impl fmt::Display) -> String {
+        match self.line {
+            Some(line) => format!("{path}:{line}: {}", self.message),
+            None => format!("{path}: {}", self.message),
+        }
+    }
+}
+
+fn decode(bytes: &[u8]) -> Result<&str, FileError> {
+    if bytes.len() > FILE_BYTES_MAX {
+        let message = format!("the file is larger than {} MiB: is it the right one?", FILE_BYTES_MAX >> 20);
+        return Err(FileError { line: None, message });
+    }
+    let text = str::from_utf8(bytes).map_err(|error| FileError {
+        line: Some(line_at(bytes, error.valid_up_to())),
+        message: "this is not UTF-8: save the file with that encoding".to_owned(),
+    })?;
+    Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
+}
+
+/// The line of the last of these nested keys that the file has.
+fn line_of(text: &str, root: &DeTable<'_>, keys: &[&str]) -> Option<usize> {
+    let (mut table, mut offset) = (Some(root), None);
+    for wanted in keys {
+        let Some((key, value)) = table.and_then(|table| table.iter().find(|(key, _)| key.get_ref() == wanted)) else {
+            break;
+        };
+        (table, offset) = (value.get_ref().as_table(), Some(key.span().start));
+    }
+    offset.map(|offset| line_at(text.as_bytes(), offset))
+}
+
+fn line_at(bytes: &[u8], offset: usize) -> usize {
+    1 + bytes.iter().take(offset).filter(|byte| **byte == b'\n').count()
+}

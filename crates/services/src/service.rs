@@ -1,0 +1,269 @@
+//! A service: where clients reach it, and how their requests get to its targets.
+//!
+//! A setting that could have no effect is refused, because whoever wrote it expects something that would not happen.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::text::{is_default, words};
+use crate::{
+    Agent, Health, Key, ListenAddress, Network, Outliers, Policy, Problem, Queue, Route, Target, TargetTls, Timeouts,
+    Tls, WEIGHT_MAX, check_name, duration,
+};
+
+/// The most targets of one service.
+pub const TARGETS_MAX: usize = 10_000;
+/// The most routes of one service. A request is compared with them one by one.
+const ROUTES_MAX: usize = 1_000;
+const LISTEN_ADDRESSES_MAX: usize = 16;
+const GROUPS_MAX: usize = 16;
+const TRUSTED_PROXIES_MAX: usize = 1_000;
+const RETRIES_MAX: u32 = 10;
+const DEFAULT_RETRIES: u32 = 2;
+
+/// One service.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+#[serde(default, deny_unknown_fields)]
+pub struct Service {
+    /// Where clients connect. Without an address, only a route or DNS leads here.
+    #[serde(deserialize_with = "ListenAddress::one_or_more", skip_serializing_if = "is_default")]
+    pub listen: Vec<ListenAddress>,
+    /// What clients speak.
+    #[serde(skip_serializing_if = "is_default")]
+    pub protocol: Protocol,
+    /// Whether each connection must begin with a header of the PROXY protocol, version 1 or 2.
+    #[serde(skip_serializing_if = "is_default")]
+    pub accept_proxy_protocol: bool,
+    /// TLS towards clients.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tls: Option<Tls>,
+    /// Requests for other services. A request that matches no route goes to this service's targets.
+    #[serde(skip_serializing_if = "is_default")]
+    pub routes: Vec<Route>,
+    /// The servers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub targets: Vec<Target>,
+    /// How a target is chosen.
+    #[serde(skip_serializing_if = "is_default")]
+    pub policy: Policy,
+    /// What the policy `hash` hashes. Default: the client's address.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hash_by: Option<Key>,
+    /// The groups of an experiment, with their weights.
+    #[serde(skip_serializing_if = "is_default")]
+    pub groups: BTreeMap<String, u32>,
+    /// What keeps a client in its group. The proxy sets a cookie that is named here.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sticky: Option<Key>,
+    /// Requests or connections in flight to each target from each proxy. Default: no limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub connections_max: Option<u32>,
+    /// Where requests wait while every target is at its limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub queue: Queue,
+    /// When a failing target is ejected.
+    #[serde(skip_serializing_if = "is_default")]
+    pub outliers: Outliers,
+    /// How long a new or recovered target takes to reach its weight. Default: 0.
+    #[serde(with = "duration", skip_serializing_if = "is_default")]
+    pub slow_start: Duration,
+    /// The active health check.
+    #[serde(skip_serializing_if = "is_default")]
+    pub health: Option<Health>,
+    /// The agent that tells a target's limit and readiness.
+    #[serde(skip_serializing_if = "is_default")]
+    pub agent: Option<Agent>,
+    /// What the targets of an HTTP service speak.
+    #[serde(skip_serializing_if = "is_default")]
+    pub target_protocol: TargetProtocol,
+    /// TLS towards targets.
+    #[serde(skip_serializing_if = "is_default")]
+    pub target_tls: Option<TargetTls>,
+    /// The header that tells targets the client's address.
+    #[serde(skip_serializing_if = "is_default")]
+    pub send_proxy_protocol: Option<ProxyProtocol>,
+    /// The clients whose `X-Forwarded-*`, `Forwarded` and `X-Request-Id` are kept.
+    #[serde(skip_serializing_if = "is_default")]
+    pub trusted_proxies: Vec<Network>,
+    /// How often a request is sent again, where that is safe and the budget allows. 0 to 10. Default: 2.
+    #[serde(skip_serializing_if = "is_default_retries")]
+    pub retries: u32,
+    /// How long each phase may take.
+    #[serde(skip_serializing_if = "is_default")]
+    pub timeouts: Timeouts,
+}
+
+impl Default for Service {
+    fn default() -> Self {
+        Self {
+            listen: Vec::new(),
+            protocol: Protocol::default(),
+            accept_proxy_protocol: false,
+            tls: None,
+            routes: Vec::new(),
+            targets: Vec::new(),
+            policy: Policy::default(),
+            hash_by: None,
+            groups: BTreeMap::new(),
+            sticky: None,
+            connections_max: None,
+            queue: Queue::default(),
+            outliers: Outliers::default(),
+            slow_start: Duration::ZERO,
+            health: None,
+            agent: None,
+            target_protocol: TargetProtocol::default(),
+            target_tls: None,
+            send_proxy_protocol: None,
+            trusted_proxies: Vec::new(),
+            retries: DEFAULT_RETRIES,
+            timeouts: Timeouts::default(),
+        }
+    }
+}
+
+impl Service {
+    /// What is wrong with the service of this name, at most once for each key. [`crate::Catalog::problems`] adds what is wrong between
+    /// services.
+    pub fn problems(&self, name: &str) -> Vec<Problem> {
+        let checks = [
+            ("", check_name(name)),
+            ("listen", self.check_listen()),
+            ("tls", self.tls.as_ref().map_or(Ok(()), Tls::check)),
+            (
+                "routes",
+                at_most(self.routes.len(), ROUTES_MAX).and_then(|()| self.routes.iter().try_for_each(Route::check)),
+            ),
+            ("targets", self.check_targets()),
+            ("hash_by", refuse(self.hash_by.is_some() && self.policy != Policy::Hash, "it needs policy = \"hash\"")),
+            ("groups", self.check_groups()),
+            (
+                "connections_max",
+                refuse(self.connections_max == Some(0), "write at least 1, or leave it out for no limit"),
+            ),
+            ("queue", self.queue.check()),
+            ("outliers", self.outliers.check()),
+            ("health", self.health.as_ref().map_or(Ok(()), Health::check)),
+            ("agent", self.agent.as_ref().map_or(Ok(()), Agent::check)),
+            ("target_tls", self.target_tls.as_ref().map_or(Ok(()), TargetTls::check)),
+            ("trusted_proxies", at_most(self.trusted_proxies.len(), TRUSTED_PROXIES_MAX)),
+            ("retries", at_most(self.retries as usize, RETRIES_MAX as usize)),
+            ("timeouts", self.timeouts.check()),
+        ];
+        let wrong = checks.into_iter().filter_map(|(key, check)| Some(Problem::new(name, key, check.err()?)));
+        let why = format!("it has no effect with protocol = \"{}\": remove it, or change the protocol", self.protocol);
+        wrong.chain(self.keys_of_other_protocols().map(|key| Problem::new(name, key, &why))).collect()
+    }
+
+    fn check_listen(&self) -> Result<(), String> {
+        at_most(self.listen.len(), LISTEN_ADDRESSES_MAX)?;
+        for (at, address) in self.listen.iter().enumerate() {
+            if let Some(other) = self.listen[..at].iter().find(|other| other.overlaps(*address)) {
+                return Err(format!("{other} and {address} overlap: remove one of them"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_targets(&self) -> Result<(), String> {
+        at_most(self.targets.len(), TARGETS_MAX)?;
+        let mut addresses = BTreeSet::new();
+        for target in &self.targets {
+            let (address, group) = (&target.address, target.group());
+            target.check()?;
+            if !addresses.insert(address) {
+                return Err(format!("{address} is there twice: list it once, with a larger weight"));
+            }
+            if !self.groups.is_empty() && !self.groups.contains_key(group) {
+                return Err(format!("{address} is in the group {group}, which has no weight: add {group} to `groups`"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_groups(&self) -> Result<(), String> {
+        at_most(self.groups.len(), GROUPS_MAX)?;
+        for (group, weight) in &self.groups {
+            check_name(group)?;
+            if *weight > WEIGHT_MAX {
+                return Err(format!("the weight of {group} is too large: write at most {WEIGHT_MAX}"));
+            }
+        }
+        let are_all_zero = self.groups.values().max() == Some(&0);
+        refuse(are_all_zero, "every weight is 0: give at least one group a weight")
+    }
+
+    fn keys_of_other_protocols(&self) -> impl Iterator<Item = &'static str> {
+        let (is_layer_4, is_udp) = (!self.protocol.is_http(), self.protocol == Protocol::Udp);
+        let reads_requests = |key: &Option<Key>| key.as_ref().is_some_and(|key| *key != Key::Client);
+        let keys = [
+            ("routes", is_layer_4 && !self.routes.is_empty()),
+            ("hash_by", is_layer_4 && reads_requests(&self.hash_by)),
+            ("sticky", is_layer_4 && reads_requests(&self.sticky)),
+            ("target_protocol", is_layer_4 && !is_default(&self.target_protocol)),
+            ("trusted_proxies", is_layer_4 && !self.trusted_proxies.is_empty()),
+            ("tls", is_udp && self.tls.is_some()),
+            ("target_tls", is_udp && self.target_tls.is_some()),
+            ("accept_proxy_protocol", is_udp && self.accept_proxy_protocol),
+            ("send_proxy_protocol", is_udp && self.send_proxy_protocol.is_some()),
+        ];
+        keys.into_iter().filter_map(|(key, is_wrong)| is_wrong.then_some(key))
+    }
+}
+
+/// What clients speak.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Protocol {
+    /// HTTP/1.1 and HTTP/2.
+    #[default]
+    Http,
+    /// Only HTTP/2.
+    Http2,
+    /// Anything over TCP.
+    Tcp,
+    /// Datagrams.
+    Udp,
+}
+words!(Protocol { Http = "http", Http2 = "http2", Tcp = "tcp", Udp = "udp" });
+
+impl Protocol {
+    /// Whether the proxy reads requests.
+    pub fn is_http(self) -> bool {
+        matches!(self, Self::Http | Self::Http2)
+    }
+}
+
+/// What the targets of an HTTP service speak.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub enum TargetProtocol {
+    /// HTTP/1.1.
+    #[default]
+    Http1,
+    /// HTTP/2, which gRPC needs.
+    Http2,
+}
+words!(TargetProtocol { Http1 = "http1", Http2 = "http2" });
+
+/// A version of the PROXY protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum ProxyProtocol {
+    /// A line of text.
+    V1,
+    /// A binary header.
+    V2,
+}
+words!(ProxyProtocol { V1 = "v1", V2 = "v2" });
+
+fn refuse(is_wrong: bool, why: &str) -> Result<(), String> {
+    if is_wrong { Err(why.to_owned()) } else { Ok(()) }
+}
+
+fn at_most(count: usize, count_max: usize) -> Result<(), String> {
+    if count > count_max { Err(format!("{count} are too many: at most {count_max} are allowed")) } else { Ok(()) }
+}
+
+fn is_default_retries(retries: &u32) -> bool {
+    *retries == DEFAULT_RETRIES
+}

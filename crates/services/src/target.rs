@@ -1,0 +1,102 @@
+//! A server that receives a service's requests. It is written as its address alone, unless it has other settings.
+
+use std::fmt;
+
+use serde::de::{Error, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::text::is_default;
+use crate::{check_name, split_address};
+
+/// The group of a target that names none.
+pub const DEFAULT_GROUP: &str = "default";
+/// The largest weight of a target or a group.
+pub const WEIGHT_MAX: u32 = 10_000;
+
+/// One target of a service.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[serde(remote = "Self", deny_unknown_fields)]
+pub struct Target {
+    /// `host:port`, unique within the service.
+    pub address: String,
+    /// Its share, relative to the other targets of its group. 0 to [`WEIGHT_MAX`]; 0 receives nothing. Default: 1.
+    #[serde(default = "one", skip_serializing_if = "is_one")]
+    pub weight: u32,
+    /// Its group in an experiment. Default: [`DEFAULT_GROUP`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub group: Option<String>,
+    /// Requests or connections in flight to this target from each proxy. Default: the service's limit.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub connections_max: Option<u32>,
+    /// Whether it only finishes what it has.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub draining: bool,
+}
+
+impl Target {
+    /// A target with the default settings.
+    pub fn new(address: impl Into<String>) -> Self {
+        Self { address: address.into(), weight: 1, group: None, connections_max: None, draining: false }
+    }
+
+    /// The name of its group.
+    pub fn group(&self) -> &str {
+        self.group.as_deref().unwrap_or(DEFAULT_GROUP)
+    }
+
+    /// Checks the values.
+    ///
+    /// # Errors
+    /// What is wrong, and what to write instead.
+    pub fn check(&self) -> Result<(), String> {
+        let address = &self.address;
+        split_address(address)?;
+        if self.weight > WEIGHT_MAX {
+            return Err(format!("the weight of {address} is too large: write at most {WEIGHT_MAX}"));
+        }
+        if self.connections_max == Some(0) {
+            return Err(format!("connections_max of {address} is 0: write at least 1, or leave it out for no limit"));
+        }
+        check_name(self.group()).map_err(|why| format!("the group of {address}: {why}"))
+    }
+}
+
+impl Serialize for Target {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        if *self == Self::new(&self.address) {
+            output.serialize_str(&self.address)
+        } else {
+            Self::serialize(self, output)
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Target {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        struct Either;
+        impl<'de> Visitor<'de> for Either {
+            type Value = Target;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an address like \"10.0.0.1:80\", or a table with the key `address`")
+            }
+
+            fn visit_str<E: Error>(self, text: &str) -> Result<Target, E> {
+                split_address(text).map(|_| Target::new(text)).map_err(E::custom)
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, table: A) -> Result<Target, A::Error> {
+                Target::deserialize(serde::de::value::MapAccessDeserializer::new(table))
+            }
+        }
+        input.deserialize_any(Either)
+    }
+}
+
+fn one() -> u32 {
+    1
+}
+
+fn is_one(weight: &u32) -> bool {
+    *weight == 1
+}

@@ -1,0 +1,74 @@
+//! TLS towards clients and towards targets. The values are paths of PEM files on the proxy's machine.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::text::is_default;
+
+/// TLS towards clients.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[serde(deny_unknown_fields)]
+pub struct Tls {
+    /// The certificates, of which the client's server name chooses one.
+    pub certificates: Vec<Certificate>,
+    /// If set, each client needs a certificate from one of these authorities.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub client_ca: Option<PathBuf>,
+}
+
+impl Tls {
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if self.certificates.is_empty() {
+            return Err("certificates is empty: add { cert = \"FILE\", key = \"FILE\" }".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Every path, so that relative paths can be completed.
+    pub(crate) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        self.certificates.iter_mut().flat_map(|pair| [&mut pair.cert, &mut pair.key]).chain(&mut self.client_ca)
+    }
+}
+
+/// A certificate with its key.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[serde(deny_unknown_fields)]
+pub struct Certificate {
+    /// The certificate, followed by its chain.
+    pub cert: PathBuf,
+    /// The private key.
+    pub key: PathBuf,
+}
+
+/// TLS towards targets.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[serde(default, deny_unknown_fields)]
+pub struct TargetTls {
+    /// The authorities that sign the targets' certificates. Default: those of the system.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ca: Option<PathBuf>,
+    /// The proxy's certificate, for mutual TLS.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cert: Option<PathBuf>,
+    /// The key of that certificate.
+    #[serde(skip_serializing_if = "is_default")]
+    pub key: Option<PathBuf>,
+    /// The name that the targets' certificates must have. Default: the host of each target.
+    #[serde(skip_serializing_if = "is_default")]
+    pub server_name: Option<String>,
+}
+
+impl TargetTls {
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if self.cert.is_some() != self.key.is_some() {
+            return Err("cert and key belong together: give both or neither".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Every path, so that relative paths can be completed.
+    pub(crate) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        [&mut self.ca, &mut self.cert, &mut self.key].into_iter().flatten()
+    }
+}
