@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use quorate::bench;
-use quorate::cli::{Output, client, dev, import, key, latency, man, prove, recover, serve, snapshot, wal};
+use quorate::cli::{Output, client, dev, import, key, latency, man, prove, proxy, recover, serve, snapshot, wal};
 
 // The system's allocator takes twice as long for the small, short-lived buffers of requests.
 #[global_allocator]
@@ -29,6 +29,8 @@ enum Command {
     Dev(dev::DevArgs),
     /// Run one node.
     Serve(Box<serve::ServeArgs>),
+    /// Run a load balancer for HTTP, TCP and UDP.
+    Proxy(Box<proxy::ProxyArgs>),
     /// Read keys.
     Get {
         #[command(flatten)]
@@ -267,6 +269,7 @@ fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Dev(args) => asynchronously(dev::run(args)),
         Command::Serve(args) => serve::run(&args),
+        Command::Proxy(args) => asynchronously(proxy::run(*args)),
         Command::Get { target, args } => asynchronously(client::get(&target, args)),
         Command::Put { target, args } => asynchronously(client::put(&target, args)),
         Command::Del { target, args } => asynchronously(client::del(&target, args)),
