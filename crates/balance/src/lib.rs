@@ -1,1 +1,37 @@
 //! Balancing policies, queues and admission as pure state machines.
+//!
+//! A [`Balancer`] is told what the targets of one service are, what they answer, and what time it is. It says where each request goes, or
+//! that the request must wait or be refused. It reads no clock and no random source, so the proxy and the simulation run the same code.
+//! Every `now` is the time since a start that the caller chooses.
+//!
+//! | file           | what                                                              |
+//! |----------------|-------------------------------------------------------------------|
+//! | `balancer`     | one service: its groups, the surge queue and spillover            |
+//! | `pool`         | one group: the policies and the panic threshold                   |
+//! | `target`       | one target: whether it may have a request, and its slow start     |
+//! | `ejection`     | takes a target out that keeps failing, and tries it again         |
+//! | `admission`    | what a target announces about itself                              |
+//! | `peak_ewma`    | how slow a target has been lately                                 |
+//! | `rendezvous`   | which target owns a key                                           |
+//! | `tournament`   | finds the best or a random target in logarithmic time             |
+//! | `retry_budget` | limits retries to a tenth of the requests                         |
+//! | `simulation`   | many balancers before modelled targets, to compare the policies   |
+#![no_std]
+extern crate alloc;
+
+mod admission;
+mod balancer;
+mod ejection;
+mod peak_ewma;
+mod pool;
+mod rendezvous;
+mod retry_budget;
+mod settings;
+mod target;
+mod tournament;
+
+pub use admission::{Announcement, Announcer};
+pub use balancer::{Admitted, Balancer, GroupId, Place, Refusal, Slot, Waiter, Wish};
+pub use retry_budget::RetryBudget;
+pub use settings::{Outliers, Policy, Queue, Settings, TargetSettings};
+pub use target::{Health, Outcome, State, Status};

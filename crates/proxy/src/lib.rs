@@ -9,17 +9,7 @@ mod admin {
     pub(crate) async fn run(_: tokio::net::TcpListener, _: crate::Proxy) {}
 }
 
-/// Placeholder.
-pub mod backend {
-    #![allow(missing_docs)]
-    pub struct Backend;
-    impl Backend {
-        pub fn new(_: &quorate_services::Service) -> std::sync::Arc<Self> {
-            Self.into()
-        }
-        pub fn configure(&self, _: &quorate_services::Service) {}
-    }
-}
+pub mod backend;
 
 mod command;
 

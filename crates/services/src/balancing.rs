@@ -15,7 +15,7 @@ pub enum Policy {
     RoundRobin,
     /// At random, by weight.
     Random,
-    /// The busiest target that is below its limit.
+    /// The first target that is below its limit.
     MaxConnections,
     /// The target with the fewest requests in flight.
     LeastConnections,
@@ -65,21 +65,27 @@ impl Queue {
 pub struct Outliers {
     /// After how many errors in a row. 0 ejects nobody. Default: 5.
     pub errors: u32,
-    /// For how long, the first time. Default: 1 s.
+    /// The time until an ejected target gets a trial request. It doubles with each trial. Default: 1 s.
     #[serde(with = "duration")]
     pub ejection: Duration,
-    /// If a smaller share of the targets is healthy, all of them are used. 0 to 100. Default: 50.
+    /// The longest time between two trials, unless `ejection` is longer. Default: 3 s.
+    #[serde(with = "duration")]
+    pub ejection_max: Duration,
+    /// Ejections are ignored while they leave less than this share of the reachable targets. 0 to 100. Default: 50.
     pub panic_percent: u32,
 }
 
 impl Default for Outliers {
     fn default() -> Self {
-        Self { errors: 5, ejection: Duration::from_secs(1), panic_percent: 50 }
+        Self { errors: 5, ejection: Duration::from_secs(1), ejection_max: Duration::from_secs(3), panic_percent: 50 }
     }
 }
 
 impl Outliers {
     pub(crate) fn check(&self) -> Result<(), String> {
+        if self.ejection.is_zero() {
+            return Err("ejection is 0: to eject no target, write errors = 0".to_owned());
+        }
         if self.panic_percent > 100 {
             return Err("panic_percent is too large: write 0 to 100".to_owned());
         }

@@ -10,6 +10,7 @@ pub mod duration;
 mod file;
 mod health;
 mod key;
+pub mod report;
 mod route;
 mod service;
 mod settings;

@@ -1,0 +1,461 @@
+//! The balancer of one service: it gives each request a place on a target, lets it wait for one, or refuses it.
+//!
+//! | call                  | effect                                                          |
+//! |-----------------------|-----------------------------------------------------------------|
+//! | `acquire`             | takes a place, or joins the surge queue, or is refused          |
+//! | `leave`               | the client of a waiting request has left: no target will see it |
+//! | `on_outcome`          | feeds ejection and the latency estimate                         |
+//! | `release`             | frees the place                                                 |
+//! | `next_decision`       | tells what became of a waiting request                          |
+//!
+//! Every call that can free a place ends by serving the queue, oldest request first. So nobody waits while a place is free, and a new
+//! request cannot overtake a waiting one of its group. Time alone also frees places, when a pause ends; while requests wait, the caller
+//! must therefore call `advance` now and then.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::time::Duration;
+use core::{fmt, iter, mem};
+
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{Rng, SeedableRng};
+
+use crate::pool::Pool;
+use crate::rendezvous::winner;
+use crate::target::{Standing, Target};
+use crate::{Announcement, Announcer, Health, Outcome, Policy, Settings, Status};
+
+/// The end of a pause or a step is noticed at most so late, since noticing it takes a look at all targets.
+const TICK: Duration = Duration::from_millis(10);
+
+/// Chooses targets for the requests of one service.
+#[derive(Debug)]
+pub struct Balancer {
+    settings: Settings,
+    /// By slot.
+    targets: Vec<Target>,
+    /// Ordered by group.
+    pools: Vec<Pool>,
+    queue: BTreeMap<Waiter, Waiting>,
+    waiters_ever: u64,
+    decisions: VecDeque<(Waiter, Result<Place, Refusal>)>,
+    random: Xoshiro256PlusPlus,
+    now: Duration,
+    /// When time alone next changes a target.
+    next_change: Duration,
+}
+
+/// A hash of a group's name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct GroupId(pub u64);
+
+/// A small number for a target. It goes to another target only after this one was removed and its last place released.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Slot(u32);
+
+/// What a request asks for.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Wish<'a> {
+    /// Its group. If that has no usable target, the heaviest group that has one stands in.
+    pub group: GroupId,
+    /// The hash of its key, for [`Policy::Hash`].
+    pub hash: u64,
+    /// Targets that have failed it. They are chosen only if no other has a free place.
+    pub avoid: &'a [Slot],
+}
+
+/// A request that was not refused.
+#[derive(Debug)]
+pub enum Admitted {
+    /// It may go to a target.
+    Placed(Place),
+    /// It waits until [`Balancer::next_decision`] names it.
+    Queued(Waiter),
+}
+
+/// One request in flight. It must be given back with [`Balancer::release`].
+#[derive(Debug)]
+#[must_use]
+pub struct Place {
+    slot: Slot,
+    started: Duration,
+}
+
+/// A request in the surge queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Waiter {
+    group: GroupId,
+    number: u64,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    hash: u64,
+    deadline: Duration,
+}
+
+/// Why a request gets no target. No target has seen it, so it is safe to send again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// All targets are down or draining, or there are none.
+    NoTarget,
+    /// No target has a free place, and neither has the queue.
+    Full {
+        /// When to try again: whole seconds, at least one.
+        retry_after: Duration,
+    },
+    /// It has waited as long as the queue allows.
+    TimedOut,
+}
+
+impl Balancer {
+    /// A balancer without targets. `seed` decides its random choices.
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        Self {
+            settings: Settings::default(),
+            targets: Vec::new(),
+            pools: Vec::new(),
+            queue: BTreeMap::new(),
+            waiters_ever: 0,
+            decisions: VecDeque::new(),
+            random: Xoshiro256PlusPlus::seed_from_u64(seed),
+            now: Duration::ZERO,
+            next_change: Duration::MAX,
+        }
+    }
+
+    /// Replaces the settings, and returns the slots of their targets. A target whose key stays keeps its slot and its state.
+    pub fn configure(&mut self, settings: Settings, now: Duration) -> Vec<Slot> {
+        self.now = self.now.max(now);
+        let previous = mem::replace(&mut self.settings, settings);
+        let slots = self.assign_slots(&previous);
+        self.form_pools(&slots);
+        self.refresh_all();
+        self.serve_queue();
+        slots
+    }
+
+    fn assign_slots(&mut self, previous: &Settings) -> Vec<Slot> {
+        let (mut known, mut free) = (BTreeMap::new(), Vec::new());
+        for (slot, target) in (0..).map(Slot).zip(&self.targets) {
+            if target.seat.is_some() || target.in_flight > 0 {
+                known.insert(target.settings.key, slot);
+            } else {
+                free.push(slot);
+            }
+        }
+        let is_running = !previous.targets.is_empty();
+        let mut slots = Vec::with_capacity(self.settings.targets.len());
+        for &settings in &self.settings.targets {
+            let slot = *known.entry(settings.key).or_insert_with(|| {
+                free.pop().unwrap_or_else(|| {
+                    self.targets.push(Target::new(settings));
+                    Slot(self.targets.len() as u32 - 1)
+                })
+            });
+            let target = &mut self.targets[slot.index()];
+            if target.seat.is_none() {
+                // If it was removed a moment ago, its requests in flight still count against its limit.
+                *target = Target { in_flight: target.in_flight, ..Target::new(settings) };
+                target.awaits_check = is_running;
+                target.started = is_running.then_some(self.now);
+            }
+            slots.push(slot);
+        }
+        slots
+    }
+
+    fn form_pools(&mut self, slots: &[Slot]) {
+        let Self { settings, targets, now, .. } = self;
+        let mut was_seated: Vec<_> = targets.iter_mut().map(|target| Some(target.seat.take().is_some())).collect();
+        let mut groups = BTreeMap::<GroupId, Vec<Slot>>::new();
+        for (&slot, &wanted) in iter::zip(slots, &settings.targets) {
+            let Some(was_seated) = was_seated[slot.index()].take() else { continue }; // its key came twice
+            let target = &mut targets[slot.index()];
+            if was_seated && target.is_draining() {
+                target.started = Some(*now);
+            }
+            if !was_seated || (target.settings.group, target.settings.weight) != (wanted.group, wanted.weight) {
+                target.turn = 0;
+            }
+            target.settings = wanted;
+            if !settings.is_checked {
+                target.on_health(Health::Unknown, *now);
+            }
+            if !settings.has_agent {
+                target.admission.on_announcement(Announcer::Agent, Announcement::default(), *now);
+            }
+            if settings.outliers.errors == 0 {
+                target.ejection.readmit(*now);
+            }
+            groups.entry(wanted.group).or_default().push(slot);
+        }
+
+        let mut previous: BTreeMap<_, _> = self.pools.drain(..).map(|pool| (pool.group, pool)).collect();
+        for (index, (group, slots)) in groups.into_iter().enumerate() {
+            let weight = settings.groups.iter().find(|listed| listed.0 == group).map_or(0, |listed| listed.1);
+            let mut pool = Pool::new(group, weight, &slots);
+            if let Some(previous) = previous.remove(&group) {
+                (pool.owners, pool.virtual_time) = (previous.owners, previous.virtual_time);
+            }
+            let mut candidates = Vec::new();
+            for (position, slot) in slots.into_iter().enumerate() {
+                let target = &mut targets[slot.index()];
+                target.seat = Some((index, position));
+                if target.turn == 0 {
+                    target.turn = pool.first_turn(target.weight(settings.slow_start, *now));
+                }
+                if settings.policy == Policy::Hash {
+                    candidates
+                        .push((target.settings.key, if target.is_draining() { 0 } else { target.settings.weight }));
+                }
+            }
+            pool.owners.configure(candidates);
+            self.pools.push(pool);
+        }
+    }
+
+    /// A group, by weight. The same `sticky` hash gives the same group on every balancer, and a group that gains weight keeps its hashes.
+    pub fn group(&mut self, sticky: Option<u64>) -> GroupId {
+        let groups = &self.settings.groups;
+        let key = sticky.unwrap_or_else(|| self.random.next_u64());
+        winner(key, groups.iter().map(|&(group, weight)| (group.0, weight)))
+            .map_or_else(GroupId::default, |at| groups[at].0)
+    }
+
+    /// Finds a place for a request, or lets it wait for one.
+    ///
+    /// # Errors
+    /// [`Refusal::NoTarget`] and [`Refusal::Full`].
+    pub fn acquire(&mut self, wish: &Wish, now: Duration) -> Result<Admitted, Refusal> {
+        match self.try_acquire(wish, now) {
+            Err(Refusal::Full { .. }) if self.queue.len() < self.settings.queue.length_max as usize => {
+                self.waiters_ever += 1;
+                let waiter = Waiter { group: wish.group, number: self.waiters_ever };
+                let deadline = self.now.saturating_add(self.settings.queue.wait_max);
+                self.queue.insert(waiter, Waiting { hash: wish.hash, deadline });
+                Ok(Admitted::Queued(waiter))
+            }
+            decided => decided.map(Admitted::Placed),
+        }
+    }
+
+    /// Finds a place for a request that cannot wait.
+    ///
+    /// # Errors
+    /// [`Refusal::NoTarget`] and [`Refusal::Full`].
+    pub fn try_acquire(&mut self, wish: &Wish, now: Duration) -> Result<Place, Refusal> {
+        self.advance(now);
+        let pool = self.pool_for(wish.group).ok_or(Refusal::NoTarget)?;
+        self.place(pool, wish).ok_or_else(|| {
+            // By then, all who wait now are gone.
+            let queue = self.settings.queue;
+            let seconds = if queue.length_max == 0 { 1 } else { queue.wait_max.as_secs().max(1) };
+            Refusal::Full { retry_after: Duration::from_secs(seconds) }
+        })
+    }
+
+    /// Takes a request out of the queue. If it is no longer there, its decision has been made, and may hold a place.
+    pub fn leave(&mut self, waiter: Waiter) {
+        self.queue.remove(&waiter);
+    }
+
+    /// Refuses a request whose time is up, if it still waits. `advance` does that too, but only once the older requests are gone.
+    pub fn expire(&mut self, waiter: Waiter) {
+        if self.queue.remove(&waiter).is_some() {
+            self.decisions.push_back((waiter, Err(Refusal::TimedOut)));
+        }
+    }
+
+    /// What became of a waiting request. Ask after every other call, until there is nothing more.
+    pub fn next_decision(&mut self) -> Option<(Waiter, Result<Place, Refusal>)> {
+        self.decisions.pop_front()
+    }
+
+    /// The target has answered, or failed to. At most once for a place.
+    pub fn on_outcome(&mut self, place: &Place, outcome: Outcome, now: Duration) {
+        self.change(place.slot, now, |target, settings, now| target.on_outcome(outcome, place.started, settings, now));
+    }
+
+    /// Frees a place.
+    pub fn release(&mut self, place: Place, now: Duration) {
+        self.change(place.slot, now, |target, _, _| target.in_flight -= 1);
+    }
+
+    /// The health checks have come to a verdict.
+    pub fn on_health(&mut self, slot: Slot, health: Health, now: Duration) {
+        self.change(slot, now, |target, settings, now| {
+            // A check can end after the checks were turned off.
+            if settings.is_checked {
+                target.on_health(health, now);
+            }
+        });
+    }
+
+    /// A target has announced itself. This replaces what it announced before in the same way. A header comes before the outcome of its
+    /// request.
+    pub fn on_announcement(&mut self, slot: Slot, by: Announcer, announcement: Announcement, now: Duration) {
+        self.change(slot, now, |target, settings, now| {
+            let was_withdrawn = target.admission.is_withdrawn();
+            if by == Announcer::Header || settings.has_agent {
+                target.admission.on_announcement(by, announcement, now);
+            }
+            if was_withdrawn && !target.admission.is_withdrawn() {
+                target.started = Some(now);
+            }
+        });
+    }
+
+    /// Lets time pass: pauses end, weights grow, and requests that have waited too long are refused. An earlier time changes nothing.
+    pub fn advance(&mut self, now: Duration) {
+        self.set_clock(now);
+        self.serve_queue();
+    }
+
+    /// The state of a target.
+    #[must_use]
+    pub fn status(&self, slot: Slot) -> Status {
+        let target = &self.targets[slot.index()];
+        target.status(target.seat.map_or(Standing::Good, |(pool, _)| self.pools[pool].worst))
+    }
+
+    /// How many requests wait.
+    #[must_use]
+    pub fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// The latest time that the balancer was told.
+    #[must_use]
+    pub fn now(&self) -> Duration {
+        self.now
+    }
+
+    /// The settings in force.
+    #[must_use]
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    fn change(&mut self, slot: Slot, now: Duration, change: impl FnOnce(&mut Target, &Settings, Duration)) {
+        self.set_clock(now);
+        change(&mut self.targets[slot.index()], &self.settings, self.now);
+        self.refresh(slot);
+        self.serve_queue();
+    }
+
+    fn set_clock(&mut self, now: Duration) {
+        self.now = self.now.max(now);
+        if self.next_change <= self.now {
+            self.refresh_all();
+        }
+    }
+
+    fn refresh(&mut self, slot: Slot) {
+        let target = &mut self.targets[slot.index()];
+        let Some((pool, position)) = target.seat else { return };
+        if let Some(at) = target.next_change(self.settings.slow_start, self.now) {
+            self.next_change = self.next_change.min(at.max(self.now.saturating_add(TICK)));
+        }
+        self.pools[pool].refresh(position, &self.targets, &self.settings, self.now);
+    }
+
+    fn refresh_all(&mut self) {
+        let Self { settings, targets, now, .. } = self;
+        let changes = targets.iter_mut().filter_map(|target| target.next_change(settings.slow_start, *now));
+        self.next_change = changes.min().map_or(Duration::MAX, |at| at.max(now.saturating_add(TICK)));
+        self.pools.iter_mut().for_each(|pool| pool.refresh_all(targets, settings, *now));
+    }
+
+    /// The pool that serves a group.
+    fn pool_for(&self, group: GroupId) -> Option<usize> {
+        let is_usable = |&at: &usize| {
+            let pool = &self.pools[at];
+            pool.weight > 0 && (pool.has_targets() || pool.has_free_place())
+        };
+        let own = self.pools.binary_search_by_key(&group, |pool| pool.group).ok().filter(is_usable);
+        own.or_else(|| (0..self.pools.len()).filter(is_usable).min_by_key(|&at| Reverse(self.pools[at].weight)))
+    }
+
+    fn place(&mut self, pool: usize, wish: &Wish) -> Option<Place> {
+        let slot = self.choose(pool, wish).or_else(|| self.choose(pool, &Wish { avoid: &[], ..*wish }))?;
+        self.targets[slot.index()].on_request(&self.settings, self.now);
+        self.refresh(slot);
+        Some(Place { slot, started: self.now })
+    }
+
+    fn choose(&mut self, pool: usize, wish: &Wish) -> Option<Slot> {
+        for slot in wish.avoid {
+            if let Some((pool, position)) = self.targets.get(slot.index()).and_then(|target| target.seat) {
+                self.pools[pool].hide(position);
+            }
+        }
+        let chosen = self.pools[pool].choose(self.settings.policy, wish, &mut self.targets, &mut self.random, self.now);
+        let known = self.targets.len();
+        wish.avoid.iter().filter(|slot| slot.index() < known).for_each(|&slot| self.refresh(slot));
+        chosen
+    }
+
+    fn serve_queue(&mut self) {
+        while !self.queue.is_empty()
+            && let Some(waiter) = self.oldest_decidable()
+            && let Some(Waiting { hash, deadline }) = self.queue.remove(&waiter)
+        {
+            let wish = Wish { group: waiter.group, hash, avoid: &[] };
+            let decision = match self.pool_for(waiter.group) {
+                _ if deadline <= self.now => Err(Refusal::TimedOut),
+                None => Err(Refusal::NoTarget),
+                Some(pool) => Ok(self.place(pool, &wish).expect("every policy finds a free place if there is one")),
+            };
+            self.decisions.push_back((waiter, decision));
+        }
+    }
+
+    /// The oldest request that is the first of its group, and need not wait any longer.
+    fn oldest_decidable(&self) -> Option<Waiter> {
+        let next_group = |&(head, _): &(&Waiter, _)| self.queue.range(Waiter { number: u64::MAX, ..*head }..).next();
+        iter::successors(self.queue.first_key_value(), next_group)
+            .filter(|(head, waiting)| {
+                waiting.deadline <= self.now
+                    || self.pool_for(head.group).is_none_or(|pool| self.pools[pool].has_free_place())
+            })
+            .map(|(head, _)| *head)
+            .min_by_key(|head| head.number)
+    }
+}
+
+impl Slot {
+    /// The number, from 0.
+    #[must_use]
+    pub fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
+impl Place {
+    /// The target.
+    #[must_use]
+    pub fn slot(&self) -> Slot {
+        self.slot
+    }
+
+    /// When the place was given.
+    #[must_use]
+    pub fn started(&self) -> Duration {
+        self.started
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::NoTarget => "the service has no healthy target",
+            Self::Full { .. } => "all targets are at their limits; try again later",
+            Self::TimedOut => "no target had a free place in time; try again later",
+        })
+    }
+}
+
+impl core::error::Error for Refusal {}

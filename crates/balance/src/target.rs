@@ -1,0 +1,227 @@
+//! One target: everything that decides whether it may have a request, and how large its share is.
+//!
+//! The operator, the health checks, the target's answers and its announcements each have a say. [`Target::standing`] sums them up as
+//! how far the target can be trusted, and the pool decides how much trust it can afford to ask for.
+
+use core::time::Duration;
+
+use crate::admission::{Admission, lower};
+use crate::ejection::Ejection;
+use crate::peak_ewma::PeakEwma;
+use crate::{Policy, Settings, TargetSettings};
+
+/// A slow start raises the weight in so many equal steps.
+const SLOW_START_STEPS: u32 = 10;
+/// An effective weight counts in these parts of a configured one: percent, times the steps of a slow start.
+pub(crate) const WEIGHT_UNIT: u64 = 100 * SLOW_START_STEPS as u64;
+
+/// What the health checks say.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// No check has ended yet, or none run.
+    Unknown,
+    /// It passes them.
+    Up,
+    /// It fails them.
+    Down,
+}
+
+/// What became of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The target served it.
+    Success,
+    /// The target answered with an error of its own, too late, or not at all.
+    Error,
+    /// No connection to the target could be made.
+    Unreachable,
+}
+
+/// Whether a target gets requests, or the first reason why not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// The operator drains it, or gave it no weight.
+    Draining,
+    /// It fails its health checks.
+    Down,
+    /// It said that it takes nothing.
+    NotReady,
+    /// It failed too many requests in a row.
+    Ejected,
+    /// It waits for its first health check.
+    Unchecked,
+    /// It is in its slow start.
+    Starting,
+    /// It has its whole share.
+    Up,
+}
+
+/// A target as its balancer sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Status {
+    /// Whether it gets requests.
+    pub state: State,
+    /// What the health checks say.
+    pub health: Health,
+    /// Whether clients that bypass the balancer should use it. Ejection has no say, since only requests through the balancer end one.
+    pub is_healthy: bool,
+    /// The places that are taken.
+    pub in_flight: u32,
+    /// The lowest of the configured and the announced limits.
+    pub limit: Option<u32>,
+    /// How often it was ejected.
+    pub ejections: u64,
+}
+
+/// How far a target can be trusted, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Standing {
+    Good,
+    /// Ejected for its answers, which bad requests can cause.
+    Failing,
+    Unchecked,
+    /// Ejected for refusing connections.
+    Unreachable,
+    /// Never used.
+    Out,
+}
+
+#[derive(Debug)]
+pub(crate) struct Target {
+    pub settings: TargetSettings,
+    /// The index of its pool, and its position there. `None` when it was removed, and only finishes its requests.
+    pub seat: Option<(usize, usize)>,
+    pub in_flight: u32,
+    pub health: Health,
+    /// Whether [`Health::Unknown`] keeps it out. The targets with which a balancer starts are trusted until a check fails.
+    pub awaits_check: bool,
+    pub admission: Admission,
+    pub ejection: Ejection,
+    pub latency: Option<PeakEwma>,
+    /// When its slow start began, while that lasts.
+    pub started: Option<Duration>,
+    /// Its next turn in round robin, in its pool's virtual time.
+    pub turn: u128,
+}
+
+impl Target {
+    pub fn new(settings: TargetSettings) -> Self {
+        Self {
+            settings,
+            seat: None,
+            in_flight: 0,
+            health: Health::Unknown,
+            awaits_check: false,
+            admission: Admission::default(),
+            ejection: Ejection::default(),
+            latency: None,
+            started: None,
+            turn: 0,
+        }
+    }
+
+    pub fn on_request(&mut self, settings: &Settings, now: Duration) {
+        self.in_flight += 1;
+        self.admission.on_request(now);
+        self.ejection.on_request(&settings.outliers, now);
+    }
+
+    pub fn on_outcome(&mut self, outcome: Outcome, started: Duration, settings: &Settings, now: Duration) {
+        let was_ejected = self.ejection.ejected().is_some();
+        self.ejection.on_outcome(outcome, started, &settings.outliers, now);
+        if outcome == Outcome::Success {
+            self.admission.on_response(started);
+        }
+        if self.ejection.ejected().is_some() {
+            // With the latency of its failures, the target would lose every comparison, and get no trial request.
+            self.latency = None;
+        } else if settings.policy == Policy::TwoChoices {
+            self.latency = Some(PeakEwma::with(self.latency, outcome, now.saturating_sub(started), now));
+        }
+        if was_ejected && self.ejection.ejected().is_none() {
+            self.started = Some(now);
+        }
+    }
+
+    pub fn on_health(&mut self, health: Health, now: Duration) {
+        if health != Health::Down && (self.health == Health::Down || self.awaits_check) {
+            self.started = Some(now);
+            self.latency = None;
+            self.ejection.readmit(now);
+        }
+        self.health = health;
+        self.awaits_check = false;
+    }
+
+    pub fn is_draining(&self) -> bool {
+        self.settings.is_draining || self.settings.weight == 0
+    }
+
+    pub fn standing(&self) -> Standing {
+        match self.ejection.ejected() {
+            _ if self.is_draining() || self.health == Health::Down || self.admission.is_withdrawn() => Standing::Out,
+            None if self.awaits_check => Standing::Unchecked,
+            None => Standing::Good,
+            Some((Outcome::Error, _)) if !self.awaits_check => Standing::Failing,
+            Some(_) => Standing::Unreachable,
+        }
+    }
+
+    /// Whether the target may have one more request, in a pool that uses targets down to the standing `worst`.
+    pub fn is_open(&self, worst: Standing, now: Duration) -> bool {
+        let standing = self.standing();
+        let is_on_trial = standing != Standing::Out && self.ejection.ejected().is_some_and(|(_, until)| until <= now);
+        (standing <= worst || is_on_trial)
+            && self.admission.paused_until().is_none_or(|until| until <= now)
+            && self.limit().is_none_or(|limit| self.in_flight < limit)
+    }
+
+    fn limit(&self) -> Option<u32> {
+        lower(self.settings.in_flight_max, self.admission.limit())
+    }
+
+    /// The effective weight, in parts of [`WEIGHT_UNIT`]; at least 1.
+    pub fn weight(&self, slow_start: Duration, now: Duration) -> u64 {
+        let step = self.slow_start_step(slow_start, now).map_or(SLOW_START_STEPS, |(step, _)| step);
+        (u64::from(self.settings.weight) * u64::from(self.admission.weight_percent()) * u64::from(step)).max(1)
+    }
+
+    /// The step of the slow start, from 1, and when it ends.
+    fn slow_start_step(&self, slow_start: Duration, now: Duration) -> Option<(u32, Duration)> {
+        let started = self.started?;
+        let end = |step| started.saturating_add(slow_start / (SLOW_START_STEPS - 1) * step);
+        (1..SLOW_START_STEPS).map(|step| (step, end(step))).find(|&(_, end)| now < end)
+    }
+
+    /// When time alone next changes the weight, or opens the target.
+    pub fn next_change(&mut self, slow_start: Duration, now: Duration) -> Option<Duration> {
+        let step_ends = self.slow_start_step(slow_start, now).map(|(_, end)| end);
+        if step_ends.is_none() {
+            self.started = None;
+        }
+        let trial = self.ejection.ejected().map(|(_, until)| until);
+        [step_ends, trial, self.admission.paused_until()].into_iter().flatten().filter(|&at| at > now).min()
+    }
+
+    pub fn status(&self, worst: Standing) -> Status {
+        let state = match self.standing() {
+            _ if self.is_draining() || self.seat.is_none() => State::Draining,
+            _ if self.health == Health::Down => State::Down,
+            Standing::Out => State::NotReady,
+            _ if self.admission.paused_until().is_some() => State::NotReady,
+            Standing::Failing | Standing::Unreachable => State::Ejected,
+            Standing::Unchecked => State::Unchecked,
+            Standing::Good if self.started.is_some() => State::Starting,
+            Standing::Good => State::Up,
+        };
+        let is_trusted = !self.awaits_check || worst >= Standing::Unchecked;
+        Status {
+            state,
+            health: self.health,
+            is_healthy: self.seat.is_some() && self.standing() != Standing::Out && is_trusted,
+            in_flight: self.in_flight,
+            limit: self.limit(),
+            ejections: self.ejection.count,
+        }
+    }
+}

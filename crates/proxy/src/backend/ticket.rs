@@ -1,0 +1,50 @@
+//! One request or connection in flight. However it ends, dropping its ticket frees its place.
+
+use std::sync::Arc;
+
+use quorate_balance::{Outcome, Place};
+
+use super::{Backend, Grant, Target};
+
+/// A place on a target. A ticket that is dropped without an outcome says nothing about the target: the client has left.
+#[derive(Debug)]
+pub struct Ticket {
+    backend: Arc<Backend>,
+    target: Arc<Target>,
+    /// `None` only while the ticket is dropped.
+    place: Option<Place>,
+    is_answered: bool,
+}
+
+impl Ticket {
+    pub(super) fn new(backend: &Arc<Backend>, (place, target): Grant) -> Self {
+        Self { backend: Arc::clone(backend), target, place: Some(place), is_answered: false }
+    }
+
+    /// Where the request goes.
+    pub fn target(&self) -> &Arc<Target> {
+        &self.target
+    }
+
+    /// The head of the response has arrived, the connection is made, or the attempt has failed. Only the first call counts.
+    pub fn answered(&mut self, outcome: Outcome) {
+        let (Some(place), false) = (&self.place, self.is_answered) else { return };
+        self.is_answered = true;
+        let now = self.backend.now();
+        self.backend.with_state(|state| {
+            state.balancer.on_outcome(place, outcome, now);
+            state.ledger.on_outcome(&self.target, outcome, now.saturating_sub(place.started()));
+        });
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let Some(place) = self.place.take() else { return };
+        self.backend.with_state(|state| {
+            // Only a request that waits for this place needs to know the time.
+            let now = if state.balancer.queued() > 0 { self.backend.now() } else { state.balancer.now() };
+            state.balancer.release(place, now);
+        });
+    }
+}
