@@ -5,7 +5,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::duration;
-use crate::text::words;
+use crate::text::{is_default, words};
+
+/// The longest path, host or gRPC service of a check.
+const TEXT_BYTES_MAX: usize = 1024;
 
 /// An active health check.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -15,6 +18,15 @@ pub struct Health {
     pub kind: HealthKind,
     /// The path of an HTTP check. Default: `/`.
     pub path: String,
+    /// The `Host` of an HTTP or gRPC check. Default: `target_tls.server_name`, or the target's address.
+    #[serde(skip_serializing_if = "is_default")]
+    pub host: Option<String>,
+    /// The service that a gRPC check asks about. Default: the whole server.
+    #[serde(skip_serializing_if = "is_default")]
+    pub grpc_service: Option<String>,
+    /// Another port on the target's host, which is asked without TLS and PROXY header. Default: the target's own.
+    #[serde(skip_serializing_if = "is_default")]
+    pub port: Option<u16>,
     /// The time between two checks. Default: 2 s.
     #[serde(with = "duration")]
     pub interval: Duration,
@@ -30,7 +42,17 @@ pub struct Health {
 impl Default for Health {
     fn default() -> Self {
         let (interval, timeout) = (Duration::from_secs(2), Duration::from_secs(2));
-        Self { kind: HealthKind::Http, path: "/".to_owned(), interval, timeout, rise: 2, fall: 3 }
+        Self {
+            kind: HealthKind::Http,
+            path: "/".to_owned(),
+            host: None,
+            grpc_service: None,
+            port: None,
+            interval,
+            timeout,
+            rise: 2,
+            fall: 3,
+        }
     }
 }
 
@@ -39,7 +61,29 @@ impl Health {
         if self.interval.is_zero() || self.timeout.is_zero() || self.rise == 0 || self.fall == 0 {
             return Err("interval, timeout, rise and fall must be more than 0".to_owned());
         }
-        Ok(())
+        let is_made_of = |text: &str, signs: &str| {
+            (1..=TEXT_BYTES_MAX).contains(&text.len())
+                && text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign))
+        };
+        let wrong = [
+            (
+                !self.path.starts_with('/') || !is_made_of(&self.path, "-._~!$&'()*+,;=:@/?%"),
+                "path must look like /health?full=1: begin it with /, and percent-encode spaces and other signs",
+            ),
+            (
+                self.host.as_ref().is_some_and(|host| !is_made_of(host, "-._:[]")),
+                "host must look like example.com or example.com:8080",
+            ),
+            (
+                self.grpc_service.as_ref().is_some_and(|name| name.len() > TEXT_BYTES_MAX),
+                "grpc_service is too long: write at most 1024 bytes",
+            ),
+            (self.port == Some(0), "port must be more than 0"),
+            (self.path != "/" && self.kind != HealthKind::Http, "path needs kind = \"http\""),
+            (self.host.is_some() && self.kind == HealthKind::Tcp, "host has no effect with kind = \"tcp\": remove it"),
+            (self.grpc_service.is_some() && self.kind != HealthKind::Grpc, "grpc_service needs kind = \"grpc\""),
+        ];
+        wrong.into_iter().find(|(is_wrong, _)| *is_wrong).map_or(Ok(()), |(_, why)| Err(why.to_owned()))
     }
 }
 

@@ -1,0 +1,20 @@
+//! How a connection or a flow of layer 4 gets its target. Only the client's address is known, so that is what is hashed.
+
+use std::net::{IpAddr, SocketAddr};
+
+use crate::Served;
+use crate::backend::{Refusal, TargetId, Ticket, Wish, hash};
+
+/// A place at a target that is not in `avoid`, or why there is none, for the access log.
+pub(super) async fn choose(served: &Served, peer: SocketAddr, avoid: &[TargetId]) -> Result<Ticket, &'static str> {
+    let hash = match peer.ip().to_canonical() {
+        IpAddr::V4(ip) => hash(&ip.octets()),
+        IpAddr::V6(ip) => hash(&ip.octets()),
+    };
+    let group = served.backend.group(served.service.sticky.as_ref().map(|_| hash));
+    served.backend.acquire(Wish { group, hash, avoid }).await.map_err(|refusal| match refusal {
+        Refusal::NoTarget => "no target is available",
+        Refusal::Full { .. } => "every target is at its limit, and the queue is full",
+        Refusal::TimedOut => "no target became free in time",
+    })
+}

@@ -1,0 +1,23 @@
+//! Everything below HTTP: how a connection begins on both sides, and the services of layer 4.
+//!
+//! ```text
+//! client -> PROXY header -> TLS ->  http, or tcp  -> name -> connect -> PROXY header -> TLS -> target
+//!           '----- accept -----'                     '--------------- Dialer ---------------'
+//! ```
+
+mod accept;
+mod choice;
+mod credentials;
+mod datagram;
+mod dial;
+mod names;
+mod proxy_protocol;
+mod relay;
+pub mod tcp;
+pub mod udp;
+
+pub use accept::{Acceptor, accept};
+pub(crate) use datagram::{DATAGRAM_BYTES_MAX, DatagramListener, Path};
+pub use dial::Dialer;
+pub use quorate_tls::Stream;
+pub use relay::{Relayed, relay};

@@ -1,0 +1,92 @@
+//! A service of protocol `tcp`: each connection is relayed to one target.
+//!
+//! Nothing is read from the client before a target has accepted, so a failed connect can always go to another target. A drain does not
+//! touch a connection, since only the protocol inside knows a good moment to end it; it lasts until `drain_timeout`.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tokio::io::Interest;
+use tokio::time::Instant;
+
+use super::choice::choose;
+use super::proxy_protocol::Origin;
+use super::{Stream, relay};
+use crate::access_log::Line;
+use crate::backend::{Outcome, Target, Ticket};
+use crate::{Client, Served, Worker};
+
+/// Serves one connection until it ends, and logs it.
+pub async fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) {
+    let Some(served) = worker.table().service_of(&client).cloned() else { return };
+    let (began, idle, mut tried) = (Instant::now(), served.service.timeouts.tunnel, Vec::new());
+    let connected = Box::pin(connect(&served, &stream, &client, &mut tried)).await;
+    drop(served); // a connection can outlive many configurations
+    let (bytes_in, bytes_out, error) = match connected {
+        Ok((mut target, _ticket)) => {
+            let relayed = relay(&mut stream, &mut target, idle).await;
+            (relayed.client_bytes, relayed.target_bytes, relayed.error.map(describe))
+        }
+        Err(why) => (0, 0, Some(why)),
+    };
+    if worker.log.is_sampled() {
+        worker.log.write(Line {
+            target: tried.last().map(|target| &*target.address),
+            group: tried.last().map(|target| &*target.group),
+            error: error.as_deref(),
+            retries: tried.len().saturating_sub(1) as u32,
+            bytes_in,
+            bytes_out,
+            duration: began.elapsed(),
+            ..Line::new(&client.service, client.peer, "tcp")
+        });
+    }
+}
+
+async fn connect(
+    served: &Served,
+    stream: &Stream,
+    client: &Client,
+    tried: &mut Vec<Arc<Target>>,
+) -> Result<(Stream, Ticket), String> {
+    let origin = Origin { peer: client.peer, local: client.local, server_name: stream.server_name() };
+    let (mut avoid, mut failure) = (Vec::new(), None);
+    loop {
+        let mut ticket = tokio::select! {
+            biased;
+            chosen = choose(served, client.peer, &avoid) => chosen.map_err(|why| failure.unwrap_or_else(|| why.to_owned()))?,
+            () = left(stream) => return Err("the client left the queue".to_owned()),
+        };
+        avoid.push(ticket.target().id);
+        tried.push(Arc::clone(ticket.target()));
+        let why = match served.dialer.open(&ticket.target().address, Some(origin), None).await {
+            Ok(target) => {
+                ticket.answered(Outcome::Success);
+                return Ok((target, ticket));
+            }
+            Err(error) => format!("cannot connect to the target: {error}"),
+        };
+        ticket.answered(Outcome::Unreachable);
+        if tried.len() > served.service.retries as usize || !served.backend.may_retry() {
+            return Err(why);
+        }
+        failure = Some(why);
+    }
+}
+
+/// Ends when the client has reset the connection, or has closed it without sending anything. A client that closed after sending may be
+/// waiting for the answer, and TLS hides whether it sent anything.
+async fn left(stream: &Stream) {
+    match stream.socket().peek(&mut [0]).await {
+        Ok(len) if len > 0 || stream.is_tls() => drop(stream.socket().ready(Interest::ERROR).await),
+        _ => {}
+    }
+}
+
+fn describe(error: io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::TimedOut => "nothing was sent for too long (timeouts.tunnel)".to_owned(),
+        _ => format!("the connection broke: {error}"),
+    }
+}
