@@ -19,13 +19,7 @@ mod error;
 
 mod health;
 
-// Placeholder.
-
-mod http {
-    #[derive(Default)]
-    pub struct Shared {}
-    pub(crate) async fn serve(_: quorate_tls::Stream, _: crate::Client, _: std::rc::Rc<crate::Worker>) {}
-}
+mod http;
 
 mod reload;
 mod server;

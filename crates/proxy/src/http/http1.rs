@@ -1,0 +1,284 @@
+//! A client's HTTP/1 connection, from the first byte of a request until it is idle again.
+//!
+//! hyper parses and writes. It has no timers here and does not say when it is idle, so [`Wire`] and the service note
+//! what it does, and [`Exchanges::poll_pending`] concludes what it waits for:
+//!
+//! | a write is blocked | a request is in flight | one was answered | hyper waits for | limit                  |
+//! |--------------------|------------------------|------------------|-----------------|------------------------|
+//! | yes                |                        |                  | the client      | `body`                 |
+//! | no                 | yes                    |                  | the exchange    | the exchange's         |
+//! | no                 | no                     | no               | a head          | `request_head`         |
+//! | no                 | no                     | yes              | nothing         | hyper is taken apart   |
+
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, Bytes};
+use futures_util::FutureExt;
+use http::header::{self, HeaderValue};
+use http::{Request, Response, StatusCode, Version};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
+
+use super::pipe::Source;
+use super::request_body::RequestBody;
+use super::response_body::ResponseBody;
+use super::session::{InFlight, Session};
+use super::timer::Timer;
+use super::{HEAD_BYTES_MAX, LINGER_MAX, forward};
+use crate::transport::{self, Stream};
+
+/// The most that hyper reads at once, or buffers for a client that does not read.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
+
+const REQUEST_TIMEOUT: &[u8] = b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+
+/// What becomes of the connection.
+pub(super) enum Next {
+    Request,
+    Close,
+    /// Closes without TLS's `close_notify`, which would vouch for a response that is not whole.
+    Abort,
+}
+
+/// Why hyper is no longer polled.
+enum End {
+    Idle,
+    Closed,
+    HeadTimeout,
+    Broken,
+}
+
+/// What hyper has done on one connection.
+struct Exchanges<'a> {
+    stream: RefCell<&'a mut Stream>,
+    session: &'a Rc<Session>,
+    has_read: Cell<bool>,
+    has_progressed: Cell<bool>,
+    is_write_blocked: Cell<bool>,
+    /// A request with a body waits for its response. hyper may have stopped reading, and then misses a close.
+    is_uploading: Cell<bool>,
+    has_answered: Cell<bool>,
+    /// No request may follow: what comes next may be the rest of a body.
+    is_last: Cell<bool>,
+    /// Only the close ends the response's body.
+    ends_by_close: Cell<bool>,
+    /// The response that switched protocols.
+    tunnel: Cell<Option<Box<ResponseBody>>>,
+}
+
+/// Serves the requests that have begun to arrive. `input` holds what was read and not used, before and after.
+pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<Session>, timer: &mut Timer) -> Next {
+    let exchanges = Exchanges::new(stream, session);
+    let wire = Wire { exchanges: &exchanges, unread: std::mem::take(input) };
+    let service = hyper::service::service_fn(|request| exchanges.answer(request, session.begin_request()));
+    let mut connection = hyper::server::conn::http1::Builder::new()
+        .header_read_timeout(None)
+        .max_header_size(HEAD_BYTES_MAX)
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .serve_connection(TokioIo::new(wire), service);
+    timer.restart();
+    let end = poll_fn(|cx| {
+        if exchanges.has_client_left() {
+            return Poll::Ready(End::Broken);
+        }
+        match Pin::new(&mut connection).poll(cx) {
+            Poll::Ready(Err(error)) if !error.is_parse() => Poll::Ready(End::Broken),
+            Poll::Ready(_) => Poll::Ready(End::Closed),
+            Poll::Pending => exchanges.poll_pending(cx, timer),
+        }
+    })
+    .await;
+    {
+        let parts = connection.into_parts();
+        let unread = &parts.io.inner().unread;
+        if !parts.read_buf.is_empty() || !unread.is_empty() {
+            *input = [&parts.read_buf[..], unread].concat().into();
+        }
+    }
+    let Exchanges { stream, is_last, ends_by_close, tunnel, .. } = exchanges;
+    let stream = stream.into_inner();
+    match (end, tunnel.into_inner()) {
+        (End::Closed | End::Idle, Some(response)) => {
+            Box::pin(relay(stream, std::mem::take(input), *response, session)).await;
+            Next::Abort
+        }
+        (End::Idle, _) if !is_last.get() => Next::Request,
+        (End::Idle | End::Closed, _) => Next::Close,
+        (End::HeadTimeout, _) => {
+            drop(Box::pin(tokio::time::timeout(LINGER_MAX, stream.write_all(REQUEST_TIMEOUT))).await);
+            Next::Close
+        }
+        (End::Broken, _) => {
+            if ends_by_close.get() {
+                // A reset is the only way to tell this client that the body is not whole.
+                drop(stream.socket().set_zero_linger());
+            }
+            Next::Abort
+        }
+    }
+}
+
+impl<'a> Exchanges<'a> {
+    fn new(stream: &'a mut Stream, session: &'a Rc<Session>) -> Self {
+        Self {
+            stream: RefCell::new(stream),
+            session,
+            has_read: Cell::new(false),
+            has_progressed: Cell::new(false),
+            is_write_blocked: Cell::new(false),
+            is_uploading: Cell::new(false),
+            has_answered: Cell::new(false),
+            is_last: Cell::new(false),
+            ends_by_close: Cell::new(false),
+            tunnel: Cell::new(None),
+        }
+    }
+
+    fn answer(
+        &self,
+        request: Request<Incoming>,
+        in_flight: InFlight,
+    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
+        let (request, body) = request.into_parts();
+        let body = RequestBody::of_http1(body);
+        self.is_uploading.set(!body.is_empty());
+        async move {
+            let mut response = forward::answer(&request, &body, in_flight).await;
+            self.is_uploading.set(false);
+            self.has_answered.set(true);
+            self.has_progressed.set(true);
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+                let empty = ResponseBody::empty(self.session.begin_request());
+                self.tunnel.set(Some(Box::new(std::mem::replace(response.body_mut(), empty))));
+                return Ok(response);
+            }
+            self.ends_by_close.set(
+                request.version == Version::HTTP_10
+                    && !response.body().is_at_end()
+                    && !response.headers().contains_key(header::CONTENT_LENGTH),
+            );
+            let is_in_doubt =
+                !body.is_complete() || response.body().refusal().is_some_and(|refusal| refusal.ends_connection);
+            if is_in_doubt || self.ends_by_close.get() || self.session.worker.is_draining() {
+                self.is_last.set(true);
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+                if request.version == Version::HTTP_10 {
+                    // Otherwise hyper adds `keep-alive` for a client that asked for it.
+                    *response.version_mut() = Version::HTTP_10;
+                }
+            }
+            Ok(response)
+        }
+    }
+
+    fn has_client_left(&self) -> bool {
+        self.is_uploading.get() && {
+            let readiness = self.stream.borrow().socket().ready(Interest::READABLE).now_or_never();
+            readiness.is_some_and(|readiness| readiness.is_ok_and(|readiness| readiness.is_read_closed()))
+        }
+    }
+
+    fn poll_pending(&self, cx: &mut Context<'_>, timer: &mut Timer) -> Poll<End> {
+        if self.has_progressed.take() {
+            timer.restart();
+        }
+        if self.is_write_blocked.get() {
+            if timer.has_expired(cx, self.session.timeouts().body) { Poll::Ready(End::Broken) } else { Poll::Pending }
+        } else if !self.session.is_idle() {
+            Poll::Pending
+        } else if self.has_answered.get() || !self.has_read.get() {
+            Poll::Ready(End::Idle)
+        } else if timer.has_expired(cx, self.session.timeouts().request_head) {
+            Poll::Ready(End::HeadTimeout)
+        } else {
+            Poll::Pending
+        }
+    }
+}
+
+/// Copies in both directions after `101 Switching Protocols`. The target's place stays taken meanwhile.
+async fn relay(client: &mut Stream, from_client: Bytes, mut response: ResponseBody, session: &Session) {
+    let Some((mut target, from_target)) = response.take_tunnel() else { return };
+    let timeouts = session.timeouts();
+    let early = async {
+        client.write_all(&from_target).await?;
+        client.flush().await?;
+        target.write_all(&from_client).await?;
+        target.flush().await
+    };
+    if let Ok(Ok(())) = tokio::time::timeout(timeouts.body, early).await {
+        let early_bytes = (from_client.len() as u64, from_target.len() as u64);
+        drop((from_client, from_target));
+        let relayed = transport::relay(client, &mut target, response.tunnel_timeout).await;
+        response.end_tunnel(early_bytes.0 + relayed.client_bytes, early_bytes.1 + relayed.target_bytes, relayed.error);
+    }
+}
+
+/// The connection as hyper sees it.
+struct Wire<'a, 'b> {
+    exchanges: &'a Exchanges<'b>,
+    /// What was read before hyper got the connection.
+    unread: Bytes,
+}
+
+impl Wire<'_, '_> {
+    fn note_write(&self, write: impl FnOnce(Pin<&mut Stream>) -> Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        let written = write(Pin::new(&mut **self.exchanges.stream.borrow_mut()));
+        self.exchanges.is_write_blocked.set(written.is_pending());
+        if written.is_ready() {
+            self.exchanges.has_progressed.set(true);
+        }
+        written
+    }
+}
+
+impl AsyncRead for Wire<'_, '_> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.unread.is_empty() {
+            std::task::ready!(Pin::new(&mut **self.exchanges.stream.borrow_mut()).poll_read(cx, buffer))?;
+        } else {
+            let length = self.unread.len().min(buffer.remaining());
+            buffer.put_slice(&self.unread[..length]);
+            self.unread.advance(length);
+        }
+        self.exchanges.has_read.set(true);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Wire<'_, '_> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.note_write(|stream| stream.poll_write(cx, data))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.note_write(|stream| stream.poll_write_vectored(cx, data))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut **self.exchanges.stream.borrow_mut()).poll_flush(cx);
+        self.exchanges.is_write_blocked.set(flushed.is_pending());
+        flushed
+    }
+
+    /// The caller closes the connection, or hands it to a tunnel.
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}

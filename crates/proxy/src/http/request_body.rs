@@ -1,0 +1,160 @@
+//! The body of a request, in either version of HTTP.
+//!
+//! The body is streamed. A short one is also kept, so that the request can be sent again
+//! if the connection to the target turns out to have been closed, or the target refuses the stream.
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http_body::{Body, Frame};
+use hyper::body::Incoming;
+
+use super::target::Failure;
+use super::{headers, pipe};
+
+/// How much of a body is kept to be sent again.
+const KEPT_BYTES_MAX: usize = 64 << 10;
+/// In how many pieces. Each may hold on to a whole read buffer.
+const KEPT_PIECES_MAX: usize = 16;
+
+/// A handle on the body. The client's connection has one, and so has the exchange with the target.
+#[derive(Clone)]
+pub(super) struct RequestBody(Option<Rc<RefCell<Upload>>>);
+
+struct Upload {
+    source: Source,
+    length: Option<u64>,
+    /// All that was read from `source`, or `None` if that was too much.
+    kept: Option<Vec<Bytes>>,
+    /// How many of `kept` the current exchange has taken.
+    taken: usize,
+    received_bytes: u64,
+    is_wanted: bool,
+    is_complete: bool,
+}
+
+enum Source {
+    Http1(Incoming),
+    Http2(h2::RecvStream),
+}
+
+impl RequestBody {
+    pub fn of_http1(body: Incoming) -> Self {
+        let length = body.size_hint().exact();
+        if body.is_end_stream() { Self(None) } else { Self::new(Source::Http1(body), length) }
+    }
+
+    pub fn of_http2(body: h2::RecvStream, fields: &http::HeaderMap) -> Self {
+        if body.is_end_stream() {
+            return Self(None);
+        }
+        let length = fields.get(http::header::CONTENT_LENGTH).and_then(|value| headers::decimal(value.as_bytes()));
+        Self::new(Source::Http2(body), length)
+    }
+
+    fn new(source: Source, length: Option<u64>) -> Self {
+        let upload = Upload {
+            source,
+            length,
+            kept: Some(Vec::new()),
+            taken: 0,
+            received_bytes: 0,
+            is_wanted: false,
+            is_complete: false,
+        };
+        Self(Some(Rc::new(RefCell::new(upload))))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// The length in bytes, if the client has declared it.
+    pub fn length(&self) -> Option<u64> {
+        self.0.as_ref().map_or(Some(0), |upload| upload.borrow().length)
+    }
+
+    /// How much has been read from the client.
+    pub fn received_bytes(&self) -> u64 {
+        self.0.as_ref().map_or(0, |upload| upload.borrow().received_bytes)
+    }
+
+    /// Whether an exchange has asked for the body, so that a client that expects `100 Continue` should get it.
+    pub fn is_wanted(&self) -> bool {
+        self.0.as_ref().is_some_and(|upload| upload.borrow().is_wanted)
+    }
+
+    /// Whether all of the body has been read from the client.
+    pub fn is_complete(&self) -> bool {
+        self.0.as_ref().is_none_or(|upload| upload.borrow().is_complete)
+    }
+
+    /// Whether any of the body has been read from the client.
+    pub fn is_consumed(&self) -> bool {
+        self.0.as_ref().is_some_and(|upload| upload.borrow().kept.as_ref().is_none_or(|kept| !kept.is_empty()))
+    }
+
+    /// Goes back to the beginning, and says whether that was possible.
+    pub fn rewind(&self) -> bool {
+        let Some(upload) = &self.0 else { return true };
+        let mut upload = upload.borrow_mut();
+        upload.taken = 0;
+        upload.kept.is_some()
+    }
+}
+
+impl pipe::Source for RequestBody {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Failure>>> {
+        self.0.as_ref().map_or(Poll::Ready(None), |upload| upload.borrow_mut().poll_frame(cx))
+    }
+
+    fn is_at_end(&self) -> bool {
+        self.0.as_ref().is_none_or(|upload| {
+            let upload = upload.borrow();
+            upload.is_complete && upload.kept.as_ref().is_none_or(|kept| upload.taken == kept.len())
+        })
+    }
+}
+
+impl Upload {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Failure>>> {
+        self.is_wanted = true;
+        if let Some(data) = self.kept.as_ref().and_then(|kept| kept.get(self.taken)) {
+            self.taken += 1;
+            return Poll::Ready(Some(Ok(Frame::data(data.clone()))));
+        }
+        if self.is_complete {
+            return Poll::Ready(None);
+        }
+        let (frame, is_last) = match &mut self.source {
+            Source::Http1(body) => (ready!(Pin::new(&mut *body).poll_frame(cx)).transpose().ok(), body.is_end_stream()),
+            Source::Http2(body) => (ready!(pipe::poll_receive(body, cx)).transpose().ok(), body.is_end_stream()),
+        };
+        let Some(mut frame) = frame else {
+            self.kept = None;
+            return Poll::Ready(Some(Err(Failure::RequestBody)));
+        };
+        self.is_complete = is_last || frame.as_ref().is_none_or(Frame::is_trailers);
+        if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
+            self.received_bytes += data.len() as u64;
+            self.keep(data);
+        }
+        if let Some(trailers) = frame.as_mut().and_then(Frame::trailers_mut) {
+            self.kept = None;
+            headers::clean_trailers(trailers);
+        }
+        Poll::Ready(frame.map(Ok))
+    }
+
+    fn keep(&mut self, data: &Bytes) {
+        let Some(kept) = &mut self.kept else { return };
+        kept.push(data.clone());
+        self.taken = kept.len();
+        if kept.len() > KEPT_PIECES_MAX || kept.iter().map(Bytes::len).sum::<usize>() > KEPT_BYTES_MAX {
+            self.kept = None;
+        }
+    }
+}
