@@ -130,11 +130,11 @@ class Bench:
                 found[name].append(self.measure(*running[name], size))
         return found
 
-    def measure(self, server: Server, setup: Setup, size: int) -> Measurement:
-        """Reads the proxy's CPU time when h2load says that it starts and stops counting."""
+    def measure(self, server: Server, setup: Setup, size: int, warm_up_factor: int = 1) -> Measurement:
+        """Reads the proxy's CPU time when h2load says that it starts and stops counting. A run that still gathers speed is repeated."""
         log = self.home / "requests"
         log.unlink(missing_ok=True)
-        warm_up_ms = 250 + setup.connections * (1.2 if setup.is_tls else 0.4)
+        warm_up_ms = (250 + setup.connections * (2 if setup.is_tls else 0.4)) * warm_up_factor
         flags = ["--warm-up-time", f"{warm_up_ms:.0f}ms", "-D", f"{self.args.duration_s * 1000:.0f}ms", "--log-file", log]
         load, marks, output = self.h2load(setup, size, *flags), [], ""
         for line in load.stdout:
@@ -146,6 +146,10 @@ class Bench:
         (began, cpu_before), (ended, cpu_after) = marks
         requests = [list(map(int, line.split())) for line in log.read_text().splitlines()]
         latencies = [took_us / 1000 for _, status, took_us in requests if status == 200]
+        early = sum(sent_us + took_us < (began + ended) / 2 * 1e6 for sent_us, _, took_us in requests)
+        if early <= 0.35 * len(requests) and warm_up_factor < 4:
+            print(f"only {early} of {len(requests)} answers came in the first half: again, with a longer warm-up", file=sys.stderr)
+            return self.measure(server, setup, size, 2 * warm_up_factor)
         assert latencies, f"no request succeeded:\n{output}\n{server.log()}"
         succeeded, failed = map(int, re.findall(r"(\d+) succeeded, (\d+) failed", output)[0])
         per_second = succeeded / self.args.duration_s
