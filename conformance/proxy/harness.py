@@ -166,7 +166,7 @@ class Server:
         self.stop()
         if isinstance(error, Exception) and not isinstance(error, Skip) and log:
             print(f"-- the end of the log of {self.process.args[0]}:\n{log[-1500:]}", flush=True)
-        assert error or "panicked at" not in log, log[-1500:]
+        assert isinstance(error, Exception) or "panicked at" not in log, log[-1500:]
 
 
 class Proxy(Server):
