@@ -5,6 +5,8 @@ packages=(
     h2==4.3.0
 )
 scripts=(
+    scenarios
+    faults
 )
 
 # Debian's packages of these programs would start servers, so those that are missing are only unpacked, with the libraries that they need.

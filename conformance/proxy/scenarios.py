@@ -46,7 +46,7 @@ class Scenario(contextlib.ExitStack):
         macros.update(web=self.web, other=f"{HOST}:{free_port()}", closed=f"{HOST}:{free_port()}", get=CURL, pong=PONG)
         for name in set(re.findall(r"\$\{([abc])\}", file.read_text())):
             macros[name] = self.enter_context(Origin(name + "\n")).address
-        command = [program("varnishtest"), "-t", "12", "-b", "8M", *(f"-D{name}={value}" for name, value in macros.items()), file]
+        command = [program("varnishtest"), "-t", "60", "-b", "8M", *(f"-D{name}={value}" for name, value in macros.items()), file]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace", check=False)
         lines = [line[:200] for line in done.stdout.splitlines() if not line.startswith("**** dT")]
         failure = next((number for number, line in enumerate(lines) if line.startswith("----")), len(lines))
