@@ -31,8 +31,10 @@ impl Table {
     }
 
     /// The service of an open connection: the one that now has its port, which may have been renamed, or else the one that accepted it.
+    /// None if that service is gone, or requires client certificates and the client was not asked for one.
     pub fn service_of(&self, client: &Client) -> Option<&Arc<Served>> {
-        client.port.and_then(|port| self.ports.get(&port)).or_else(|| self.services.get(&*client.service))
+        let served = client.port.and_then(|port| self.ports.get(&port)).or_else(|| self.services.get(&*client.service));
+        served.filter(|served| client.has_certificate || !served.requires_certificates())
     }
 }
 
@@ -48,6 +50,12 @@ pub struct Served {
     pub acceptor: Option<Acceptor>,
     /// Makes connections to its targets.
     pub dialer: Dialer,
+}
+
+impl Served {
+    pub(crate) fn requires_certificates(&self) -> bool {
+        self.service.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some())
+    }
 }
 
 /// A service whose files have been read. Making a draft changes nothing that is in force, so a draft can be thrown away.

@@ -140,3 +140,41 @@ fn line_of(text: &str, root: &DeTable<'_>, keys: &[&str]) -> Option<usize> {
 fn line_at(bytes: &[u8], offset: usize) -> usize {
     1 + bytes.iter().take(offset).filter(|byte| **byte == b'\n').count()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EXAMPLE: &str = r#"
+        proxy = { access_log = "-", takeover = "proxy.sock" }
+        [services.web]
+        listen = ":443"
+        tls.certificates = [{ cert = "web.pem", key = "/keys/web.key" }]
+        targets = ["a:80", { address = "[::1]:80", weight = 3 }]
+        timeouts.idle = "1m30s"
+        sticky = "header:X-User"
+        retries = 0
+    "#;
+
+    fn example() -> File {
+        File::parse(EXAMPLE.as_bytes(), Path::new("/etc/lb")).expect("the example is valid")
+    }
+
+    #[test]
+    fn relative_paths_count_from_the_file() {
+        let File { settings, catalog, .. } = example();
+        assert_eq!((settings.access_log, settings.takeover), (Some("-".into()), Some("/etc/lb/proxy.sock".into())));
+        let pair = &catalog.services["web"].tls.as_ref().expect("it has TLS").certificates[0];
+        assert_eq!((&*pair.cert, &*pair.key), (Path::new("/etc/lb/web.pem"), Path::new("/keys/web.key")));
+    }
+
+    #[test]
+    fn a_service_is_written_as_json_without_its_defaults_and_reads_back_the_same() -> serde_json::Result<()> {
+        assert_eq!(serde_json::to_string(&Service::default())?, "{}");
+        let service = &example().catalog.services["web"];
+        let json = serde_json::to_value(service)?;
+        assert_eq!(json["targets"], serde_json::json!(["a:80", { "address": "[::1]:80", "weight": 3 }]));
+        assert_eq!(serde_json::from_value::<Service>(json)?, *service);
+        Ok(())
+    }
+}

@@ -9,6 +9,8 @@ use crate::address::is_host_name;
 use crate::{ListenAddress, duration};
 
 const THREADS_MAX: usize = 256;
+/// Leaves room for the labels in front of the domain, within the 255 bytes of a name.
+const DOMAIN_BYTES_MAX: usize = 200;
 
 /// The settings of a proxy process. They are read when it starts.
 #[derive(Deserialize, Clone, PartialEq, Debug)]
@@ -63,8 +65,13 @@ impl ProxySettings {
         if self.admin.zip(self.dns).is_some_and(|(admin, dns)| admin.overlaps(dns)) {
             return Err(("dns", "admin has the same address: choose another port".to_owned()));
         }
-        if !is_host_name(self.dns_domain.strip_suffix('.').unwrap_or(&self.dns_domain)) {
-            return Err(("dns_domain", "write a domain like quorate or lb.example.com".to_owned()));
+        if self.dns_domain.len() > DOMAIN_BYTES_MAX
+            || !is_host_name(self.dns_domain.strip_suffix('.').unwrap_or(&self.dns_domain))
+        {
+            return Err((
+                "dns_domain",
+                format!("write a domain like lb.example.com, of at most {DOMAIN_BYTES_MAX} bytes"),
+            ));
         }
         if !(0.0..=1.0).contains(&self.access_log_sample) {
             return Err((

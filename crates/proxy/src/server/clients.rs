@@ -21,6 +21,8 @@ pub struct Client {
     /// The address that the client connected to.
     pub local: SocketAddr,
     pub(crate) port: Option<Port>,
+    /// Whether its handshake requires a client certificate.
+    pub(crate) has_certificate: bool,
     pub(super) _place: Place,
 }
 

@@ -129,7 +129,14 @@ impl Accepting {
         worker.counters.accepted.fetch_add(1, Relaxed);
         self.service = served.name.clone();
         let [peer, local] = [peer, local].map(|address| SocketAddr::new(address.ip().to_canonical(), address.port()));
-        let mut client = Client { service: served.name.clone(), peer, local, port: Some(self.port), _place: place };
+        let mut client = Client {
+            service: served.name.clone(),
+            peer,
+            local,
+            port: Some(self.port),
+            has_certificate: served.requires_certificates(),
+            _place: place,
+        };
         // The handshake and the connection are two tasks, so that an idle connection does not keep the memory of its handshake.
         spawn_local(async move {
             let Ok(stream) = transport::accept(socket, &mut client, &served).await else { return };

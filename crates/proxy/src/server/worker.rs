@@ -56,7 +56,7 @@ impl Worker {
 
     /// Counts a UDP flow as a client, unless `clients_max` is reached.
     pub fn admit(&self, service: Arc<str>, peer: SocketAddr, local: SocketAddr) -> Option<Client> {
-        Some(Client { service, peer, local, port: None, _place: self.counters.take_place()? })
+        Some(Client { service, peer, local, port: None, has_certificate: false, _place: self.counters.take_place()? })
     }
 
     async fn obey(self: Rc<Self>, mut orders: mpsc::Receiver<(Order, oneshot::Sender<()>)>) {
