@@ -178,7 +178,7 @@ impl Balancer {
                 target.started = Some(*now);
             }
             if !was_seated || (target.settings.group, target.settings.weight) != (wanted.group, wanted.weight) {
-                target.turn = 0;
+                target.last_turn = 0;
             }
             target.settings = wanted;
             if !settings.is_checked {
@@ -204,8 +204,8 @@ impl Balancer {
             for (position, slot) in slots.into_iter().enumerate() {
                 let target = &mut targets[slot.index()];
                 target.seat = Some((index, position));
-                if target.turn == 0 {
-                    target.turn = pool.first_turn(target.weight(settings.slow_start, *now));
+                if target.last_turn == 0 {
+                    target.last_turn = pool.turn_before_joining(target.weight(settings.slow_start, *now));
                 }
                 if settings.policy == Policy::Hash {
                     candidates

@@ -27,7 +27,10 @@ mod pool;
 mod rendezvous;
 mod retry_budget;
 mod settings;
+pub mod simulation;
 mod target;
+#[cfg(test)]
+mod tests;
 mod tournament;
 
 pub use admission::{Announcement, Announcer};

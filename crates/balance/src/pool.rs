@@ -89,7 +89,7 @@ impl Pool {
             census: [0, 0, 0, 0, slots.len()],
             worst: Standing::Good,
             used: Load::default(),
-            virtual_time: 0,
+            virtual_time: ROUND.into(),
         }
     }
 
@@ -151,20 +151,22 @@ impl Pool {
         self.used.weight = self.used.weight - member.load.weight + load.weight;
         member.load = load;
 
+        // From the present weight, so that an announcement takes effect at once and not a turn later.
+        let turn = || target.last_turn + u128::from(ROUND / weight);
         let rank = match settings.policy {
-            Policy::RoundRobin => target.turn,
+            Policy::RoundRobin => turn(),
             Policy::LeastConnections => {
                 let load = ((in_flight * WEIGHT_UNIT) << 20).div_ceil(weight).min(u64::MAX >> (TURN_BITS - 64));
-                (u128::from(load) << TURN_BITS) + target.turn
+                (u128::from(load) << TURN_BITS) + turn()
             }
             Policy::MaxConnections | Policy::Random | Policy::TwoChoices | Policy::Hash => 0,
         };
         self.open.set(position, if target.is_open(self.worst, now) { Entry { rank, weight } } else { Entry::ABSENT });
     }
 
-    /// The first turn of a target that joins. It lies half a stride ahead, which spreads the turns of heavy targets between the others.
-    pub fn first_turn(&self, weight: u64) -> u128 {
-        self.virtual_time + u128::from(ROUND / weight / 2)
+    /// The last turn of a target that joins. It lies half a stride back, which spreads the turns of heavy targets between the others.
+    pub fn turn_before_joining(&self, weight: u64) -> u128 {
+        self.virtual_time - u128::from(ROUND / weight / 2)
     }
 
     /// Keeps a target from being chosen until it is refreshed.
@@ -194,9 +196,10 @@ impl Pool {
     fn next_in_turn(&mut self, targets: &mut [Target]) -> Option<usize> {
         let position = self.open.best()?;
         let target = &mut targets[self.members[position].slot.index()];
+        let turn = target.last_turn + u128::from(ROUND / self.open.get(position).weight);
         // A target that was away does not make up for the turns that it missed.
-        self.virtual_time = self.virtual_time.max(target.turn);
-        target.turn = self.virtual_time + u128::from(ROUND / self.open.get(position).weight);
+        self.virtual_time = self.virtual_time.max(turn);
+        target.last_turn = self.virtual_time;
         Some(position)
     }
 

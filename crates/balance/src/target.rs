@@ -100,8 +100,8 @@ pub(crate) struct Target {
     pub latency: Option<PeakEwma>,
     /// When its slow start began, while that lasts.
     pub started: Option<Duration>,
-    /// Its next turn in round robin, in its pool's virtual time.
-    pub turn: u128,
+    /// Its last turn in round robin, in its pool's virtual time; 0 until it has joined a pool.
+    pub last_turn: u128,
 }
 
 impl Target {
@@ -116,7 +116,7 @@ impl Target {
             ejection: Ejection::default(),
             latency: None,
             started: None,
-            turn: 0,
+            last_turn: 0,
         }
     }
 

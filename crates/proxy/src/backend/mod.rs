@@ -8,6 +8,8 @@
 
 mod ledger;
 mod target;
+#[cfg(test)]
+mod tests;
 mod ticket;
 mod waiting;
 

@@ -2,6 +2,7 @@
 //!
 //! All three offer the protocols of [`quorate_check::protocols`]: each protocol is a subcommand, and `all` runs one after the other.
 
+mod balancing;
 mod check;
 mod simulate;
 mod trace;

@@ -10,6 +10,7 @@ use quorate_check::protocols::{PROTOCOLS, Protocol, Simulation};
 use quorate_check::simulate::Report;
 use serde::Serialize;
 
+use super::balancing::{BALANCING, BalancingArgs, simulate_balancing};
 use super::{ALL, draw_to, examples, progress_bar, subcommand, threads};
 use crate::cli::{Output, say};
 use quorate_node::duration::seconds;
@@ -21,6 +22,8 @@ pub enum SimulateCommand {
     One(&'static Protocol, SimulateArgs),
     /// All protocols.
     All(SeedArgs),
+    /// The policies of the load balancer.
+    Balancing(BalancingArgs),
 }
 
 /// Which histories, and what to draw.
@@ -63,7 +66,7 @@ impl Subcommand for SimulateCommand {
         };
         // The arguments bring a description of their own.
         let all = SeedArgs::augment_args(Command::new(ALL)).about("All protocols; prints a table");
-        command.subcommands(PROTOCOLS.iter().map(one)).subcommand(all)
+        command.subcommands(PROTOCOLS.iter().map(one)).subcommand(all).subcommand(BalancingArgs::command())
     }
 
     fn augment_subcommands_for_update(command: Command) -> Command {
@@ -71,7 +74,7 @@ impl Subcommand for SimulateCommand {
     }
 
     fn has_subcommand(name: &str) -> bool {
-        name == ALL || Protocol::named(name).is_some()
+        name == ALL || name == BALANCING || Protocol::named(name).is_some()
     }
 }
 
@@ -80,6 +83,7 @@ impl FromArgMatches for SimulateCommand {
         let (name, arguments) = matches.subcommand().expect("clap refuses a command without its subcommand");
         Ok(match Protocol::named(name) {
             Some(protocol) => Self::One(protocol, SimulateArgs::from_arg_matches(arguments)?),
+            None if name == BALANCING => Self::Balancing(BalancingArgs::from_arg_matches(arguments)?),
             None => Self::All(SeedArgs::from_arg_matches(arguments)?),
         })
     }
@@ -143,6 +147,7 @@ pub fn simulate_command(command: SimulateCommand, output: Output) -> anyhow::Res
     match command {
         SimulateCommand::One(protocol, args) => simulate_one(protocol, &args, output),
         SimulateCommand::All(seeds) => simulate_all(&seeds, output),
+        SimulateCommand::Balancing(args) => simulate_balancing(&args, output),
     }
 }
 

@@ -1,0 +1,119 @@
+//! Targets that fail, heal, start, or announce themselves.
+
+use super::*;
+use crate::{Announcement, Announcer, Health, Refusal, RetryBudget, State};
+
+fn first_ones(count: usize, outcome: Outcome) -> impl Fn(usize) -> Outcome {
+    move |position| if position < count { outcome } else { Outcome::Success }
+}
+
+#[test]
+fn a_failing_target_costs_few_errors_and_is_back_seconds_after_it_heals() {
+    for policy in POLICIES {
+        let mut bench = Bench::new(settings(policy, &[1; 10]));
+        let errors = bench.shares(2000, first_ones(1, Outcome::Error))[0];
+        assert!((4..=12).contains(&errors), "{policy:?}: {errors} errors in 20 s");
+        bench.shares(500, success);
+        assert!(bench.shares(500, success)[0] >= 35, "{policy:?}");
+    }
+}
+
+#[test]
+fn only_failures_in_a_row_eject_and_only_a_later_success_readmits() {
+    let mut bench = Bench::new(settings(Policy::RoundRobin, &[1]));
+    let early = bench.hold(0);
+    for _ in 0..3 {
+        bench.shares(4, |_| Outcome::Error);
+        bench.shares(1, success);
+    }
+    assert_eq!(bench.balancer.status(early.slot()).ejections, 0);
+    bench.shares(5, |_| Outcome::Error);
+    bench.balancer.on_outcome(&early, Outcome::Success, bench.now);
+    assert_eq!(bench.balancer.status(early.slot()).state, State::Ejected);
+    bench.shares(1, success);
+    assert_eq!(bench.balancer.status(early.slot()).state, State::Up);
+}
+
+#[test]
+fn a_panic_uses_targets_with_errors_but_not_dead_ones() {
+    let share_of_first = |count, outcome| {
+        let mut bench = Bench::new(settings(Policy::RoundRobin, &[1; 4]));
+        bench.shares(40, first_ones(count, outcome));
+        bench.shares(40, first_ones(count, outcome))[0]
+    };
+    assert_eq!(share_of_first(2, Outcome::Error), 0);
+    assert_eq!(share_of_first(3, Outcome::Error), 10);
+    assert_eq!(share_of_first(3, Outcome::Unreachable), 0);
+    assert_eq!(share_of_first(4, Outcome::Unreachable), 10);
+}
+
+#[test]
+fn an_added_target_waits_for_its_check_and_starts_slowly() {
+    let settings =
+        |weights| Settings { is_checked: true, slow_start: millis(9000), ..settings(Policy::RoundRobin, weights) };
+    let mut bench = Bench::new(settings(&[1]));
+    bench.configure(settings(&[1, 1]));
+    assert_eq!(bench.shares(1000, success), [1000, 0]);
+    bench.balancer.on_health(bench.slots[1], Health::Up, bench.now);
+    let seconds: Vec<_> = (0..10).map(|_| bench.shares(100, success)[1]).collect();
+    assert!(seconds.is_sorted() && (8..=11).contains(&seconds[0]) && seconds[9] == 50, "{seconds:?}");
+}
+
+#[test]
+fn an_unchecked_target_is_better_than_none_and_a_down_one_is_not() {
+    let settings = |weights| Settings { is_checked: true, ..settings(Policy::RoundRobin, weights) };
+    let mut bench = Bench::new(settings(&[1]));
+    bench.configure(settings(&[1, 1]));
+    bench.balancer.on_health(bench.slots[0], Health::Down, bench.now);
+    assert_eq!(bench.shares(10, success), [0, 10]);
+    bench.balancer.on_health(bench.slots[1], Health::Down, bench.now);
+    assert_eq!(bench.balancer.try_acquire(&Wish::default(), bench.now).err(), Some(Refusal::NoTarget));
+}
+
+#[test]
+fn a_target_that_takes_nothing_gets_one_request_a_second_until_it_stops_saying_so() {
+    for header in ["ready=?0", "limit=0", "weight=0"] {
+        let announcement = Announcement::parse(header.as_bytes()).expect("it is well-formed");
+        let mut bench = Bench::new(settings(Policy::RoundRobin, &[1]));
+        for _ in 0..3 {
+            let place = bench.hold(0);
+            assert!(bench.requests == 0 || bench.balancer.try_acquire(&Wish::default(), bench.now).is_err());
+            bench.requests += 1;
+            bench.now += millis(1);
+            bench.balancer.on_announcement(place.slot(), Announcer::Header, announcement, bench.now);
+            bench.balancer.on_outcome(&place, Outcome::Success, bench.now);
+            bench.balancer.release(place, bench.now);
+            let refusal = bench.balancer.try_acquire(&Wish::default(), bench.now + millis(900));
+            assert!(matches!(refusal, Err(Refusal::Full { .. })), "{header}");
+            bench.now += millis(1000);
+        }
+        assert_eq!(bench.shares(10, success), [10]);
+    }
+}
+
+#[test]
+fn a_header_is_a_dictionary() {
+    let parse = |text: &str| Announcement::parse(text.as_bytes());
+    let all = Announcement { limit: Some(8), ready: false, weight_percent: 50 };
+    assert_eq!(parse("limit=8;unit=x, later=1,\tready=?0 , weight=50"), Some(all));
+    assert_eq!(parse("ready"), Some(Announcement::default()));
+    for wrong in ["limit=-1", "limit", "limit=99999999999", "ready=no", "weight=0.5"] {
+        assert_eq!(parse(wrong), None, "{wrong}");
+    }
+}
+
+#[test]
+fn retries_add_a_tenth_and_the_budget_does_not_pile_up() {
+    let mut budget = RetryBudget::default();
+    (0..100_000).for_each(|_| budget.on_attempt(millis(0)));
+    let mut retries = 0;
+    for at in 10_000..20_000 {
+        budget.on_attempt(millis(at));
+        while budget.withdraw(millis(at)) {
+            budget.on_attempt(millis(at));
+            retries += 1;
+        }
+    }
+    assert_eq!(retries, 1020);
+    assert!(budget.withdraw(millis(60_000)), "a quiet service has a reserve");
+}

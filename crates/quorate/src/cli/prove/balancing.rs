@@ -1,0 +1,80 @@
+//! `quorate simulate balancing`: compares the policies of the load balancer. [`quorate_balance::simulation`] has the model.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Command};
+use quorate_balance::simulation::{Plot, Row, Scenario, Setup};
+use quorate_node::duration::seconds;
+
+use super::examples;
+use crate::cli::{Output, say};
+
+/// The name of the subcommand.
+pub const BALANCING: &str = "balancing";
+/// A run keeps every latency: 48 KB for each simulated second.
+const DURATION_MAX: Duration = Duration::from_secs(3600);
+
+/// Which runs, and what to draw.
+#[derive(Args, Debug)]
+pub struct BalancingArgs {
+    /// What happens to the first of 20 targets.
+    #[arg(long, value_delimiter = ',', default_values = Scenario::ALL.map(Scenario::name), value_parser = scenario())]
+    scenarios: Vec<Scenario>,
+    /// How many balancers share the requests, up to 1,000.
+    #[arg(long, value_delimiter = ',', default_value = "1,10,100", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    balancers: Vec<u32>,
+    /// Simulated time of each run, with 3,000 requests a second.
+    #[arg(long, default_value = "60s", value_parser = seconds)]
+    duration: Duration,
+    /// The same seed gives the same figures.
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
+    /// Draw the results to this SVG file.
+    #[arg(long)]
+    plot: Option<PathBuf>,
+}
+
+impl BalancingArgs {
+    /// The subcommand.
+    pub fn command() -> Command {
+        let line = |arguments: &str| format!("quorate simulate {BALANCING} {arguments}");
+        let lines = [(line("--plot balancing.svg"), ""), (line("--scenarios slow --balancers 1,30 --output json"), "")];
+        Self::augment_args(Command::new(BALANCING).after_help(examples(&lines)))
+            .about("The policies of the load balancer; prints latency, spread and errors")
+    }
+}
+
+fn scenario() -> impl TypedValueParser<Value = Scenario> {
+    PossibleValuesParser::new(Scenario::ALL.map(Scenario::name))
+        .map(|name| Scenario::ALL.into_iter().find(|scenario| scenario.name() == name).expect("clap has checked it"))
+}
+
+/// Prints a line for each run.
+///
+/// # Errors
+/// When the duration is out of range, or the plot cannot be written.
+pub fn simulate_balancing(args: &BalancingArgs, output: Output) -> anyhow::Result<()> {
+    ensure!((Duration::from_secs(1)..=DURATION_MAX).contains(&args.duration), "--duration must be from 1s to 1h");
+    if output == Output::Text {
+        say!("{}", Row::HEADING);
+    }
+    let mut rows = Vec::new();
+    for setup in Setup::all(&args.scenarios, &args.balancers, args.duration, args.seed) {
+        let row = setup.run();
+        let json = serde_json::json!({
+            "scenario": setup.scenario.name(), "balancers": setup.balancers, "policy": setup.contender.name(),
+            "requests": row.requests, "errors": row.errors, "spread": row.spread,
+            "p50_ms": row.p50_ms, "p99_ms": row.p99_ms, "p999_ms": row.p999_ms,
+        });
+        match output {
+            Output::Text => say!("{row}"),
+            Output::Json => say!("{json}"),
+        }
+        rows.push(row);
+    }
+    let Some(path) = &args.plot else { return Ok(()) };
+    std::fs::write(path, Plot(&rows).to_string()).with_context(|| format!("cannot write {}", path.display()))
+}
