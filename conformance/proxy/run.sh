@@ -5,6 +5,7 @@ packages=(
     h2==4.3.0
 )
 scripts=(
+    forwarding
     scenarios
     faults
 )

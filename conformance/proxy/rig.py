@@ -1,0 +1,138 @@
+"""For forwarding.py: a proxy between a client and a target that a check plays byte by byte."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import socket
+from collections.abc import Callable
+from typing import Any
+
+import h2.config
+import h2.connection
+from harness import HOST, PATIENCE_S, Proxy, free_port, service, until
+
+GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
+OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+
+
+class Peer:
+    """One end of a connection."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        connection.settimeout(PATIENCE_S)
+        self.socket, self.input = connection, b""
+
+    def send(self, data: bytes) -> Peer:
+        self.socket.sendall(data)
+        return self
+
+    def read(self, end: bytes = b"\r\n\r\n") -> bytes:
+        while end not in self.input:
+            more = self.socket.recv(1 << 16)
+            assert more, f"closed after {self.input[-300:]!r}, without {end!r}"
+            self.input += more
+        found, _, self.input = self.input.partition(end)
+        return found + end
+
+    def status(self) -> int:
+        """Reads a response with a length."""
+        head = self.read()
+        length = int((re.findall(rb"content-length: (\d+)", head) or [0])[0])
+        while len(self.input) < length:
+            self.input += self.socket.recv(1 << 16) or self.read()
+        self.input = self.input[length:]
+        return int(head.split()[1])
+
+    def rest(self) -> bytes:
+        """Reads until the other end closes."""
+        while more := self.socket.recv(1 << 16):
+            self.input += more
+        return self.input
+
+
+class Http2:
+    """One end of an HTTP/2 connection."""
+
+    def __init__(self, peer: Peer, settings: dict[int, int] | None = None, *, is_client: bool) -> None:
+        self.peer, self.events = peer, []
+        self.h2 = h2.connection.H2Connection(h2.config.H2Configuration(client_side=is_client, header_encoding="ascii"))
+        self.h2.initiate_connection()
+        if settings:
+            self.h2.update_settings(settings)
+
+    def flush(self) -> None:
+        self.peer.send(self.h2.data_to_send())
+
+    def request(self, *fields: tuple[str, str], method: str = "GET") -> int:
+        stream = self.h2.get_next_available_stream_id()
+        head = [(":method", method), (":scheme", "http"), (":authority", "a"), (":path", "/"), *fields]
+        self.h2.send_headers(stream, head, end_stream=method == "GET")
+        self.flush()
+        return stream
+
+    def next(self, kind: type) -> Any:
+        while True:
+            while self.events:
+                if isinstance(event := self.events.pop(0), kind):
+                    return event
+            self.flush()
+            data = self.peer.socket.recv(1 << 16)
+            assert data, f"closed without {kind}"
+            self.events += self.h2.receive_data(data)
+
+
+class Rig:
+    """A proxy with one thread, and one target whose connections the check accepts."""
+
+    def __init__(self, stack: contextlib.ExitStack, binary: str, more: str) -> None:
+        self.stack, self.port = stack, free_port()
+        self.listener = stack.enter_context(socket.create_server((HOST, 0)))
+        self.listener.settimeout(PATIENCE_S)
+        text = service("web", self.port, [f"{HOST}:{self.listener.getsockname()[1]}"], more)
+        self.proxy = stack.enter_context(Proxy(binary, text, "--threads", 1, "--access-log", "-"))
+
+    def client(self, data: bytes = b"") -> Peer:
+        return Peer(self.stack.enter_context(socket.create_connection((HOST, self.port)))).send(data)
+
+    def target(self) -> Peer:
+        return Peer(self.stack.enter_context(self.listener.accept()[0]))
+
+    def begin(self, request: bytes = GET) -> tuple[Peer, Peer]:
+        """A client, and a new connection on which the target has read the head of its request."""
+        client, target = self.client(request), self.target()
+        target.read()
+        return client, target
+
+    def pooled(self) -> tuple[Peer, Peer]:
+        """Both connections after one exchange."""
+        client, target = self.begin()
+        target.send(OK)
+        assert client.status() == 200
+        return client, target
+
+    def lines(self, count: int) -> list[dict[str, Any]]:
+        def read() -> list[dict[str, Any]]:
+            return [json.loads(line) for line in self.proxy.log().splitlines(keepends=True) if line[0] == "{" and line[-1] == "\n"]
+
+        until(f"{count} lines in the access log", lambda: len(read()) >= count)
+        return read()
+
+
+def rigged(more: str = "") -> Callable[[Callable[[Rig], None]], Callable[[str], None]]:
+    def decorate(check: Callable[[Rig], None]) -> Callable[[str], None]:
+        def run(binary: str) -> None:
+            with contextlib.ExitStack() as stack:
+                check(Rig(stack, binary, more))
+
+        run.__name__ = check.__name__
+        return run
+
+    return decorate
+
+
+def fields(head: bytes) -> dict[str, str]:
+    pairs = [line.split(": ", 1) for line in head.decode().split("\r\n")[1:-2]]
+    assert len(dict(pairs)) == len(pairs), head
+    return dict(pairs)
