@@ -8,6 +8,9 @@ scripts=(
     forwarding
     scenarios
     faults
+    transport
+    health
+    dns_answers
 )
 
 # Debian's packages of these programs would start servers, so those that are missing are only unpacked, with the libraries that they need.

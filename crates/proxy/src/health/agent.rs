@@ -20,8 +20,6 @@ use crate::backend::{Announcement, Announcer};
 const LINE_BYTES_MAX: usize = 512;
 /// How long an agent may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most that an agent can make of its target's weight.
-const WEIGHT_PERCENT_MAX: u32 = 1000;
 
 pub(super) async fn run(subject: Subject, agent: Agent) {
     let (mut state, mut is_silent) = (State::default(), false);
@@ -87,17 +85,13 @@ impl State {
         if let Some(Ok(limit)) = word.strip_prefix("maxconn:").map(str::parse::<u32>) {
             self.limit = (limit > 0).then_some(limit);
         } else if let Some(Ok(percent)) = word.strip_suffix('%').map(str::parse::<u32>) {
-            self.weight_percent = Some(percent.min(WEIGHT_PERCENT_MAX));
+            self.weight_percent = Some(percent);
         }
     }
 
     fn announcement(self) -> Announcement {
         let weight_percent = self.weight_percent.unwrap_or(100);
-        Announcement {
-            limit: self.limit,
-            ready: !self.is_drained && !self.is_down && weight_percent > 0,
-            weight_percent,
-        }
+        Announcement { limit: self.limit, ready: !self.is_drained && !self.is_down, weight_percent }
     }
 }
 
@@ -114,9 +108,9 @@ mod tests {
             ("up", (false, Some(8), 50)),
             ("ready,maxconn:0", (true, None, 50)),
             ("down#up 7%", (false, None, 50)),
-            ("ready\t99999%", (false, None, 1000)),
-            ("up -5% % maxconn: maxconn:99999999999 é%", (true, None, 1000)),
-            ("0%", (false, None, 0)),
+            ("ready\t200%", (false, None, 200)),
+            ("up -5% % maxconn: maxconn:99999999999 é%", (true, None, 200)),
+            ("0%", (true, None, 0)),
         ] {
             state.apply(line);
             let Announcement { ready, limit, weight_percent } = state.announcement();

@@ -5,22 +5,28 @@
 
 use quorate_services::Health as Check;
 use tokio::time::sleep;
+use tracing::{info, warn};
 
 use super::probe::probe;
 use super::{Subject, pauses};
 use crate::backend::Health;
 
 pub(super) async fn run(subject: Subject, check: Check) {
-    let mut streak = Streak::default();
+    let (Subject { service, target, dialer, .. }, mut streak) = (&subject, Streak::default());
     for pause in pauses(check.interval) {
         let turn = subject.turn().await;
-        let result = probe(&check, &subject.dialer, &subject.target.address).await;
+        let result = probe(&check, dialer, &target.address).await;
         drop(turn);
         let seen = if result.is_ok() { Health::Up } else { Health::Down };
-        if streak.overturns(subject.target.health(), seen, &check) {
-            let why = result
-                .map_or_else(|why| format!("its health check fails: {why}"), |()| "its health check passes".into());
-            subject.target.set_health(seen, &why);
+        let verdict = target.health();
+        if streak.overturns(verdict, seen, &check) {
+            let why = result.err().map(|why| format!("its health check fails: {why}"));
+            target.set_health(seen, why.as_deref().unwrap_or_default());
+            match why {
+                Some(why) => warn!("target {} of service {service} is down, because {why}", target.address),
+                None if verdict == Health::Down => info!("target {} of service {service} is up again", target.address),
+                None => {} // a new target is expected to be up
+            }
         }
         sleep(pause).await;
     }

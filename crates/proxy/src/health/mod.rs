@@ -99,6 +99,7 @@ impl Watches {
         agents.retain(|_, _| old.agent == new.agent);
         for target in targets {
             let subject = || Subject {
+                service: Arc::clone(&served.name),
                 target: Arc::clone(&target),
                 dialer: served.dialer.clone(),
                 turns: Arc::clone(&self.turns),
@@ -118,6 +119,7 @@ impl Watches {
 
 /// A target, and the way to it.
 struct Subject {
+    service: Arc<str>,
     target: Arc<Target>,
     dialer: Dialer,
     turns: Arc<Semaphore>,

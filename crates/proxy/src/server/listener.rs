@@ -139,7 +139,10 @@ impl Accepting {
         };
         // The handshake and the connection are two tasks, so that an idle connection does not keep the memory of its handshake.
         spawn_local(async move {
-            let Ok(stream) = transport::accept(socket, &mut client, &served).await else { return };
+            let stream = match transport::accept(socket, &mut client, &served).await {
+                Ok(stream) => stream,
+                Err(error) => return transport::log_refusal(&worker, &client, &served, &error),
+            };
             if served.service.protocol.is_http() {
                 spawn_local(crate::http::serve(stream, client, worker));
             } else {

@@ -12,7 +12,8 @@ use tokio::time::timeout;
 
 use super::credentials::Credentials;
 use super::{Stream, proxy_protocol};
-use crate::{Client, Served};
+use crate::access_log::Line;
+use crate::{Client, Served, Worker};
 
 /// Reads the PROXY header, which replaces the addresses in `client`, and does the TLS handshake, if the service has them.
 ///
@@ -35,6 +36,18 @@ pub async fn accept(mut socket: TcpStream, client: &mut Client, served: &Served)
         }
     };
     Box::pin(timeout(service.timeouts.request_head, opening)).await?
+}
+
+/// Says in the access log why [`accept`] failed. A client that only connects and leaves, as health checks do, gets no line.
+pub fn log_refusal(worker: &Worker, client: &Client, served: &Served, error: &io::Error) {
+    let why = match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => return,
+        io::ErrorKind::TimedOut => "the client did not finish its PROXY header or TLS handshake in time".to_owned(),
+        _ => format!("the client is refused: {error}"),
+    };
+    if worker.log.is_sampled() {
+        worker.log.write(Line { error: Some(&why), ..Line::new(&served.name, client.peer, "tcp") });
+    }
 }
 
 /// A service's side of TLS with its clients. It follows the files of the certificates.

@@ -16,7 +16,7 @@ mod relay;
 pub mod tcp;
 pub mod udp;
 
-pub use accept::{Acceptor, accept};
+pub use accept::{Acceptor, accept, log_refusal};
 pub(crate) use datagram::{DATAGRAM_BYTES_MAX, DatagramListener, Path};
 pub use dial::Dialer;
 pub use quorate_tls::Stream;
