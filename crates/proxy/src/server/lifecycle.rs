@@ -20,7 +20,6 @@ use tokio::net::UnixListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
-use super::port::Port;
 use super::takeover::{PATIENCE, Successor};
 use super::{Phase, Proxy};
 
@@ -130,9 +129,7 @@ impl Proxy {
         {
             // A port that we opened now would be missing in the successor. So changes wait, but not for a successor that hangs.
             let state = self.0.state.lock().await;
-            let mut sockets = state.reserved.clone();
-            sockets.retain(|(Port::Tcp(address) | Port::Udp(address)), _| address.port != 0); // the successor gets a free port of its own
-            sockets.extend(state.sockets.clone());
+            let sockets = state.sockets.clone().into_iter().chain(state.reserved.clone()).collect();
             let mut handing_over = pin!(successor.hand_over(door, sockets));
             match timeout(PATIENCE, &mut handing_over).await {
                 Ok(result) => result?,

@@ -19,12 +19,14 @@ mod worker;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use quorate_services::{Catalog, Problem, ProxySettings};
 use socket2::Socket;
 use tokio::net::{TcpListener, UdpSocket, UnixListener};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
 
 use self::change::Change;
 pub use self::clients::{Client, Counters};
@@ -34,7 +36,11 @@ use self::takeover::{Inheritance, Predecessor};
 pub use self::worker::Worker;
 use self::worker::Workers;
 use crate::access_log::LogWriter;
+use crate::backend::Health;
 use crate::{Error, Table};
+
+/// How long a successor waits for the first health check of each target.
+const FIRST_CHECKS_MAX: Duration = Duration::from_secs(5);
 
 /// A running proxy. Clones are handles to the same one.
 #[derive(Clone)]
@@ -181,24 +187,31 @@ impl Proxy {
 
     async fn commit(&self, state: &mut State, change: Change) {
         let (table, mut sockets) = change.commit(&self.table(), &state.sockets);
+        let table = Arc::new(table);
+        self.0.tables.send_replace(table.clone());
+        if self.is_starting() {
+            tokio::spawn(crate::health::run(self.0.tables.subscribe()));
+        }
+        if state.predecessor.is_some() {
+            // The predecessor knows which targets are down, so it serves until this process knows that too.
+            let _ = timeout(FIRST_CHECKS_MAX, until_checked(&table)).await;
+        }
         for (port, sockets) in &mut sockets {
             port.widen(sockets, state.workers.count());
-            if !self.is_serving() || !state.sockets.contains_key(port) {
+            if self.is_starting() || !state.sockets.contains_key(port) {
                 tracing::info!("{} listens on {port}", table.ports[port].name);
             }
         }
-        self.0.tables.send_replace(Arc::new(table));
         state.sockets = sockets;
         state.workers.listen(&state.sockets).await;
         self.0.counters.configurations.fetch_add(1, Relaxed);
-        if !self.is_serving() {
+        if self.is_starting() {
             self.begin(state).await;
         }
     }
 
     async fn begin(&self, state: &mut State) {
         self.0.phase.send_replace(Phase::Serving);
-        tokio::spawn(crate::health::run(self.0.tables.subscribe()));
         state.admin_task = state.admin.take().map(|listener| tokio::spawn(crate::admin::run(listener, self.clone())));
         state.dns_task = state.dns.take().map(|(udp, tcp)| {
             tokio::spawn(crate::dns::run(udp, tcp, self.0.settings.dns_domain.clone(), self.0.tables.subscribe()))
@@ -220,6 +233,10 @@ impl Proxy {
         self.0.tables.borrow().clone()
     }
 
+    fn is_starting(&self) -> bool {
+        *self.0.phase.borrow() == Phase::Starting
+    }
+
     /// Whether a catalog is in force and the drain has not begun.
     pub fn is_serving(&self) -> bool {
         *self.0.phase.borrow() == Phase::Serving
@@ -238,5 +255,14 @@ impl Proxy {
     /// What the process has counted.
     pub fn counters(&self) -> &Counters {
         &self.0.counters
+    }
+}
+
+async fn until_checked(table: &Table) {
+    let checked = table.services.values().filter(|served| served.service.health.is_some());
+    for target in checked.flat_map(|served| served.backend.targets()).collect::<Vec<_>>() {
+        while target.health() == Health::Unknown {
+            sleep(Duration::from_millis(10)).await;
+        }
     }
 }
