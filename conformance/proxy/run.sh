@@ -2,9 +2,12 @@
 # Checks of the proxy: run.sh BINARY [SCRIPT [FLAGS...]]. Without a script, all of them.
 source "$(dirname "$0")/../lib.sh"
 packages=(
+    hpack==4.2.0
     h2==4.3.0
 )
 scripts=(
+    process
+    upgrades
     forwarding
     scenarios
     faults
