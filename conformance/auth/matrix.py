@@ -100,6 +100,8 @@ OTHER_ROUTES: list[Row] = [
     ("GET /v1/keyspaces", None, ROOT), ("GET /v1/keyspaces/far", None, ROOT), ("DELETE /v1/keyspaces/x", None, ROOT, "404"),
     ("POST /v1/keyspaces", {"name": "x", "prefix": "q/x", "replication": "x"}, ROOT, "400"),
     *((f"POST /v1/keyspaces/far/{change}", {}, ROOT, "400") for change in ("move", "compact", "shards")),
+    ("PUT /v1/services/web", {}, ROOT), ("PATCH /v1/services/web", {}, ROOT), ("GET /v1/services", None, ROOT), ("GET /v1/services/web", None, ROOT),
+    *((f"{method} /v1/services/web/targets/127.0.0.1:9", {}, ROOT) for method in ("PUT", "PATCH", "DELETE")), ("DELETE /v1/services/web", None, ROOT),
     ("GET /v1/roles/owner/grants", None, OWNER), (f"PUT /v1/roles/owner/{GRANT}", None, ROOT), (f"DELETE /v1/roles/owner/{GRANT}", None, ROOT),
     ("GET /v1/users/owner/access-keys", None, OWNER), ("POST /v1/users/owner/access-keys", None, ROOT),
     ("DELETE /v1/users/owner/access-keys?id=x", None, ROOT, "404"),

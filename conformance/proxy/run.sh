@@ -14,6 +14,7 @@ scripts=(
     transport
     health
     dns_answers
+    services
 )
 
 # Debian's packages of these programs would start servers, so those that are missing are only unpacked, with the libraries that they need.

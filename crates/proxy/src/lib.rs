@@ -5,9 +5,7 @@
 
 pub mod access_log;
 
-mod admin {
-    pub(crate) async fn run(_: tokio::net::TcpListener, _: crate::Proxy) {}
-}
+mod admin;
 
 pub mod backend;
 
@@ -27,6 +25,7 @@ mod table;
 
 pub mod transport;
 
+pub use admin::Admin;
 pub use command::{Options, run};
 pub use error::Error;
 pub use server::{Client, Counters, Proxy, Worker};

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use quorate::bench;
-use quorate::cli::{Output, client, dev, import, key, latency, man, prove, proxy, recover, serve, snapshot, wal};
+use quorate::cli::{Output, client, dev, import, key, latency, man, prove, recover, serve, snapshot, wal};
 
 // The system's allocator takes twice as long for the small, short-lived buffers of requests.
 #[global_allocator]
@@ -29,8 +29,6 @@ enum Command {
     Dev(dev::DevArgs),
     /// Run one node.
     Serve(Box<serve::ServeArgs>),
-    /// Run a load balancer for HTTP, TCP and UDP.
-    Proxy(Box<proxy::ProxyArgs>),
     /// Read keys.
     Get {
         #[command(flatten)]
@@ -125,6 +123,29 @@ enum Command {
         target: client::Target,
         #[command(flatten)]
         args: client::WorkerArgs,
+    },
+    /// Balance HTTP, TCP and UDP over servers: those of flags, a file or a cluster.
+    Proxy {
+        #[command(flatten)]
+        args: Box<client::ProxyArgs>,
+        #[command(flatten)]
+        target: client::Target,
+    },
+    /// Say what the proxies of a cluster serve, and see how it goes.
+    #[command(after_help = client::SERVICE_STORY)]
+    Service {
+        #[command(flatten)]
+        target: client::Target,
+        #[command(subcommand)]
+        command: Box<client::ServiceCommand>,
+    },
+    /// Add, drain and remove the servers of a service.
+    #[command(after_help = client::SERVICE_STORY)]
+    Target {
+        #[command(flatten)]
+        target: client::Target,
+        #[command(subcommand)]
+        command: client::TargetCommand,
     },
     /// Give keys with a prefix a keyspace of their own, on other nodes or on one alone.
     Keyspace {
@@ -269,7 +290,6 @@ fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Dev(args) => asynchronously(dev::run(args)),
         Command::Serve(args) => serve::run(&args),
-        Command::Proxy(args) => asynchronously(proxy::run(*args)),
         Command::Get { target, args } => asynchronously(client::get(&target, args)),
         Command::Put { target, args } => asynchronously(client::put(&target, args)),
         Command::Del { target, args } => asynchronously(client::del(&target, args)),
@@ -284,6 +304,9 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Version { target, command } => asynchronously(client::version(&target, command)),
         Command::Workflow { target, command } => asynchronously(client::workflow(&target, command)),
         Command::Worker { target, args } => asynchronously(client::worker(&target, args)),
+        Command::Proxy { target, args } => asynchronously(client::proxy(&target, *args)),
+        Command::Service { target, command } => asynchronously(client::service(&target, *command)),
+        Command::Target { target, command } => asynchronously(client::target(&target, command)),
         Command::Keyspace { target, command } => asynchronously(client::keyspace(&target, command)),
         Command::Chain { target, command } => asynchronously(client::chain(&target, command)),
         Command::Node { target, command } => asynchronously(client::node(&target, command)),

@@ -446,7 +446,7 @@ pub(super) async fn txn(services: &Services, head: &Parts, asked: Transaction) -
     Ok(response(StatusCode::OK, JSON, body.to_string()).map(|body| hold_share(body, permit)))
 }
 
-async fn txn_of(services: &Services, call: &Call, txn: Txn) -> Result<TxnReply, Refused> {
+pub(super) async fn txn_of(services: &Services, call: &Call, txn: Txn) -> Result<TxnReply, Refused> {
     counted(services, Rpc::Txn, services.frontend().txn(call, txn, false)).await
 }
 

@@ -12,6 +12,7 @@
 //! | nodes and chains | `nodes`, `chains`, and `admin` for changes |
 //! | tickets, and the CA of the nodes | `trust` |
 //! | keyspaces | `keyspaces` |
+//! | services and their targets, for proxies | `services` |
 //! | grants and access keys | `users` |
 //!
 //! `permission` says who may send each request.
@@ -27,6 +28,7 @@ mod locks;
 mod nodes;
 mod permission;
 mod request;
+mod services;
 mod time;
 mod trust;
 mod users;
@@ -104,6 +106,14 @@ routes! {
     Compact: POST "/v1/keyspaces/{name}/compact";
     Reshard: POST "/v1/keyspaces/{name}/shards";
     Delete: DELETE "/v1/keyspaces/{name}";
+    ListServices: GET "/v1/services";
+    ShowService: GET "/v1/services/{service}";
+    PutService: PUT "/v1/services/{service}";
+    PatchService: PATCH "/v1/services/{service}";
+    DeleteService: DELETE "/v1/services/{service}";
+    PutTarget: PUT "/v1/services/{service}/targets/{address}";
+    PatchTarget: PATCH "/v1/services/{service}/targets/{address}";
+    DeleteTarget: DELETE "/v1/services/{service}/targets/{address}";
     ListGrants: GET "/v1/roles/{role}/grants";
     AddGrant: PUT "/v1/roles/{role}/grants";
     RemoveGrant: DELETE "/v1/roles/{role}/grants";
@@ -134,9 +144,15 @@ pub(crate) async fn respond(services: &Services, request: Request<Incoming>) -> 
 }
 
 /// What `path` has in place of the braces in `pattern`, or an empty text if there are none. `None` if the path does not match.
+/// Of a pattern with two pairs of braces, this is both parts and what is between them.
 fn parameter<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {
     let Some((before, rest)) = pattern.split_once('{') else { return (pattern == path).then_some("") };
     let (name, after) = rest.split_once('}')?;
+    if let Some((between, _)) = after.split_once('{') {
+        let both = path.strip_prefix(before)?;
+        let parts: [&str; 2] = both.split_once(between)?.into();
+        return parts.iter().all(|part| !part.is_empty() && !part.contains('/')).then_some(both);
+    }
     let part = path.strip_prefix(before)?.strip_suffix(after)?;
     (!part.is_empty() && (name == "key" || !part.contains('/'))).then_some(part)
 }
@@ -220,6 +236,14 @@ async fn answer(
             keyspaces::reshard(frontend, parameter, shards).await?
         }
         Route::Delete => keyspaces::delete(frontend, parameter.to_owned()).await?,
+        Route::ListServices => services::list(services, head).await?,
+        Route::ShowService => return services::show(services, parameter, head).await,
+        Route::PutService | Route::PatchService | Route::DeleteService => {
+            return services::change(services, parameter, head, body).await;
+        }
+        Route::PutTarget | Route::PatchTarget | Route::DeleteTarget => {
+            return services::change_target(services, parameter, head, body).await;
+        }
         Route::ListGrants => users::grants(frontend, parameter).await?,
         Route::AddGrant => users::add_grant(services, parameter, head).await?,
         Route::RemoveGrant => users::remove_grant(services, parameter, head).await?,
@@ -287,6 +311,9 @@ mod tests {
             ("/v1/nodes/{node}", "/v1/nodes/4/drain", None),
             ("/v1/nodes/{node}/drain", "/v1/nodes/4/drain", Some("4")),
             ("/v1/nodes/{node}/drain", "/v1/nodes/drain", None),
+            ("/v1/s/{service}/t/{address}", "/v1/s/web/t/a:1", Some("web/t/a:1")),
+            ("/v1/s/{service}/t/{address}", "/v1/s/web/t/a/1", None),
+            ("/v1/s/{service}/t/{address}", "/v1/s//t/a:1", None),
         ] {
             assert_eq!(parameter(pattern, path), part, "{path}");
         }

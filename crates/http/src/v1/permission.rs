@@ -45,6 +45,15 @@ pub(super) async fn check(
         | Route::Watch
         | Route::ListLocks
         | Route::Create => Action::Use,
+        // Services are keys, so the frontend checks each read and write of these.
+        Route::ListServices
+        | Route::ShowService
+        | Route::PutService
+        | Route::PatchService
+        | Route::DeleteService
+        | Route::PutTarget
+        | Route::PatchTarget
+        | Route::DeleteTarget => Action::Use,
         Route::GetVersion | Route::GetLock => Action::ReadBelow(&key),
         Route::PutVersion | Route::ForgetVersions | Route::TakeLock | Route::RenewLock | Route::ReleaseLock => {
             Action::ChangeBelow(&key)

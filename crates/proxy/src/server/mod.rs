@@ -37,7 +37,7 @@ pub use self::worker::Worker;
 use self::worker::Workers;
 use crate::access_log::LogWriter;
 use crate::backend::Health;
-use crate::{Error, Table};
+use crate::{Admin, Error, Table};
 
 /// How long a successor waits for the first health check of each target.
 const FIRST_CHECKS_MAX: Duration = Duration::from_secs(5);
@@ -53,6 +53,7 @@ struct Process {
     counters: Arc<Counters>,
     log: Option<LogWriter>,
     admin_address: Option<SocketAddr>,
+    admin: Admin,
     /// Held during a change, so that changes and takeovers happen one after the other.
     state: Mutex<State>,
 }
@@ -118,7 +119,10 @@ impl Proxy {
             // A port that was a service's has several sockets. Only one is read here, so the others have to close.
             let socket = port.open(&sockets).map_err(|why| wrong(key, why))?.swap_remove(0);
             let copy = socket.try_clone()?;
-            reserved.insert(port, vec![socket]);
+            // A successor lets the kernel choose a port of its own.
+            if !matches!(port, Port::Tcp(address) if address.port == 0) {
+                reserved.insert(port, vec![socket]);
+            }
             Ok(copy)
         };
         let (mut admin, mut dns, mut admin_address) = (None, None, None);
@@ -144,7 +148,16 @@ impl Proxy {
             signals_and_door,
         };
         let (phase, state) = (watch::Sender::new(Phase::Starting), Mutex::new(state));
-        Ok(Self(Arc::new(Process { settings, tables, phase, counters, log, admin_address, state })))
+        Ok(Self(Arc::new(Process {
+            settings,
+            tables,
+            phase,
+            counters,
+            log,
+            admin_address,
+            admin: Admin::new(),
+            state,
+        })))
     }
 
     /// Puts a catalog into force. A service with a problem stays as it was, and the others change.
@@ -250,6 +263,11 @@ impl Proxy {
     /// Where the admin port is bound.
     pub fn admin_address(&self) -> Option<SocketAddr> {
         self.0.admin_address
+    }
+
+    /// What the admin port knows besides the services.
+    pub fn admin(&self) -> &Admin {
+        &self.0.admin
     }
 
     /// What the process has counted.

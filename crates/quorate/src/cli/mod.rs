@@ -10,7 +10,6 @@ pub mod key;
 pub mod latency;
 pub mod man;
 pub mod prove;
-pub mod proxy;
 pub mod recover;
 mod restart;
 pub mod serve;

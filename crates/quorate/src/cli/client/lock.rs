@@ -328,7 +328,7 @@ async fn stop(child: &mut Child, grace: Duration) -> anyhow::Result<()> {
 }
 
 /// Ends with the status of the command.
-fn end_like(status: ExitStatus) -> anyhow::Result<()> {
+pub(super) fn end_like(status: ExitStatus) -> anyhow::Result<()> {
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(()),
         (Some(code), _) => std::process::exit(code),

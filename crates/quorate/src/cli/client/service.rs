@@ -1,0 +1,192 @@
+//! `quorate service` and `quorate target`: what the proxies of a cluster serve. The node validates each change (`/v1/services`).
+
+mod follow;
+mod lease;
+mod nodes;
+mod overview;
+mod proxy;
+mod register;
+mod reports;
+mod settings;
+mod show;
+mod targets;
+
+use std::fmt::Write as _;
+
+use anyhow::{Context, bail};
+use http::Method;
+use quorate_services::check_name;
+use quorate_services::stored::{Changed, ServiceList, ServiceRow};
+use serde_json::Value;
+
+use super::{Target, print};
+pub use proxy::{ProxyArgs, proxy};
+use settings::Settings;
+pub use targets::{TargetCommand, target};
+
+const PATH: &str = "/v1/services";
+
+/// The examples of `quorate service --help`.
+pub const STORY: &str = "Example:
+  quorate service create web --listen :8080 --policy two-choices
+  quorate target add web 10.0.0.5:80 --weight 3
+  quorate proxy                 on each machine that is to serve them
+  quorate service show web      rate, errors and latency of each target";
+
+/// Works with services.
+#[derive(clap::Subcommand, Debug)]
+pub enum ServiceCommand {
+    /// Creates a service, which every proxy then serves.
+    #[command(after_help = "Examples:
+  quorate service create web --listen :8080 --policy two-choices
+  quorate service create web --listen :8080 --to 10.0.0.5:80,10.0.0.6:80 --health /healthz
+  quorate service create db --listen :5432 --protocol tcp --health tcp
+  quorate service create web --file web.toml")]
+    Create {
+        /// Its name: small letters, digits and hyphens.
+        #[arg(value_parser = name)]
+        name: String,
+        /// Its settings.
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Changes the settings that are named; with --file, replaces them all.
+    #[command(after_help = "Examples:
+  quorate service update web --policy least-connections
+  quorate service update web --group default=90 --group canary=10 --sticky cookie:group
+  quorate service update web --set timeouts.connect=1s --unset health
+  quorate service update web --file web.toml --if-revision 17")]
+    Update {
+        /// Its name.
+        #[arg(value_parser = name)]
+        name: String,
+        /// What changes.
+        #[command(flatten)]
+        settings: Settings,
+        /// Only if the settings are still at this revision, which `quorate service list` shows.
+        #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
+        if_revision: Option<u64>,
+    },
+    /// Lists the services.
+    #[command(after_help = "Example:
+  quorate service list --output json")]
+    List,
+    /// Shows rate, errors and latency of each target, and compares the groups of an experiment.
+    Show(show::ShowArgs),
+    /// Deletes a service and its targets.
+    #[command(after_help = "Example:
+  quorate service delete web")]
+    Delete {
+        /// Its name.
+        #[arg(value_parser = name)]
+        name: String,
+    },
+}
+
+/// Runs `quorate service`.
+///
+/// # Errors
+/// When no node answers, or the change is refused.
+pub async fn service(target: &Target, command: ServiceCommand) -> anyhow::Result<()> {
+    match command {
+        ServiceCommand::Create { name, settings } => {
+            let path = format!("{}?if_revision=0&dry_run={}", path_of(&name), settings.dry_run);
+            let changed = change(target, Method::PUT, &path, &settings.fields()?).await?;
+            say_changed(target, &changed, &format!("created {name}"))
+        }
+        ServiceCommand::Update { name, settings, mut if_revision } => {
+            let fields = settings.fields()?;
+            let method = if settings.file.is_some() { Method::PUT } else { Method::PATCH };
+            if method == Method::PATCH && fields == serde_json::json!({}) {
+                bail!("say what changes: see `quorate service update --help`");
+            }
+            if method == Method::PUT && if_revision.is_none() {
+                // Without a condition, a misspelt name would create a service.
+                if_revision = Some(target.http_get::<ServiceRow>(&path_of(&name)).await?.revision);
+            }
+            let condition = if_revision.map(|revision| format!("&if_revision={revision}")).unwrap_or_default();
+            let path = format!("{}?dry_run={}{condition}", path_of(&name), settings.dry_run);
+            say_changed(target, &change(target, method, &path, &fields).await?, &format!("updated {name}"))
+        }
+        ServiceCommand::List => {
+            let list: ServiceList = target.http_get(PATH).await?;
+            print(target, &list, |list| list_lines(list).into_iter().map(Into::into).collect())
+        }
+        ServiceCommand::Show(args) => show::show(target, &args).await,
+        ServiceCommand::Delete { name } => {
+            let changed = change(target, Method::DELETE, &path_of(&name), &Value::Null).await?;
+            if !changed.changed {
+                bail!("there is no service {name}: `quorate service list` shows which there are");
+            }
+            say_changed(target, &changed, &format!("deleted {name}"))
+        }
+    }
+}
+
+fn name(text: &str) -> Result<String, String> {
+    check_name(text).map(|()| text.to_owned())
+}
+
+fn path_of(service: &str) -> String {
+    format!("{PATH}/{service}")
+}
+
+/// Sends a change, and never sends it twice.
+async fn change(target: &Target, method: Method, path: &str, fields: &Value) -> anyhow::Result<Changed> {
+    let body = if fields.is_null() { String::new() } else { fields.to_string() };
+    let answer = target.http_bytes(method, path, body.into()).await?;
+    serde_json::from_slice(answer.body()).context("it answers what is not understood: is it of another version?")
+}
+
+fn say_changed(target: &Target, changed: &Changed, done: &str) -> anyhow::Result<()> {
+    let line = if changed.changed { done } else { "the change is valid; nothing was written" };
+    print(target, changed, |_| vec![line.to_owned().into()])
+}
+
+fn list_lines(list: &ServiceList) -> Vec<String> {
+    if list.services.is_empty() {
+        return vec!["there are no services: `quorate service create --help` shows how to create one".to_owned()];
+    }
+    let rows = list.services.iter().map(|row| {
+        let [listen, protocol, policy] = summary(&row.settings);
+        [row.name.clone(), listen, protocol, policy, row.targets.len().to_string(), row.revision.to_string()]
+    });
+    let mut lines = table(["service", "listen", "protocol", "policy", "targets", "revision"], 4, rows);
+    lines.extend(
+        list.services.iter().flat_map(|row| &row.problems).map(|problem| format!("problem: {}", plain(problem))),
+    );
+    lines
+}
+
+/// Where a service listens, its protocol and its policy.
+fn summary(settings: &Value) -> [String; 3] {
+    let listen: Vec<_> = settings["listen"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let word = |key: &str, default: &str| settings[key].as_str().unwrap_or(default).to_owned();
+    [
+        if listen.is_empty() { "-".to_owned() } else { listen.join(",") },
+        word("protocol", "http"),
+        word("policy", "round-robin"),
+    ]
+}
+
+/// Text that others have written, without what would control a terminal.
+fn plain(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+/// The lines of a table whose first `text_columns` are aligned left, and the others right.
+fn table<const N: usize>(head: [&str; N], text_columns: usize, rows: impl Iterator<Item = [String; N]>) -> Vec<String> {
+    let rows: Vec<_> = std::iter::once(head.map(String::from)).chain(rows).collect();
+    let widths: [usize; N] =
+        std::array::from_fn(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0));
+    let line = |row: &[String; N]| {
+        let mut line = String::new();
+        for (at, (cell, width)) in row.iter().zip(widths).enumerate() {
+            let written =
+                if at < text_columns { write!(line, "{cell:width$}  ") } else { write!(line, "{cell:>width$}  ") };
+            written.expect("a String takes all");
+        }
+        plain(line.trim_end())
+    };
+    rows.iter().map(line).collect()
+}
