@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import collections
 import concurrent.futures
 import contextlib
 import dataclasses
@@ -67,6 +68,18 @@ class Phase:
     good_per_second: float
     good_share: float
     p99_ms: float
+    #: How late the load generator itself began a request, at most.
+    late_ms: float
+    failures: collections.Counter[str]
+
+
+@dataclasses.dataclass
+class Result:
+    due: float
+    late_s: float
+    took_s: float
+    #: The status, or what happened instead.
+    outcome: str
 
 
 class Traffic:
@@ -75,8 +88,7 @@ class Traffic:
     def __init__(self, port: int, path: str, rate: float, tls: ssl.SSLContext | None = None) -> None:
         self.port, self.path, self.rate, self.tls = port, path, rate, tls
         self.idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter, int]] = []
-        #: When each request was due, how long it took, and whether it was good.
-        self.results: list[tuple[float, float, bool]] = []
+        self.results: list[Result] = []
 
     async def send_until(self, stop: threading.Event) -> None:
         began, running = time.monotonic(), set()
@@ -92,13 +104,16 @@ class Traffic:
             writer.transport.abort()
 
     async def measure(self, due: float) -> None:
+        late_s = time.monotonic() - due
         try:
-            is_good = await asyncio.wait_for(self.request(), due + GOOD_WITHIN_S - time.monotonic())
-        except (OSError, asyncio.TimeoutError, asyncio.IncompleteReadError):
-            is_good = False
-        self.results.append((due, time.monotonic() - due, is_good))
+            outcome = await asyncio.wait_for(self.request(), GOOD_WITHIN_S - late_s)
+        except asyncio.TimeoutError:
+            outcome = "too slow"
+        except (OSError, asyncio.IncompleteReadError) as error:
+            outcome = type(error).__name__
+        self.results.append(Result(due, late_s, time.monotonic() - due, outcome))
 
-    async def request(self) -> bool:
+    async def request(self) -> str:
         reader, writer, used = self.idle.pop() if self.idle else (*await asyncio.open_connection(HOST, self.port, ssl=self.tls), 0)
         with contextlib.ExitStack() as unless_kept:
             unless_kept.callback(writer.transport.abort)
@@ -108,13 +123,15 @@ class Traffic:
             if used + 1 < REQUESTS_ON_A_CONNECTION and b"connection: close" not in head:
                 self.idle.append((reader, writer, used + 1))
                 unless_kept.pop_all()
-        return head.startswith(b"http/1.1 200")
+        return head.split()[1].decode()
 
 
 def phase(traffics: list[Traffic], began: float, ended: float) -> Phase:
-    results = [result for traffic in traffics for result in traffic.results if began <= result[0] < ended]
-    good, latencies = sum(result[2] for result in results), sorted(result[1] for result in results) or [0]
-    return Phase(good / (ended - began), good / max(1, len(results)), latencies[int(len(latencies) * 0.99)] * 1000)
+    results = [result for traffic in traffics for result in traffic.results if began <= result.due < ended]
+    failures = collections.Counter(result.outcome for result in results)
+    good, latencies = failures.pop("200", 0), sorted(result.took_s for result in results) or [0]
+    late_s = max((result.late_s for result in results), default=0)
+    return Phase(good / (ended - began), good / max(1, len(results)), latencies[int(len(latencies) * 0.99)] * 1000, late_s * 1000, failures)
 
 
 class Trial(contextlib.ExitStack):
@@ -235,11 +252,13 @@ class Trial(contextlib.ExitStack):
         return len(os.listdir(f"/proc/{self.proxy.process.pid}/fd"))
 
     def report(self) -> None:
-        print("| normal traffic | phase | good requests a second | good | p99, ms |\n| --- | --- | --- | --- | --- |")
+        print("| normal traffic | phase | good requests a second | good | p99, ms | the sender's longest delay, ms | failures |")
+        print("| --- " * 7 + "|")
         for name, traffics in (("web", self.web), ("search", self.search)):
             for title, span in zip(("before", "during", f"from {RECOVERY_S} s after"), self.spans):
                 found = phase(traffics, *span)
-                print(f"| {name} | {title} | {found.good_per_second:.1f} | {found.good_share:.1%} | {found.p99_ms:.1f} |")
+                figures = f"{found.good_per_second:.1f} | {found.good_share:.1%} | {found.p99_ms:.1f} | {found.late_ms:.1f}"
+                print(f"| {name} | {title} | {figures} | {', '.join(f'{what}: {count}' for what, count in found.failures.items())} |")
         for name, (served, refused) in zip(("web", "search"), self.overloads):
             print(f"overload of {name}, a second: {served / self.size.faults_s:.0f} served, {refused / self.size.faults_s:.0f} got 5xx")
         sizes = (self.memory_before, max(self.memory[:12]), max(self.memory[12:]), self.memory_after)
