@@ -271,6 +271,19 @@ def a_successor_sends_nothing_to_a_target_that_is_down(binary: str) -> None:
             assert [fetch(port).status for _ in range(4)] == [200] * 4
 
 
+def a_successor_that_is_stopped_while_it_starts_does_not_take_over(binary: str) -> None:
+    port, gate = free_port(), Gate()
+    with Origin(answer=gate) as origin, Proxy(binary, TAKEOVER + service("web", port, [origin.address])) as old:
+        text = service("web", port, [origin.address], 'health = { path = "/wait", timeout = "1m" }')
+        with Proxy(binary, text, "--takeover", old.home / "sock") as new:
+            assert gate.reached.wait(PATIENCE_S)
+            new.process.terminate()
+            gate.open.set()
+            assert new.process.wait(PATIENCE_S) == 0
+        logged(old, "goes on serving")
+        assert fetch(port).status == 200
+
+
 def a_successor_that_fails_leaves_the_old_process_serving(binary: str) -> None:
     port = free_port()
     with Origin() as origin, Proxy(binary, TAKEOVER + (text := service("web", port, [origin.address]))) as old:
@@ -456,6 +469,7 @@ CHECKS = [
     queued_connections_survive_a_takeover_by_fewer_threads,
     udp_dns_and_admin_are_taken_over_and_a_dropped_port_closes,
     a_successor_sends_nothing_to_a_target_that_is_down,
+    a_successor_that_is_stopped_while_it_starts_does_not_take_over,
     a_successor_that_fails_leaves_the_old_process_serving,
     another_user_cannot_take_over,
     systemd_learns_of_the_successor_that_sigusr2_starts,

@@ -14,6 +14,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorate_services::duration;
 use sd_notify::NotifyState;
 use tokio::net::UnixListener;
@@ -47,6 +48,11 @@ impl Signals {
         })
     }
 
+    /// Whether a signal has said to stop since the last look.
+    pub(super) fn take_stop(&mut self) -> bool {
+        self.terminate.recv().now_or_never().or_else(|| self.interrupt.recv().now_or_never()).is_some()
+    }
+
     /// Obeys the other signals until one says to stop.
     async fn until_stop(&mut self, proxy: &Proxy) {
         loop {
@@ -68,6 +74,9 @@ impl Proxy {
     pub async fn until_drained(self) {
         let taken = self.0.state.lock().await.signals_and_door.take();
         let (mut signals, door) = taken.expect("only one caller waits for the end of a proxy");
+        if self.is_draining() {
+            return; // it was stopped before it had served
+        }
         let successor = tokio::select! {
             () = signals.until_stop(&self) => None,
             successor = self.until_taken_over(door) => Some(successor),

@@ -208,6 +208,12 @@ impl Proxy {
         if state.predecessor.is_some() {
             // The predecessor knows which targets are down, so it serves until this process knows that too.
             let _ = timeout(FIRST_CHECKS_MAX, until_checked(&table)).await;
+            // Taking over and then draining would leave nobody to serve.
+            if state.signals_and_door.as_mut().is_some_and(|(signals, _)| signals.take_stop()) {
+                tracing::info!("stopped before the takeover. The running proxy goes on");
+                self.0.phase.send_replace(Phase::Draining);
+                return;
+            }
         }
         for (port, sockets) in &mut sockets {
             port.widen(sockets, state.workers.count());
