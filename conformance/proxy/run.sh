@@ -3,6 +3,7 @@
 source "$(dirname "$0")/../lib.sh"
 packages=(
     hpack==4.2.0
+    grpcio==1.86.1
     h2==4.3.0
 )
 scripts=(
