@@ -27,6 +27,7 @@ pub struct Worker {
     pub(super) counters: Arc<Counters>,
     tables: RefCell<watch::Receiver<Arc<Table>>>,
     /// In an `Rc`, so that requests do not count references on a cache line that all threads share.
+    #[expect(clippy::redundant_allocation, reason = "the `Rc` is local to the thread")]
     table: RefCell<Rc<Arc<Table>>>,
     is_draining: Cell<bool>,
     drain: Notify,
