@@ -39,6 +39,8 @@ from proxies import Setup
 
 PROTOCOLS = {"h1": "HTTP/1.1", "h2": "HTTP/2", "h1-tls": "HTTP/1.1, TLS", "h2-tls": "HTTP/2, TLS"}
 NAMES = {"quorate": "Quorate", "haproxy": "HAProxy", "nginx": "nginx", "envoy": "Envoy"}
+#: The same algorithms for all proxies, whatever they prefer.
+TLS = ["--tls13-ciphers=TLS_AES_128_GCM_SHA256", "--groups=X25519"]
 CORES = sorted(os.sched_getaffinity(0))
 #: So many of the idle connections make their request at the same time.
 OPENED_AT_ONCE = 50
@@ -89,7 +91,7 @@ class Bench:
     def h2load(self, setup: Setup, path: object, *flags: object) -> subprocess.Popen[str]:
         version = ["--h1"] if setup.protocol.startswith("h1") else ["-m", self.args.streams]
         url = f"{'https' if setup.is_tls else 'http'}://{HOST}:{setup.port}/{path}"
-        words = [program("h2load"), *version, "-c", setup.connections, "--tls13-ciphers=TLS_AES_128_GCM_SHA256", *flags, url]
+        words = [program("h2load"), *version, "-c", setup.connections, *TLS, *flags, url]
         return start(list(map(str, words)), text=True)
 
     def by_turns(self, names: list[str]) -> Iterator[str]:
