@@ -37,6 +37,12 @@ use crate::transport::{self, Stream};
 /// The most that hyper reads at once, or buffers for a client that does not read.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 
+/// A response of up to this size is copied into one piece: `send` takes a shorter way through the kernel than `writev`.
+const JOINED_BYTES_MAX: usize = 2048;
+
+/// An unfinished head of up to this size waits outside hyper, whose buffers would cost a slow client 24 KB.
+const SHORT_HEAD_BYTES_MAX: usize = 2048;
+
 const REQUEST_TIMEOUT: &[u8] = b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 
 /// What becomes of the connection.
@@ -51,6 +57,8 @@ pub(super) enum Next {
 enum End {
     Idle,
     Closed,
+    /// Only the beginning of a head has arrived. It is cheaper to parse it again than to keep hyper.
+    ShortHead,
     HeadTimeout,
     Broken,
 }
@@ -59,7 +67,7 @@ enum End {
 struct Exchanges<'a> {
     stream: RefCell<&'a mut Stream>,
     session: &'a Rc<Session>,
-    has_read: Cell<bool>,
+    read_bytes: Cell<usize>,
     has_progressed: Cell<bool>,
     is_write_blocked: Cell<bool>,
     /// A request with a body waits for its response. hyper may have stopped reading, and then misses a close.
@@ -83,7 +91,6 @@ pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<S
         .max_header_size(HEAD_BYTES_MAX)
         .max_buf_size(BUFFER_BYTES_MAX)
         .serve_connection(TokioIo::new(wire), service);
-    timer.restart();
     let end = poll_fn(|cx| {
         if exchanges.has_client_left() {
             return Poll::Ready(End::Broken);
@@ -111,6 +118,15 @@ pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<S
         }
         (End::Idle, _) if !is_last.get() => Next::Request,
         (End::Idle | End::Closed, _) => Next::Close,
+        (End::ShortHead, _) => {
+            let limit = session.timeouts().request_head;
+            // The next round finds out which of the two it was.
+            poll_fn(
+                |cx| if timer.has_expired(cx, limit) { Poll::Ready(()) } else { stream.poll_readable(cx).map(drop) },
+            )
+            .await;
+            Next::Request
+        }
         (End::HeadTimeout, _) => {
             drop(Box::pin(tokio::time::timeout(LINGER_MAX, stream.write_all(REQUEST_TIMEOUT))).await);
             Next::Close
@@ -130,7 +146,7 @@ impl<'a> Exchanges<'a> {
         Self {
             stream: RefCell::new(stream),
             session,
-            has_read: Cell::new(false),
+            read_bytes: Cell::new(0),
             has_progressed: Cell::new(false),
             is_write_blocked: Cell::new(false),
             is_uploading: Cell::new(false),
@@ -194,10 +210,12 @@ impl<'a> Exchanges<'a> {
             if timer.has_expired(cx, self.session.timeouts().body) { Poll::Ready(End::Broken) } else { Poll::Pending }
         } else if !self.session.is_idle() {
             Poll::Pending
-        } else if self.has_answered.get() || !self.has_read.get() {
+        } else if self.has_answered.get() || self.read_bytes.get() == 0 {
             Poll::Ready(End::Idle)
         } else if timer.has_expired(cx, self.session.timeouts().request_head) {
             Poll::Ready(End::HeadTimeout)
+        } else if self.read_bytes.get() <= SHORT_HEAD_BYTES_MAX {
+            Poll::Ready(End::ShortHead)
         } else {
             Poll::Pending
         }
@@ -242,6 +260,7 @@ impl Wire<'_, '_> {
 
 impl AsyncRead for Wire<'_, '_> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
         if self.unread.is_empty() {
             std::task::ready!(Pin::new(&mut **self.exchanges.stream.borrow_mut()).poll_read(cx, buffer))?;
         } else {
@@ -249,7 +268,7 @@ impl AsyncRead for Wire<'_, '_> {
             buffer.put_slice(&self.unread[..length]);
             self.unread.advance(length);
         }
-        self.exchanges.has_read.set(true);
+        self.exchanges.read_bytes.update(|bytes| bytes.saturating_add(buffer.filled().len() - before));
         Poll::Ready(Ok(()))
     }
 }
@@ -264,7 +283,15 @@ impl AsyncWrite for Wire<'_, '_> {
         cx: &mut Context<'_>,
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.note_write(|stream| stream.poll_write_vectored(cx, data))
+        if data.iter().map(|piece| piece.len()).sum::<usize>() > JOINED_BYTES_MAX {
+            return self.note_write(|stream| stream.poll_write_vectored(cx, data));
+        }
+        let (mut joined, mut length) = ([0; JOINED_BYTES_MAX], 0);
+        for piece in data {
+            joined[length..length + piece.len()].copy_from_slice(piece);
+            length += piece.len();
+        }
+        self.poll_write(cx, &joined[..length])
     }
 
     fn is_write_vectored(&self) -> bool {

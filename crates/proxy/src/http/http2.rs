@@ -1,28 +1,36 @@
-//! A client's HTTP/2 connection: one task for the connection, and one for each stream.
+//! A client's HTTP/2 connection: one task for the connection and all its streams.
+//!
+//! So what a stream has read from its target is written to the client in the same turn, while it is in the cache.
 //!
 //! It uses h2, the HTTP/2 library under hyper, directly. Through hyper, a proxy cannot limit how long a client keeps
 //! its window shut, send `100 Continue`, or choose the code of a reset.
 
 use std::future::poll_fn;
-use std::io::{self, IoSlice};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use h2::server::SendResponse;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use futures_util::task::AtomicWaker;
+use h2::server::{Connection, SendResponse};
 use h2::{Reason, RecvStream};
 use http::{Request, Response, StatusCode};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::cork::Cork;
 use super::pipe::{Broken, Pipe, Source};
 use super::refusal::Refusal;
 use super::request_body::RequestBody;
 use super::response_body::ResponseBody;
 use super::session::{InFlight, Session};
 use super::timer::Timer;
-use super::{DRAINING_IDLE_MAX, HEAD_BYTES_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX, forward, frames, headers, refusal};
+use super::{
+    DRAINING_IDLE_MAX, HEAD_BYTES_MAX, LINGER_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX, forward, frames, headers, refusal,
+};
 use crate::transport::Stream;
 
 /// How much of all its bodies together a client may send ahead.
@@ -33,53 +41,71 @@ const SEND_BUFFER_BYTES_MAX: usize = 128 << 10;
 const DISCARD_MAX: Duration = Duration::from_secs(1);
 
 /// Serves the connection to its end. `input` is what has been read from it already.
-pub(super) async fn serve(mut stream: Stream, input: Bytes, session: Rc<Session>) {
-    let handshake = h2::server::Builder::new()
-        .max_concurrent_streams(STREAMS_MAX)
-        .max_header_list_size(HEAD_BYTES_MAX as u32)
-        .initial_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
-        .handshake(frames::Guard::of_client(Rewound { unread: input, stream: &mut stream }));
-    if let Ok(Ok(connection)) = tokio::time::timeout(session.timeouts().request_head, handshake).await {
-        accept(connection, &session).await;
-    }
-    super::close(&mut stream).await;
+pub(super) async fn serve(stream: &mut Stream, input: Bytes, session: &Rc<Session>) {
+    let cork = Cork::new(stream, input);
+    let serving = async {
+        let handshake = h2::server::Builder::new()
+            .max_concurrent_streams(STREAMS_MAX)
+            .max_header_list_size(HEAD_BYTES_MAX as u32)
+            .initial_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
+            .handshake(frames::Guard::of_client(&cork));
+        let limit = session.timeouts().request_head;
+        let Ok(Ok(connection)) = Box::pin(tokio::time::timeout(limit, handshake)).await else { return };
+        accept(connection, session).await;
+    };
+    cork.run(pin!(serving)).await;
+    // If this fails, so does the close.
+    drop(tokio::time::timeout(LINGER_MAX, cork.drain()).await);
 }
 
-async fn accept(
-    mut connection: h2::server::Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
-    session: &Rc<Session>,
-) {
+async fn accept(mut connection: Connection<frames::Guard<&Cork<'_>>, Bytes>, session: &Rc<Session>) {
+    let mut streams = FuturesUnordered::new();
+    let signal = Arc::new(Signal { is_raised: AtomicBool::new(true), task: AtomicWaker::new() });
+    let waker = Waker::from(signal.clone());
     let mut draining = pin!(session.worker.draining());
-    let (mut timer, mut limit) = (Timer::default(), session.timeouts().idle);
-    let mut is_closing = false;
+    let (mut timer, mut is_closing, mut is_subscribed) = (Timer::default(), false, false);
     poll_fn(|cx| {
-        loop {
-            if !is_closing
-                && (timer.has_expired(cx, limit) && session.is_idle() || draining.as_mut().poll(cx).is_ready())
-            {
-                // GOAWAY, a PING, and GOAWAY with the last stream: no request that is on its way is lost.
-                connection.graceful_shutdown();
-                is_closing = true;
-                timer.restart();
-            }
-            while let Poll::Ready(accepted) = connection.poll_accept(cx) {
+        // While this task runs, the signal need not wake it.
+        signal.task.take();
+        while let Poll::Ready(Some(())) = streams.poll_next_unpin(cx) {}
+        if signal.is_raised.swap(false, Ordering::Acquire) {
+            let before = streams.len();
+            while let Poll::Ready(accepted) = connection.poll_accept(&mut Context::from_waker(&waker)) {
                 let Some(Ok((request, respond))) = accepted else { return Poll::Ready(()) };
-                tokio::task::spawn_local(answer(request, respond, session.begin_request()));
+                streams.push(answer(request, respond, session.begin_request()));
             }
-            if is_closing {
-                limit = if connection.has_streams() { session.timeouts().body } else { DRAINING_IDLE_MAX };
-            }
-            if !session.is_idle() {
+            if streams.len() > before {
                 timer.restart();
-            }
-            match (timer.has_expired(cx, limit), is_closing) {
-                (false, _) => return Poll::Pending,
-                (true, true) => return Poll::Ready(()),
-                (true, false) => {}
+                while let Poll::Ready(Some(())) = streams.poll_next_unpin(cx) {}
             }
         }
+        if !std::mem::replace(&mut is_subscribed, true) {
+            // Once is enough to be woken.
+            let _ = draining.as_mut().poll(cx);
+        }
+        let limit = || match (is_closing, connection.has_streams()) {
+            (false, _) => session.timeouts().idle,
+            (true, true) => session.timeouts().body,
+            (true, false) => DRAINING_IDLE_MAX,
+        };
+        let has_expired = streams.is_empty() && timer.has_expired(cx, limit());
+        if is_closing && has_expired {
+            return Poll::Ready(());
+        }
+        if !is_closing && (has_expired || session.worker.is_draining()) {
+            // GOAWAY, a PING, and GOAWAY with the last stream: no request that is on its way is lost.
+            connection.graceful_shutdown();
+            is_closing = true;
+            timer.restart();
+            waker.wake_by_ref();
+        }
+        signal.task.register(cx.waker());
+        if signal.is_raised.load(Ordering::Acquire) {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
     })
     .await;
 }
@@ -161,45 +187,16 @@ async fn send(response: Response<ResponseBody>, respond: &mut SendResponse<Bytes
     }
 }
 
-/// A stream with its first bytes put back.
-struct Rewound<'a> {
-    unread: Bytes,
-    stream: &'a mut Stream,
+/// Remembers whether one part of the connection's task has been woken, so that the other part's work does not poll it.
+#[derive(Default)]
+struct Signal {
+    is_raised: AtomicBool,
+    task: AtomicWaker,
 }
 
-impl AsyncRead for Rewound<'_> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.unread.is_empty() {
-            return Pin::new(&mut *self.stream).poll_read(cx, buffer);
-        }
-        let length = self.unread.len().min(buffer.remaining());
-        buffer.put_slice(&self.unread.split_to(length));
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for Rewound<'_> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.stream).poll_write(cx, data)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        data: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.stream).poll_write_vectored(cx, data)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream).poll_shutdown(cx)
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.is_raised.store(true, Ordering::Release);
+        self.task.wake();
     }
 }

@@ -9,13 +9,15 @@
 //!
 //! Most connections are idle most of the time. So hyper gets an HTTP/1 connection only from the first byte of a
 //! request to the last byte of its response. In between, the connection is the small task in [`serve`], which holds a
-//! socket and a timer, and no buffer.
+//! socket, and neither a buffer nor a timer.
 
+mod cork;
 mod forward;
 mod frames;
 mod headers;
 mod http1;
 mod http2;
+mod idle;
 mod pipe;
 mod record;
 mod refusal;
@@ -27,10 +29,7 @@ mod target;
 mod timer;
 mod validate;
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -62,6 +61,7 @@ const LINGER_MAX: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub struct Shared {
     pool: Rc<target::Pool>,
+    idle: idle::List,
 }
 
 /// Serves a client until its connection ends.
@@ -69,44 +69,47 @@ pub fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) -> impl Fut
     // Not an `async fn`, whose future would hold the arguments twice. The rare and the large are boxed.
     let session = Session::new(client, worker, &stream);
     async move {
-        let mut timer = Timer::default();
-        if !wait(&stream, &session, &mut timer, session.timeouts().request_head).await {
-            return;
-        }
-        let mut input = Bytes::new();
-        match Box::pin(open(&mut stream, &session, &mut input)).await {
-            Opening::Http1 => {}
-            Opening::Http2 => return Box::pin(http2::serve(stream, input, session)).await,
-            Opening::Neither | Opening::Incomplete => return Box::pin(close(&mut stream)).await,
-        }
+        let mut phase = Phase::New;
         loop {
-            match Box::pin(http1::serve(&mut stream, &mut input, &session, &mut timer)).await {
-                Next::Request if !input.is_empty() => {}
-                Next::Request if wait(&stream, &session, &mut timer, session.timeouts().idle).await => {}
-                Next::Request | Next::Close => return Box::pin(close(&mut stream)).await,
+            let limit = if phase == Phase::New { session.timeouts().request_head } else { session.timeouts().idle };
+            if !idle::Wait::new(&stream, &session.worker, limit).await {
+                break;
+            }
+            match Box::pin(serve_until_idle(&mut stream, &session, phase)).await {
+                Next::Request => phase = Phase::KeptAlive,
+                Next::Close => break,
                 Next::Abort => return,
             }
         }
+        Box::pin(close(&mut stream)).await;
     }
 }
 
-/// Waits until there is something to read, and says whether there is.
-async fn wait(stream: &Stream, session: &Session, timer: &mut Timer, mut limit: Duration) -> bool {
-    let mut draining = pin!(session.worker.draining());
-    let mut is_draining = false;
-    timer.restart();
-    poll_fn(move |cx| {
-        if let Poll::Ready(result) = stream.poll_readable(cx) {
-            return Poll::Ready(result.is_ok());
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    New,
+    KeptAlive,
+}
+
+async fn serve_until_idle(stream: &mut Stream, session: &Rc<Session>, phase: Phase) -> Next {
+    let mut input = Bytes::new();
+    if phase == Phase::New {
+        match open(stream, session, &mut input).await {
+            Opening::Http1 => {}
+            Opening::Http2 => {
+                Box::pin(http2::serve(stream, input, session)).await;
+                return Next::Close;
+            }
+            Opening::Neither | Opening::Incomplete => return Next::Close,
         }
-        if !is_draining && draining.as_mut().poll(cx).is_ready() {
-            is_draining = true;
-            limit = limit.min(DRAINING_IDLE_MAX);
-            timer.restart();
+    }
+    let mut timer = Timer::default();
+    loop {
+        match http1::serve(stream, &mut input, session, &mut timer).await {
+            Next::Request if !input.is_empty() => {}
+            next => return next,
         }
-        if timer.has_expired(cx, limit) { Poll::Ready(false) } else { Poll::Pending }
-    })
-    .await
+    }
 }
 
 /// Finds out which version the client speaks. What had to be read for that is left in `input`.
