@@ -347,6 +347,7 @@ def tls_chooses_the_certificate_by_name(binary: str) -> None:
             expected = {"x.test": "exact", "WWW.A.test": "exact", "b.a.test": "wild", "c.b.a.test": "first", "a.test": "first"}
             assert {name: shown(port, "-servername", name) for name in expected} == expected
             assert shown(port, "-noservername") == "first"
+            assert "Temp Key: X25519" in output("openssl", "s_client", "-connect", f"{HOST}:{port}", "-groups", "X25519:P-256:P-384")
             assert shown(port, "-tls1_2", "-servername", "x.test") == "exact"
 
 

@@ -40,6 +40,9 @@ pub struct Policy {
     pub version_max: Option<Version>,
     /// The suites allowed for TLS 1.2, by Go's names; all if this is empty. As in Go, the suites of TLS 1.3 are always allowed.
     pub cipher_suites: Vec<String>,
+    /// Whether keys are exchanged only with X25519 and P-256. rustls prefers P-384 whenever a client lists it, which costs a second round
+    /// trip and four times the processor time.
+    pub omits_p384: bool,
 }
 
 impl Policy {
@@ -53,6 +56,7 @@ impl Policy {
 
     pub(crate) fn server(&self) -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, Error> {
         let mut provider = provider();
+        provider.kx_groups.retain(|group| !self.omits_p384 || group.name() != kx_group::SECP384R1.name());
         if !self.cipher_suites.is_empty() {
             if self.unsupported_suites().len() == self.cipher_suites.len() {
                 let names: Vec<_> = provider.cipher_suites.iter().map(name).collect();
@@ -81,7 +85,7 @@ fn is_named(suite: &SupportedCipherSuite, text: &str) -> bool {
     name == text.trim() || name.replace("POLY1305_SHA256", "POLY1305") == text.trim()
 }
 
-/// The algorithms of ring, with the fast key exchanges first: P-384 takes four times as long for a handshake.
+/// The algorithms of ring. A client offers its key for the first key exchange, which is the fastest.
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, but there is no other way to its provider")]
 pub(crate) fn provider() -> CryptoProvider {
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];

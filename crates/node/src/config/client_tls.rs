@@ -76,6 +76,7 @@ impl ClientTlsConfig {
     /// When a version is unknown.
     pub fn policy(&self) -> Result<Policy, quorate_tls::Error> {
         Ok(Policy {
+            omits_p384: false,
             version_min: self.min_version.as_deref().map(str::parse).transpose()?,
             version_max: self.max_version.as_deref().map(str::parse).transpose()?,
             cipher_suites: self.cipher_suites.clone().unwrap_or_default(),

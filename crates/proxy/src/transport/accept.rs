@@ -78,7 +78,8 @@ impl Acceptor {
             Credentials::new(pairs, tls.client_ca.as_ref().map(AsRef::as_ref), move |identities, trust| {
                 let first = identities.first().ok_or("tls has no certificate: add one to tls.certificates")?;
                 let clients = trust.map_or(Clients::Any, Clients::Trusted);
-                let acceptor = quorate_tls::Acceptor::new(first, clients, &Policy::default(), alpn);
+                let policy = Policy { omits_p384: true, ..Policy::default() };
+                let acceptor = quorate_tls::Acceptor::new(first, clients, &policy, alpn);
                 Ok(acceptor.map_err(|error| error.to_string())?.with_identities(identities))
             })?;
         Ok(Some(Self { settings, credentials: Arc::new(credentials) }))
