@@ -181,7 +181,7 @@ impl Store {
 
     fn open_with(path: &Path, options: &StoreOptions, disk_space: Arc<DiskSpace>) -> Result<Self, StoreError> {
         let folder: Arc<str> = path.display().to_string().into();
-        verify::check_lock(path)?;
+        let lock = verify::lock(path)?;
         if path.join(CONDEMNED).exists() {
             let (file, what) = (CONDEMNED.to_owned(), WHY_CONDEMNED.to_owned());
             return Err(StoreError::Damaged { folder: folder.to_string(), file, what });
@@ -197,7 +197,10 @@ impl Store {
             .with_compaction_filter_factories(Arc::new(move |_: &str| Some(Arc::clone(&merge_gate))));
         // The engine may panic on unexpected bytes instead of returning an error.
         let open = || {
-            let (next, database) = (generations::prepare_list(path)?, builder.open()?);
+            let next = generations::prepare_list(path)?;
+            // Closing would not be enough: a child process that is being started shares the file.
+            lock.map_or(Ok(()), |lock| lock.unlock())?;
+            let database = builder.open()?;
             database.supervisor.seqno.fetch_max(next);
             database.supervisor.snapshot_tracker.set(next);
             Ok(database)

@@ -25,12 +25,16 @@ const PART_BYTES: usize = 1 << 20;
 /// The largest directory at the end of a file that is read.
 const LIST_BYTES_MAX: u64 = 256 << 20;
 
-/// Checks that no other process has the store in `folder` open.
+/// Takes the engine's lock of the store in `folder`, for what is done to its files before the engine opens them. A new store has none.
 ///
 /// # Errors
-/// If another process has.
-pub(super) fn check_lock(folder: &Path) -> Result<(), StoreError> {
-    if is_locked(folder) { Err(StoreError::Locked { folder: folder.display().to_string() }) } else { Ok(()) }
+/// If another process has the store open.
+pub(super) fn lock(folder: &Path) -> Result<Option<File>, StoreError> {
+    let Ok(file) = File::open(folder.join("lock")) else { return Ok(None) };
+    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(Some(file)),
+        Err(_) => Err(StoreError::Locked { folder: folder.display().to_string() }),
+    }
 }
 
 /// Verifies the metadata of the store in `folder`, which may not exist.
@@ -89,11 +93,6 @@ pub(super) fn check_suspect(folder: &Path) -> Result<(), StoreError> {
 fn damaged(folder: &Path, file: &Path, what: &str) -> StoreError {
     let name = file.strip_prefix(folder).unwrap_or(file).display().to_string();
     StoreError::Damaged { folder: folder.display().to_string(), file: name, what: what.to_owned() }
-}
-
-fn is_locked(folder: &Path) -> bool {
-    let Ok(file) = File::open(folder.join("lock")) else { return false };
-    rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
 }
 
 pub(super) fn keyspaces(folder: &Path) -> Vec<PathBuf> {
