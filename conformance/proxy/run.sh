@@ -5,6 +5,9 @@ packages=(
     hpack==4.2.0
     grpcio==1.86.1
     h2==4.3.0
+    grpcio==1.86.1
+    kosoku==0.1.0
+    websockets==17.4
 )
 scripts=(
     process
@@ -16,6 +19,10 @@ scripts=(
     health
     dns_answers
     services
+    http2
+    smuggling
+    websocket
+    grpc_calls
 )
 
 # Debian's packages of these programs would start servers, so those that are missing are only unpacked, with the libraries that they need.

@@ -13,7 +13,7 @@ use http_body::{Body, Frame};
 use hyper::body::Incoming;
 
 use super::target::Failure;
-use super::{headers, pipe};
+use super::{headers, pipe, validate};
 
 /// How much of a body is kept to be sent again.
 const KEPT_BYTES_MAX: usize = 64 << 10;
@@ -144,6 +144,10 @@ impl Upload {
         }
         if let Some(trailers) = frame.as_mut().and_then(Frame::trailers_mut) {
             self.kept = None;
+            if validate::fields(trailers).is_err() {
+                self.is_complete = false;
+                return Poll::Ready(Some(Err(Failure::RequestBody)));
+            }
             headers::clean_trailers(trailers);
         }
         Poll::Ready(frame.map(Ok))

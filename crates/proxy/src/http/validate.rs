@@ -29,7 +29,7 @@ pub(super) fn fields(fields: &HeaderMap) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn target(Parts { method, uri, .. }: &Parts) -> Result<(), Refusal> {
+fn target(Parts { method, uri, version, .. }: &Parts) -> Result<(), Refusal> {
     if method == Method::CONNECT {
         return Err(match uri.authority() {
             Some(_) => {
@@ -41,8 +41,11 @@ fn target(Parts { method, uri, .. }: &Parts) -> Result<(), Refusal> {
     if uri.scheme().is_some_and(|scheme| *scheme != Scheme::HTTP && *scheme != Scheme::HTTPS) {
         return Err(Refusal::malformed("the scheme must be http or https"));
     }
+    // `Uri::path` supplies the slash that an absolute URI may leave out, and `:path` may not.
+    let lacks_slash =
+        || *version == Version::HTTP_2 && uri.path_and_query().is_some_and(|path| path.as_str().starts_with('?'));
     match uri.path().as_bytes() {
-        [b'/', ..] => Ok(()),
+        [b'/', ..] if !lacks_slash() => Ok(()),
         b"*" if method == Method::OPTIONS && uri.query().is_none() => Ok(()),
         _ => Err(Refusal::malformed("the path must start with a slash")),
     }
