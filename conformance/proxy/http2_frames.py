@@ -164,8 +164,8 @@ def half_closed(end: End) -> int:
     if isinstance(end, Client):
         return end.request("GET", "/hold")
     stream = end.next_request(lambda: end.front.request("POST", flags=END_HEADERS))
-    end.set((INITIAL_WINDOW, 0))
-    end.send(frame(HEADERS, WHOLE, stream, b"\x88"))
+    end.front.set((INITIAL_WINDOW, 0))  # The proxy would cancel the request once it had passed on the whole response.
+    end.send(opened(stream, b"\x88"), frame(DATA, 0, stream, b"a"), frame(DATA, END_STREAM, stream, b"b"))
     return stream
 
 

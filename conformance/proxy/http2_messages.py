@@ -55,6 +55,15 @@ def _(end: End) -> None:
     assert (message.body, message.trailers) == (b"ab", [("x-sum", "1")])
 
 
+@rule("8.1 a GET that ends with an empty DATA frame is forwarded without a body, and another keeps its body", CLIENTS)
+def _(end: Client) -> None:
+    for body, framing in ((b"", []), (b"ab", ["chunked"])):
+        stream, head = end.fresh("GET")
+        end.send(frame(HEADERS, END_HEADERS, stream, block(head)), frame(DATA, END_STREAM, stream, body))
+        request = end.arrived(stream)
+        assert (request.body, request.values("transfer-encoding")) == (body, framing)
+
+
 @rule("8.1, 8.1.1 the response to HEAD has a length and no content", CLIENTS)
 def _(end: Client) -> None:
     response = end.outcome(end.request("HEAD", "/bytes/7"))

@@ -5,7 +5,6 @@ packages=(
     hpack==4.2.0
     grpcio==1.86.1
     h2==4.3.0
-    grpcio==1.86.1
     kosoku==0.1.0
     websockets==17.4
 )

@@ -118,6 +118,9 @@ fn answer(
     let (request, body) = request.into_parts();
     let mut body = RequestBody::of_http2(body, &request.headers);
     async move {
+        if request.method == http::Method::GET && body.length().is_none() && !Box::pin(body.look_ahead()).await {
+            return respond.send_reset(Reason::PROTOCOL_ERROR);
+        }
         let mut owes_continue = !body.is_empty() && headers::expects_continue(&request);
         let response = {
             let mut answering = pin!(forward::answer(&request, &body, in_flight));

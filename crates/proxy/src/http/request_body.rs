@@ -19,6 +19,8 @@ use super::{headers, pipe, validate};
 const KEPT_BYTES_MAX: usize = 64 << 10;
 /// In how many pieces. Each may hold on to a whole read buffer.
 const KEPT_PIECES_MAX: usize = 16;
+/// How long a GET waits to learn whether it has a body.
+const LOOK_AHEAD_MAX: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// A handle on the body. The client's connection has one, and so has the exchange with the target.
 #[derive(Clone)]
@@ -95,6 +97,19 @@ impl RequestBody {
     /// Whether any of the body has been read from the client.
     pub fn is_consumed(&self) -> bool {
         self.0.as_ref().is_some_and(|upload| upload.borrow().kept.as_ref().is_none_or(|kept| !kept.is_empty()))
+    }
+
+    /// Waits briefly for the first frame, and forgets a body that turns out to be empty. False if the body is broken.
+    ///
+    /// An HTTP/2 client may end a GET with an empty DATA frame. Forwarded at once, the request would be chunked, which
+    /// some targets refuse. And after a quick response, h2 would no longer report an overflow of the stream's window.
+    pub async fn look_ahead(&mut self) -> bool {
+        let first = std::future::poll_fn(|cx| pipe::Source::poll_frame(self, cx));
+        if let Ok(Some(Err(_))) = tokio::time::timeout(LOOK_AHEAD_MAX, first).await {
+            return false;
+        }
+        self.0.take_if(|upload| upload.borrow().is_complete && upload.borrow().received_bytes == 0);
+        self.rewind()
     }
 
     /// Goes back to the beginning, and says whether that was possible.
