@@ -46,6 +46,8 @@ pub(super) async fn serve(stream: &mut Stream, input: Bytes, session: &Rc<Sessio
     let serving = async {
         let handshake = h2::server::Builder::new()
             .max_concurrent_streams(STREAMS_MAX)
+            // A browser may cancel all its requests at once. `frames::Guard` limits rapid reset.
+            .max_pending_accept_reset_streams(STREAMS_MAX as usize)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .initial_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
