@@ -8,7 +8,7 @@ use quorate_proto::mvccpb::KeyValue;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Code, Streaming};
 
 use super::nodes::{Nodes, explained};
 use crate::cli::client::Target;
@@ -76,6 +76,11 @@ impl Lease {
         Ok(*self.id.insert(granted.into_inner().id))
     }
 
+    /// The node that has answered the last renewal.
+    pub fn node(&self) -> Target {
+        self.nodes.current()
+    }
+
     /// Writes a key with this lease.
     pub async fn put(&mut self, key: &str, value: String) -> anyhow::Result<()> {
         let lease = self.id.context("there is no lease yet")?;
@@ -100,8 +105,22 @@ impl Lease {
     pub async fn revoke(&mut self) {
         let Some(id) = self.id.take() else { return };
         let request = pb::LeaseRevokeRequest { id };
-        let revoked = self.nodes.target.call(async |node| LeaseClient::new(node).lease_revoke(request).await);
-        if !matches!(timeout(REVOKE_TIMEOUT, revoked).await, Ok(Ok(_))) {
+        let revoked = async {
+            for _ in 0..self.nodes.target.endpoints.len() {
+                if let Ok(node) = self.nodes.channel().await
+                    && LeaseClient::new(node)
+                        .lease_revoke(request)
+                        .await
+                        .err()
+                        .is_none_or(|status| status.code() == Code::NotFound)
+                {
+                    return true;
+                }
+                self.nodes.leave();
+            }
+            false
+        };
+        if timeout(REVOKE_TIMEOUT, revoked).await != Ok(true) {
             tracing::warn!("cannot end the registration; it runs out within {:?}", self.ttl);
         }
     }

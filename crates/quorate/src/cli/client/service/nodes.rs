@@ -25,6 +25,11 @@ impl Nodes {
         Ok(self.channel.insert(channel).clone())
     }
 
+    /// Only the node in use, for a request that must not wait for a stalled one.
+    pub fn current(&self) -> Target {
+        Target { endpoints: self.target.endpoints.only(&self.target.endpoints[self.at]), ..self.target.clone() }
+    }
+
     /// Turns to the next node. Starting with the first one again would stay with a node that accepts connections but is cut off.
     pub fn leave(&mut self) {
         self.channel = None;

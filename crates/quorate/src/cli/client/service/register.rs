@@ -131,8 +131,8 @@ async fn stay_registered(target: &Target, args: &RegisterArgs, lease: &mut Lease
                 (_, Some(_)) if !is_first => {} // a successor has the address
                 (id, _) => {
                     let path = format!("{}?lease={id:x}", args.name.path());
-                    let answer = timeout(args.ttl / 2, target.http(Method::PUT, &path, Some(&fields))).await;
-                    let answer = answer.context("no node answers")??;
+                    let answer = timeout(args.ttl / 2, lease.node().http(Method::PUT, &path, Some(&fields))).await;
+                    let answer = answer.context("the node does not answer")??;
                     let TargetName { service, address } = &args.name;
                     // The registration goes on when nobody reads the output.
                     let _ = say_changed(target, &answer, &format!("registered {address} in {service}, lease {id:x}"));
