@@ -80,6 +80,7 @@ pub enum Admitted {
 pub struct Place {
     slot: Slot,
     started: Duration,
+    is_answered: bool,
 }
 
 /// A request in the surge queue.
@@ -158,7 +159,8 @@ impl Balancer {
             let target = &mut self.targets[slot.index()];
             if target.seat.is_none() {
                 // If it was removed a moment ago, its requests in flight still count against its limit.
-                *target = Target { in_flight: target.in_flight, ..Target::new(settings) };
+                *target =
+                    Target { in_flight: target.in_flight, unanswered: target.unanswered, ..Target::new(settings) };
                 target.awaits_check = is_running;
                 target.started = is_running.then_some(self.now);
             }
@@ -274,14 +276,20 @@ impl Balancer {
         self.decisions.pop_front()
     }
 
-    /// The target has answered, or failed to. At most once for a place.
-    pub fn on_outcome(&mut self, place: &Place, outcome: Outcome, now: Duration) {
+    /// The target has answered, or failed to. Only the first outcome of a place counts.
+    pub fn on_outcome(&mut self, place: &mut Place, outcome: Outcome, now: Duration) {
+        if mem::replace(&mut place.is_answered, true) {
+            return;
+        }
         self.change(place.slot, now, |target, settings, now| target.on_outcome(outcome, place.started, settings, now));
     }
 
     /// Frees a place.
     pub fn release(&mut self, place: Place, now: Duration) {
-        self.change(place.slot, now, |target, _, _| target.in_flight -= 1);
+        self.change(place.slot, now, |target, _, _| {
+            target.in_flight -= 1;
+            target.unanswered -= u32::from(!place.is_answered);
+        });
     }
 
     /// The health checks have come to a verdict.
@@ -383,7 +391,7 @@ impl Balancer {
         let slot = self.choose(pool, wish).or_else(|| self.choose(pool, &Wish { avoid: &[], ..*wish }))?;
         self.targets[slot.index()].on_request(&self.settings, self.now);
         self.refresh(slot);
-        Some(Place { slot, started: self.now })
+        Some(Place { slot, started: self.now, is_answered: false })
     }
 
     fn choose(&mut self, pool: usize, wish: &Wish) -> Option<Slot> {
@@ -439,6 +447,12 @@ impl Place {
     #[must_use]
     pub fn slot(&self) -> Slot {
         self.slot
+    }
+
+    /// Whether the request has an outcome.
+    #[must_use]
+    pub fn is_answered(&self) -> bool {
+        self.is_answered
     }
 
     /// When the place was given.

@@ -1,8 +1,8 @@
 //! Peak EWMA: an average of a target's latency that jumps to a high sample at once, and comes down gradually.
 //!
-//! A failure counts as a slow answer, or a target that fails fast would look best. The estimate fades while the target is idle, so a
-//! target that was slow once is tried again. It does not fade while requests are in flight, or a target that hangs would look better
-//! and better.
+//! A failure counts as a slow answer, or a target that fails fast would look best. The estimate fades with time, so a target that
+//! was slow once is tried again. It does not fade while a request waits for its answer, or a target that hangs would look better and
+//! better. A stream that has been answered does not count: it may last for hours, and brings no further sample.
 //!
 //! Source: the load balancers of Finagle and Linkerd.
 
@@ -30,8 +30,8 @@ impl PeakEwma {
         Self { seconds: sample + excess, updated: now }
     }
 
-    pub fn seconds(self, in_flight: u32, now: Duration) -> f64 {
-        if in_flight == 0 { self.seconds * self.kept(now) } else { self.seconds }
+    pub fn seconds(self, unanswered: u32, now: Duration) -> f64 {
+        if unanswered == 0 { self.seconds * self.kept(now) } else { self.seconds }
     }
 
     fn kept(self, now: Duration) -> f64 {

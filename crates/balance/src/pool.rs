@@ -212,7 +212,7 @@ impl Pool {
         let Some(second) = second else { return Some(first) };
 
         let [one, other] = [first, second].map(|position| &targets[self.members[position].slot.index()]);
-        let latency = |target: &Target| Some(target.latency?.seconds(target.in_flight, now) + LATENCY_FLOOR_SECONDS);
+        let latency = |target: &Target| Some(target.latency?.seconds(target.unanswered, now) + LATENCY_FLOOR_SECONDS);
         let slowdown = latency(one).zip(latency(other)).map(|(one, other)| one / other);
         let slowdown = slowdown.filter(|ratio| !(1.0 / LATENCY_MARGIN..LATENCY_MARGIN).contains(ratio)).unwrap_or(1.0);
         // The draws have respected the weights already. Here, a weight only says how many requests in flight are as bad as one.

@@ -92,6 +92,8 @@ pub(crate) struct Target {
     /// The index of its pool, and its position there. `None` when it was removed, and only finishes its requests.
     pub seat: Option<(usize, usize)>,
     pub in_flight: u32,
+    /// Those in flight that have no outcome yet.
+    pub unanswered: u32,
     pub health: Health,
     /// Whether [`Health::Unknown`] keeps it out. The targets with which a balancer starts are trusted until a check fails.
     pub awaits_check: bool,
@@ -110,6 +112,7 @@ impl Target {
             settings,
             seat: None,
             in_flight: 0,
+            unanswered: 0,
             health: Health::Unknown,
             awaits_check: false,
             admission: Admission::default(),
@@ -122,11 +125,13 @@ impl Target {
 
     pub fn on_request(&mut self, settings: &Settings, now: Duration) {
         self.in_flight += 1;
+        self.unanswered += 1;
         self.admission.on_request(now);
         self.ejection.on_request(&settings.outliers, now);
     }
 
     pub fn on_outcome(&mut self, outcome: Outcome, started: Duration, settings: &Settings, now: Duration) {
+        self.unanswered -= 1;
         let was_ejected = self.ejection.ejected().is_some();
         self.ejection.on_outcome(outcome, started, &settings.outliers, now);
         if outcome == Outcome::Success {

@@ -160,7 +160,7 @@ impl World {
         }
     }
 
-    fn on_answer(&mut self, request: Request, place: Place, outcome: Outcome) -> usize {
+    fn on_answer(&mut self, request: Request, mut place: Place, outcome: Outcome) -> usize {
         let (slot, now) = (place.slot(), self.now);
         let Proxy { balancer, budget, .. } = &mut self.proxies[request.proxy];
         if self.setup.contender == Contender::Announced && outcome == Outcome::Success {
@@ -172,7 +172,7 @@ impl World {
                 now,
             );
         }
-        balancer.on_outcome(&place, outcome, now);
+        balancer.on_outcome(&mut place, outcome, now);
         balancer.release(place, now);
         match outcome {
             Outcome::Success => self.latencies.push(now - request.arrived),

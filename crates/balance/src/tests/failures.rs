@@ -1,7 +1,7 @@
 //! Targets that fail, heal, start, or announce themselves.
 
 use super::*;
-use crate::{Announcement, Announcer, Health, Refusal, RetryBudget, State};
+use crate::{Admitted, Announcement, Announcer, Health, Refusal, RetryBudget, State};
 
 fn first_ones(count: usize, outcome: Outcome) -> impl Fn(usize) -> Outcome {
     move |position| if position < count { outcome } else { Outcome::Success }
@@ -21,14 +21,15 @@ fn a_failing_target_costs_few_errors_and_is_back_seconds_after_it_heals() {
 #[test]
 fn only_failures_in_a_row_eject_and_only_a_later_success_readmits() {
     let mut bench = Bench::new(settings(Policy::RoundRobin, &[1]));
-    let early = bench.hold(0);
+    let mut early = bench.hold(0);
     for _ in 0..3 {
         bench.shares(4, |_| Outcome::Error);
         bench.shares(1, success);
     }
     assert_eq!(bench.balancer.status(early.slot()).ejections, 0);
     bench.shares(5, |_| Outcome::Error);
-    bench.balancer.on_outcome(&early, Outcome::Success, bench.now);
+    bench.now += millis(1);
+    bench.balancer.on_outcome(&mut early, Outcome::Success, bench.now);
     assert_eq!(bench.balancer.status(early.slot()).state, State::Ejected);
     bench.shares(1, success);
     assert_eq!(bench.balancer.status(early.slot()).state, State::Up);
@@ -76,18 +77,43 @@ fn a_target_that_takes_nothing_gets_one_request_a_second_until_it_stops_saying_s
         let announcement = Announcement::parse(header.as_bytes()).expect("it is well-formed");
         let mut bench = Bench::new(settings(Policy::RoundRobin, &[1]));
         for _ in 0..3 {
-            let place = bench.hold(0);
+            let mut place = bench.hold(0);
             assert!(bench.requests == 0 || bench.balancer.try_acquire(&Wish::default(), bench.now).is_err());
             bench.requests += 1;
             bench.now += millis(1);
             bench.balancer.on_announcement(place.slot(), Announcer::Header, announcement, bench.now);
-            bench.balancer.on_outcome(&place, Outcome::Success, bench.now);
+            bench.balancer.on_outcome(&mut place, Outcome::Success, bench.now);
             bench.balancer.release(place, bench.now);
             let refusal = bench.balancer.try_acquire(&Wish::default(), bench.now + millis(900));
             assert!(matches!(refusal, Err(Refusal::Full { .. })), "{header}");
             bench.now += millis(1000);
         }
         assert_eq!(bench.shares(10, success), [10]);
+    }
+}
+
+#[test]
+fn a_new_target_does_not_inherit_the_requests_of_a_removed_one() {
+    let only = |number| Settings { targets: alloc::vec![target(number, 1)], ..settings(Policy::RoundRobin, &[]) };
+    let mut bench = Bench::new(only(0));
+    let _held = bench.hold(0);
+    (1..=2).for_each(|number| bench.configure(only(number)));
+    assert_eq!(bench.balancer.status(bench.slots[0]).in_flight, 0);
+}
+
+#[test]
+fn requests_of_a_group_without_targets_queue_in_turn_with_those_of_the_group_that_stands_in() {
+    let mut settings = settings(Policy::RoundRobin, &[1]);
+    settings.targets[0].in_flight_max = Some(1);
+    settings.groups.push((GroupId(1), 1));
+    let Bench { mut balancer, now, .. } = Bench::new(settings);
+    let mut place = balancer.try_acquire(&Wish::default(), now).expect("the place is free");
+    let admitted = [1, 0, 0, 1].map(|group| balancer.acquire(&Wish { group: GroupId(group), ..Wish::default() }, now));
+    for admitted in admitted {
+        balancer.release(place, now);
+        let (next, decision) = balancer.next_decision().expect("the place is free again");
+        assert!(matches!(admitted, Ok(Admitted::Queued(waiter)) if waiter == next));
+        place = decision.expect("it has not waited long");
     }
 }
 

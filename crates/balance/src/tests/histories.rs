@@ -115,12 +115,12 @@ impl History {
 
     fn release(&mut self) {
         let at = self.below(self.held.len());
-        let place = self.held.swap_remove(at);
+        let mut place = self.held.swap_remove(at);
         // Sometimes the client leaves.
         if let Some(&outcome) =
             [Outcome::Success, Outcome::Success, Outcome::Error, Outcome::Unreachable].get(self.below(5))
         {
-            self.bench.balancer.on_outcome(&place, outcome, self.bench.now);
+            self.bench.balancer.on_outcome(&mut place, outcome, self.bench.now);
         }
         self.bench.balancer.release(place, self.bench.now);
     }

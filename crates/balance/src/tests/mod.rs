@@ -63,11 +63,11 @@ impl Bench {
     /// Sends a request that takes `latency`, and returns the position of its target.
     fn send(&mut self, hash: u64, answer: impl Fn(usize) -> (Outcome, Duration)) -> usize {
         self.now += Duration::from_micros(1);
-        let place = self.hold(hash);
+        let mut place = self.hold(hash);
         let position = self.position(&place);
         let (outcome, latency) = answer(position);
         self.now += latency;
-        self.balancer.on_outcome(&place, outcome, self.now);
+        self.balancer.on_outcome(&mut place, outcome, self.now);
         self.balancer.release(place, self.now);
         position
     }

@@ -77,6 +77,22 @@ fn two_choices_avoids_a_slow_or_failing_target_and_tries_it_again() {
 }
 
 #[test]
+fn two_choices_forgives_an_error_of_a_target_with_an_open_stream() {
+    let mut bench = Bench::new(settings(Policy::TwoChoices, &[1, 1]));
+    let mut streams = [bench.hold(0), bench.hold(0)];
+    streams.iter_mut().for_each(|stream| bench.balancer.on_outcome(stream, Outcome::Success, bench.now));
+    // Its client leaves before the answer.
+    let abandoned = bench.hold(0);
+    let first = bench.position(&abandoned);
+    bench.balancer.release(abandoned, bench.now);
+    let answer = |position| (if position == first { Outcome::Error } else { Outcome::Success }, millis(10));
+    assert!((0..100).any(|_| bench.send(0, answer) == first));
+    assert_eq!(bench.shares(100, success)[first], 0);
+    bench.shares(500, success);
+    assert!(bench.shares(100, success)[first] > 30);
+}
+
+#[test]
 fn a_key_has_one_target_on_every_balancer_and_moves_only_when_it_must() {
     let owners = |numbers: &[u64]| {
         let targets = numbers.iter().map(|&number| target(number, 1)).collect();

@@ -124,11 +124,6 @@ impl Backend {
         self.with_state(|state| state.groups.iter().find(|group| &*group.1 == name).map(|group| group.0))
     }
 
-    /// The name of a group; `None` if it is gone or has no weight.
-    pub fn group_name(&self, id: GroupId) -> Option<Arc<str>> {
-        self.with_state(|state| state.groups.iter().find(|group| group.0 == id).map(|group| Arc::clone(&group.1)))
-    }
-
     /// A place on a target, after a wait in the surge queue if need be. Dropping the future leaves the queue.
     ///
     /// # Errors
@@ -148,16 +143,6 @@ impl Backend {
             // On the heap, so that the futures of requests that do not wait have no room for a timer.
             Err((waiter, deadline)) => Box::pin(Waiting::new(self, waiter).decision(deadline)).await?,
         };
-        Ok(Ticket::new(self, grant))
-    }
-
-    /// A place on a target, if one is free now.
-    ///
-    /// # Errors
-    /// Why no target takes the request.
-    pub fn try_acquire(self: &Arc<Self>, wish: Wish<'_>) -> Result<Ticket, Refusal> {
-        let grant =
-            self.ask(wish, |state, wish, now| Ok(state.ledger.grant(state.balancer.try_acquire(wish, now)?)))?;
         Ok(Ticket::new(self, grant))
     }
 

@@ -30,6 +30,11 @@ fn request(backend: &Arc<Backend>) -> Request {
     Box::pin(async move { backend.acquire(wish(&backend)).await })
 }
 
+fn free_place(backend: &Arc<Backend>) -> Ticket {
+    let Poll::Ready(Ok(ticket)) = poll(&mut request(backend), &Arc::default()) else { panic!("a place is free") };
+    ticket
+}
+
 #[derive(Default)]
 struct Bell(AtomicBool);
 
@@ -48,7 +53,7 @@ fn a_place_passes_over_requests_that_left_before_or_after_it_was_theirs() {
     let runtime = runtime();
     let _timers = runtime.enter();
     let backend = Backend::new(&service(&["a:1"]));
-    let held = backend.try_acquire(wish(&backend)).expect("the place is free");
+    let held = free_place(&backend);
     let [early, late, (mut patient, bell)] = [(); 3].map(|()| {
         let (mut request, bell) = (request(&backend), Arc::<Bell>::default());
         assert!(poll(&mut request, &bell).is_pending());
@@ -98,7 +103,7 @@ fn threads_that_race_and_leave_keep_the_limit_and_lose_no_wake_up() {
 fn a_request_times_out_also_behind_one_that_may_wait_longer() {
     let mut service = service(&["a:1"]);
     let backend = Backend::new(&service);
-    let _held = backend.try_acquire(wish(&backend)).expect("the place is free");
+    let _held = free_place(&backend);
     runtime().block_on(async {
         let mut older = request(&backend);
         assert!(poll(&mut older, &Arc::default()).is_pending());
@@ -114,8 +119,8 @@ fn a_request_times_out_also_behind_one_that_may_wait_longer() {
 fn a_removed_target_leaves_its_counts_to_its_group_and_has_no_say_about_its_successor() {
     let checked = |addresses| Service { health: Some(Default::default()), ..service(addresses) };
     let backend = Backend::new(&checked(&["a:1"]));
-    backend.try_acquire(wish(&backend)).expect("the place is free").answered(Outcome::Success);
-    let mut late = backend.try_acquire(wish(&backend)).expect("the place is free again");
+    free_place(&backend).answered(Outcome::Success);
+    let mut late = free_place(&backend);
     let removed = Arc::clone(late.target());
     backend.configure(&checked(&["b:1"]));
     late.answered(Outcome::Error);

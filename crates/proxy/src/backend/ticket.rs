@@ -13,12 +13,11 @@ pub struct Ticket {
     target: Arc<Target>,
     /// `None` only while the ticket is dropped.
     place: Option<Place>,
-    is_answered: bool,
 }
 
 impl Ticket {
     pub(super) fn new(backend: &Arc<Backend>, (place, target): Grant) -> Self {
-        Self { backend: Arc::clone(backend), target, place: Some(place), is_answered: false }
+        Self { backend: Arc::clone(backend), target, place: Some(place) }
     }
 
     /// Where the request goes.
@@ -28,8 +27,7 @@ impl Ticket {
 
     /// The head of the response has arrived, the connection is made, or the attempt has failed. Only the first call counts.
     pub fn answered(&mut self, outcome: Outcome) {
-        let (Some(place), false) = (&self.place, self.is_answered) else { return };
-        self.is_answered = true;
+        let Some(place) = self.place.as_mut().filter(|place| !place.is_answered()) else { return };
         let now = self.backend.now();
         self.backend.with_state(|state| {
             state.balancer.on_outcome(place, outcome, now);
