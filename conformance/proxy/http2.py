@@ -78,8 +78,13 @@ def main() -> None:
         Path(f"{cert}.key").write_bytes(key.read_bytes())  # where HAProxy looks
         tls = ssl.create_default_context(cafile=authority.cert())
         tls.set_alpn_protocols(["h2"])
-        origin, clear, secure = Recorder(), free_port(), free_port()
+        target_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        target_tls.load_cert_chain(cert, key)
+        target_tls.set_alpn_protocols(["h2c", "h2"])
+        target_tls.sni_callback = lambda connection, name, _: setattr(connection, "indicated_name", name)
+        origin, clear, secure, impatient = Recorder(), free_port(), free_port(), free_port()
         ours = service("clear", clear, [origin.address])
+        ours += service("impatient", impatient, [origin.address], 'timeouts = { idle = "100ms" }')
         ours += service("tls", secure, [origin.address], f'tls = {{ certificates = [{{ cert = "{cert}", key = "{key}" }}] }}')
         theirs = "global\n maxconn 2000\n nbthread 1\ndefaults\n mode http\n retries 0\n http-reuse always\n"
         theirs += " timeout connect 9s\n timeout client 60s\n timeout server 60s\n"
@@ -91,13 +96,17 @@ def main() -> None:
                 assert title not in checks, title
                 if args.words and not any(word in title for word in args.words):
                     continue
-                connect = functools.partial(Client, secure, origin, tls) if end == "tls" else functools.partial(Client, clear, origin)
-                if end == "target":
+                if args.haproxy and end in ("impatient", "tls target"):
+                    continue
+                connect = functools.partial(Client, {"tls": secure, "impatient": impatient}.get(end, clear), origin, tls if end == "tls" else None)
+                if end.endswith("target"):
                     port, listener = free_port(), socket.create_server((HOST, 0))
                     address = f"{HOST}:{listener.getsockname()[1]}"
                     ours += service(f"s{port}", port, [address], 'target_protocol = "http2"\nretries = 0')
+                    if end == "tls target":
+                        ours += f'target_tls = {{ ca = "{authority.cert()}", server_name = "localhost" }}\n'
                     theirs += f"listen s{port}\n bind {HOST}:{port}\n server a {address} proto h2\n"
-                    connect = functools.partial(Target, port, listener)
+                    connect = functools.partial(Target, port, listener, target_tls if end == "tls target" else None)
                 checks[title] = functools.partial(check, title, test, connect)
         if args.haproxy:
             DEVIATIONS.clear()

@@ -347,6 +347,19 @@ def _(end: Target) -> None:
     assert end.newest == stream
 
 
+@rule("6.8, 8.7 a stream above the last one of the proxy's GOAWAY is decoded, and is not forwarded", ("impatient",))
+def _(silent: Client) -> None:
+    silent.send(PREFACE, settings(), frame(SETTINGS, ACK, 0))
+    silent.until("the first GOAWAY", lambda: silent.sent(GOAWAY))
+    stream = silent.open(("trailer", "x-kept"))
+    silent.until("the second GOAWAY", lambda: len(silent.sent(GOAWAY)) == 2)
+    assert silent.sent(GOAWAY)[1].payload[:4] == word(stream)
+    late, head = silent.fresh()
+    silent.send(opened(late, block(head) + block([("x-kept", "yes")], b"\x40")), frame(DATA, END_STREAM, late, b"a"))
+    silent.send(frame(HEADERS, WHOLE, stream, b"\xbe"))
+    assert silent.arrived(stream).trailers == [("x-kept", "yes")] and not silent.recorded(late)
+
+
 @rule("6.8, 7 GOAWAY with an unknown code is no error", CLIENTS)
 def _(end: Client) -> None:
     end.send(frame(GOAWAY, 0, 0, word(0) + word(0xABC)), frame(PING, 0, 0, bytes(8)))

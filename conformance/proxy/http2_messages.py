@@ -267,6 +267,12 @@ def _(end: Client) -> None:
         assert client.socket.selected_alpn_protocol() == "h2"
 
 
+@rule("3.2, 3.3, 9.2 as a client, the proxy sends the server's name, offers h2 and not h2c, and then sends its preface", ("tls target",))
+def _(end: Target) -> None:
+    assert (end.socket.indicated_name, end.socket.selected_alpn_protocol()) == ("localhost", "h2")
+    end.works()
+
+
 @rule("3.3 over TLS, the preface without ALPN does not start HTTP/2", TLS)
 def _(end: Client) -> None:
     with contextlib.closing(tls_client(end, ["http/1.1"])) as client:

@@ -97,7 +97,7 @@ class Target(End):
 
     is_server = True
 
-    def __init__(self, port: int, listener: socket.socket) -> None:
+    def __init__(self, port: int, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
         self.port, self.listener, self.front = port, listener, Client(port)
         self.front.greet()
         self.waiting = [self.front.request()]
@@ -105,7 +105,7 @@ class Target(End):
         listener.settimeout(PATIENCE_S)
         connection, _ = listener.accept()
         connection.settimeout(PATIENCE_S)
-        super().__init__(connection)
+        super().__init__(tls.wrap_socket(connection, server_side=True) if tls else connection)
 
     def greet(self) -> None:
         super().greet()
