@@ -214,8 +214,13 @@ def overload_is_refused_with_retry_after_or_a_grpc_status(rig: Rig) -> None:
 @rigged('connections_max = 1\nqueue = { wait_max = "1m" }')
 def a_queued_request_is_dropped_when_its_client_leaves(rig: Rig) -> None:
     _, target = rig.begin()
-    for request in (GET, POST, b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n" + b"1\r\na\r\n" * 9 + b"0\r\n\r\n"):
-        rig.client(request).socket.close()
+    chunked = b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
+    requests = [GET, POST, EXPECTING, chunked + b"1\r\na\r\n" * 9, chunked + b"1\r\na\r\n" * 5000]
+    leaving = [rig.client(request) for request in requests]
+    assert rig.client(b"GET / HTTP/1.1\r\n\r\n").status() == 400  # by now, the others wait in the queue
+    for client in leaving:
+        client.socket.close()
+    assert sum("left" in line["error"] for line in rig.lines(1 + len(leaving))) == len(leaving)
     client = Http2(rig.client(), is_client=True)
     client.h2.reset_stream(client.request())
     client.h2.ping(b"12345678")

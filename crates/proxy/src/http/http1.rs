@@ -17,6 +17,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
@@ -42,6 +43,9 @@ const JOINED_BYTES_MAX: usize = 2048;
 
 /// An unfinished head of up to this size waits outside hyper, whose buffers would cost a slow client 24 KB.
 const SHORT_HEAD_BYTES_MAX: usize = 2048;
+
+/// How often a waiting request with an unread body looks whether its client has closed.
+const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 const REQUEST_TIMEOUT: &[u8] = b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 
@@ -116,7 +120,11 @@ pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<S
             Box::pin(relay(stream, std::mem::take(input), *response, session)).await;
             Next::Abort
         }
-        (End::Idle, _) if !is_last.get() => Next::Request,
+        (End::Idle, _) if !is_last.get() => {
+            // Some clients send an empty line after a body (RFC 9112, 2.2). It does not begin a head.
+            input.advance(input.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count());
+            Next::Request
+        }
         (End::Idle | End::Closed, _) => Next::Close,
         (End::ShortHead, _) => {
             let limit = session.timeouts().request_head;
@@ -165,6 +173,7 @@ impl<'a> Exchanges<'a> {
         let (request, body) = request.into_parts();
         let body = RequestBody::of_http1(body);
         self.is_uploading.set(!body.is_empty());
+        self.has_progressed.set(true);
         async move {
             let mut response = forward::answer(&request, &body, in_flight).await;
             self.is_uploading.set(false);
@@ -209,6 +218,12 @@ impl<'a> Exchanges<'a> {
         if self.is_write_blocked.get() {
             if timer.has_expired(cx, self.session.timeouts().body) { Poll::Ready(End::Broken) } else { Poll::Pending }
         } else if !self.session.is_idle() {
+            // For `has_client_left`. The close wakes this task, unless unread data has made the socket readable already.
+            if self.is_uploading.get() && self.stream.borrow().poll_readable(cx).is_ready() {
+                while timer.has_expired(cx, CLOSE_CHECK_INTERVAL) {
+                    timer.restart();
+                }
+            }
             Poll::Pending
         } else if self.has_answered.get() || self.read_bytes.get() == 0 {
             Poll::Ready(End::Idle)
