@@ -78,7 +78,7 @@ fn choose_service<'a>(table: &'a Table, entry: Option<&'a Served>, head: &Outgoi
     if routes.is_empty() {
         return Ok(entry);
     }
-    match route::find(routes, head.host, head.request.uri.path(), &head.request.headers)? {
+    match route::find(routes, head.host, head.request.uri.path(), |name, value| head.has_field(name, value))? {
         Some(route) => {
             let served = table.services.get(&route.to).filter(|served| served.service.protocol.is_http());
             Ok(served.ok_or(backend::Refusal::NoTarget)?)
@@ -124,6 +124,8 @@ async fn forward(
         };
         match failure {
             Failure::RequestBody | Failure::ClientTimeout | Failure::Untranslatable => {}
+            // The target may have given up on a slow client, which must not get it ejected.
+            Failure::Closed | Failure::Reset if body.is_wanted() && !body.is_complete() => {}
             Failure::Unreachable => ticket.answered(Outcome::Unreachable),
             _ => ticket.answered(Outcome::Error),
         }

@@ -99,6 +99,27 @@ impl<'a> Outgoing<'a> {
         })
     }
 
+    /// Whether the request has this field, in a way that a route may rely on.
+    pub fn has_field(&self, name: &str, value: &str) -> bool {
+        let fields = &self.request.headers;
+        fields.get_all(name).iter().any(|given| given == value)
+            && (self.is_trusted || !describes_client(&name.to_ascii_lowercase()))
+            && (name.eq_ignore_ascii_case("upgrade") || !has_token(fields, header::CONNECTION, name.as_bytes()))
+    }
+
+    /// Whether the request logs in the connection that carries it, for all later requests.
+    pub fn authenticates_connection(&self) -> bool {
+        self.request.headers.get_all(header::AUTHORIZATION).iter().any(|value| {
+            let scheme = value.as_bytes().split(u8::is_ascii_whitespace).next().unwrap_or_default();
+            scheme.eq_ignore_ascii_case(b"ntlm") || scheme.eq_ignore_ascii_case(b"negotiate")
+        })
+    }
+
+    /// Whether servers expect a body with this method. With any other, many would read it as the next request.
+    pub fn usually_has_body(&self) -> bool {
+        matches!(self.request.method, Method::POST | Method::PUT | Method::PATCH)
+    }
+
     /// Calls `add` with each field that the proxy adds. The value comes in pieces.
     pub fn added(&self, mut add: impl FnMut(&'static HeaderName, &[&[u8]])) {
         let earlier = |name: &HeaderName| -> Vec<u8> {

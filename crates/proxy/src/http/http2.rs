@@ -28,13 +28,13 @@ use super::request_body::RequestBody;
 use super::response_body::ResponseBody;
 use super::session::{InFlight, Session};
 use super::timer::Timer;
-use super::{
-    DRAINING_IDLE_MAX, HEAD_BYTES_MAX, LINGER_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX, forward, frames, headers, refusal,
-};
+use super::{DRAINING_IDLE_MAX, HEAD_BYTES_MAX, LINGER_MAX, STREAMS_MAX, forward, frames, headers, refusal};
 use crate::transport::Stream;
 
-/// How much of all its bodies together a client may send ahead.
-const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
+/// How much of one body a client may send ahead.
+const STREAM_WINDOW_BYTES: u32 = 64 << 10;
+/// Room for all streams: otherwise those in the queue could take the window from those that they wait for.
+const CONNECTION_WINDOW_BYTES: u32 = (STREAMS_MAX + 1) * STREAM_WINDOW_BYTES;
 /// How much of one response waits in h2 for the socket.
 const SEND_BUFFER_BYTES_MAX: usize = 128 << 10;
 /// How long the rest of a request is read after its response. Some clients drop a response if its stream is reset.

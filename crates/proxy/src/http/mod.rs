@@ -49,7 +49,7 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 const FIELDS_MAX: usize = 100;
 /// The most requests at a time on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
-/// How much of one body an HTTP/2 peer may send ahead.
+/// How much of one body an HTTP/2 target may send ahead.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// How long a draining proxy waits for one more request on an idle connection. To close at once would lose a request
 /// that is on its way.

@@ -5,7 +5,7 @@
 //! 3986 allows and as loosely as any of these, and is refused if a route matches only the loose reading. Dot segments
 //! are refused outright, since resolving only some of them gives yet other readings. The path is never rewritten.
 
-use http::{HeaderMap, StatusCode};
+use http::StatusCode;
 use quorate_services::Route;
 
 use super::refusal::Refusal;
@@ -15,13 +15,13 @@ pub(super) fn find<'a>(
     routes: &'a [Route],
     authority: &[u8],
     path: &str,
-    fields: &HeaderMap,
+    has_field: impl Fn(&str, &str) -> bool,
 ) -> Result<Option<&'a Route>, Refusal> {
     let host = authority.split(|&byte| byte == b':').next().unwrap_or_default();
     let host = host.strip_suffix(b".").unwrap_or(host);
     let mut readings = None;
     for route in routes {
-        let has_field = |(name, value): (&String, &String)| fields.get_all(name).iter().any(|given| given == value);
+        let has_field = |(name, value): (&String, &String)| has_field(name, value);
         if !(route.host.as_ref().is_none_or(|pattern| is_host(pattern, host)) && route.headers.iter().all(has_field)) {
             continue;
         }
@@ -31,7 +31,10 @@ pub(super) fn find<'a>(
         };
         let (strict_path, loose_path) = match &readings {
             Some(readings) => readings,
-            None => readings.insert((strict(path), loose(path).ok_or_else(|| ambiguous("a segment . or .."))?)),
+            None => readings.insert((
+                strict(path),
+                loose(path).ok_or_else(|| ambiguous("a dot segment, or a slash in a parameter"))?,
+            )),
         };
         if is_below(strict_path, &strict(prefix)) {
             return Ok(Some(route));
@@ -70,8 +73,13 @@ fn strict(path: &str) -> Vec<u8> {
     reading
 }
 
-/// Decodes everything, and drops parameters and empty segments. `None` if there is a dot segment.
+/// Decodes everything, and drops parameters and empty segments. `None` if there is a dot segment, or if it matters
+/// whether parameters are dropped before or after the decoding.
 fn loose(path: &str) -> Option<Vec<u8>> {
+    let mut parameters = path.split('/').filter_map(|segment| Some(segment.split_once(';')?.1));
+    if parameters.any(|parameter| decode(parameter).any(|(byte, _)| matches!(byte, b'/' | b'\\'))) {
+        return None;
+    }
     let decoded: Vec<u8> = decode(path).map(|(byte, _)| byte).collect();
     let mut reading = Vec::with_capacity(path.len());
     for segment in decoded.split(|byte| matches!(byte, b'/' | b'\\')) {
@@ -111,7 +119,7 @@ mod tests {
             ..Route::default()
         };
         let routes = [route(Some("*.example.com"), None, "below"), route(None, Some("/admin/keys/"), "keys")];
-        match find(&routes, host.as_bytes(), path, &HeaderMap::new()) {
+        match find(&routes, host.as_bytes(), path, |_, _| false) {
             Ok(route) => route.map_or("none", |route| &route.to).to_owned(),
             Err(refusal) => refusal.status.as_str().to_owned(),
         }
@@ -132,7 +140,17 @@ mod tests {
         let cases: [(&str, &[&str]); 4] = [
             ("keys", &["/admin/keys", "/admin/keys/", "/%61dmin/ke%79s/1", "/admin/keys/a%2Fb//c;d"]),
             ("none", &["/admin", "/admin/keys2", "/a%2Fb", "/a//b", "/.well-known/...", "/%", "/%2", "*"]),
-            ("400", &["//admin/keys", "/admin%2fkeys", "/admin\\keys", "/admin;a/keys", "/admin/keys%00"]),
+            (
+                "400",
+                &[
+                    "//admin/keys",
+                    "/admin%2fkeys",
+                    "/admin\\keys",
+                    "/admin;a/keys",
+                    "/admin/keys%00",
+                    "/;%2Fx/admin/keys",
+                ],
+            ),
             ("400", &["/a/../admin/keys", "/a/%2e%2E/b", "/a/..;/b", "/a%2F..%2Fb", "/admin/keys/..", "/./admin/keys"]),
         ];
         for (expected, paths) in cases {

@@ -69,12 +69,13 @@ fn host(Parts { uri, headers, version, .. }: &Parts) -> Result<(), Refusal> {
     Err(Refusal::malformed(problem))
 }
 
-/// The bytes of a name, an address and a port. RFC 3986 allows a few more, such as the comma, which reads as two hosts.
+/// The bytes of a name, an address and a port. RFC 3986 allows a few more: the comma reads as two hosts, and a target
+/// that decodes `%` would see another host than the routes.
 static IS_IN_HOST: [bool; 256] = {
     let (mut table, mut byte) = ([false; 256], 0_u8);
     while byte < 128 {
         table[byte as usize] =
-            byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~' | b'%' | b':' | b'[' | b']');
+            byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~' | b':' | b'[' | b']');
         byte += 1;
     }
     table

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::response::Parts;
-use http::{Method, StatusCode, Version, header};
+use http::{StatusCode, Version, header};
 use http_body::Frame;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
@@ -57,6 +57,7 @@ pub(in crate::http) struct Exchange {
     has_read: bool,
     is_head: bool,
     decoder: Decoder,
+    /// Whether both the request and the response leave the connection fit for another client.
     keeps_alive: bool,
 }
 
@@ -98,7 +99,8 @@ impl Exchange {
             has_read: false,
             is_head: attempt.head.is_head(),
             decoder: Decoder::UntilClose,
-            keeps_alive: false,
+            keeps_alive: (attempt.body.is_empty() || attempt.head.usually_has_body())
+                && !attempt.head.authenticates_connection(),
         }))
     }
 
@@ -113,7 +115,9 @@ impl Exchange {
                     continue;
                 }
                 self.decoder = if self.is_head { Decoder::Done } else { head.body };
-                self.keeps_alive = head.keeps_alive;
+                self.keeps_alive &= head.keeps_alive;
+                // A target that accepts the request wants its body.
+                self.awaits_continue &= !status.is_success();
                 self.link().timer.restart();
                 return Poll::Ready(Ok(head.parts));
             }
@@ -317,12 +321,14 @@ fn encode_head(attempt: &Attempt<'_>) -> Vec<u8> {
     head.added(|name, pieces| encode_field(&mut output, name.as_str(), pieces));
     if let Some(protocols) = head.upgrade().filter(|_| attempt.body.is_empty()) {
         encode_field(&mut output, "connection: upgrade\r\nupgrade", &[protocols.as_bytes()]);
+    } else if !attempt.body.is_empty() && !head.usually_has_body() {
+        // So a target that ignores the body does not go on to read it as a request.
+        output.extend_from_slice(b"connection: close\r\n");
     } else if head.accepts_trailers() {
         output.extend_from_slice(b"connection: te\r\nte: trailers\r\n");
     }
-    let usually_has_body = matches!(request.method, Method::POST | Method::PUT | Method::PATCH);
     match attempt.body.length() {
-        Some(0) if !usually_has_body && !request.headers.contains_key(header::CONTENT_LENGTH) => {}
+        Some(0) if !head.usually_has_body() && !request.headers.contains_key(header::CONTENT_LENGTH) => {}
         Some(length) => write!(output, "content-length: {length}\r\n").expect("a Vec takes every write"),
         None => output.extend_from_slice(b"transfer-encoding: chunked\r\n"),
     }

@@ -44,6 +44,8 @@ impl Connection {
     async fn open(attempt: &Attempt<'_>) -> Result<Self, Failure> {
         let (sender, mut connection) = h2::client::Builder::new()
             .enable_push(false)
+            // Late frames on streams that some clients cancelled must not end the connection of all.
+            .max_local_error_reset_streams(None)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .initial_window_size(STREAM_WINDOW_BYTES)
             // Room for all streams, so that clients that do not read cannot stop the others.
