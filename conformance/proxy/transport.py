@@ -397,6 +397,20 @@ def tls_certificates_are_replaced_only_by_good_ones(binary: str) -> None:
             assert ask(client, b"still here") == b"still here"
 
 
+def tls_files_that_are_pipes_hold_nothing_up(binary: str) -> None:
+    port = free_port()
+    with authority() as ca:
+        ca.issue("server", hosts="DNS:a.test")
+        with Proxy(binary, service("a", port, [], tls(ca, "server"))) as proxy:
+            os.mkfifo(proxy.home / "pipe")
+            proxy.write(service("a", port, [], 'target_tls = { ca = "pipe" }'))
+            until("the refusal", lambda: "pipe is not a regular file" in proxy.log())
+            os.replace(proxy.home / "pipe", ca.key("server"))
+            until("the warning", lambda: f"{ca.key('server')} is not a regular file" in proxy.log())
+            proxy.process.send_signal(signal.SIGTERM)
+            assert proxy.process.wait(PATIENCE_S) == 0
+
+
 def tls_to_targets_checks_both_sides(binary: str) -> None:
     with authority() as ca:
         ca.issue("target", hosts="DNS:localhost,DNS:target.test")

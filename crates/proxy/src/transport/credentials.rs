@@ -97,7 +97,8 @@ impl Sources {
 
 /// One value from its files, and what was last logged about it.
 struct Source<T> {
-    file: PathBuf,
+    /// Messages name the first.
+    files: Vec<PathBuf>,
     reloading: Reloading<T>,
     complaint: Option<String>,
     warned_at_days_left: Option<i64>,
@@ -105,8 +106,8 @@ struct Source<T> {
 
 impl<T: Clone> Source<T> {
     fn new(files: Vec<PathBuf>, read: impl Fn() -> Result<T, Error> + Send + Sync + 'static) -> Result<Self, Error> {
-        let file = files[0].clone();
-        Ok(Self { file, reloading: Reloading::new(files, read)?, complaint: None, warned_at_days_left: None })
+        check_regular(&files)?;
+        Ok(Self { reloading: Reloading::new(files.clone(), read)?, files, complaint: None, warned_at_days_left: None })
     }
 
     fn value(&self) -> T {
@@ -114,8 +115,8 @@ impl<T: Clone> Source<T> {
     }
 
     fn poll(&mut self, service: &str) -> bool {
-        let file = self.file.display();
-        match self.reloading.poll().map_err(|error| error.to_string()) {
+        let file = self.files[0].display();
+        match check_regular(&self.files).and_then(|()| self.reloading.poll()).map_err(|error| error.to_string()) {
             Ok(true) => {
                 info!("service {service} uses the new {file}");
                 (self.complaint, self.warned_at_days_left) = (None, None);
@@ -139,10 +140,16 @@ impl Source<Identity> {
         let days_left = certificate.days_left();
         let day = days_left.floor() as i64;
         if days_left < warning_days(certificate) && self.warned_at_days_left.replace(day) != Some(day) {
-            let (file, verb) = (self.file.display(), if days_left < 0.0 { "expired" } else { "expires" });
+            let (file, verb) = (self.files[0].display(), if days_left < 0.0 { "expired" } else { "expires" });
             warn!("the certificate {file} of service {service} {verb} on {}: renew it", certificate.expiry());
         }
     }
+}
+
+/// Reading a pipe or a terminal would wait for ever, and with it health checks, changes and signals. A missing file is reported later.
+fn check_regular(files: &[PathBuf]) -> Result<(), Error> {
+    let odd = files.iter().find(|file| file.metadata().is_ok_and(|found| !found.is_file()));
+    odd.map_or(Ok(()), |file| Err(Error::Invalid(format!("{} is not a regular file: name a PEM file", file.display()))))
 }
 
 fn warning_days(certificate: &Certificate) -> f64 {
