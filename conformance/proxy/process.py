@@ -119,6 +119,7 @@ def wrong_flags_are_named(binary: str) -> None:
     refused(attempt(binary, None, *listen), "--to")
     refused(attempt(binary, None, "--listen", "8080", "--to", "a:1"), "--listen", ":8080")
     refused(attempt(binary, None, *listen, "--to", "a"), "--to", "a host and a port")
+    refused(attempt(binary, None, *listen, "--to", listen[1]), "--to", "where this service listens")
     refused(attempt(binary, None, *listen, "--to", "a:1", "--threads", 0), "--threads", "1 to 256")
     refused(attempt(binary, None, *listen, "--to", "a:1", "--access-log", "no/log"), "no/log")
     refused(attempt(binary, None, "--config", "missing.toml"), "missing.toml")
@@ -128,7 +129,7 @@ def wrong_flags_are_named(binary: str) -> None:
 
 def a_file_from_windows_is_read_and_check_opens_no_port(binary: str) -> None:
     with Origin() as origin:
-        text = "\ufeff" + service("web", origin.port, [origin.address], "# café").replace("\n", "\r\n")
+        text = "\ufeff" + service("web", origin.port, ["a:1"], "# café").replace("\n", "\r\n")
         assert attempt(binary, text, "--check").returncode == 0
         refused(attempt(binary, text + "retries = 11\r\n", "--check"), "proxy.toml:5:")
 

@@ -21,8 +21,21 @@ pub struct Catalog {
 impl Catalog {
     /// What is wrong with each service, and between services.
     pub fn problems(&self) -> Vec<Problem> {
+        self.problems_after(|_| None)
+    }
+
+    /// Like [`Self::problems`], where `in_force` gives each service as it is served now. Of two services on one port, the newcomer has
+    /// the problem, because a service with a problem takes no more changes.
+    pub fn problems_after<'a>(&self, in_force: impl Fn(&str) -> Option<&'a Service>) -> Vec<Problem> {
         let mut problems = Vec::new();
         let mut ports = BTreeMap::<(bool, u16), Vec<(ListenAddress, &str)>>::new();
+        let is_udp = |service: &Service| service.protocol == Protocol::Udp;
+        for (name, service) in &self.services {
+            let before = in_force(name).filter(|before| is_udp(before) == is_udp(service));
+            for &kept in before.iter().flat_map(|before| &before.listen).filter(|own| service.listen.contains(own)) {
+                ports.entry((is_udp(service), kept.port)).or_default().push((kept, name));
+            }
+        }
         for (at, (name, service)) in self.services.iter().enumerate() {
             let own = if at < SERVICES_MAX {
                 service.problems(name)
@@ -34,7 +47,10 @@ impl Catalog {
                 continue;
             }
             for &address in &service.listen {
-                let users = ports.entry((service.protocol == Protocol::Udp, address.port)).or_default();
+                let users = ports.entry((is_udp(service), address.port)).or_default();
+                if users.contains(&(address, name)) {
+                    continue;
+                }
                 if let Some((taken, other)) = users.iter().find(|(taken, _)| taken.overlaps(address)) {
                     let why = format!(
                         "the service {other} already listens on {taken}: choose another port, or add a route to {other}"
@@ -96,4 +112,43 @@ pub fn check_name(name: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("{name:?} cannot be a name: use 1 to 63 small letters and digits, with hyphens only between them"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn catalog(services: Value) -> Catalog {
+        serde_json::from_value(json!({ "services": services })).expect("the keys are known")
+    }
+
+    #[test]
+    fn of_two_services_on_one_port_the_newcomer_has_the_problem() {
+        let both = catalog(json!({ "a": { "listen": ":80" }, "b": { "listen": "127.0.0.1:80" } }));
+        for (owner, newcomer) in [("a", "b"), ("b", "a")] {
+            let problems = both.problems_after(|name| both.services.get(name).filter(|_| name == owner));
+            assert_eq!(Vec::from_iter(problems.iter().map(|problem| &*problem.service)), [newcomer]);
+        }
+    }
+
+    #[test]
+    fn a_service_cannot_be_its_own_target() {
+        for (listen, target, is_circle) in [
+            ("10.0.0.1:80", "10.0.0.1:80", true),
+            (":80", "localhost:80", true),
+            (":80", "[::1]:80", true),
+            ("0.0.0.0:80", "127.0.0.2:80", true),
+            ("0.0.0.0:80", "[::1]:80", false),
+            ("10.0.0.1:80", "127.0.0.1:80", false),
+            ("127.0.0.1:80", "127.0.0.2:80", false),
+            (":80", "10.0.0.1:80", false),
+            (":80", "app:80", false),
+            (":80", "127.0.0.1:81", false),
+        ] {
+            let problems = catalog(json!({ "web": { "listen": listen, "targets": [target] } })).problems();
+            assert_eq!(problems.len(), usize::from(is_circle), "{listen} to {target}");
+        }
+    }
 }

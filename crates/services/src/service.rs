@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::text::{is_default, words};
 use crate::{
     Agent, Health, Key, ListenAddress, Network, Outliers, Policy, Problem, Queue, Route, Target, TargetTls, Timeouts,
-    Tls, WEIGHT_MAX, check_name, duration,
+    Tls, WEIGHT_MAX, check_name, duration, split_address,
 };
 
 /// The most targets of one service.
@@ -171,16 +171,37 @@ impl Service {
         at_most(self.targets.len(), TARGETS_MAX)?;
         let mut addresses = BTreeSet::new();
         for target in &self.targets {
-            let (address, group) = (&target.address, target.group());
+            let address = &target.address;
             target.check()?;
             if !addresses.insert(address) {
                 return Err(format!("{address} is there twice: list it once, with a larger weight"));
             }
-            if !self.groups.is_empty() && !self.groups.contains_key(group) {
-                return Err(format!("{address} is in the group {group}, which has no weight: add {group} to `groups`"));
-            }
+            self.check_fit(target)?;
         }
         Ok(())
+    }
+
+    /// Whether a target, which is valid by itself, can be one of this service.
+    pub(crate) fn check_fit(&self, target: &Target) -> Result<(), String> {
+        let (address, group) = (&target.address, target.group());
+        if !self.groups.is_empty() && !self.groups.contains_key(group) {
+            return Err(format!("{address} is in the group {group}, which has no weight: add {group} to `groups`"));
+        }
+        // One client would go round in a circle until it has used up the connections of all services.
+        if self.listens_at(address) {
+            return Err(format!("{address} is where this service listens: give the address of a server"));
+        }
+        Ok(())
+    }
+
+    /// Whether a target's address leads to this service on every machine.
+    fn listens_at(&self, address: &str) -> bool {
+        let Ok((_, port)) = split_address(address) else { return false };
+        self.listen.iter().filter(|own| own.port == port).any(|&own| {
+            address.parse::<ListenAddress>().is_ok_and(|target| {
+                own == target || own.overlaps(target) && target.ip.is_some_and(|ip| ip.is_loopback())
+            })
+        })
     }
 
     fn check_groups(&self) -> Result<(), String> {

@@ -153,15 +153,11 @@ impl Keys {
         let Some(mut service) = settings.value.clone() else { return (None, problems) };
         for (address, entry) in &self.targets {
             problems.extend(entry.problem.iter().map(|why| unreadable(target_key(name, address), why)));
-            match &entry.value {
-                Some(target) if service.groups.is_empty() || service.groups.contains_key(target.group()) => {
-                    service.targets.push(target.clone());
+            if let Some(target) = &entry.value {
+                match service.check_fit(target) {
+                    Ok(()) => service.targets.push(target.clone()),
+                    Err(why) => problems.push(Problem::new(name, "targets", format!("{why}. It is left out"))),
                 }
-                Some(target) => {
-                    let why = format!("{address} is left out: add its group {} to `groups`", target.group());
-                    problems.push(Problem::new(name, "targets", why));
-                }
-                None => {}
             }
             problems.truncate(PROBLEMS_MAX);
         }

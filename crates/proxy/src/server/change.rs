@@ -21,7 +21,8 @@ pub(super) struct Change {
 impl Change {
     /// `held` has the sockets that this process has, and `reserved` those that no service may have.
     pub(super) fn prepare(catalog: Catalog, table: &Table, held: &Sockets, reserved: &Sockets) -> Self {
-        let mut change = Self { problems: catalog.problems(), kept: BTreeMap::new(), changed: BTreeMap::new() };
+        let problems = catalog.problems_after(|name| table.services.get(name).map(|served| &served.service));
+        let mut change = Self { problems, kept: BTreeMap::new(), changed: BTreeMap::new() };
         for (name, service) in catalog.services {
             let previous = table.services.get(&name).map(Arc::as_ref);
             if previous.is_some_and(|previous| previous.service == service)

@@ -160,7 +160,7 @@ impl Workers {
         self.tell(|_| Order::Drain).await;
     }
 
-    /// Cuts off the connections that are left, which lets them write their lines of the access log.
+    /// Cuts off the connections that are left, which lets HTTP requests write their lines of the access log.
     pub(super) async fn stop(&mut self) {
         self.orders.clear();
         futures_util::future::join_all(self.ended.drain(..)).await;
