@@ -78,6 +78,8 @@ def routes_choose_by_host_path_and_header(binary: str) -> None:
             assert fetch(port, "/a", headers={"Host": "X.b.test:80"}).body == b"b"
             assert [fetch(port, path).status for path in ("/ab", "/x/../a", "/a%2fx")] == [404, 400, 400]
             assert [request.path for request in a.requests] == ["/a/%7e?x"]
+            assert fetch(port, "/a", headers={"X-Beta": "1", "Connection": "x-beta"}).body == b"a"
+            assert fetch(port, "/;%2Fx/a").status == 400
 
 
 def a_client_stays_in_its_group(binary: str) -> None:
@@ -137,6 +139,10 @@ def a_connection_whose_state_is_in_doubt_is_not_used_again(rig: Rig) -> None:
     for response in (OK + OK, OK.replace(b"1.1", b"1.0"), OK.replace(b"OK\r\n", b"OK\r\nConnection: close\r\n")):
         client, target = rig.begin()
         target.send(response)
+        assert client.status() == 200
+    for request in (POST.replace(b"POST", b"GET"), GET[:-2] + b"Authorization: NTLM a\r\n\r\n"):
+        client, target = rig.begin(request)
+        target.send(OK)
         assert client.status() == 200
     client, target = rig.begin(POST[:-1])
     target.send(OK)
@@ -227,6 +233,27 @@ def a_queued_request_is_dropped_when_its_client_leaves(rig: Rig) -> None:
     client.next(h2.events.PingAckReceived)
     rig.client(GET.replace(b"/ ", b"/stayed "))
     assert target.send(OK).read().startswith(b"GET /stayed")
+
+
+@rigged('connections_max = 1\nqueue = { wait_max = "1m" }')
+def queued_uploads_leave_window_for_the_one_that_has_the_place(rig: Rig) -> None:
+    client = Http2(rig.client(), is_client=True)
+    client.next(h2.events.WindowUpdated)
+    first = client.request(method="POST")
+    rig.target().read()
+    for stream in [client.request(method="POST") for _ in range(20)]:
+        while room := min(client.h2.local_flow_control_window(stream), 16_384):
+            client.h2.send_data(stream, b"a" * room)
+    assert client.h2.local_flow_control_window(first) > 0
+
+
+@rigged("outliers = { errors = 1 }")
+def a_target_that_gives_up_on_a_slow_client_is_not_ejected(rig: Rig) -> None:
+    client, target = rig.begin(POST[:-1])
+    target.socket.close()
+    assert client.status() == 502
+    report = fetch(rig.admin, "/report").body
+    assert re.findall(rb'"ejections": ?(\d+)', report) == [b"0"] and set(re.findall(rb'"errors": ?(\d+)', report)) == {b"0"}, report
 
 
 # -- bodies ---------------------------------------------------------------------------------------------------------------

@@ -87,11 +87,11 @@ class Rig:
     """A proxy with one thread, and one target whose connections the check accepts."""
 
     def __init__(self, stack: contextlib.ExitStack, binary: str, more: str) -> None:
-        self.stack, self.port = stack, free_port()
+        self.stack, self.port, self.admin = stack, free_port(), free_port()
         self.listener = stack.enter_context(socket.create_server((HOST, 0)))
         self.listener.settimeout(PATIENCE_S)
         text = service("web", self.port, [f"{HOST}:{self.listener.getsockname()[1]}"], more)
-        self.proxy = stack.enter_context(Proxy(binary, text, "--threads", 1, "--access-log", "-"))
+        self.proxy = stack.enter_context(Proxy(binary, text, "--threads", 1, "--access-log", "-", "--admin", f"{HOST}:{self.admin}"))
 
     def client(self, data: bytes = b"") -> Peer:
         return Peer(self.stack.enter_context(socket.create_connection((HOST, self.port)))).send(data)
