@@ -148,6 +148,7 @@ def wrong_changes_are_refused_and_change_nothing(binary: str) -> None:
             ("service update web --limit 1 --if-revision 1", "Read it again"), ("service update web --file -", "is empty"),
             ("service update nothing --limit 1", "no service nothing"), ("service delete web", "remove the route"),
             ("service delete nothing", "no service nothing"), ("service show nothing", "no service nothing"),
+            ("target add web [::1]:7402 --group canary", "has no weight"),
             ("target add web [::1]:7401", "exists already"), ("target add web 127.0.0.1", "port"),
             ("target add web 127.0.0.1:7402 --weight 10001", "too large"), ("target add nothing 127.0.0.1:7402", "no service nothing"),
             ("target drain web 127.0.0.1:7402", "no target"), ("target remove web 127.0.0.1:7402", "no target"),
@@ -165,6 +166,15 @@ def wrong_changes_are_refused_and_change_nothing(binary: str) -> None:
         assert (settings["slow_start"], settings["queue"]["length_max"], "health" in settings) == ("30s", 0, False)
         cluster.do("service update web --file -", text="{}")
         assert (cluster.api("GET /v1/services/web")[1]["settings"], list(cluster.targets())) == ({}, ["[::1]:7401"])
+
+
+def targets_that_stay_keep_their_settings(binary: str) -> None:
+    with Cluster(binary) as cluster:
+        cluster.do("service create web")
+        cluster.do("target add web 127.0.0.1:7401 --weight 37")
+        cluster.do("service update web --to 127.0.0.1:7401,127.0.0.1:7402")
+        targets = json.loads(cluster.do("service list --output json"))["services"][0]["targets"]
+        assert [target.get("weight", 1) for target in targets] == [37, 1], targets
 
 
 def simultaneous_patches_all_count(binary: str) -> None:
@@ -257,6 +267,9 @@ def a_successor_takes_over_and_is_listed_once(binary: str) -> None:
     with Cluster(binary) as cluster:
         port, door = cluster.web(Origin("a")), cluster.nodes[0].home / "door"
         first = cluster.proxy("--takeover", door)
+        cluster.do("put quorate/services/later/settings -", text='{"of_a_later_release": 1}')
+        assert cluster.proxy("--takeover", door).process.wait(60) == 1
+        cluster.do("service delete later")
         with load(port) as outcomes:
             cluster.proxy("--takeover", door)
             assert first.process.wait(60) == 0
@@ -333,6 +346,7 @@ if __name__ == "__main__":
         a_proxy_outlives_nodes_compaction_and_the_cluster,
         a_proxy_follows_each_command,
         wrong_changes_are_refused_and_change_nothing,
+        targets_that_stay_keep_their_settings,
         simultaneous_patches_all_count,
         a_proxy_keeps_a_service_that_it_cannot_read,
         a_registered_target_lives_as_long_as_its_lease,

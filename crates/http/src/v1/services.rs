@@ -229,8 +229,16 @@ fn writes_of(name: &str, wish: &Wish, value: Value, keys: &Keys) -> Result<(Serv
         return Err(Refused::bad_request(why));
     }
     let mut writes = vec![Op::Put(Put::new(settings_key(name), settings))];
-    for target in &service.targets {
-        let (key, value) = (target_key(name, &target.address), stored::write_target(target));
+    for target in &mut service.targets {
+        let key = target_key(name, &target.address);
+        // A patch that only names a target leaves its weight, group and drain as they are.
+        if wish.method == Method::PATCH
+            && stored::write_target(target) == "{}"
+            && let Some(present) = keys.get(&key).and_then(|kv| stored::read_target(&target.address, &kv.value).ok())
+        {
+            *target = present;
+        }
+        let value = stored::write_target(target);
         if keys.get(&key).is_none_or(|kv| kv.value != value || kv.lease != LeaseId(0)) {
             writes.push(Op::Put(Put::new(key, value)));
         }
@@ -311,7 +319,17 @@ fn check_in(name: &str, settings: Option<&KeyValue>, target: &Target) -> Result<
 
 fn check(name: &str, service: &Service) -> Result<(), Refused> {
     let problems: Vec<_> = service.problems(name).iter().map(ToString::to_string).collect();
-    if problems.is_empty() { Ok(()) } else { Err(Refused::bad_request(problems.join("; "))) }
+    if !problems.is_empty() {
+        return Err(Refused::bad_request(problems.join("; ")));
+    }
+    // A file shows groups and targets together. Here they come one by one, and a canary must not get a full share in between.
+    let unweighted = service.targets.iter().find(|target| target.group.is_some() && service.groups.is_empty());
+    unweighted.map_or(Ok(()), |target| {
+        let (address, group) = (&target.address, target.group());
+        Err(Refused::bad_request(format!(
+            "{address} would be in the group {group}, which has no weight: `quorate service update {name} --group {group}=WEIGHT` gives it one"
+        )))
+    })
 }
 
 fn span_of(name: &str) -> Span {

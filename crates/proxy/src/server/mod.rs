@@ -263,6 +263,11 @@ impl Proxy {
         *self.0.phase.borrow() == Phase::Serving
     }
 
+    /// Whether a running proxy waits for this one to take over.
+    pub async fn is_successor(&self) -> bool {
+        self.0.state.lock().await.predecessor.is_some()
+    }
+
     /// Whether the process is ending.
     pub fn is_draining(&self) -> bool {
         *self.0.phase.borrow() == Phase::Draining

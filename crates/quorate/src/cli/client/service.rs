@@ -176,6 +176,8 @@ fn plain(text: &str) -> String {
 
 /// The lines of a table whose first `text_columns` are aligned left, and the others right.
 fn table<const N: usize>(head: [&str; N], text_columns: usize, rows: impl Iterator<Item = [String; N]>) -> Vec<String> {
+    const CELL_CHARS_MAX: usize = 300;
+    let rows = rows.map(|row| row.map(|cell| cell.chars().take(CELL_CHARS_MAX).collect()));
     let rows: Vec<_> = std::iter::once(head.map(String::from)).chain(rows).collect();
     let widths: [usize; N] =
         std::array::from_fn(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0));

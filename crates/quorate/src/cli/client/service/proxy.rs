@@ -58,8 +58,18 @@ pub async fn proxy(target: &Target, args: ProxyArgs) -> anyhow::Result<()> {
     settings.admin.get_or_insert(ListenAddress { ip: Some(Ipv4Addr::LOCALHOST.into()), port: 0 });
     let (follower, mut views) = Follower::start(target).await?;
     let proxy = Proxy::start(settings).await?;
+    let (catalog, unreadable) = views.borrow().mirror.catalog();
+    if let Some(problem) = unreadable.iter().find(|problem| !catalog.services.contains_key(&problem.service))
+        && proxy.is_successor().await
+    {
+        // The running proxy may serve the last settings that it could read, and this one would close their ports.
+        bail!("cannot take over, so the running proxy goes on: {}", super::plain(&problem.to_string()));
+    }
     let mut problems = BTreeSet::new();
     apply(&proxy, &mut views, &mut problems).await;
+    if proxy.is_draining() {
+        return Ok(()); // it was stopped before it took over
+    }
     if !proxy.is_serving() {
         bail!("cannot take over all services, so the running proxy goes on. Mend the problems above, and start again");
     }
