@@ -137,9 +137,9 @@ def pauses(nodes: Nodes) -> Iterator[str]:
     """Executions that call the store in a loop need the head of their shard all the time."""
     nodes.up()
     machine, longest = nodes.create("loop", loop(task("quorate:txn", Parameters={"Then": [{"Get": "key"}]}, ResultPath=None))), []
-    for round_ in range(ARGS.pauses):
+    for round_ in range(1 + ARGS.pauses):
         running = [nodes.begin(machine, f"{round_}-{at}") for at in range(6)]
-        time.sleep(0.3 if round_ else 2)  # in a shard's first two seconds, the swami waits 750 ms for a silent member
+        time.sleep(0.3)
         nodes.kill(round_ % nodes.nodes)
         killed = time.time()
         for execution in running:
@@ -152,7 +152,9 @@ def pauses(nodes: Nodes) -> Iterator[str]:
         nodes.start(round_ % nodes.nodes)
         nodes.wait(round_ % nodes.nodes)
         time.sleep(2)  # until it is back in all chains, so that the next kill is the only fault
-    yield f"executions go on after a kill; longest pause: median {statistics.median(longest):.2f} s, at most {max(longest):.2f} s"
+    young = longest.pop(0)  # in a shard's first two seconds, the swami waits 750 ms for a silent member
+    pause = f"median {statistics.median(longest):.2f} s, at most {max(longest):.2f} s; in a new shard {young:.2f} s"
+    yield f"executions go on after a kill; longest pause: {pause}"
 
 
 if __name__ == "__main__":
