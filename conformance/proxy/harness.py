@@ -67,15 +67,15 @@ def free_port() -> int:
     """A port that is free for TCP and UDP.
 
     Two proxies with SO_REUSEPORT would share a port without an error. So each port is claimed, until this process exits,
-    with an abstract Unix socket of its name, which other runs of these checks see.
+    with an abstract Unix socket of its name, which other runs of these checks see. It is not bound for a trial:
+    a child that another thread starts at that moment would hold the socket for a while.
     """
     for port in random.SystemRandom().sample(PORTS, 200):
+        if is_listening(port):
+            continue
         claim = socket.socket(socket.AF_UNIX)
         try:
             claim.bind(f"\0quorate-test-port-{port}")
-            for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                with socket.socket(type=kind) as trial:
-                    trial.bind((HOST, port))
         except OSError:
             claim.close()
             continue
