@@ -10,6 +10,7 @@ import contextlib
 import re
 import signal
 import socket
+import time
 
 import h2.errors
 import h2.events
@@ -254,6 +255,19 @@ def a_target_that_gives_up_on_a_slow_client_is_not_ejected(rig: Rig) -> None:
     assert client.status() == 502
     report = fetch(rig.admin, "/report").body
     assert re.findall(rb'"ejections": ?(\d+)', report) == [b"0"] and set(re.findall(rb'"errors": ?(\d+)', report)) == {b"0"}, report
+
+
+@rigged()
+def a_slow_client_does_not_make_its_target_look_slow(rig: Rig) -> None:
+    began = time.monotonic()
+    client, target = rig.begin(POST[:-1])
+    time.sleep(1)
+    client.send(b"i")
+    target.read(b"hi")
+    target.send(OK)
+    assert client.status() == 200
+    without_pause_us = (time.monotonic() - began - 0.5) * 1e6
+    assert 0 < max(map(int, re.findall(rb'"sum_us": ?(\d+)', fetch(rig.admin, "/report").body))) < without_pause_us
 
 
 # -- bodies ---------------------------------------------------------------------------------------------------------------

@@ -56,6 +56,14 @@ def a_target_that_hangs_or_talks_nonsense_is_down(binary: str) -> None:
                 until(reason, lambda reason=reason: reason in proxy.log())
 
 
+def a_tcp_service_is_checked_by_a_connection(binary: str) -> None:
+    port, own = free_port(), free_port()
+    with Proxy(binary, service("db", port, [f"{HOST}:{own}"], 'protocol = "tcp"\n' + health("fall = 1"))) as proxy:
+        until("the verdict", lambda: "refused" in proxy.log())
+        with TcpServer(read_all, own):
+            until("the recovery", lambda: "is up again" in proxy.log())
+
+
 def tcp_checks_can_use_another_port_and_end_with_their_setting(binary: str) -> None:
     port, other = free_port(), free_port()
     with Origin() as origin, Proxy(binary, service("web", port, [origin.address], health(f'kind = "tcp", port = {other}'))) as proxy:
@@ -153,6 +161,7 @@ if __name__ == "__main__":
         "proxy health",
         [
             http_checks_take_a_target_out_and_back, fewer_failures_than_fall_change_nothing, a_target_that_hangs_or_talks_nonsense_is_down,
+            a_tcp_service_is_checked_by_a_connection,
             tcp_checks_can_use_another_port_and_end_with_their_setting, checks_speak_http2_to_such_targets, grpc_checks_follow_the_health_service,
             hanging_targets_are_checked_128_at_a_time_and_hold_up_no_other_service, an_agent_drains_and_limits_its_target,
         ],

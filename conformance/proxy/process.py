@@ -112,6 +112,7 @@ def a_wrong_file_is_refused_with_its_line_and_a_remedy(binary: str) -> None:
     ]
     for text, place, remedy in cases:
         refused(attempt(binary, text, "--check"), "proxy.toml" + place, remedy)
+    refused(attempt(binary, web + '[proxy]\naccess_log = "nowhere/log"\n', "--check"), "access_log", "no folder")
 
 
 def wrong_flags_are_named(binary: str) -> None:

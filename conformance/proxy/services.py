@@ -148,6 +148,7 @@ def wrong_changes_are_refused_and_change_nothing(binary: str) -> None:
             ("service update web --limit 1 --if-revision 1", "Read it again"), ("service update web --file -", "is empty"),
             ("service update nothing --limit 1", "no service nothing"), ("service delete web", "remove the route"),
             ("service delete nothing", "no service nothing"), ("service show nothing", "no service nothing"),
+            ("service update web --unset helth", "helth"), ("service update web --unset queue.lenght_max", "lenght_max"),
             ("target add web [::1]:7402 --group canary", "has no weight"),
             ("target add web [::1]:7401", "exists already"), ("target add web 127.0.0.1", "port"),
             ("target add web 127.0.0.1:7402 --weight 10001", "too large"), ("target add nothing 127.0.0.1:7402", "no service nothing"),
@@ -316,6 +317,7 @@ def users_need_permission_for_the_keys(binary: str) -> None:
         cluster.refuses("proxy --user web:secret", "permission denied")
         for line in ("service update web --limit 1", "service list", "service delete web", "service create other"):
             cluster.refuses(f"{line} --user web:secret", "permission denied")
+        cluster.refuses(f"target register web {b.address} --user proxy:secret", "permission denied")
         cluster.proxy("--user", "proxy:secret")
         cluster.background(f"target register web {b.address} --user web:secret")
         until("the target", lambda: "b" in names(port))

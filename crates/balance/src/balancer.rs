@@ -455,7 +455,12 @@ impl Place {
         self.is_answered
     }
 
-    /// When the place was given.
+    /// Leaves time that was not the target's, such as a wait for the client, out of its latency.
+    pub fn excuse(&mut self, time: Duration) {
+        self.started = self.started.saturating_add(time);
+    }
+
+    /// When the place was given, plus the time that is excused.
     #[must_use]
     pub fn started(&self) -> Duration {
         self.started

@@ -1,7 +1,7 @@
 //! `quorate proxy` without a cluster: one service from flags, or any number from a file.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_services::{Catalog, ListenAddress, Policy, Problem, Protocol, ProxySettings, Service, Target, duration};
@@ -116,6 +116,12 @@ pub async fn run(options: Options) -> Result<(), Error> {
     let settings = options.over(of_file.clone());
     settings.check().map_err(|(key, why)| Error::configuration(format!("--{}: {why}", key.replace('_', "-"))))?;
     if options.check {
+        if let Some(folder) = settings.access_log.as_deref().and_then(Path::parent)
+            && !Path::new(".").join(folder).is_dir()
+        {
+            let why = format!("access_log: there is no folder {}. Create it, or choose another", folder.display());
+            return Err(Error::configuration(why));
+        }
         return match &source {
             Some(source) => check(&source.file.catalog).map_err(|problems| source.explain(&problems)),
             None => check(&options.catalog()).map_err(of_flags),

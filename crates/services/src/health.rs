@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::duration;
 use crate::text::{is_default, words};
+use crate::{Protocol, duration};
 
 /// The longest path, host or gRPC service of a check.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// An active health check.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, expecting = "a table like { path = \"/health\" }")]
 pub struct Health {
-    /// How to ask. Default: `http`.
-    pub kind: HealthKind,
+    /// How to ask. Default: `tcp` for a service of layer 4 unless a path or a host is given, or else `http`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub kind: Option<HealthKind>,
     /// The path of an HTTP check. Default: `/`.
     pub path: String,
     /// The `Host` of an HTTP or gRPC check. Default: `target_tls.server_name`, or the target's address.
@@ -43,7 +44,7 @@ impl Default for Health {
     fn default() -> Self {
         let (interval, timeout) = (Duration::from_secs(2), Duration::from_secs(2));
         Self {
-            kind: HealthKind::Http,
+            kind: None,
             path: "/".to_owned(),
             host: None,
             grpc_service: None,
@@ -57,6 +58,12 @@ impl Default for Health {
 }
 
 impl Health {
+    /// How to ask the targets of a service with this protocol.
+    pub fn kind_for(&self, protocol: Protocol) -> HealthKind {
+        let means_http = protocol.is_http() || self.path != "/" || self.host.is_some();
+        self.kind.unwrap_or(if means_http { HealthKind::Http } else { HealthKind::Tcp })
+    }
+
     pub(crate) fn check(&self) -> Result<(), String> {
         if self.interval.is_zero() || self.timeout.is_zero() || self.rise == 0 || self.fall == 0 {
             return Err("interval, timeout, rise and fall must be more than 0".to_owned());
@@ -65,6 +72,7 @@ impl Health {
             (1..=TEXT_BYTES_MAX).contains(&text.len())
                 && text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign))
         };
+        let kind = self.kind.unwrap_or(HealthKind::Http);
         let wrong = [
             (
                 !self.path.starts_with('/') || !is_made_of(&self.path, "-._~!$&'()*+,;=:@/?%"),
@@ -79,9 +87,9 @@ impl Health {
                 "grpc_service is too long: write at most 1024 bytes",
             ),
             (self.port == Some(0), "port must be more than 0"),
-            (self.path != "/" && self.kind != HealthKind::Http, "path needs kind = \"http\""),
-            (self.host.is_some() && self.kind == HealthKind::Tcp, "host has no effect with kind = \"tcp\": remove it"),
-            (self.grpc_service.is_some() && self.kind != HealthKind::Grpc, "grpc_service needs kind = \"grpc\""),
+            (self.path != "/" && kind != HealthKind::Http, "path needs kind = \"http\""),
+            (self.host.is_some() && kind == HealthKind::Tcp, "host has no effect with kind = \"tcp\": remove it"),
+            (self.grpc_service.is_some() && kind != HealthKind::Grpc, "grpc_service needs kind = \"grpc\""),
         ];
         wrong.into_iter().find(|(is_wrong, _)| *is_wrong).map_or(Ok(()), |(_, why)| Err(why.to_owned()))
     }

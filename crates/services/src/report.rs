@@ -142,6 +142,7 @@ pub struct Counts {
     /// Those that failed.
     pub errors: u64,
     /// Of those that did not fail, the time from the choice of the target to the head of its response, or to the connection.
+    /// Waits for the client's body do not count.
     pub latency: Histogram,
 }
 

@@ -144,6 +144,11 @@ pub struct Row {
 impl Row {
     /// The names of the columns.
     pub const HEADING: &str = "scenario balancers policy              p50 ms   p99 ms p99.9 ms  spread   errors";
+    /// What the table does not explain itself.
+    pub const LEGEND: &str =
+        "spread:            requests in flight on the busiest target, divided by those on the average one; 1 is even
+least-announced:   least-connections, where each target announces a weight that falls as its own queue grows
+least-no-ejection: least-connections without outlier ejection, as most balancers have it";
 }
 
 impl fmt::Display for Row {

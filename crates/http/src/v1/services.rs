@@ -30,6 +30,8 @@ use crate::service::Services;
 
 /// How often a change starts again because another one came between its read and its write.
 const ATTEMPTS_MAX: usize = 16;
+/// How deep the tables of settings go.
+const REMOVAL_DEPTH_MAX: usize = 2;
 
 /// Lists all services.
 pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Refused> {
@@ -190,6 +192,12 @@ async fn commit<F: Future<Output = Result<Plan, Refused>>>(
             let why = format!("one request changes at most {} targets: add or remove them in parts", ops_max - 1);
             return Err(Refused::bad_request(why));
         }
+        if wish.is_dry_run {
+            // Permissions are checked for both branches, also for one that cannot be taken.
+            let never = revision(&Bytes::from(SERVICES_PREFIX), Comparison::Less, 0);
+            let compare = txn.compare.iter().map(|own| Compare { span: own.span.clone(), ..never.clone() }).collect();
+            txn_of(services, &services.call(), Txn { compare, ..txn.clone() }).await?;
+        }
         if wish.is_dry_run || txn.success.is_empty() {
             return Ok(response(StatusCode::OK, JSON, json(&Changed { revision: read_at.0, changed: false })));
         }
@@ -223,6 +231,13 @@ async fn plan_service(services: &Services, name: &str, wish: &Wish) -> Result<Pl
 fn writes_of(name: &str, wish: &Wish, value: Value, keys: &Keys) -> Result<(Service, Vec<Op>), Refused> {
     let not_understood = |error| Refused::bad_request(format!("the settings are not understood: {error}"));
     let mut service: Service = serde_json::from_value(value).map_err(not_understood)?;
+    // What is stored may have keys of a later release, and those can be removed.
+    if keys.get(&settings_key(name)).is_none_or(|kv| serde_json::from_slice::<Service>(&kv.value).is_ok()) {
+        let errors = removals(&wish.fields, 1)
+            .into_iter()
+            .filter_map(|removal| serde_json::from_value::<Service>(removal).err());
+        errors.filter(|error| error.to_string().starts_with("unknown field")).map(not_understood).try_for_each(Err)?;
+    }
     let settings = json(&Service { targets: Vec::new(), ..service.clone() });
     if settings.len() > SETTINGS_BYTES_MAX {
         let why = format!("the settings are longer than {SETTINGS_BYTES_MAX} bytes: divide the routes among services");
@@ -253,6 +268,19 @@ fn writes_of(name: &str, wish: &Wish, value: Value, keys: &Keys) -> Result<(Serv
     }
     check(name, &service)?;
     Ok((service, writes))
+}
+
+/// A patch for each key that `fields` removes.
+fn removals(fields: &Map<String, Value>, depth: usize) -> Vec<Value> {
+    let within = |value: &Value| match value {
+        Value::Null => vec![Value::Null],
+        Value::Object(inner) if depth < REMOVAL_DEPTH_MAX => removals(inner, depth + 1),
+        _ => Vec::new(),
+    };
+    fields
+        .iter()
+        .flat_map(|(key, value)| within(value).into_iter().map(move |inner| serde_json::json!({ key: inner })))
+        .collect()
 }
 
 fn targets_in<'k>(name: &str, keys: &'k Keys) -> impl Iterator<Item = (&'k str, &'k KeyValue)> + use<'k> {

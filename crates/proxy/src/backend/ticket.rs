@@ -1,6 +1,7 @@
 //! One request or connection in flight. However it ends, dropping its ticket frees its place.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_balance::{Outcome, Place};
 
@@ -23,6 +24,11 @@ impl Ticket {
     /// Where the request goes.
     pub fn target(&self) -> &Arc<Target> {
         &self.target
+    }
+
+    /// See [`Place::excuse`].
+    pub fn excuse(&mut self, time: Duration) {
+        self.place.iter_mut().for_each(|place| place.excuse(time));
     }
 
     /// The head of the response has arrived, the connection is made, or the attempt has failed. Only the first call counts.

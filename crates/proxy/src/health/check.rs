@@ -3,7 +3,7 @@
 //! The first check decides alone, so a new target is used, or avoided, at once. After that it takes `fall` failures or `rise` successes
 //! in a row to change the verdict, so a single lost packet does not.
 
-use quorate_services::Health as Check;
+use quorate_services::{Health as Check, HealthKind};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -11,11 +11,11 @@ use super::probe::probe;
 use super::{Subject, pauses};
 use crate::backend::Health;
 
-pub(super) async fn run(subject: Subject, check: Check) {
+pub(super) async fn run(subject: Subject, check: Check, kind: HealthKind) {
     let (Subject { service, target, dialer, .. }, mut streak) = (&subject, Streak::default());
     for pause in pauses(check.interval) {
         let turn = subject.turn().await;
-        let result = probe(&check, dialer, &target.address).await;
+        let result = probe(&check, kind, dialer, &target.address).await;
         drop(turn);
         let seen = if result.is_ok() { Health::Up } else { Health::Down };
         let verdict = target.health();

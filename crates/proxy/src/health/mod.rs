@@ -95,7 +95,7 @@ impl Watches {
         let (old, new) = (&before.service, &served.service);
         let is_same_way = before.dialer.id() == served.dialer.id() && old.timeouts.connect == new.timeouts.connect;
         let (mut checks, mut agents) = (std::mem::take(&mut self.checks), std::mem::take(&mut self.agents));
-        checks.retain(|_, _| is_same_way && old.health == new.health);
+        checks.retain(|_, _| is_same_way && old.health == new.health && old.protocol == new.protocol);
         agents.retain(|_, _| old.agent == new.agent);
         for target in targets {
             let subject = || Subject {
@@ -104,7 +104,9 @@ impl Watches {
                 dialer: served.dialer.clone(),
                 turns: Arc::clone(&self.turns),
             };
-            let start_check = |health: &Health| JoinSet::from_iter([check::run(subject(), health.clone())]);
+            let start_check = |health: &Health| {
+                JoinSet::from_iter([check::run(subject(), health.clone(), health.kind_for(new.protocol))])
+            };
             let start_agent = |agent: Agent| JoinSet::from_iter([agent::run(subject(), agent)]);
             let check = checks.remove(&target.id).or_else(|| new.health.as_ref().map(start_check));
             let agent = agents.remove(&target.id).or_else(|| new.agent.map(start_agent));

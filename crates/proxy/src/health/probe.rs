@@ -33,15 +33,15 @@ const SERVING: i32 = 1;
 type Verdict<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Checks the target at `address` within the check's timeout, and says why it failed.
-pub(super) async fn probe(check: &Health, dialer: &Dialer, address: &str) -> Result<(), String> {
-    match timeout(check.timeout, Box::pin(ask(check, dialer, address))).await {
+pub(super) async fn probe(check: &Health, kind: HealthKind, dialer: &Dialer, address: &str) -> Result<(), String> {
+    match timeout(check.timeout, Box::pin(ask(check, kind, dialer, address))).await {
         Ok(verdict) => verdict.map_err(|error| error.to_string()),
         Err(_) => Err(format!("no answer within {}", quorate_services::duration::format(check.timeout))),
     }
 }
 
-async fn ask(check: &Health, dialer: &Dialer, address: &str) -> Verdict {
-    let speaks = match (check.kind, check.port) {
+async fn ask(check: &Health, kind: HealthKind, dialer: &Dialer, address: &str) -> Verdict {
+    let speaks = match (kind, check.port) {
         (HealthKind::Grpc, _) => Some(TargetProtocol::Http2),
         (HealthKind::Http, None) => dialer.speaks().or(Some(TargetProtocol::Http1)),
         (HealthKind::Tcp, _) | (HealthKind::Http, Some(_)) => None,
@@ -51,13 +51,13 @@ async fn ask(check: &Health, dialer: &Dialer, address: &str) -> Verdict {
         None => dialer.open(address, None, speaks).await?,
     };
     let host = check.host.as_deref().or(dialer.server_name()).unwrap_or(address);
-    match (check.kind, speaks) {
+    match (kind, speaks) {
         (HealthKind::Tcp, _) => {
             let _ = stream.shutdown().await; // the target may have closed first
             Ok(())
         }
         (HealthKind::Http, None | Some(TargetProtocol::Http1)) => judge(http1_status(stream, host, &check.path).await?),
-        _ => over_http2(stream, host, check).await,
+        _ => over_http2(stream, host, check, kind).await,
     }
 }
 
@@ -94,7 +94,7 @@ fn final_status(mut answer: &[u8]) -> Result<Option<u16>, httparse::Error> {
     }
 }
 
-async fn over_http2(stream: Stream, host: &str, check: &Health) -> Verdict {
+async fn over_http2(stream: Stream, host: &str, check: &Health, kind: HealthKind) -> Verdict {
     let scheme = if stream.is_tls() { "https" } else { "http" };
     let mut builder = h2::client::Builder::new();
     builder.enable_push(false).max_header_list_size(ANSWER_BYTES_MAX as u32);
@@ -102,7 +102,7 @@ async fn over_http2(stream: Stream, host: &str, check: &Health) -> Verdict {
     let exchange = async {
         let mut sender = sender.ready().await?;
         let request = Request::builder().header("user-agent", USER_AGENT);
-        if check.kind == HealthKind::Http {
+        if kind == HealthKind::Http {
             let request = request.uri(format!("{scheme}://{host}{}", check.path)).body(())?;
             return judge(sender.send_request(request, true)?.0.await?.status().as_u16());
         }

@@ -114,6 +114,7 @@ async fn forward(
         }
         let failure = match exchange(&Attempt { session, served, target: ticket.target(), head, body }).await {
             Ok((mut parts, exchange)) => {
+                ticket.excuse(body.waited());
                 on_response(&mut parts, &mut ticket);
                 if let Some(name) = new_cookie {
                     set_cookie(&mut parts.headers, name, &ticket.target().group, session);

@@ -6,11 +6,13 @@
 use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame};
 use hyper::body::Incoming;
+use tokio::time::Instant;
 
 use super::target::Failure;
 use super::{headers, pipe, validate};
@@ -20,7 +22,7 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 /// In how many pieces. Each may hold on to a whole read buffer.
 const KEPT_PIECES_MAX: usize = 16;
 /// How long a GET waits to learn whether it has a body.
-const LOOK_AHEAD_MAX: std::time::Duration = std::time::Duration::from_millis(20);
+const LOOK_AHEAD_MAX: Duration = Duration::from_millis(20);
 
 /// A handle on the body. The client's connection has one, and so has the exchange with the target.
 #[derive(Clone)]
@@ -36,6 +38,9 @@ struct Upload {
     received_bytes: u64,
     is_wanted: bool,
     is_complete: bool,
+    /// For how long the current exchange has waited for the client, and since when it waits now.
+    waited: Duration,
+    waits_since: Option<Instant>,
 }
 
 enum Source {
@@ -66,6 +71,8 @@ impl RequestBody {
             received_bytes: 0,
             is_wanted: false,
             is_complete: false,
+            waited: Duration::ZERO,
+            waits_since: None,
         };
         Self(Some(Rc::new(RefCell::new(upload))))
     }
@@ -94,6 +101,12 @@ impl RequestBody {
         self.0.as_ref().is_none_or(|upload| upload.borrow().is_complete)
     }
 
+    /// For how long the current exchange has waited for the client. A wait that goes on does not count, since a target that answers in
+    /// the middle of it did not need the rest.
+    pub fn waited(&self) -> Duration {
+        self.0.as_ref().map_or(Duration::ZERO, |upload| upload.borrow().waited)
+    }
+
     /// Whether any of the body has been read from the client.
     pub fn is_consumed(&self) -> bool {
         self.0.as_ref().is_some_and(|upload| upload.borrow().kept.as_ref().is_none_or(|kept| !kept.is_empty()))
@@ -116,7 +129,7 @@ impl RequestBody {
     pub fn rewind(&self) -> bool {
         let Some(upload) = &self.0 else { return true };
         let mut upload = upload.borrow_mut();
-        upload.taken = 0;
+        (upload.taken, upload.waited, upload.waits_since) = (0, Duration::ZERO, None);
         upload.kept.is_some()
     }
 }
@@ -145,9 +158,18 @@ impl Upload {
             return Poll::Ready(None);
         }
         let (frame, is_last) = match &mut self.source {
-            Source::Http1(body) => (ready!(Pin::new(&mut *body).poll_frame(cx)).transpose().ok(), body.is_end_stream()),
-            Source::Http2(body) => (ready!(pipe::poll_receive(body, cx)).transpose().ok(), body.is_end_stream()),
+            Source::Http1(body) => {
+                (Pin::new(&mut *body).poll_frame(cx).map(|frame| frame.transpose().ok()), body.is_end_stream())
+            }
+            Source::Http2(body) => {
+                (pipe::poll_receive(body, cx).map(|frame| frame.transpose().ok()), body.is_end_stream())
+            }
         };
+        let Poll::Ready(frame) = frame else {
+            self.waits_since.get_or_insert_with(Instant::now);
+            return Poll::Pending;
+        };
+        self.waited += self.waits_since.take().map_or(Duration::ZERO, |since| since.elapsed());
         let Some(mut frame) = frame else {
             self.kept = None;
             return Poll::Ready(Some(Err(Failure::RequestBody)));

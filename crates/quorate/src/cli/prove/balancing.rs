@@ -75,6 +75,9 @@ pub fn simulate_balancing(args: &BalancingArgs, output: Output) -> anyhow::Resul
         }
         rows.push(row);
     }
+    if output == Output::Text {
+        say!("\n{}", Row::LEGEND);
+    }
     let Some(path) = &args.plot else { return Ok(()) };
     std::fs::write(path, Plot(&rows).to_string()).with_context(|| format!("cannot write {}", path.display()))
 }
