@@ -290,7 +290,7 @@ def figures_add_up_over_proxies_and_a_bad_canary_is_worse(binary: str) -> None:
         text = service("web", other, []).replace("[]", f'[{{ address = "{canary.address}", group = "canary" }}]') + "groups = { default = 0, canary = 1 }"
         cluster.enter_context(Proxy(binary, text + "\noutliers.errors = 0", "--admin", f"{HOST}:{admin}"))
         cluster.do("put quorate/proxies/other", json.dumps({"host": socket.gethostname(), "admin": f"{HOST}:{admin}", "token": ""}))
-        watch = cluster.background("service show web --watch --over 200ms --output json")
+        watch = cluster.background("service show web --watch --over 200ms --baseline default --output json")
 
         def last() -> Any:
             lines = watch.log().split("\n")[:-1]
