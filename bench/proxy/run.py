@@ -173,9 +173,9 @@ class Bench:
                     clients += open_idle(stack, setup.port, min(OPENED_AT_ONCE, count - len(clients)))
                 time.sleep(2)
                 after, resident = server.memory_bytes("Pss"), server.memory_bytes()
-                sizes = [short(size / 1e6) for size in (resident, before, after)]
+                sizes = [short(size / 1e6) for size in (resident, server.memory_bytes("Anonymous"), before, after)]
                 rows.append([NAMES[name], *sizes, f"{(after - before) / count:,.0f}", f"{sum(map(is_open, clients)):,}"])
-        heads = ["proxy", "resident, MB", "PSS before, MB", "PSS, MB", "bytes for a connection", "still open"]
+        heads = ["proxy", "resident, MB", "of that not from files, MB", "PSS before, MB", "PSS, MB", "bytes for a connection", "still open"]
         return f"Memory 2 s after {count:,} connections have made one request each, without the kernel's for sockets:\n\n{table(heads, rows)}"
 
     # -- a target that fails fast -----------------------------------------------------------------------------------------
