@@ -35,6 +35,14 @@ pub enum Service {
     Coordinator,
     /// A participant of a two-phase commit.
     Participant,
+    /// Takes the packets of clients into JLB.
+    Ingress,
+    /// Knows which host has a flow.
+    Tracker,
+    /// Accepts flows for its host.
+    HostAgent,
+    /// Sends the replies of hosts to clients.
+    Egress,
 }
 
 /// The address of a process: its node, its service, and its shard.
@@ -143,6 +151,10 @@ impl fmt::Display for Pid {
             Service::Storage => "storage",
             Service::Coordinator => "coordinator",
             Service::Participant => "participant",
+            Service::Ingress => "ingress",
+            Service::Tracker => "tracker",
+            Service::HostAgent => "host",
+            Service::Egress => "egress",
         };
         write!(f, "{service}{}", self.node.0)?;
         if self.shard > 0 {
@@ -170,6 +182,10 @@ impl Wire for Service {
         10 => Storage,
         11 => Coordinator,
         12 => Participant,
+        13 => Ingress,
+        14 => Tracker,
+        15 => HostAgent,
+        16 => Egress,
     }
 }
 

@@ -8,6 +8,7 @@ pub mod abd;
 pub mod alf;
 pub mod chain;
 pub mod gossip;
+pub mod jlb;
 mod message;
 pub mod operation;
 pub mod part;

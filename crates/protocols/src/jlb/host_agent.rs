@@ -1,0 +1,281 @@
+//! The host agent: accepts flows while its host has room, and is the truth about which flows the host has.
+//!
+//! An accepted flow is first only *reserved*, because the answer may be lost and another host may accept it too. It *opens* when an
+//! ingress shows the ballot. Open flows outlive the process, since their sockets do.
+
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use quorate_model::{Context, Event, NodeId, Pid, Process, Service};
+
+use super::audit::{Pages, after};
+use super::{
+    Ballot, Fleet, Flow, FlowDirectory, LocalMessage, Message, Mutant, Options, PAGE_FLOWS_MAX, Packet, PeerMessage,
+    Record, Rendezvous, Stage, Timer, exactly, output, pid, send,
+};
+use crate::gossip::Roles;
+
+/// How long a reservation waits for its first packet.
+const RESERVED_FOR: Duration = Duration::from_secs(1);
+/// How many flows are looked at for one page of a recall.
+const SCANNED_FLOWS_MAX: usize = 512;
+
+/// The host agent.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct HostAgent<D = Rendezvous> {
+    epoch: u64,
+    directory: D,
+    options: Options,
+    fleet: Arc<Fleet>,
+    /// The first revision that it saw itself in. Until then it accepts nothing.
+    joined: Option<u64>,
+    /// Offers from earlier revisions are refused.
+    fence: u64,
+    /// The greatest ballot of each tracker.
+    latest: BTreeMap<NodeId, Ballot>,
+    reserved: BTreeMap<Flow, Decision>,
+    /// The keys are durable.
+    open: BTreeMap<Flow, Open>,
+    ending_count: usize,
+}
+
+/// The offer that brought a flow to its host.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Decision {
+    /// Who made the offer.
+    pub tracker: NodeId,
+    /// The name of the offer.
+    pub ballot: Ballot,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+struct Open {
+    /// `None` for a flow of an earlier epoch.
+    decision: Option<Decision>,
+    /// The last ingress that has asked for the flow.
+    ingress: Option<NodeId>,
+    /// The client has finished, so the flow is no load any more.
+    is_ending: bool,
+}
+
+impl<D: FlowDirectory> HostAgent<D> {
+    /// An agent that knows no fleet yet. `epoch` must differ from that of each earlier start on this machine.
+    pub fn new(epoch: u64, directory: D, options: Options) -> Self {
+        let (fleet, latest, reserved, open) = Default::default();
+        Self { epoch, directory, options, fleet, joined: None, fence: 0, latest, reserved, open, ending_count: 0 }
+    }
+
+    /// How many flows are reserved, or open and not ending.
+    pub fn load(&self) -> u32 {
+        (self.reserved.len() + self.open.len() - self.ending_count) as u32
+    }
+
+    /// How many flows are open.
+    pub fn open_count(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Whether it has neither reserved nor open flows.
+    pub fn is_empty(&self) -> bool {
+        self.reserved.is_empty() && self.open.is_empty()
+    }
+
+    /// What brought an open flow here, if that was in this epoch.
+    pub fn decision(&self, flow: &Flow) -> Option<Decision> {
+        self.open.get(flow)?.decision
+    }
+
+    /// Whether it would reject even a last offer.
+    pub fn is_full(&self) -> bool {
+        self.reserved.len() + self.open.len() >= self.options.flows_max as usize
+    }
+
+    /// A flow of an earlier epoch gets a ballot above all that were made before this epoch, and below all later ones.
+    fn ballot_of(&self, open: &Open) -> Ballot {
+        open.decision.map_or(Ballot { revision: self.joined.unwrap_or(0), sequence: 0 }, |decision| decision.ballot)
+    }
+
+    fn on_fleet(&mut self, fleet: Arc<Fleet>, cx: &mut Context<'_, Self>) {
+        if self.joined.is_none() && fleet.epoch_of(cx.me.node, Roles::HOST_AGENT) == Some(self.epoch) {
+            // No earlier epoch has promised a later revision than this.
+            (self.joined, self.fence) = (Some(fleet.revision()), fleet.revision());
+        }
+        self.fleet = fleet;
+    }
+
+    fn on_offer(&mut self, flow: Flow, offer: Decision, is_last: bool, cx: &mut Context<'_, Self>) {
+        let Decision { tracker, ballot } = offer;
+        let latest = self.latest.entry(tracker).or_default();
+        // (1) A ballot is accepted once, so a placement that has ended never comes back.
+        let is_new = ballot > *latest || self.options.breaks(Mutant::AcceptsTwice);
+        *latest = ballot.max(*latest);
+        let is_current = (ballot.revision >= self.fence || self.options.breaks(Mutant::AcceptsOldOffers))
+            && self.reserved.get(&flow).is_none_or(|reserved| reserved.ballot < ballot);
+        let is_able = self.joined.is_some() && self.reserved.len() + self.open.len() < self.options.room_for(&flow);
+        if !(is_new && is_current && is_able && (is_last || self.load() < self.options.limit)) {
+            let load = is_able.then(|| self.load());
+            return send(cx, Service::Tracker, tracker, PeerMessage::Rejected { flow, ballot, load });
+        }
+        if let Some(open) = self.open.get_mut(&flow) {
+            open.decision = open.decision.filter(|decision| decision.ballot > ballot).or(Some(offer));
+        } else {
+            self.reserved.insert(flow, offer);
+            cx.set(Timer::Flow(flow), exactly(RESERVED_FOR));
+        }
+        send(cx, Service::Tracker, tracker, PeerMessage::Accepted(flow, ballot));
+    }
+
+    fn on_deliver(&mut self, ingress: NodeId, packet: Packet, ballot: Option<Ballot>, cx: &mut Context<'_, Self>) {
+        let flow = packet.flow;
+        let decision = self.reserved.get(&flow).copied().filter(|reserved| Some(reserved.ballot) == ballot);
+        if decision.is_some() || self.options.breaks(Mutant::OpensAnything) {
+            self.reserved.remove(&flow);
+            cx.stop(Timer::Flow(flow));
+            cx.append(self, Record::Added(flow, cx.me.node));
+        }
+        match (self.open.get_mut(&flow), ballot) {
+            (Some(open), _) => (open.decision, open.ingress) = (decision.or(open.decision), Some(ingress)),
+            (None, Some(ballot)) => self.announce([(flow, ballot, None)], cx),
+            (None, None) => {}
+        }
+        self.on_forward(ingress, packet, cx);
+    }
+
+    fn on_forward(&mut self, ingress: NodeId, packet: Packet, cx: &mut Context<'_, Self>) {
+        let Some(open) = self.open.get_mut(&packet.flow) else {
+            return send(cx, Service::Ingress, ingress, PeerMessage::Returned(packet));
+        };
+        // A client may use the port again before the host has noticed that the last socket is gone.
+        let is_ending = packet.stage == Stage::Ends || (open.is_ending && !packet.stage.opens());
+        self.ending_count = self.ending_count + usize::from(is_ending) - usize::from(open.is_ending);
+        open.is_ending = is_ending;
+        output(cx, LocalMessage::Request(packet));
+    }
+
+    fn on_reply(&self, packet: Packet, cx: &mut Context<'_, Self>) {
+        match self.fleet.egresses() {
+            egresses if egresses.is_empty() || egresses.contains(&cx.me.node) => {
+                output(cx, LocalMessage::Reply(packet))
+            }
+            egresses => {
+                let egress = egresses[(packet.flow.digest() % egresses.len() as u64) as usize];
+                send(cx, Service::Egress, egress, PeerMessage::Reply(packet));
+            }
+        }
+    }
+
+    fn on_close(&mut self, flows: Vec<Flow>, cx: &mut Context<'_, Self>) {
+        let mut closed = Vec::new();
+        for flow in flows {
+            let Some(open) = self.open.get(&flow) else { continue };
+            closed.push((flow, self.ballot_of(open), open.ingress));
+            cx.append(self, Record::Removed(flow));
+        }
+        self.announce(closed, cx);
+    }
+
+    fn announce(&self, closed: impl IntoIterator<Item = (Flow, Ballot, Option<NodeId>)>, cx: &mut Context<'_, Self>) {
+        let mut pages = Pages::default();
+        for (flow, ballot, ingress) in closed {
+            ingress.into_iter().for_each(|ingress| pages.add(pid(Service::Ingress, ingress), flow, ballot));
+            if let Some(trackers) = self.directory.locate(&flow, self.fleet.trackers()) {
+                let other = (trackers.secondary != trackers.primary).then_some(trackers.secondary);
+                for tracker in other.into_iter().chain([trackers.primary]) {
+                    pages.add(pid(Service::Tracker, tracker), flow, ballot);
+                }
+            }
+        }
+        pages.send(PeerMessage::Closed, cx);
+    }
+
+    fn on_audit(&self, from: Pid, flows: Vec<(Flow, Ballot)>, cx: &mut Context<'_, Self>) {
+        let mut pages = Pages::default();
+        for (flow, ballot) in flows {
+            if !self.open.contains_key(&flow) && self.reserved.get(&flow).is_none_or(|it| it.ballot != ballot) {
+                pages.add(from, flow, ballot);
+            }
+        }
+        pages.send(PeerMessage::Closed, cx);
+    }
+
+    fn on_recall(
+        &mut self,
+        tracker: NodeId,
+        revision: u64,
+        trackers: &[NodeId],
+        start: Option<Flow>,
+        cx: &mut Context<'_, Self>,
+    ) {
+        if revision > self.fence {
+            // (3) The pages show only open flows, so no older reservation may open behind them.
+            self.fence = revision;
+            self.latest.retain(|_, ballot| ballot.revision >= revision);
+            let keeps = self.options.breaks(Mutant::KeepsReservations);
+            self.reserved.retain(|_, reserved| keeps || reserved.ballot.revision >= revision);
+        }
+        let (mut flows, mut next) = (Vec::new(), None);
+        for (at, (flow, open)) in self.open.range(after(start)).enumerate() {
+            if self.directory.locate(flow, trackers).is_some_and(|both| both.include(tracker)) {
+                flows.push((*flow, self.ballot_of(open)));
+            }
+            if flows.len() == PAGE_FLOWS_MAX || at == SCANNED_FLOWS_MAX {
+                next = Some(*flow);
+                break;
+            }
+        }
+        send(cx, Service::Tracker, tracker, PeerMessage::Recalled { revision, after: start, flows, next });
+    }
+
+    fn on_peer(&mut self, from: Pid, message: PeerMessage, cx: &mut Context<'_, Self>) {
+        match message {
+            PeerMessage::Forward(packet) => self.on_forward(from.node, packet, cx),
+            PeerMessage::Deliver(packet, ballot) => self.on_deliver(from.node, packet, ballot, cx),
+            PeerMessage::Offer { flow, ballot, is_last } => {
+                self.on_offer(flow, Decision { tracker: from.node, ballot }, is_last, cx);
+            }
+            PeerMessage::Audit(flows) => self.on_audit(from, flows, cx),
+            PeerMessage::Recall { revision, trackers, after } if self.joined.is_some() => {
+                self.on_recall(from.node, revision, &trackers, after, cx);
+            }
+            _ => {} // too early, or meant for another role
+        }
+    }
+}
+
+impl<D: FlowDirectory> Process for HostAgent<D> {
+    type Message = Message;
+    type Timer = Timer;
+    type Record = Record;
+
+    fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
+        match event {
+            Event::Message { from, message: Message::Peer(message) } => self.on_peer(from, message, cx),
+            Event::Message { message: Message::Local(message), .. } => match message {
+                LocalMessage::Fleet(fleet) if fleet.revision() > self.fleet.revision() => self.on_fleet(fleet, cx),
+                LocalMessage::Reply(packet) => self.on_reply(packet, cx),
+                LocalMessage::Close(flows) => self.on_close(flows, cx),
+                _ => {} // an old fleet, or meant for another role
+            },
+            Event::Alarm(Timer::Flow(flow)) => {
+                let expired = self.reserved.remove(&flow);
+                self.announce(expired.map(|reserved| (flow, reserved.ballot, None)), cx);
+            }
+            _ => {} // the start; it sets no other alarms
+        }
+    }
+
+    fn replay(&mut self, record: Record) {
+        match record {
+            Record::Added(flow, _) => _ = self.open.entry(flow).or_default(),
+            Record::Removed(flow) => {
+                self.ending_count -= usize::from(self.open.remove(&flow).is_some_and(|open| open.is_ending));
+            }
+        }
+    }
+
+    fn compact(&self) -> impl Iterator<Item = Record> {
+        self.open.keys().map(|flow| Record::Added(*flow, NodeId::default()))
+    }
+}

@@ -1,0 +1,124 @@
+//! The messages of JLB as bytes.
+
+use alloc::vec::Vec;
+use core::net::IpAddr;
+
+use quorate_model::{DecodeError, Reader, Wire, decode_count, wire_enum, wire_struct};
+
+use super::{Ballot, Fleet, Flow, Machine, Packet, PeerMessage, Placement, ServiceAddress, Stage, Transport};
+use crate::gossip::Roles;
+
+impl Wire for ServiceAddress {
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_address(self.ip, self.port, out);
+        self.transport.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let (ip, port) = take_address(input)?;
+        Ok(Self { ip, port, transport: Transport::decode(input)? })
+    }
+}
+
+impl Wire for Flow {
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_address(self.client, self.client_port, out);
+        self.service.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let (client, client_port) = take_address(input)?;
+        let service = ServiceAddress::decode(input)?;
+        if client.is_ipv4() != service.ip.is_ipv4() {
+            return Err(DecodeError::Malformed("flow"));
+        }
+        Ok(Self { client, client_port, service })
+    }
+}
+
+fn put_address(ip: IpAddr, port: u16, out: &mut Vec<u8>) {
+    match ip {
+        IpAddr::V4(ip) => out.extend([4].into_iter().chain(ip.octets())),
+        IpAddr::V6(ip) => out.extend([6].into_iter().chain(ip.octets())),
+    }
+    out.extend(port.to_le_bytes());
+}
+
+fn take_address(input: &mut Reader) -> Result<(IpAddr, u16), DecodeError> {
+    let ip = match input.byte()? {
+        4 => IpAddr::from(take::<4>(input)?),
+        6 => IpAddr::from(take::<16>(input)?),
+        other => return Err(DecodeError::Unknown { what: "address family", value: other.into() }),
+    };
+    Ok((ip, u16::from_le_bytes(take(input)?)))
+}
+
+fn take<const COUNT: usize>(input: &mut Reader) -> Result<[u8; COUNT], DecodeError> {
+    input.take(COUNT)?[..].try_into().map_err(|_| DecodeError::Short)
+}
+
+impl Wire for Machine {
+    fn encode(&self, out: &mut Vec<u8>) {
+        (self.epoch, self.roles.0).encode(out);
+        self.services.encode(out);
+        self.is_draining.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let (epoch, roles) = Wire::decode(input)?;
+        Ok(Self { epoch, roles: Roles(roles), services: Wire::decode(input)?, is_draining: Wire::decode(input)? })
+    }
+}
+
+impl Wire for Fleet {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.revision().encode(out);
+        self.machines().encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self::new(decode_count(input)?, Wire::decode(input)?))
+    }
+}
+
+impl Wire for Transport {
+    wire_enum! { "transport", 6 => Tcp, 17 => Udp, }
+}
+
+impl Wire for Stage {
+    wire_enum! { "stage of a flow", 1 => Opens, 2 => Migrates(host), 3 => Continues, 4 => Ends, }
+}
+
+impl Wire for Packet {
+    wire_struct!(flow, stage, returns, bytes);
+}
+
+impl Wire for Ballot {
+    wire_struct!(revision, sequence);
+}
+
+impl Wire for Placement {
+    wire_struct!(host, ballot);
+}
+
+impl Wire for PeerMessage {
+    wire_enum! { "message of JLB",
+        1 => Forward(packet),
+        2 => Reply(packet),
+        3 => Find(flow, stage),
+        4 => Found { flow, host, ballot, is_new },
+        5 => NotFound(flow),
+        6 => Refused(flow),
+        7 => Place { revision, flow, stage, ingress, is_informed },
+        8 => Placed { revision, flow, placement, ingress },
+        9 => Offer { flow, ballot, is_last },
+        10 => Accepted(flow, ballot),
+        11 => Rejected { flow, ballot, load },
+        12 => Deliver(packet, ballot),
+        13 => Returned(packet),
+        14 => Audit(flows),
+        15 => Closed(flows),
+        16 => Recall { revision, trackers, after },
+        17 => Recalled { revision, after, flows, next },
+    }
+}
