@@ -20,6 +20,7 @@ mod gossip_fuzz;
 mod gossip_scenarios;
 mod gossip_simulate;
 mod gossip_spread;
+mod jlb;
 mod linearizable;
 mod paxos_costs;
 mod paxos_explore;

@@ -58,6 +58,7 @@ fn every_protocol_holds_with_its_default_settings() {
         moves: holds: 14261 states, 54677 transitions, depth 23
         swami: holds: 98327 states, 516339 transitions, depth 25
         cluster: holds: 239569 states, 428973 transitions, depth 73
+        jlb: holds: 15263 states, 31830 transitions, depth 33
     "#]]
     .assert_eq(&verdicts);
 }

@@ -12,6 +12,7 @@ mod cluster_claims;
 pub mod cluster_part;
 pub mod gossip;
 pub mod gossip_crowd;
+pub mod jlb;
 mod lists;
 mod paxos_claims;
 pub mod paxos_log;
@@ -36,6 +37,7 @@ explorable!(
     chain_moves::Part,
     cluster_part::Part,
     gossip::Mortal,
+    jlb::JlbRole,
     paxos_log::LogRole,
     paxos_register::RegisterRole,
     push_pull::Hosted,
@@ -49,6 +51,7 @@ simulated!(
     chain_moves::Part,
     cluster_part::Part,
     gossip::Mortal,
+    jlb::JlbRole,
     paxos_log::RoleWithStorage,
     paxos_log::LogRole,
     paxos_register::RegisterRole,

@@ -12,7 +12,7 @@ use quorate_protocols::paxos::log::Lease;
 use super::Settings;
 use super::instance::{COPIES, CRASHES, Instance, LOSSES, Small};
 use crate::casts::{
-    abd, alf, chain, chain_moves, cluster, gossip, paxos_log, paxos_register, push_pull as store, swami,
+    abd, alf, chain, chain_moves, cluster, gossip, jlb, paxos_log, paxos_register, push_pull as store, swami,
     two_phase_commit as commit,
 };
 use crate::explore::{Clocks, Faults};
@@ -153,4 +153,17 @@ pub(super) fn cluster(settings: &Settings) -> Box<dyn Instance> {
     let alarms = u16::try_from(settings.get("alarms")).expect("the range of the setting ends before");
     let faults = settings.faults().alarms_max(alarms).same_max(1);
     Box::new(Small::new(cluster::tiny(settings.get("nodes")), faults))
+}
+
+pub(super) fn jlb(settings: &Settings) -> Box<dyn Instance> {
+    let usual = jlb::Shape::default();
+    let shape = jlb::Shape {
+        second: usual.second.filter(|_| settings.get("packets") > 1),
+        limit: if settings.is_on("full") { 0 } else { usual.limit },
+        evicts: settings.is_on("evict"),
+        // Nothing polls here, so a lost fleet would never be replaced.
+        frees: settings.get(LOSSES) == 0 || (settings.get(CRASHES) == 0 && !settings.is_on("evict")),
+        ..usual
+    };
+    Box::new(Small::new(jlb::cast(&shape), settings.faults().slow_disk(false).crash_only(jlb::mortals())))
 }

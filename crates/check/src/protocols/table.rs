@@ -4,8 +4,8 @@ use super::instance::{COPIES, CRASHES, LOSSES, Setting};
 use super::simulation::{Drawn, Simulation};
 use super::{Protocol, SmallInstance, instances};
 use crate::casts::{
-    abd, alf, chain, chain_moves, cluster, gossip, paxos_log, paxos_register, paxos_store, push_pull, store, swami,
-    two_phase_commit,
+    abd, alf, chain, chain_moves, cluster, gossip, jlb, paxos_log, paxos_register, paxos_store, push_pull, store,
+    swami, two_phase_commit,
 };
 use crate::simulate::{Bounds, Severity};
 
@@ -335,6 +335,29 @@ pub static PROTOCOLS: &[Protocol] = &[
                 histories: &Drawn(cluster::with_users),
             },
         ],
+    },
+    Protocol {
+        name: "jlb",
+        about: "The packet balancer: two ingresses, two flow trackers and two hosts keep a flow at one host",
+        modules: &["jlb"],
+        exploration: SmallInstance {
+            settings: &[
+                Setting::number("packets", 1..=2, 1, "How many ingresses get a packet that opens the flow."),
+                Setting::switch("full", "Let the hosts be at their limit."),
+                Setting::switch("evict", "Take a live tracker for dead."),
+                crashes(1),
+                losses(0),
+                copies(0),
+            ],
+            build: instances::jlb,
+            examples: &[("", ""), ("--packets 2", "a few seconds"), ("--crashes 0 --full --evict", "")],
+        },
+        simulations: &[Simulation {
+            machine: "connections",
+            severity: jlb::severity,
+            bounds: jlb::bounds,
+            histories: &Drawn(|draw| jlb::crowd(&jlb::drawn(draw), draw)),
+        }],
     },
 ];
 

@@ -1,0 +1,72 @@
+//! The stub of the control log: it numbers the fleets, and tells each machine those that concern it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_model::{Context, Event, NodeId, Service};
+use quorate_protocols::jlb::{Fleet, Machine, pid};
+
+use super::{JlbRole, Message, ROLES};
+
+/// The control log.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct ControlLog {
+    fleet: Arc<Fleet>,
+    /// The least epoch with which each machine may still register. A real registration cannot be late.
+    epochs: BTreeMap<NodeId, u64>,
+}
+
+impl ControlLog {
+    pub(super) fn new(fleet: Arc<Fleet>) -> Self {
+        Self { fleet, epochs: BTreeMap::new() }
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        self.fleet.revision()
+    }
+
+    pub(super) fn on(&mut self, event: Event<JlbRole>, cx: &mut Context<'_, JlbRole>) {
+        let Event::Message { from, message } = event else { return };
+        match message {
+            Message::Register(machine, _)
+                if self.epochs.get(&from.node).is_some_and(|least| *least > machine.epoch) => {}
+            Message::Register(machine, _) if self.fleet.machines().get(&from.node) != Some(&machine) => {
+                self.epochs.insert(from.node, machine.epoch);
+                self.change(from.node, Some(machine), cx);
+            }
+            Message::Register(_, known) if known < self.revision() => {
+                cx.send(from, Message::Fleet(Arc::clone(&self.fleet)));
+            }
+            Message::Dead if self.fleet.machines().contains_key(&from.node) => {
+                self.epochs.insert(from.node, u64::MAX);
+                self.change(from.node, None, cx);
+            }
+            Message::Suspect if self.fleet.trackers().len() > 1 => {
+                let tracker = *cx.choose(self.fleet.trackers());
+                self.change(tracker, None, cx);
+            }
+            Message::Request(packet) => {
+                cx.send(pid(Service::Ingress, NodeId(102)), Message::FleetAndRequest(Arc::clone(&self.fleet), packet));
+            }
+            _ => {} // nothing new
+        }
+    }
+
+    fn change(&mut self, changed: NodeId, machine: Option<Machine>, cx: &mut Context<'_, JlbRole>) {
+        let before = Arc::clone(&self.fleet);
+        let mut machines = before.machines().clone();
+        machines.remove(&changed);
+        machines.extend(machine.map(|machine| (changed, machine)));
+        self.fleet = Arc::new(Fleet::new(before.revision() + 1, machines));
+        // The others hear of it when they poll. That keeps explorations small, and their fleets old.
+        let has_lost_hosts = self.fleet.has_lost_hosts_of(&before);
+        for (service, roles, first) in ROLES {
+            let is_told = service == Service::Tracker || (service == Service::Ingress && has_lost_hosts);
+            let others = self.fleet.with_role(roles).filter(|node| is_told && *node != changed);
+            let own = (first..first + 100).contains(&changed.0) && self.epochs.get(&changed) != Some(&u64::MAX);
+            for node in others.chain(own.then_some(changed)) {
+                cx.send(pid(service, node), Message::Fleet(Arc::clone(&self.fleet)));
+            }
+        }
+    }
+}
