@@ -1,5 +1,6 @@
-//! Chores of the repository: `cargo xtask gate | tidy | lab | codegen`.
+//! Chores of the repository: `cargo xtask gate | tidy | lab | bpf | codegen`.
 
+mod bpf;
 #[cfg(feature = "codegen")]
 mod codegen;
 mod features;
@@ -36,6 +37,12 @@ enum Chore {
         #[command(subcommand)]
         lab: Lab,
     },
+    /// Builds the object of JLB's programs. Needs clang-14.
+    Bpf {
+        /// Only check that the object is what its source gives.
+        #[arg(long)]
+        check: bool,
+    },
     /// Writes the code of the wire formats. Needs `--features codegen`.
     Codegen,
 }
@@ -54,6 +61,13 @@ enum Lab {
         #[arg(long)]
         json: bool,
     },
+    /// A fleet of JLB in network namespaces, under TCP load, while machines die. Needs root, clang-14, libbpf-dev and ethtool.
+    #[command(disable_help_flag = true)]
+    Jlb {
+        /// Such as --small, --seed or --json; --help lists them.
+        #[arg(allow_hyphen_values = true)]
+        flags: Vec<String>,
+    },
 }
 
 fn main() -> anyhow::Result<()> {
@@ -62,6 +76,9 @@ fn main() -> anyhow::Result<()> {
         Chore::Tidy => tidy::tidy(root),
         Chore::Gate { seeds_s } => gate(root, seeds_s),
         Chore::Lab { lab: Lab::Cluster { minutes, seed, json } } => cluster(root, minutes, seed, json),
+        Chore::Lab { lab: Lab::Jlb { flags } } => jlb(root, &flags),
+        Chore::Bpf { check: true } => bpf::check(root),
+        Chore::Bpf { check: false } => bpf::write(root),
         Chore::Codegen => codegen(root),
     }
 }
@@ -73,6 +90,14 @@ fn cluster(root: &Path, minutes: f64, seed: u64, json: bool) -> anyhow::Result<(
     lab.args(["run", "--release", "-q", "-p", "quorate-chaos", "--", "lab"]);
     lab.args(["--minutes", &minutes.to_string(), "--seed", &seed.to_string()]).args(json.then_some("--json"));
     Err(lab.current_dir(root).exec()).context("cannot run cargo")
+}
+
+fn jlb(root: &Path, flags: &[String]) -> anyhow::Result<()> {
+    cargo(root, "build", &["build", "--release"])?;
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let mut lab = Command::new("python3");
+    lab.arg("conformance/jlb/lab.py").arg(Path::new(&target).join("release/quorate")).args(flags);
+    Err(lab.current_dir(root).exec()).context("cannot run python3")
 }
 
 fn cargo(root: &Path, name: &str, words: &[&str]) -> anyhow::Result<()> {

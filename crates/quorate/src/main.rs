@@ -147,6 +147,22 @@ enum Command {
         #[command(subcommand)]
         command: client::TargetCommand,
     },
+    /// JLB: take the packets of clients, and send each to the host of its flow.
+    Ingress(Box<JlbMachine>),
+    /// JLB: know the host of each flow, and find one for a new flow.
+    Tracker(Box<JlbMachine>),
+    /// JLB: accept flows for the servers on this machine.
+    HostAgent(Box<JlbMachine>),
+    /// JLB: send the replies of hosts to clients.
+    Egress(Box<JlbMachine>),
+    /// Look at JLB, the packet balancer that survives the loss of any machine; drain its hosts.
+    #[command(after_help = client::JLB_STORY)]
+    Jlb {
+        #[command(flatten)]
+        target: client::Target,
+        #[command(subcommand)]
+        command: client::JlbCommand,
+    },
     /// Give keys with a prefix a keyspace of their own, on other nodes or on one alone.
     Keyspace {
         #[command(flatten)]
@@ -267,6 +283,20 @@ enum Command {
     Man(man::ManArgs),
 }
 
+#[derive(clap::Args, Debug)]
+struct JlbMachine {
+    #[command(flatten)]
+    target: client::Target,
+    #[command(flatten)]
+    args: client::MachineArgs,
+}
+
+impl JlbMachine {
+    fn run(&self, role: client::JlbRole) -> anyhow::Result<()> {
+        asynchronously(client::machine(&self.target, role, &self.args))
+    }
+}
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let colors = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
@@ -324,6 +354,11 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Check { command, output } => prove::check(command, output),
         Command::Simulate { command, output } => prove::simulate_command(command, output),
         Command::Trace { command, output } => prove::trace(command, output),
+        Command::Ingress(machine) => machine.run(client::JlbRole::Ingress),
+        Command::Tracker(machine) => machine.run(client::JlbRole::Tracker),
+        Command::HostAgent(machine) => machine.run(client::JlbRole::HostAgent),
+        Command::Egress(machine) => machine.run(client::JlbRole::Egress),
+        Command::Jlb { target, command } => asynchronously(client::jlb(&target, command)),
         Command::Bench(args) => asynchronously(bench::run_and_print(args)),
         Command::Man(args) => man::run(&args, Cli::command()),
         Command::Completion { shell } => {

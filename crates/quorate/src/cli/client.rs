@@ -3,10 +3,12 @@
 mod chain;
 mod elect;
 mod http;
+mod jlb;
 mod keyspace;
 mod lease;
 mod lock;
 mod node;
+mod nodes;
 mod role;
 mod service;
 mod status;
@@ -43,6 +45,7 @@ use quorate_proto::etcdserverpb as pb;
 
 pub use chain::{ChainCommand, chain, places};
 pub use elect::{ElectArgs, elect};
+pub use jlb::{JlbCommand, MachineArgs, NodeRole, Role as JlbRole, STORY as JLB_STORY, jlb, machine};
 pub use keyspace::{KeyspaceCommand, keyspace};
 pub use lease::{LeaseCommand, lease};
 pub use lock::{LockArgs, guarded, lock};

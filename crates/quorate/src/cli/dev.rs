@@ -7,6 +7,7 @@
 //! nodes, make another cluster with a folder of its own.
 
 mod certificates;
+mod jlb;
 mod launcher;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::endpoints::Endpoints;
 use super::{client, mention};
 use certificates::DevCertificates;
+pub use jlb::greet;
 use launcher::Launcher;
 use quorate_client::http::Connections;
 use quorate_node::bootstrap;
@@ -59,7 +61,8 @@ const NODE_COUNT: u16 = 3;
   quorate dev                        three nodes, data kept between runs
   quorate dev --ephemeral            data thrown away at the end
   quorate dev --tls                  with certificates of its own; prints how to use them
-  quorate dev --nodes 1 --port 4001  one node on port 4001")]
+  quorate dev --nodes 1 --port 4001  one node on port 4001
+  quorate dev --jlb                  a packet balancer of nine machines, in a network of its own")]
 pub struct DevArgs {
     /// How many nodes.
     #[arg(long, default_value_t = NODE_COUNT, value_parser = clap::value_parser!(u16).range(1..=5))]
@@ -81,6 +84,9 @@ pub struct DevArgs {
     /// Answer linearizable reads, watches and writes within this time, or call the outcome unknown.
     #[arg(long = "patience", alias = "patience-ms", default_value = "7s", value_parser = milliseconds)]
     patience_ms: u64,
+    /// Start a fleet of JLB instead: ingresses, trackers, hosts and an egress, in network namespaces.
+    #[arg(long, conflicts_with_all = ["nodes", "data", "tls", "port"])]
+    jlb: bool,
     #[command(flatten)]
     auto_compaction: KeyspaceConfig,
 }
@@ -90,6 +96,9 @@ pub struct DevArgs {
 /// # Errors
 /// When a port is taken, the data cannot be written, or a node does not come up.
 pub async fn run(args: DevArgs) -> anyhow::Result<()> {
+    if args.jlb {
+        return jlb::run().await;
+    }
     let temporary =
         if args.ephemeral { Some(tempfile::tempdir().context("cannot make a temporary folder")?) } else { None };
     let data = match (&temporary, &args.data) {

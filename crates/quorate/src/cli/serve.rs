@@ -18,6 +18,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::client::NodeRole;
 use super::restart::restart;
 use super::{DIE_WITH_PARENT, Output};
 use listen::{listen, listen_for_metrics};
@@ -62,6 +63,9 @@ pub struct ServeArgs {
     /// How --check prints.
     #[arg(long, value_enum, default_value_t, requires = "check")]
     output: Output,
+    /// Also be a machine of JLB: a role with its flags, like tracker or 'host-agent --serve 203.0.113.1:80'.
+    #[arg(long, value_name = "ROLE")]
+    jlb: Option<String>,
     #[command(flatten)]
     exposure: exposure::ExposureArgs,
     #[command(flatten)]
@@ -95,10 +99,12 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<()> {
     let config = config.with_auto_compaction(&args.auto_compaction)?;
     let config = args.exposure.apply(config)?;
     let report = check::Report::of(&config, &args.config)?;
+    let role = args.jlb.as_deref().map(|line| NodeRole::read(line, &config.me().client)).transpose()?;
     if args.check {
         return report.print(args.output);
     }
     report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    role.into_iter().for_each(NodeRole::start);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
     let local = tokio::task::LocalSet::new();
     let began = Instant::now();

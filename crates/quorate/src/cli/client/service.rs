@@ -2,7 +2,6 @@
 
 mod follow;
 mod lease;
-mod nodes;
 mod overview;
 mod proxy;
 mod register;
@@ -170,12 +169,16 @@ fn summary(settings: &Value) -> [String; 3] {
 }
 
 /// Text that others have written, without what would control a terminal.
-fn plain(text: &str) -> String {
+pub(super) fn plain(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
 /// The lines of a table whose first `text_columns` are aligned left, and the others right.
-fn table<const N: usize>(head: [&str; N], text_columns: usize, rows: impl Iterator<Item = [String; N]>) -> Vec<String> {
+pub(super) fn table<const N: usize>(
+    head: [&str; N],
+    text_columns: usize,
+    rows: impl Iterator<Item = [String; N]>,
+) -> Vec<String> {
     const CELL_CHARS_MAX: usize = 300;
     let rows = rows.map(|row| row.map(|cell| cell.chars().take(CELL_CHARS_MAX).collect()));
     let rows: Vec<_> = std::iter::once(head.map(String::from)).chain(rows).collect();

@@ -263,7 +263,7 @@ fn word(value: &Value) -> String {
 }
 
 /// The API counts seconds since 1970.
-fn date(seconds: &Value) -> String {
+pub(super) fn date(seconds: &Value) -> String {
     seconds.as_f64().map(|seconds| quorate_workflow::time::text((seconds * 1000.0).round() as u64)).unwrap_or_default()
 }
 

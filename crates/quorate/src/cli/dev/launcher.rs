@@ -50,7 +50,7 @@ impl Launcher {
 
 /// Prints each line of a node's log, with the node's name before it. While the cluster starts or stops, it is no news that nodes find or
 /// lose each other, so only warnings and errors are printed.
-async fn print_log(log: ChildStderr, name: String, prints_all: Arc<AtomicBool>) {
+pub(super) async fn print_log(log: ChildStderr, name: String, prints_all: Arc<AtomicBool>) {
     let mut lines = BufReader::new(log).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
         let line = String::from_utf8_lossy(&line);

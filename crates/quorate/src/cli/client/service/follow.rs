@@ -1,8 +1,7 @@
 //! A copy of the cluster's services that stays current: list the keys, then watch from that revision on.
 //!
 //! Whatever interrupts the watch, the follower lists the keys again at the next node. One path thus serves a dead node, a compacted
-//! revision and a cluster that was restored from a backup. A node that stalls breaks no connection, so the follower asks for the watch's
-//! progress, and leaves a node that stays silent.
+//! revision and a cluster that was restored from a backup.
 //!
 //! Rejected: resuming the watch at its last revision. That saves one list, but revisions of a restored cluster may repeat.
 
@@ -15,27 +14,19 @@ use quorate_node::parse::prefix_end;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_services::stored::{Mirror, SERVICES_PREFIX};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
-use tonic::metadata::MetadataValue;
 
-use super::nodes::{Nodes, explained};
+use crate::cli::client::nodes::{MESSAGE_BYTES_MAX, Nodes, Watch, explained};
 use crate::cli::client::{START, Target};
 use pb::kv_client::KvClient;
-use pb::watch_client::WatchClient;
-use pb::watch_request::RequestUnion;
 
-/// After so much silence, the follower asks the node for a sign of life; after as much again, it leaves the node.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The first and the longest pause between two attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How many keys to ask for at once.
 const PAGE_KEYS: i64 = 1_024;
-/// The longest message that is read from a node.
-const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// What the follower knows.
 #[derive(Default)]
@@ -151,38 +142,20 @@ impl Follower {
             start_revision: self.revision + 1,
             ..Default::default()
         };
-        let (requests, receiver) = mpsc::channel(2);
-        let ask = |request| requests.try_send(pb::WatchRequest { request_union: Some(request) });
-        ask(RequestUnion::CreateRequest(create))?;
-        let mut request = tonic::Request::new(ReceiverStream::new(receiver));
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true")); // a node that is cut off ends the watch
-        let mut client = WatchClient::new(self.nodes.channel().await?).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let opened = timeout(self.nodes.target.timeout, client.watch(request)).await;
-        let mut answers = opened.context("the node does not answer")??.into_inner();
+        let mut watch = Watch::open(&mut self.nodes, create).await?;
         loop {
-            let answer = if let Ok(answer) = timeout(SILENCE_MAX, answers.message()).await {
-                answer
-            } else {
-                ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))?;
-                timeout(SILENCE_MAX, answers.message()).await.context("the node fell silent")?
-            };
-            let answer = answer?.context("the node ended the watch")?;
-            match (answer.canceled, answer.compact_revision) {
-                (false, _) => {}
-                (true, 0) => bail!("the watch was cancelled: {}", answer.cancel_reason),
-                (true, _) => bail!("changes were compacted before the watch saw them"),
-            }
+            let events = watch.next().await?;
             self.view.send_if_modified(|view| {
-                for event in &answer.events {
+                for event in &events {
                     match &event.kv {
                         Some(kv) if event.r#type == 0 => put(&mut view.mirror, kv),
                         Some(kv) => view.mirror.delete(&kv.key),
                         None => {}
                     }
                 }
-                !answer.events.is_empty()
+                !events.is_empty()
             });
-            if self.view.borrow().mirror.has_left_out() && answer.events.iter().any(|event| event.r#type != 0) {
+            if self.view.borrow().mirror.has_left_out() && events.iter().any(|event| event.r#type != 0) {
                 bail!("there may be room now for keys that were left out");
             }
         }

@@ -10,8 +10,8 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
-use super::nodes::{Nodes, explained};
 use crate::cli::client::Target;
+use crate::cli::client::nodes::{Nodes, explained};
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 

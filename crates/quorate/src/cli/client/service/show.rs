@@ -15,10 +15,10 @@ use quorate_services::live::{ProxyReport, ServedReport, Window};
 use quorate_services::stored::ServiceRow;
 use tokio::time::{Instant, sleep};
 
-use super::nodes::explained;
 use super::overview::{Experiment, Figures, GroupLine, Overview, ProxyLine, TargetLine};
 use super::reports::{self, Reports};
 use super::{name, path_of};
+use crate::cli::client::nodes::explained;
 use crate::cli::client::{Target, print};
 
 /// Moves to the top of the terminal, and clears it.

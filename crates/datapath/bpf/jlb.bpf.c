@@ -1,0 +1,366 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0
+//
+// The fast path of JLB. These programs decide nothing: they repeat what the processes have written into the maps, and pass every other
+// packet to the kernel, which brings it to the user-space path. `cargo xtask bpf` builds jlb.bpf.o from this file.
+//
+// | hook            | role    | packet                        | verdict                                            |
+// |-----------------|---------|-------------------------------|----------------------------------------------------|
+// | XDP             | ingress | of a known flow               | wrapped, and sent to its host                      |
+// | XDP             | ingress | other, to a service's address | passed while the budget lasts, else dropped        |
+// | XDP             | any     | GUE from a stranger           | dropped                                            |
+// | XDP             | host    | of an open flow               | unwrapped. SYN, FIN and RST go to the agent        |
+// | XDP             | host    | an offer, at the limit        | turned back to its tracker, with the load          |
+// | XDP             | egress  | a reply                       | unwrapped, and sent to its client                  |
+// | TC, of the TUN  | host    | a reply                       | wrapped and sent to an egress, or sent as it is    |
+//
+// src/programs/layout.rs has the same structures, and src/gue.rs the same wire format.
+
+#include "kernel.h"
+
+#define PORT 6080
+#define MARK 6080
+#define BURST_NS 250000000
+#define SLOTS 1024
+#define EGRESSES_MAX 64
+
+enum role { INGRESS = 1 << 4, HOST = 1 << 6, EGRESS = 1 << 7 };
+enum kind { OFFER = 1, TURNED_BACK = 2 };
+// The counters are those of hosts, those of services, and then these.
+enum event { UNKNOWN_SENDER = 2 * SLOTS, FORGED, MALFORMED, OVER_BUDGET, REJECTED, REPLIES, COUNTERS };
+
+struct settings {
+    __u64 request_token, reply_token, control_token;
+    __be32 address;
+    __u32 roles, ifindex, mtu, egress_count;
+    __u32 spacing_ns; // between the new flows that one core passes to user space
+    __u32 generation; // next hops are looked up again when it changes
+    __u32 limit, load;
+    __u32 bucket_mask;
+};
+
+struct flow4 {
+    __be32 client, service;
+    __be32 ports;
+    __u32 protocol;
+};
+
+struct address {
+    __be32 words[4]; // IPv4 is mapped
+};
+
+struct flow6 {
+    struct address client, service;
+    __be32 ports;
+    __u32 protocol;
+};
+
+struct slots {
+    __u16 host, service;
+};
+
+// Most IPv4 flows are also in a bucket, which is one cache line, where the kernel's hash table takes three. Only user space writes it,
+// and changes one entry at a time, from empty or to empty. So a half-written entry matches nothing or has the right slots.
+struct bucket {
+    struct {
+        __be32 client, service, ports;
+        __u32 rest; // the slot of the host, and that of the service, in 12 bits each; then the protocol, which is never 0
+    } entries[4];
+};
+
+struct macs {
+    __u32 words[3]; // destination and source
+};
+
+struct host {
+    __be32 address;
+    __u32 generation;
+    struct macs macs;
+};
+
+struct counter {
+    __u64 packets, bytes;
+};
+
+struct gue {
+    __u8 first, protocol;
+    __u16 flags;
+    __u64 token;
+} __attribute__((packed));
+
+#define GUE_DATA 0x02    // two words of private data
+#define GUE_CONTROL 0x24 // a control message, with four
+
+struct wrapping {
+    struct iphdr ip;
+    struct udphdr udp;
+    struct gue gue;
+};
+
+struct note {
+    __u32 kind, load;
+};
+
+MAP(settings, BPF_MAP_TYPE_ARRAY, __u32, struct settings, 1, 0);
+MAP(flows4, BPF_MAP_TYPE_HASH, struct flow4, struct slots, 500000, BPF_F_NO_PREALLOC);
+MAP(flows6, BPF_MAP_TYPE_HASH, struct flow6, struct slots, 500000, BPF_F_NO_PREALLOC);
+MAP(buckets, BPF_MAP_TYPE_ARRAY, __u32, struct bucket, 1 << 18, BPF_F_MMAPABLE); // the flag aligns it
+MAP(hosts, BPF_MAP_TYPE_ARRAY, __u32, struct host, SLOTS, 0);
+MAP(egresses, BPF_MAP_TYPE_ARRAY, __u32, __be32, EGRESSES_MAX, 0);
+MAP(machines, BPF_MAP_TYPE_HASH, __be32, __u32, 2 * SLOTS, 0);
+MAP(addresses, BPF_MAP_TYPE_HASH, struct address, __u32, 2 * SLOTS, 0);
+MAP(counters, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct counter, COUNTERS, 0);
+MAP(budgets, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, __u64, 2, 0); // when the packets that were passed will be paid for
+
+INLINE void count(__u32 at, __u32 bytes) {
+    struct counter *counter = bpf_map_lookup_elem(&counters, &at);
+    if (counter) {
+        counter->packets++;
+        counter->bytes += bytes;
+    }
+}
+
+INLINE int drop(enum event why) {
+    count(why, 0);
+    return XDP_DROP;
+}
+
+INLINE struct address mapped(__be32 ip) { return (struct address){{0, 0, htonl(0xffff), ip}}; }
+
+// What is known of an IP packet.
+struct packet {
+    struct slots slots;
+    __u8 is_known; // whether its flow is in the table
+    __u32 length, hash;
+    __u8 flags; // of TCP. A datagram counts as a SYN while its flow is unknown
+};
+
+INLINE void look_up(struct packet *packet, void *flows, void *flow, __u32 protocol) {
+    struct slots *slots = bpf_map_lookup_elem(flows, flow);
+    if (slots) packet->slots = *slots, packet->is_known = 1;
+    else if (protocol == IPPROTO_UDP) packet->flags = SYN;
+}
+
+INLINE int has_ports(struct packet *packet, __u8 protocol, __u8 *ports, __u32 length, void *end) {
+    if (protocol == IPPROTO_TCP && (void *)(ports + 20) <= end && length >= 20) {
+        packet->flags = ports[13];
+        return 1;
+    }
+    return protocol == IPPROTO_UDP && (void *)(ports + 8) <= end && length >= 8;
+}
+
+// Fragments, options, extension headers and ICMP have no flow here. User space reads those.
+INLINE void read4(struct packet *packet, struct settings *own, struct iphdr *ip, void *end) {
+    __be32 *ports = (void *)(ip + 1);
+    packet->length = ntohs(ip->tot_len);
+    if (*(__u8 *)ip != 0x45 || ip->frag_off & htons(0x3fff) || packet->length < sizeof *ip ||
+        packet->length > end - (void *)ip || (void *)(ports + 1) > end ||
+        !has_ports(packet, ip->protocol, (void *)ports, packet->length - sizeof *ip, end))
+        return;
+    struct flow4 flow = {ip->saddr, ip->daddr, *ports, ip->protocol};
+    __u64 mixed = ((__u64)(flow.client ^ flow.service) << 32 | flow.ports) * 0x9e3779b97f4a7c15;
+    packet->hash = (mixed ^ mixed >> 32) * 0x9e3779b97f4a7c15 >> 32;
+    __u32 at = packet->hash & own->bucket_mask;
+    struct bucket *bucket = bpf_map_lookup_elem(&buckets, &at);
+    for (at = 0; bucket && at < 4; at++) {
+        __u32 rest = bucket->entries[at].rest;
+        if (bucket->entries[at].ports != flow.ports || bucket->entries[at].client != flow.client ||
+            bucket->entries[at].service != flow.service || rest >> 24 != flow.protocol)
+            continue;
+        packet->slots = (struct slots){rest & 0xfff, rest >> 12 & 0xfff}, packet->is_known = 1;
+        return;
+    }
+    look_up(packet, &flows4, &flow, flow.protocol);
+}
+
+INLINE void read6(struct packet *packet, struct ipv6hdr *ip, void *end) {
+    __be32 *ports = (void *)(ip + 1);
+    packet->length = ntohs(ip->payload_len) + sizeof *ip;
+    if (ip->version != 6 || packet->length > end - (void *)ip || (void *)(ports + 1) > end ||
+        !has_ports(packet, ip->nexthdr, (void *)ports, packet->length - sizeof *ip, end))
+        return;
+    struct flow6 flow = {*(struct address *)&ip->saddr, *(struct address *)&ip->daddr, *ports, ip->nexthdr};
+    packet->hash = flow.client.words[1] ^ flow.client.words[3] ^ flow.ports;
+    look_up(packet, &flows6, &flow, flow.protocol);
+}
+
+// The source port differs between flows, so that routers and network cards spread them.
+INLINE void wrap(struct wrapping *out, __be32 from, __be32 to, __u64 token, __u8 protocol, __u32 length, __u32 hash) {
+    __be16 total = htons(length + sizeof *out);
+    __u32 sum = htons(0x4500) + total + htons(0x4000) + htons(64 << 8 | IPPROTO_UDP) + (from >> 16) + (from & 0xffff) +
+                (to >> 16) + (to & 0xffff);
+    sum = (sum & 0xffff) + (sum >> 16);
+    __u32 *words = (void *)out;
+    words[0] = htons(0x4500) | (__u32)total << 16;
+    words[1] = (__u32)htons(0x4000) << 16;
+    words[2] = htons(64 << 8 | IPPROTO_UDP) | ~(sum + (sum >> 16)) << 16;
+    words[3] = from;
+    words[4] = to;
+    words[5] = htons(0xc000 | (hash * 0x9e3779b1) >> 18) | (__u32)htons(PORT) << 16;
+    words[6] = htons(length + sizeof out->udp + sizeof out->gue);
+    words[7] = GUE_DATA | protocol << 8;
+    words[8] = token;
+    words[9] = token >> 32;
+}
+
+// False if the kernel has yet to ask for the neighbour, or would use another device.
+INLINE int next_hop(struct xdp_md *context, struct bpf_fib_lookup *route, __u32 ifindex, struct macs *macs) {
+    route->ifindex = ifindex;
+    if (bpf_fib_lookup(context, route, sizeof *route, 0) != BPF_FIB_LKUP_RET_SUCCESS || route->ifindex != ifindex) return 0;
+    __builtin_memcpy(macs, route->dmac, ETH_ALEN);
+    __builtin_memcpy((void *)macs + ETH_ALEN, route->smac, ETH_ALEN);
+    return 1;
+}
+
+// Moves the start of the frame by so many bytes, and writes its Ethernet header.
+INLINE int reframe(struct xdp_md *context, int bytes, struct macs macs, __be16 type) {
+    if (bpf_xdp_adjust_head(context, bytes)) return 0;
+    struct ethhdr *ethernet = START(context);
+    if ((void *)(ethernet + 1) > END(context)) return 0;
+    *(struct macs *)ethernet = macs;
+    ethernet->h_proto = type;
+    return 1;
+}
+
+// New flows and unknown ones have separate budgets, so that a flood of SYNs starves no connection whose route has changed.
+INLINE int hand_over(struct settings *own, struct address service, __u8 flags) {
+    if (!bpf_map_lookup_elem(&addresses, &service)) return XDP_PASS;
+    __u32 class = (flags & (SYN | ACK)) == SYN;
+    __u64 *paid = bpf_map_lookup_elem(&budgets, &class), now = bpf_ktime_get_coarse_ns();
+    if (!paid) return XDP_PASS;
+    if (*paid > now + BURST_NS) return drop(OVER_BUDGET);
+    *paid = (*paid > now ? *paid : now) + (class ? own->spacing_ns : own->spacing_ns / 4);
+    return XDP_PASS;
+}
+
+INLINE int forward(struct xdp_md *context, struct settings *own, struct packet *packet, __u8 protocol) {
+    __u32 slot = packet->slots.host;
+    struct host *host = bpf_map_lookup_elem(&hosts, &slot);
+    if (!host || packet->length > own->mtu) return XDP_PASS; // the kernel answers "packet too big"
+    if (host->generation != own->generation) {
+        struct bpf_fib_lookup route = {.family = AF_INET, .ipv4_src = own->address, .ipv4_dst = host->address};
+        if (!next_hop(context, &route, own->ifindex, &host->macs)) return XDP_PASS;
+        host->generation = own->generation;
+    }
+    if (bpf_xdp_adjust_head(context, -(int)sizeof(struct wrapping))) return XDP_PASS;
+    struct ethhdr *ethernet = START(context);
+    struct wrapping *wrapping = (void *)(ethernet + 1);
+    if ((void *)(wrapping + 1) > END(context)) return XDP_DROP;
+    *(struct macs *)ethernet = host->macs;
+    ethernet->h_proto = htons(ETH_P_IP);
+    wrap(wrapping, own->address, host->address, own->request_token, protocol, packet->length, packet->hash);
+    count(slot, packet->length);
+    count(SLOTS + packet->slots.service, packet->length);
+    return XDP_TX;
+}
+
+INLINE int on_request(struct xdp_md *context, struct settings *own, struct ethhdr *ethernet, struct wrapping *wrapping, void *end) {
+    struct packet packet = {};
+    void *inner = wrapping + 1;
+    int is_ipv4 = wrapping->gue.protocol == IPPROTO_IPIP;
+    if (is_ipv4 && inner + sizeof(struct iphdr) <= end) read4(&packet, own, inner, end);
+    else if (!is_ipv4 && inner + sizeof(struct ipv6hdr) <= end) read6(&packet, inner, end);
+    if (!packet.is_known || packet.flags & (SYN | FIN | RST)) return XDP_PASS;
+    count(SLOTS + packet.slots.service, packet.length);
+    __be16 type = is_ipv4 ? htons(ETH_P_IP) : htons(ETH_P_IPV6);
+    return reframe(context, sizeof *wrapping, *(struct macs *)ethernet, type) ? XDP_PASS : XDP_DROP;
+}
+
+INLINE int on_reply(struct xdp_md *context, struct settings *own, struct wrapping *wrapping, void *end) {
+    struct iphdr *ip4 = (void *)(wrapping + 1);
+    struct ipv6hdr *ip6 = (void *)(wrapping + 1);
+    struct bpf_fib_lookup route = {};
+    struct address service;
+    struct macs macs;
+    if (wrapping->gue.protocol == IPPROTO_IPIP && (void *)(ip4 + 1) <= end) {
+        service = mapped(ip4->saddr);
+        route.family = AF_INET;
+        route.ipv4_dst = ip4->daddr;
+    } else if (wrapping->gue.protocol == IPPROTO_IPV6 && (void *)(ip6 + 1) <= end) {
+        service = *(struct address *)&ip6->saddr;
+        route.family = AF_INET6;
+        *(struct address *)route.ipv6_dst = *(struct address *)&ip6->daddr;
+    } else {
+        return drop(MALFORMED);
+    }
+    __be16 type = route.family == AF_INET ? htons(ETH_P_IP) : htons(ETH_P_IPV6);
+    if (!bpf_map_lookup_elem(&addresses, &service) || !next_hop(context, &route, own->ifindex, &macs)) return XDP_PASS;
+    count(REPLIES, end - (void *)ip4);
+    return reframe(context, sizeof *wrapping, macs, type) ? XDP_TX : XDP_DROP;
+}
+
+// The agent is not even woken. The offer keeps its signature, by which its tracker knows it again.
+INLINE int turn_back(struct settings *own, struct ethhdr *ethernet, struct wrapping *wrapping, struct note *note) {
+    struct ethhdr before = *ethernet;
+    __builtin_memcpy(ethernet->h_dest, before.h_source, ETH_ALEN);
+    __builtin_memcpy(ethernet->h_source, before.h_dest, ETH_ALEN);
+    wrapping->ip.daddr = wrapping->ip.saddr;
+    wrapping->ip.saddr = own->address;
+    wrapping->udp.check = 0;
+    *note = (struct note){TURNED_BACK, own->load};
+    count(REJECTED, 0);
+    return XDP_TX;
+}
+
+INLINE int on_own_address(struct xdp_md *context, struct settings *own, struct ethhdr *ethernet, void *end) {
+    struct wrapping *wrapping = (void *)(ethernet + 1);
+    if ((void *)&wrapping->gue > end || *(__u8 *)wrapping != 0x45 || wrapping->ip.frag_off & htons(0x3fff) ||
+        wrapping->ip.protocol != IPPROTO_UDP || wrapping->udp.dest != htons(PORT))
+        return XDP_PASS;
+    __be32 sender = wrapping->ip.saddr;
+    if (!bpf_map_lookup_elem(&machines, &sender)) return drop(UNKNOWN_SENDER);
+    if ((void *)(wrapping + 1) > end) return drop(MALFORMED);
+    __u64 token = wrapping->gue.token;
+    if (wrapping->gue.first == GUE_DATA && token == own->request_token)
+        return own->roles & HOST ? on_request(context, own, ethernet, wrapping, end) : XDP_PASS;
+    if (wrapping->gue.first == GUE_DATA && token == own->reply_token)
+        return own->roles & EGRESS ? on_reply(context, own, wrapping, end) : XDP_PASS;
+    if (wrapping->gue.first != GUE_CONTROL || token != own->control_token) return drop(FORGED);
+    struct note *note = (void *)(wrapping + 1);
+    if ((void *)(note + 1) <= end && note->kind == OFFER && own->roles & HOST && own->load >= own->limit)
+        return turn_back(own, ethernet, wrapping, note);
+    return XDP_PASS;
+}
+
+SECTION("xdp") int jlb_receive(struct xdp_md *context) {
+    __u32 zero = 0;
+    struct settings *own = bpf_map_lookup_elem(&settings, &zero);
+    struct ethhdr *ethernet = START(context);
+    struct iphdr *ip4 = (void *)(ethernet + 1);
+    struct ipv6hdr *ip6 = (void *)(ethernet + 1);
+    void *end = END(context);
+    struct packet packet = {};
+    if (!own || (void *)(ip4 + 1) > end) return XDP_PASS;
+    if (ethernet->h_proto == htons(ETH_P_IP)) {
+        if (ip4->daddr == own->address) return on_own_address(context, own, ethernet, end);
+        if (!(own->roles & INGRESS)) return XDP_PASS;
+        read4(&packet, own, ip4, end);
+        return packet.is_known ? forward(context, own, &packet, IPPROTO_IPIP) : hand_over(own, mapped(ip4->daddr), packet.flags);
+    }
+    if (ethernet->h_proto != htons(ETH_P_IPV6) || !(own->roles & INGRESS) || (void *)(ip6 + 1) > end) return XDP_PASS;
+    read6(&packet, ip6, end);
+    return packet.is_known ? forward(context, own, &packet, IPPROTO_IPV6) : hand_over(own, *(struct address *)&ip6->daddr, packet.flags);
+}
+
+// All that has a service's address as its source is routed to the TUN device. Here it may still be 64 KB that the kernel cuts up later.
+SECTION("classifier") int jlb_reply(struct __sk_buff *buffer) {
+    __u32 zero = 0, length = buffer->len, hash = bpf_get_hash_recalc(buffer);
+    __u8 protocol = buffer->protocol == htons(ETH_P_IP) ? IPPROTO_IPIP : IPPROTO_IPV6;
+    struct settings *own = bpf_map_lookup_elem(&settings, &zero);
+    if (!own || !(own->roles & HOST)) return TC_ACT_OK;
+    __u32 egress_count = own->egress_count;
+    if (bpf_skb_change_head(buffer, ETH_HLEN, 0)) return TC_ACT_SHOT;
+    if (egress_count) {
+        __u32 at = hash % egress_count;
+        __be32 *egress = bpf_map_lookup_elem(&egresses, &at);
+        __u64 flags = BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP | BPF_F_ADJ_ROOM_FIXED_GSO;
+        struct wrapping wrapping;
+        if (!egress || bpf_skb_adjust_room(buffer, sizeof wrapping, BPF_ADJ_ROOM_MAC, flags)) return TC_ACT_SHOT;
+        wrap(&wrapping, own->address, *egress, own->reply_token, protocol, length, hash);
+        if (bpf_skb_store_bytes(buffer, ETH_HLEN, &wrapping, sizeof wrapping, 0)) return TC_ACT_SHOT;
+    }
+    count(REPLIES, length);
+    buffer->mark = MARK; // a rule sends it past the one that led here
+    return bpf_redirect_neigh(own->ifindex, 0, 0, 0);
+}
+
+SECTION("license") char LICENSE[] = "Dual MIT/GPL"; // the kernel lends bpf_fib_lookup only to programs that allow the GPL

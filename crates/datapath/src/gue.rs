@@ -1,0 +1,166 @@
+//! The wire format: Generic UDP Encapsulation, version 0. Its private data prove that the sender has the fleet's secret.
+//!
+//! | message | GUE header | private data | payload |
+//! |---------|------------|--------------|---------|
+//! | a packet for a host, or for an egress | data, IPv4 or IPv6 | a token of 8 bytes for each direction | the packet |
+//! | any other | control, type 255 | a third token, a kind and a load of 4 bytes each | the message, and 16 bytes of its HMAC |
+//!
+//! A token is all that XDP can check at its speed. It stops those who can forge an address but not read the traffic. The signature of a
+//! control message also covers both addresses. Nothing stops a replay, since the protocol allows messages to come late and twice.
+//!
+//! Source: Herbert, Yong and Zia, "Generic UDP Encapsulation", draft-ietf-intarea-gue.
+
+use std::net::Ipv4Addr;
+
+use bytes::Bytes;
+use quorate_model::Wire;
+use quorate_protocols::jlb::{Packet, PeerMessage};
+use ring::hmac;
+
+use crate::packet::{self, Direction};
+use crate::report::Refusal;
+use crate::stored::Secret;
+
+/// What IPv4, UDP and GUE add to a packet.
+pub(crate) const OVERHEAD_BYTES: u32 = 40;
+const DATA: u8 = 0x02;
+const CONTROL: [u8; 4] = [0x24, 255, 0, 0];
+const SIGNATURE_BYTES: usize = 16;
+
+/// The kinds of control messages. XDP may turn an offer back, unless it is the last.
+const PLAIN: u32 = 0;
+const OFFER: u32 = 1;
+const TURNED_BACK: u32 = 2;
+
+/// Writes and reads the datagrams of one machine.
+pub(crate) struct Codec {
+    me: Ipv4Addr,
+    key: hmac::Key,
+    /// Of requests, replies and control messages.
+    pub tokens: [[u8; 8]; 3],
+}
+
+impl Codec {
+    pub fn new(me: Ipv4Addr, secret: &Secret) -> Self {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret.derive::<32>("signature"));
+        Self { me, key, tokens: ["request", "reply", "control"].map(|purpose| secret.derive(purpose)) }
+    }
+
+    /// Replaces `out` by a datagram. Without a message, it is a heartbeat.
+    pub fn encode(&self, to: Ipv4Addr, message: Option<&PeerMessage>, out: &mut Vec<u8>) {
+        out.clear();
+        let (packet, token) = match message {
+            Some(PeerMessage::Forward(packet)) => (packet, self.tokens[0]),
+            Some(PeerMessage::Reply(packet)) => (packet, self.tokens[1]),
+            _ => {
+                let kind =
+                    if matches!(message, Some(PeerMessage::Offer { is_last: false, .. })) { OFFER } else { PLAIN };
+                out.extend(CONTROL.into_iter().chain(self.tokens[2]).chain(kind.to_le_bytes()).chain([0; 4]));
+                let start = out.len();
+                message.inspect(|message| message.encode(out));
+                let signature = self.sign(self.me, to, &out[start..]);
+                return out.extend_from_slice(&signature.as_ref()[..SIGNATURE_BYTES]);
+            }
+        };
+        out.extend([DATA, if packet.flow.client.is_ipv4() { 4 } else { 41 }, 0, 0].into_iter().chain(token));
+        out.extend_from_slice(&packet.bytes);
+    }
+
+    /// The message in a datagram, or `None` for a heartbeat.
+    pub fn decode(&self, from: Ipv4Addr, datagram: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
+        let (header, rest) = datagram.split_first_chunk::<4>().ok_or(Refusal::Malformed)?;
+        let (token, rest) = rest.split_first_chunk::<8>().ok_or(Refusal::Malformed)?;
+        let packet = |direction| {
+            let headers = packet::read(rest, direction)?;
+            let bytes = Bytes::copy_from_slice(&rest[..headers.length]);
+            Ok(Packet { flow: headers.flow, stage: headers.stage, returns: 0, bytes })
+        };
+        match (header[0], self.tokens.iter().position(|own| u64::from_ne_bytes(*own) == u64::from_ne_bytes(*token))) {
+            (DATA, Some(0)) => packet(Direction::Request).map(|packet| Some(PeerMessage::Forward(packet))),
+            (DATA, Some(1)) => packet(Direction::Reply).map(|packet| Some(PeerMessage::Reply(packet))),
+            (_, Some(2)) if *header == CONTROL => self.decode_control(from, rest),
+            _ => Err(Refusal::Forged),
+        }
+    }
+
+    fn decode_control(&self, from: Ipv4Addr, rest: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
+        let (kind, rest) = rest.split_first_chunk().ok_or(Refusal::Malformed)?;
+        let (load, rest) = rest.split_first_chunk().ok_or(Refusal::Malformed)?;
+        let (body, signature) = rest.split_last_chunk::<SIGNATURE_BYTES>().ok_or(Refusal::Malformed)?;
+        let is_turned_back = u32::from_le_bytes(*kind) == TURNED_BACK;
+        let expected = if is_turned_back { self.sign(self.me, from, body) } else { self.sign(from, self.me, body) };
+        if signature.iter().zip(expected.as_ref()).fold(0, |difference, (a, b)| difference | (a ^ b)) != 0 {
+            return Err(Refusal::Forged);
+        }
+        if body.is_empty() && !is_turned_back {
+            return Ok(None);
+        }
+        match PeerMessage::from_bytes(Bytes::copy_from_slice(body)).map_err(|_| Refusal::Malformed)? {
+            PeerMessage::Offer { flow, ballot, is_last: false } if is_turned_back => {
+                Ok(Some(PeerMessage::Rejected { flow, ballot, load: Some(u32::from_le_bytes(*load)) }))
+            }
+            _ if is_turned_back => Err(Refusal::Forged),
+            message => Ok(Some(message)),
+        }
+    }
+
+    fn sign(&self, from: Ipv4Addr, to: Ipv4Addr, body: &[u8]) -> hmac::Tag {
+        let mut context = hmac::Context::with_key(&self.key);
+        [&from.octets(), &to.octets(), body].into_iter().for_each(|part| context.update(part));
+        context.sign()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocols::jlb::{Ballot, PAGE_FLOWS_MAX};
+
+    use super::*;
+    use crate::packet::tests::segment;
+
+    const A: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
+    const B: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
+
+    fn syn() -> Packet {
+        let headers = packet::read(&segment(2), Direction::Request).expect("it is a SYN");
+        Packet { flow: headers.flow, stage: headers.stage, returns: 0, bytes: segment(2).into() }
+    }
+
+    #[test]
+    fn only_the_receiver_with_the_secret_reads_a_message_and_no_bit_can_change() {
+        let (secret, mut datagram) = (Secret::drawn(), Vec::new());
+        let [a, b] = [A, B].map(|me| Codec::new(me, &secret));
+        for message in [PeerMessage::Forward(syn()), PeerMessage::Deliver(syn(), None)] {
+            a.encode(B, Some(&message), &mut datagram);
+            assert_eq!(b.decode(A, &datagram), Ok(Some(message)));
+            assert_eq!(Codec::new(B, &Secret::drawn()).decode(A, &datagram), Err(Refusal::Forged));
+        }
+        assert_eq!(a.decode(B, &datagram), Err(Refusal::Forged));
+        for at in (0..datagram.len()).filter(|at| !(12..20).contains(at)) {
+            assert!(b.decode(A, &datagram[..at]).is_err());
+            datagram[at] ^= 1;
+            assert!(b.decode(A, &datagram).is_err(), "byte {at}");
+            datagram[at] ^= 1;
+        }
+    }
+
+    #[test]
+    fn an_offer_that_is_turned_back_is_a_rejection() {
+        let (codec, mut datagram) = (Codec::new(A, &Secret::drawn()), Vec::new());
+        let (flow, ballot) = (syn().flow, Ballot { revision: 1, sequence: 2 });
+        codec.encode(B, Some(&PeerMessage::Offer { flow, ballot, is_last: false }), &mut datagram);
+        (datagram[12], datagram[16]) = (2, 7);
+        assert_eq!(codec.decode(B, &datagram), Ok(Some(PeerMessage::Rejected { flow, ballot, load: Some(7) })));
+    }
+
+    #[test]
+    fn the_largest_page_is_not_fragmented() {
+        let mut flow = syn().flow;
+        (flow.client, flow.service.ip) = ([1; 16].into(), [2; 16].into());
+        let (revision, mut datagram) = (u64::MAX, Vec::new());
+        let flows = vec![(flow, Ballot { revision, sequence: revision }); PAGE_FLOWS_MAX];
+        let page = PeerMessage::Recalled { revision, after: Some(flow), flows, next: Some(flow) };
+        Codec::new(A, &Secret::drawn()).encode(B, Some(&page), &mut datagram);
+        assert!(datagram.len() <= 1400, "{}", datagram.len());
+    }
+}

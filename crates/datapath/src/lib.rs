@@ -1,0 +1,97 @@
+//! Runs the roles of JLB (`quorate_protocols::jlb`) on real packets.
+//!
+//! ```text
+//!   network card --> programs (XDP) --> known flows, at once
+//!                       | all else
+//!                    kernel --> TUN device: bare packets --> machine --> the processes --> records --> the programs' maps
+//!                           \-> UDP socket: GUE ----------/
+//! ```
+//!
+//! The user-space path is complete by itself, and the programs only take work from it. So machines with and without XDP work together.
+
+pub mod address;
+mod gue;
+mod liveness;
+mod machine;
+mod network;
+mod packet;
+mod programs;
+pub mod report;
+mod sockets;
+pub mod stored;
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+pub use liveness::watch_machines;
+pub use machine::{Handle, Suspect, start};
+pub use network::default_address;
+use quorate_protocols::gossip::Roles;
+use quorate_protocols::jlb::{Options, ServiceAddress};
+
+/// The port of GUE over UDP, and of reports over TCP.
+pub const PORT: u16 = 6080;
+/// The UDP port of gossip.
+pub const GOSSIP_PORT: u16 = 6079;
+
+/// How packets are moved.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Path {
+    /// By a program in the network card's driver.
+    NativeXdp,
+    /// By the same program, after the kernel has made its own buffer of the packet.
+    GenericXdp,
+    /// By this process, through a TUN device and a UDP socket.
+    UserSpace,
+}
+
+impl Path {
+    /// All of them, the fastest first.
+    pub const ALL: [Self; 3] = [Self::NativeXdp, Self::GenericXdp, Self::UserSpace];
+
+    /// Its name in flags and reports.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NativeXdp => "native-xdp",
+            Self::GenericXdp => "generic-xdp",
+            Self::UserSpace => "user-space",
+        }
+    }
+}
+
+/// What one machine does.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The address at which the other machines reach it. It is also its name.
+    pub address: Ipv4Addr,
+    /// Its roles.
+    pub roles: Roles,
+    /// What it serves, as a host.
+    pub services: Vec<ServiceAddress>,
+    /// The addresses of the cluster's nodes, which no service may take from an ingress.
+    pub nodes: Vec<IpAddr>,
+    /// `None` takes the fastest that works.
+    pub path: Option<Path>,
+    /// The smallest MTU between the machines. `None` takes that of the machine's own device.
+    pub mtu: Option<u32>,
+    /// A folder on a BPF file system, in which programs and flows outlive the process.
+    pub pins: PathBuf,
+    /// Of the processes.
+    pub options: Options,
+    /// How many packets of new flows XDP passes to user space in a second, on each core.
+    pub new_flows_max: u32,
+    /// After how long without a client's datagram a host closes a UDP flow.
+    pub udp_idle: Duration,
+}
+
+/// Removes what machines have left in the kernel: programs, flows, the TUN device and its routes.
+///
+/// # Errors
+/// While the machine's process runs, or without the right to change the network.
+pub fn clean(address: Ipv4Addr, pins: &std::path::Path) -> anyhow::Result<()> {
+    let _running = machine::bind(address)?;
+    programs::unpin(&programs::folder(pins, address))?;
+    network::remove()
+}

@@ -1,0 +1,99 @@
+//! Finds dead machines by gossip. A machine that does not hear from at least half of the fleet is probably cut off itself, and says nothing.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use quorate_model::Pid;
+use quorate_protocols::gossip::{Addresses, LocalMessage, Member, Options, Profile, Roles};
+use quorate_runtime::datagram::{DatagramHost, Datagrams, Key, KeyRing, RecordFile, Seal};
+use quorate_runtime::wal::memory::MemoryDisk;
+use tokio::net::UdpSocket;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use crate::address::node_of;
+use crate::stored::{MACHINES_MAX, StoredFleet};
+use crate::{GOSSIP_PORT, Suspect};
+
+const ROUND: Duration = Duration::from_millis(200);
+/// How long a machine that gossip holds dead keeps each role. The process of a host or an ingress may only be restarting, while XDP goes
+/// on. Flows of a dead host cannot start over until it has lost its role, but a dead ingress is in nobody's way.
+const GRACES: [(Roles, Duration); 3] = [
+    (Roles::TRACKER.and(Roles::EGRESS), Duration::ZERO),
+    (Roles::HOST_AGENT, Duration::from_secs(10)),
+    (Roles::INGRESS, Duration::from_secs(600)),
+];
+/// After how long a machine that gossip has never heard of in its epoch counts as dead.
+const UNHEARD_FOR: Duration = Duration::from_secs(3);
+
+/// Gossips with the machines of `fleets`, and sends those to `dead` that should be removed. These include the trackers from `silent`.
+///
+/// # Errors
+/// When the port is taken.
+pub async fn watch_machines(
+    me: Ipv4Addr,
+    epoch: u64,
+    mut fleets: watch::Receiver<Arc<StoredFleet>>,
+    mut silent: mpsc::Receiver<Suspect>,
+    dead: mpsc::Sender<Suspect>,
+) -> anyhow::Result<Infallible> {
+    let own = SocketAddr::from((me, GOSSIP_PORT));
+    let socket = UdpSocket::bind(own).await.with_context(|| format!("cannot use the UDP port {own}"))?;
+    let mut fleet = Arc::clone(&fleets.borrow());
+    let ring = KeyRing::new("jlb", &Key::new(fleet.secret.derive("gossip")));
+    let mut datagrams = Datagrams::new(socket, Seal::new(node_of(me), epoch, ring, 4 * MACHINES_MAX)).await?;
+    fleet.machines.keys().for_each(|other| datagrams.set_address(node_of(*other), (*other, GOSSIP_PORT).into()));
+    let options = Options { round: ROUND, reply_after: ROUND / 2, exchange_after: 10 * ROUND, ..Options::default() };
+    let seeds = fleet.machines.keys().copied().map(node_of).collect();
+    let member = Member::new(node_of(me), seeds, Profile::at(Addresses::all(own)), options).with_epoch_min(epoch);
+    let records = RecordFile::new(Arc::new(MemoryDisk::default()), "member");
+    let mut host = DatagramHost::start(Pid::gossip(node_of(me).0), member, records, datagrams);
+    let (mut missed, mut looks) = (BTreeMap::new(), interval(ROUND));
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let mut suspects = Vec::new();
+        tokio::select! {
+            _ = host.turn() => {}
+            Ok(()) = fleets.changed() => {
+                let before = std::mem::replace(&mut fleet, Arc::clone(&fleets.borrow()));
+                for other in fleet.machines.keys().filter(|other| !before.machines.contains_key(other)) {
+                    host.datagrams_mut().set_address(node_of(*other), (*other, GOSSIP_PORT).into());
+                    host.tell(LocalMessage::Connected(node_of(*other)).into());
+                }
+            }
+            Some(tracker) = silent.recv() => suspects.push(tracker),
+            _ = looks.tick() => {
+                let before = std::mem::take(&mut missed);
+                for (&address, machine) in fleet.machines.iter().filter(|(other, _)| **other != me) {
+                    let (epoch, fact) = (machine.epoch, host.process().fact(node_of(address)));
+                    if fact.is_some_and(|fact| fact.is_up()) {
+                        continue;
+                    }
+                    let since = before.get(&(address, epoch)).copied().unwrap_or_else(Instant::now);
+                    missed.insert((address, epoch), since);
+                    let unheard = if fact.is_some_and(|fact| fact.incarnation.epoch >= epoch) { Duration::ZERO } else { UNHEARD_FOR };
+                    let lost = GRACES.into_iter().filter(|(_, grace)| since.elapsed() >= unheard + *grace);
+                    let roles = lost.fold(Roles::default(), |all, (roles, _)| all.and(roles));
+                    suspects.push(Suspect { address, epoch, roles });
+                }
+            }
+        }
+        while host.take_output().is_some() {}
+        let is_up = |other: &&Ipv4Addr| host.process().fact(node_of(**other)).is_some_and(|fact| fact.is_alive());
+        // Dead ingresses stay for long, and must not outvote the living.
+        let voters = || {
+            fleet.machines.iter().filter(|(other, it)| it.roles != ["ingress"] || is_up(other)).map(|(other, _)| other)
+        };
+        if !suspects.is_empty() && voters().filter(is_up).count() * 2 >= voters().count() {
+            // A suspect that finds no room comes again.
+            suspects
+                .into_iter()
+                .filter(|suspect| fleet.would_change(*suspect))
+                .for_each(|suspect| _ = dead.try_send(suspect));
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! The fleet as the cluster stores it: one key with JSON, which machines change by compare-and-set. So all of them see the same
+//! revisions in the same order. Fields of later releases are kept when the value is written again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use anyhow::{Context, anyhow, ensure};
+use quorate_protocols::gossip::Roles;
+use quorate_protocols::jlb::{Fleet, Machine};
+use ring::hmac;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::Suspect;
+use crate::address::{self, node_of};
+
+/// The key.
+pub const FLEET_KEY: &str = "quorate/jlb/fleet";
+/// The most machines, and the most services.
+pub const MACHINES_MAX: usize = 1_000;
+const TRACKERS_MAX: usize = 32;
+pub(crate) const EGRESSES_MAX: usize = 64;
+/// The largest value that is written. A node takes 1.5 MB.
+const VALUE_BYTES_MAX: usize = 1 << 20;
+
+/// The roles of JLB.
+const ROLES: [Roles; 4] = [Roles::INGRESS, Roles::TRACKER, Roles::HOST_AGENT, Roles::EGRESS];
+
+/// The value of [`FLEET_KEY`].
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub struct StoredFleet {
+    /// Each change raises it by one.
+    pub revision: u64,
+    /// Whoever may read the key may be a machine.
+    pub secret: Secret,
+    /// The machines.
+    pub machines: BTreeMap<Ipv4Addr, StoredMachine>,
+    /// The hosts that get no new flows. They stay here while they are away, since a host is drained to be rebooted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub draining: BTreeSet<Ipv4Addr>,
+    #[serde(flatten)]
+    later: Map<String, Value>,
+}
+
+/// One machine.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
+pub struct StoredMachine {
+    /// The wall clock at the start of its process, in milliseconds.
+    pub epoch: u64,
+    /// Such as `host-agent`.
+    pub roles: Vec<String>,
+    /// Such as `203.0.113.1:80/tcp`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<String>,
+    /// What the connection ids of its QUIC servers have in their bytes 2 to 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quic_server_id: Option<u32>,
+    /// Fields of later releases.
+    #[serde(flatten)]
+    pub later: Map<String, Value>,
+}
+
+impl StoredFleet {
+    /// A fleet without machines, and with a new secret.
+    #[must_use]
+    pub fn founded() -> Self {
+        Self {
+            revision: 0,
+            secret: Secret::drawn(),
+            machines: BTreeMap::new(),
+            draining: BTreeSet::new(),
+            later: Map::new(),
+        }
+    }
+
+    /// Reads the key's value.
+    ///
+    /// # Errors
+    /// When somebody else has written the key.
+    pub fn read(value: &[u8]) -> anyhow::Result<Self> {
+        let read = || {
+            let stored: Self = serde_json::from_slice(value)?;
+            stored.check().map(|()| stored)
+        };
+        read().with_context(|| format!("{FLEET_KEY} is damaged. Delete it, and the machines that run write it again"))
+    }
+
+    /// The key's value.
+    ///
+    /// # Errors
+    /// When the fleet is beyond a limit, or two machines contradict each other.
+    pub fn write(&self) -> anyhow::Result<String> {
+        self.check()?;
+        let value = serde_json::to_string(self)?;
+        ensure!(value.len() <= VALUE_BYTES_MAX, "the fleet would be larger than 1 MiB: give the hosts fewer services");
+        Ok(value)
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        ensure!(self.revision < u64::MAX / 2, "its revision is too large");
+        ensure!(self.machines.len() <= MACHINES_MAX, "a fleet has at most {MACHINES_MAX} machines");
+        let mut quic_ids = BTreeSet::new();
+        for (name, machine) in &self.machines {
+            ensure!(address::is_routable((*name).into()), "{name} cannot be the address of a machine");
+            let id = machine.quic_server_id.filter(|id| !quic_ids.insert(*id));
+            ensure!(id.is_none(), "two hosts have the QUIC server id {:08x}: give each its own", id.unwrap_or(0));
+            for text in &machine.services {
+                let service = address::service(text).map_err(|why| anyhow!("{text:?}: {why}"))?;
+                let is_machine = matches!(service.ip, std::net::IpAddr::V4(ip) if self.machines.contains_key(&ip));
+                ensure!(!is_machine, "{} is the address of a machine, and a service needs one of its own", service.ip);
+            }
+        }
+        let fleet = self.fleet();
+        ensure!(fleet.trackers().len() <= TRACKERS_MAX, "a fleet has at most {TRACKERS_MAX} trackers");
+        ensure!(fleet.egresses().len() <= EGRESSES_MAX, "a fleet has at most {EGRESSES_MAX} egresses");
+        ensure!(fleet.services().len() <= MACHINES_MAX, "a fleet has at most {MACHINES_MAX} services");
+        Ok(())
+    }
+
+    /// Whether the suspect still has one of the roles that it should lose.
+    #[must_use]
+    pub fn would_change(&self, suspect: Suspect) -> bool {
+        let machine = self.machines.get(&suspect.address).filter(|machine| machine.epoch == suspect.epoch);
+        machine.is_some_and(|machine| suspect.roles.names().any(|name| machine.roles.iter().any(|own| own == name)))
+    }
+
+    /// Takes these roles from the suspect. A machine without a role leaves the fleet.
+    pub fn dismiss(&mut self, suspect: Suspect) {
+        self.machines.retain(|address, machine| {
+            if (*address, machine.epoch) == (suspect.address, suspect.epoch) {
+                machine.roles.retain(|own| suspect.roles.names().all(|name| name != own));
+            }
+            !machine.roles.is_empty()
+        });
+    }
+
+    /// What the processes need of it.
+    #[must_use]
+    pub fn fleet(&self) -> Fleet {
+        let machines = self.machines.iter().map(|(name, machine)| {
+            let is_named = |role: &Roles| role.names().all(|name| machine.roles.iter().any(|own| own == name));
+            let roles = ROLES.into_iter().filter(is_named).fold(Roles::default(), Roles::and);
+            let services: BTreeSet<_> = machine.services.iter().flat_map(|text| address::service(text)).collect();
+            let services = services.into_iter().collect();
+            (
+                node_of(*name),
+                Machine { epoch: machine.epoch, roles, services, is_draining: self.draining.contains(name) },
+            )
+        });
+        Fleet::new(self.revision, machines.collect())
+    }
+}
+
+/// What the machines of a fleet share. All keys and tokens are derived from it.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq)]
+pub struct Secret(String);
+
+impl Secret {
+    pub(crate) fn drawn() -> Self {
+        Self(format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()))
+    }
+
+    /// Up to 32 bytes that tell nothing about those for another purpose.
+    pub(crate) fn derive<const N: usize>(&self, purpose: &str) -> [u8; N] {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_bytes()), purpose.as_bytes());
+        *tag.as_ref().first_chunk().expect("no key is longer than a hash")
+    }
+}
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_later_release_has_added_is_written_again() {
+        let value = r#"{"revision":3,"secret":"a","machines":{"10.0.0.1":{"epoch":1,"roles":["tracker","oracle"],"zone":"b"}},"x":1}"#;
+        let stored = StoredFleet::read(value.as_bytes()).expect("it is a fleet");
+        assert_eq!((stored.write().expect("it is small").as_str(), stored.fleet().trackers().len()), (value, 1));
+    }
+}
