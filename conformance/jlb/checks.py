@@ -1,0 +1,371 @@
+#!/usr/bin/env python3
+"""What JLB does with packets, in one fleet that has all three paths: each ingress and each host uses another."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import errno
+import json
+import os
+import signal
+import socket
+import struct
+import subprocess
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable
+
+from network import CLIENT, CLIENT6, CLUSTER, SERVICE, SERVICE6, Lab, Machine, enter_namespaces, shell, until
+
+PATHS = ["native-xdp", "generic-xdp", "user-space"]
+FAMILIES = {socket.AF_INET: (SERVICE, CLIENT), socket.AF_INET6: (SERVICE6, CLIENT6)}
+PATIENCE_S = 30
+#: Of the service on port 81, which only the hosts with a limit have.
+LIMIT = 3
+
+
+def in_background(work: Callable[..., object], *arguments: object) -> None:
+    def quietly() -> None:
+        with contextlib.suppress(OSError):
+            work(*arguments)
+
+    threading.Thread(target=quietly, daemon=True).start()
+
+
+def serve(host: Machine, port: int) -> None:
+    """Over TCP, the host's number and then an echo. Over UDP, both in each answer."""
+
+    def echo(connection: socket.socket) -> None:
+        with connection:
+            connection.sendall(bytes([host.number]))
+            while data := connection.recv(1 << 16):
+                connection.sendall(data)
+
+    def accept(listener: socket.socket) -> None:
+        while True:
+            in_background(echo, listener.accept()[0])
+
+    def answer(own: socket.socket) -> None:
+        while True:
+            data, client = own.recvfrom(1 << 16)
+            own.sendto(bytes([host.number]) + data[:100], client)
+
+    listener = host.socket(socket.AF_INET6)  # also for IPv4
+    listener.bind(("::", port))
+    listener.listen(256)
+    in_background(accept, listener)
+    for family, (service, _) in FAMILIES.items():
+        own = host.socket(family, socket.SOCK_DGRAM)
+        own.setsockopt(socket.IPPROTO_IP, 15, 1)  # IP_FREEBIND, since the agent has yet to add the address
+        own.bind((service, port))
+        in_background(answer, own)
+
+
+class Fleet(Lab):
+    def __init__(self, binary: str) -> None:
+        super().__init__(binary)
+        self.ingresses = [self.add("ingress", f"--path {path}") for path in PATHS]
+        self.trackers = [self.add("tracker") for _ in range(3)]
+        services = f"--serve {SERVICE}:80,[{SERVICE6}]:80,{SERVICE}:80/udp,[{SERVICE6}]:80/udp --udp-idle 2s"
+        self.hosts = [self.add("host-agent", f"--path {path} {services} --quic-server-id 0000000{at}") for at, path in enumerate(PATHS)]
+        self.egresses = [self.add("egress", f"--path {path}") for path in PATHS]
+        for host in self.hosts:
+            serve(host, 80)
+        self.route(*self.ingresses)
+        self.settle()
+
+    def connect(self, family: int = socket.AF_INET, port: int = 80) -> tuple[socket.socket, int]:
+        """A connection, and the number of its host."""
+        connection = self.client.socket(family)
+        connection.settimeout(PATIENCE_S)
+        connection.connect((FAMILIES[family][0], port))
+        return connection, connection.recv(1)[0]
+
+    def one_for_each_host(self, family: int = socket.AF_INET) -> list[socket.socket]:
+        found: dict[int, socket.socket] = {}
+
+        def has_all() -> bool:
+            connection, host = self.connect(family)
+            found[host] = connection
+            return len(found) == len(self.hosts)
+
+        until("a connection to each host", has_all)
+        return [found[host.number] for host in self.hosts]
+
+    def datagrams(self, family: int = socket.AF_INET) -> socket.socket:
+        own = self.client.socket(family, socket.SOCK_DGRAM)
+        own.connect((FAMILIES[family][0], 80))
+        own.settimeout(1)
+        return own
+
+    def dropped(self, machine: Machine, why: str) -> int:
+        return int(self.reports()[machine.address]["dropped"].get(why, 0))
+
+
+def echoes(connection: socket.socket, size: int = 1) -> None:
+    data, answer = os.urandom(size), bytearray()
+    in_background(connection.sendall, data)
+    while len(answer) < size:
+        part = connection.recv(1 << 16)
+        assert part, "the connection was closed"
+        answer += part
+    assert answer == data
+
+
+def host_of(own: socket.socket, data: bytes = b"?") -> int:
+    def ask() -> bytes:
+        own.send(data)
+        with contextlib.suppress(socket.timeout):
+            return own.recv(200)
+        return b""
+
+    return until("an answer", ask)[0]
+
+
+def connections_keep_their_hosts_over_every_path_in_both_families(fleet: Fleet) -> None:
+    connections = [connection for family in FAMILIES for connection in fleet.one_for_each_host(family)]
+    connections += [fleet.connect(family)[0] for family in FAMILIES for _ in range(15)]  # so that each egress has some
+    for ingress in fleet.ingresses:
+        fleet.route(ingress)
+        for at, connection in enumerate(connections):
+            echoes(connection, 300_000 if at < 6 else 3000)
+    reports = fleet.reports()
+    for machines in (fleet.ingresses, fleet.hosts, fleet.egresses):
+        for machine, path in zip(machines, PATHS):
+            report = reports[machine.address]
+            assert report["path"] == path and (report["xdp_packets"] > 0) == (path != "user-space"), report
+    assert all(len(reports[ingress.address]["hosts"]) == 3 and len(reports[ingress.address]["services"]) == 2 for ingress in fleet.ingresses), reports
+
+
+def the_flow_command_names_the_host_and_the_tracker(fleet: Fleet) -> None:
+    connection, host = fleet.connect()
+    seen = {it["role"]: it for it in fleet.quorate(f"jlb flow {CLIENT}:{connection.getsockname()[1]}")["sightings"]}
+    assert {it["host"] for it in seen.values()} == {f"10.90.{host}.2"} and seen["host"]["decided_by"] == seen["secondary"]["machine"], seen
+    assert abs(seen["host"]["since_ms"] / 1000 - time.time()) < PATIENCE_S and {"ingress", "primary"} < set(seen), seen
+
+
+def datagrams_stay_at_their_host_and_quic_finds_it_from_a_new_port(fleet: Fleet) -> None:
+    flows = [fleet.datagrams(family) for family in FAMILIES for _ in range(5)]
+    hosts = [host_of(flow) for flow in flows]
+    for ingress in fleet.ingresses:
+        fleet.route(ingress)
+        assert [host_of(flow) for flow in flows] == hosts
+    for at, host in enumerate(fleet.hosts):
+        short_header = b"\x41\0" + at.to_bytes(4, "big") + os.urandom(30)
+        assert {host_of(fleet.datagrams(family), short_header) for family in FAMILIES for _ in range(4)} == {host.number}
+
+
+def packet_too_big_reaches_the_host_of_the_flow(fleet: Fleet) -> None:
+    connections = [connection for family in FAMILIES for connection in fleet.one_for_each_host(family)]
+    shell(f"ip route add {CLIENT} via {fleet.client.address} mtu lock 1300; ip route replace {CLIENT6} via 2001:db8:1::2 mtu lock 1300")
+    for connection, ingress in zip(connections, fleet.ingresses * 2):
+        fleet.route(ingress)
+        echoes(connection, 100_000)
+    for host in fleet.hosts:
+        assert all("mtu 1300" in host.shell(f"ip route get {client} from {service}") for service, client in FAMILIES.values())
+    shell(f"ip route delete {CLIENT}; ip route replace {CLIENT6} via 2001:db8:1::2")
+
+
+def a_packet_that_does_not_fit_into_gue_is_answered_with_the_mtu(fleet: Fleet) -> None:
+    for ingress in fleet.ingresses:
+        fleet.route(ingress)
+        for family, header in ((socket.AF_INET, 28), (socket.AF_INET6, 48)):
+            fleet.client.shell("ip route flush cache; ip -6 route flush cache")
+            own = fleet.datagrams(family)
+            host_of(own, bytes(1460 - header))
+            try:
+                host_of(own, bytes(1461 - header))
+            except OSError as error:
+                assert error.errno == errno.EMSGSIZE, error
+            else:
+                raise AssertionError("it was forwarded")
+    fleet.client.shell("ip route flush cache; ip -6 route flush cache")
+
+
+def forged_malformed_and_fragmented_packets_are_dropped_and_counted(fleet: Fleet) -> None:
+    def is_counted(machine: Machine, why: str, send: Callable[[], object]) -> None:
+        before = fleet.dropped(machine, why)
+        until(f"{machine.address} counts {why}", lambda: send() and fleet.dropped(machine, why) > before)
+
+    stranger, insider = (machine.socket(kind=socket.SOCK_DGRAM) for machine in (fleet.client, fleet.trackers[0]))
+    for machine in [*fleet.hosts, *fleet.egresses, *fleet.ingresses, fleet.trackers[1]]:
+        for sender, why, data in ((stranger, "unknown_sender", bytes(60)), (insider, "forged", b"\2\4" + bytes(58)), (insider, "malformed", b"\2")):
+            is_counted(machine, why, lambda sender=sender, data=data, to=machine.address: sender.sendto(data, (to, 6080)))  # type: ignore[misc]
+    raw = fleet.client.socket(kind=socket.SOCK_RAW, protocol=socket.IPPROTO_RAW)
+    for ingress in fleet.ingresses:
+        fleet.route(ingress)
+        for why, fragment, protocol, payload in (
+            ("fragment", 0x2000, 6, struct.pack("!HH8xBB10x", 1, 80, 0x50, 2)), ("malformed", 0, 6, struct.pack("!HH8xBB6x", 1, 80, 0x10, 2)),
+            ("no_flow", 0, 6, struct.pack("!HH8xBB6x", 1, 80, 0x50, 16)), ("no_service", 0, 6, struct.pack("!HH8xBB6x", 1, 79, 0x50, 2)),
+            ("other_protocol", 0, 132, bytes(20)),
+        ):
+            packet = struct.pack("!B5xHBBxx", 0x45, fragment, 64, protocol) + socket.inet_aton(CLIENT) + socket.inet_aton(SERVICE) + payload
+            is_counted(ingress, why, lambda packet=packet: raw.sendto(packet, (SERVICE, 0)))  # type: ignore[misc]
+    echoes(fleet.connect()[0])
+
+
+def flows_go_on_while_a_process_is_dead_and_its_successor_adopts_them(fleet: Fleet) -> None:
+    for ingress, at in zip(fleet.ingresses, range(3)):
+        fleet.route(ingress)
+        connection, host = fleet.one_for_each_host()[at], fleet.hosts[at]
+        echoes(connection)
+        for machine in (ingress, host):
+            machine.kill()
+            if PATHS[at] != "user-space":
+                echoes(connection, 10_000)
+            fleet.start(machine)
+            fleet.settle()
+            echoes(connection, 10_000)
+        fleet.route(fleet.ingresses[at - 1])
+        echoes(connection)
+
+
+def an_idle_udp_flow_and_a_drain_survive_a_restart(fleet: Fleet) -> None:
+    host = fleet.hosts[0]
+    flow = until("a flow at this host", lambda: (flow := fleet.datagrams()) and host_of(flow) == host.number and flow)
+    fleet.quorate(f"jlb drain {host.address}")
+    host.kill()
+    fleet.start(host)
+    fleet.settle()
+    assert flow and host_of(flow) == host.number and all(fleet.connect()[1] != host.number for _ in range(20))
+    fleet.quorate(f"jlb undrain {host.address}")
+
+
+def a_paused_machine_loses_only_its_role_as_a_tracker(fleet: Fleet) -> None:
+    machine = fleet.add("ingress", "--also tracker --path generic-xdp")
+    fleet.settle()
+    fleet.route(machine)
+    connection = fleet.one_for_each_host()[0]
+    echoes(connection)
+
+    def roles() -> object:
+        return json.loads(fleet.attempt("get quorate/jlb/fleet").stdout.splitlines()[-1])["machines"][machine.address]["roles"]
+
+    assert machine.process
+    machine.process.send_signal(signal.SIGSTOP)
+    until("it is no tracker", lambda: roles() == ["ingress"])
+    echoes(connection)
+    machine.process.send_signal(signal.SIGCONT)
+    until("it is one again", lambda: roles() == ["ingress", "tracker"])
+    machine.process.terminate()
+    machine.process.wait()
+    fleet.quorate(f"jlb remove {machine.address}")
+
+
+def new_trackers_learn_the_flows_from_the_hosts(fleet: Fleet) -> None:
+    fleet.route(fleet.ingresses[0])
+    connections = [fleet.connect()[0] for _ in range(100)]
+    for tracker in fleet.trackers:
+        tracker.kill()
+    fleet.trackers = [fleet.add("tracker") for _ in range(2)]
+    fleet.settle()
+    fleet.route(fleet.ingresses[1])
+    for connection in connections:
+        echoes(connection)
+
+
+def a_deleted_fleet_is_written_again(fleet: Fleet) -> None:
+    connection, _ = fleet.connect()
+    fleet.quorate("del quorate/jlb/fleet")
+    fleet.settle()
+    fleet.route(fleet.ingresses[2])
+    echoes(connection)
+
+
+def a_host_at_its_limit_rejects_and_no_flow_is_refused(fleet: Fleet) -> None:
+    hosts = [fleet.add("host-agent", f"--path {path} --serve {SERVICE}:81 --limit {LIMIT}") for path in PATHS]
+    for host in hosts:
+        serve(host, 81)
+    fleet.settle()
+
+    def fills_evenly() -> bool:
+        """Each host gets its limit, and beyond it the last offers go to the least loaded."""
+        until("no load", lambda: not any(fleet.reports()[host.address]["load"] for host in hosts))
+        held = [fleet.connect(port=81) for _ in range(3 * (LIMIT + 4))]
+        numbers = [number for _, number in held]
+        for connection, _ in held:
+            connection.close()
+        return all(numbers[: 3 * each].count(host.number) == each for host in hosts for each in (LIMIT, LIMIT + 4))
+
+    until("an even spread", fills_evenly)  # on a busy machine, a host may answer late and be left out for a moment
+    assert all(fleet.reports()[host.address]["rejected"] > 0 for host in hosts)
+    shell(f"ip link set {hosts[0].cable} down")
+    hosts[0].kill()
+    assert all(fleet.connect(port=81)[1] != hosts[0].number for _ in range(10))
+    fleet.settle()
+
+
+def without_an_egress_hosts_reply_themselves(fleet: Fleet) -> None:
+    connections = [connection for family in FAMILIES for connection in fleet.one_for_each_host(family)]
+    for egress in fleet.egresses:
+        assert egress.process
+        egress.process.send_signal(signal.SIGTERM)
+        assert egress.process.wait() == 0
+        shell(f"ip link set {egress.cable} down")
+    for connection in connections:
+        echoes(connection, 100_000)
+
+
+def closed_and_idle_flows_leave_no_state(fleet: Fleet) -> None:
+    fleet.client.shell("ss --kill --tcp > /dev/null || true")
+    others = [machine.address for machine in fleet.ingresses + fleet.trackers + fleet.hosts]
+    until("empty tables", lambda: not any(any(report["flows"].values()) for name, report in fleet.reports().items() if name in others), 120)
+
+
+def a_node_can_have_a_role_and_clean_removes_all(fleet: Fleet) -> None:
+    machine = fleet.plug()
+    config = fleet.home / "node.toml"
+    config.write_text(f'cluster = "own"\nnode = 1\ndata = "{fleet.home}/node"\n[[member]]\nid = 1\nclient = "127.0.0.1:2379"\npeer = "127.0.0.1:2380"\n')
+    role = f"host-agent --also tracker,egress --serve {SERVICE}:80 --path generic-xdp --pins {fleet.home}/pins"
+    node = fleet.run(machine.address, [*machine.enter, fleet.binary, "serve", "--found", "--config", str(config), "--jlb", role])
+    until("the role", lambda: "tracker,host-agent,egress  generic-xdp  up" in machine.shell(f"{fleet.binary} jlb status || true"))
+    node.terminate()
+    assert node.wait() == 0 and "xdp" in machine.shell("ip link")
+    fleet.clean(machine)
+    until("nothing is left", lambda: not any(word in machine.shell("ip link; ip rule") for word in ("xdp", "quorate0", "6080")))
+
+
+def mistakes_are_explained(fleet: Fleet) -> None:
+    for line, why in (
+        ("host-agent", "--serve"), (f"host-agent --serve {SERVICE}", "port"), (f"tracker --serve {SERVICE}:80", "host-agent"),
+        (f"ingress --also host-agent --serve {SERVICE}:80", "cannot be an ingress"), ("tracker --address 10.90.250.2", "address of this machine"),
+        (f"host-agent --address {CLUSTER} --serve {fleet.trackers[0].address}:80", "address of a machine"), ("jlb drain 10.90.250.2", "no machine"),
+        (f"jlb drain {fleet.trackers[0].address}", "no host"), ("jlb flow 192.0.2.99:1", "no machine knows"),
+    ):
+        done = fleet.attempt(line)
+        assert done.returncode and why in done.stderr, (line, done.stderr)
+
+
+def dev_forwards_a_connection(fleet: Fleet) -> None:
+    with subprocess.Popen([fleet.binary, "dev", "--jlb"], stdout=subprocess.PIPE, text=True) as dev:
+        assert dev.stdout and any("was answered: hello" in line for line in dev.stdout)
+        dev.terminate()
+    assert dev.returncode == 0
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary")
+    parser.add_argument("words", nargs="*", help="only checks whose names have one of them")
+    args = parser.parse_args()
+    enter_namespaces("jlb")
+    fleet, failed = Fleet(args.binary), 0
+    checks = [check for name, check in globals().items() if callable(check) and getattr(check, "__annotations__", {}).get("fleet") == "Fleet"]
+    checks = [check for check in checks if not args.words or any(word in check.__name__ for word in args.words)]
+    for check in checks:
+        began = time.monotonic()
+        try:
+            check(fleet)
+            print(f"ok  {check.__name__} ({time.monotonic() - began:.1f} s)", flush=True)
+        except (AssertionError, OSError):
+            failed += 1
+            print(f"FAILED {check.__name__}\n{traceback.format_exc()}{fleet.attempt('jlb status').stdout}{fleet.logs()}", flush=True)
+    print(f"jlb: {len(checks) - failed} passed, {failed} failed, 0 skipped")
+    sys.exit(failed > 0)
+
+
+if __name__ == "__main__":
+    main()
