@@ -175,8 +175,10 @@ fn a_watch_goes_on_when_its_node_was_killed() {
 fn dev_keeps_healthy_nodes_running_when_one_ends_for_good() {
     let folder = crate::cluster::folder_for_nodes();
     let is_free = |port: u16| TcpStream::connect(("127.0.0.1", port)).is_err();
-    let has_room = |port: &u16| [20_000, 20_001, 30_000, 30_001].iter().all(|step| is_free(port + step));
-    let (data, port) = (folder.path().join("data"), until("ports for three", || Some(port()).filter(has_room)));
+    let has_room = |port: &u16| [0, 1, 20_000, 20_001, 30_000, 30_001].iter().all(|step| is_free(port + step));
+    // So low that the third node's ports, 30,000 higher, are not among those of outgoing connections.
+    let port = (1_100 + 2 * (std::process::id() % 400) as u16..2_300).step_by(2).find(has_room).expect("some are free");
+    let data = folder.path().join("data");
     let (mut dev, said) = Dev::started_by(Dev::command_for(3, &data, port));
     std::fs::write(data.join("node3/log/identity"), "nonsense").expect("it is there");
     let node = said.lines().find_map(|line| line.trim().strip_prefix("kill -9 ")?.split(' ').next()?.parse().ok());
