@@ -37,7 +37,7 @@ pub enum JlbCommand {
     Status,
     /// Show where a client's flow is, who decided that, and when.
     Flow {
-        /// The client, like 198.51.100.7:51234 or "[2001:db8::7]:51234".
+        /// The client, like 198.51.100.7:51234 or `[2001:db8::7]:51234`.
         #[arg(value_name = "CLIENT:PORT", value_parser = |text: &str| text.parse::<SocketAddr>().map_err(|_| "write an IP address and a port, like 198.51.100.7:51234"))]
         client: SocketAddr,
     },

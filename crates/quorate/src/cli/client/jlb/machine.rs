@@ -84,7 +84,7 @@ pub struct MachineArgs {
     /// The size of the flow table.
     #[arg(long, default_value_t = Options::default().flows_max, value_parser = value_parser!(u32).range(16..=100_000_000))]
     flows_max: u32,
-    /// What the host serves, like 203.0.113.1:80 or "[2001:db8::1]:53/udp"; may be repeated.
+    /// What the host serves, like 203.0.113.1:80 or `[2001:db8::1]:53/udp`; may be repeated.
     #[arg(long, value_name = "ADDRESS:PORT", value_delimiter = ',', value_parser = address::service, help_heading = "Host agent")]
     serve: Vec<ServiceAddress>,
     /// With so many flows, the host takes a new one only if all hosts that were asked are at their limits [default: none].
