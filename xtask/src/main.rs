@@ -101,7 +101,14 @@ fn jlb(root: &Path, flags: &[String]) -> anyhow::Result<()> {
 }
 
 fn cargo(root: &Path, name: &str, words: &[&str]) -> anyhow::Result<()> {
-    let status = Command::new(env!("CARGO")).args(words).current_dir(root).status().context("cannot run cargo")?;
+    let mut cargo = Command::new(env!("CARGO"));
+    // `cargo run` has set these for xtask. The build script of ring watches them, so they would make everything above it compile again.
+    for (variable, _) in std::env::vars_os() {
+        if variable.to_str().is_some_and(|it| it.starts_with("CARGO_PKG_") || it.starts_with("CARGO_MANIFEST_")) {
+            cargo.env_remove(variable);
+        }
+    }
+    let status = cargo.args(words).current_dir(root).status().context("cannot run cargo")?;
     if !status.success() {
         bail!("{name} failed: cargo {}", words.join(" "));
     }
