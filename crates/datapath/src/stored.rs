@@ -31,7 +31,7 @@ const ROLES: [Roles; 4] = [Roles::INGRESS, Roles::TRACKER, Roles::HOST_AGENT, Ro
 pub struct StoredFleet {
     /// Each change raises it by one.
     pub revision: u64,
-    /// Whoever may read the key may be a machine.
+    /// Any user that may read the key can run a machine.
     pub secret: Secret,
     /// The machines.
     pub machines: BTreeMap<Ipv4Addr, StoredMachine>,

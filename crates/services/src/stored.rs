@@ -6,7 +6,7 @@
 //! | `quorate/services/NAME/targets/ADDRESS` | a [`Target`] without its address, as JSON; it may have a lease |
 //! | `quorate/proxies/NAME` | a [`RunningProxy`], with a lease |
 //!
-//! Whoever may write these keys can write anything, and a later release may add fields. So a [`Mirror`] keeps the last value of each key
+//! A user with these keys can write any value, and a later release may add fields. So a [`Mirror`] keeps the last value of each key
 //! that it could read, and names the problem. Other keys under the prefix are ignored, since a later release may give them a meaning.
 //!
 //! Rejected: skipping unknown fields. A proxy that skipped a new setting which restricts access would serve without the restriction.

@@ -44,7 +44,7 @@ pub struct HostAgent<D = Rendezvous> {
 /// The offer that brought a flow to its host.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Decision {
-    /// Who made the offer.
+    /// The tracker that made the offer.
     pub tracker: NodeId,
     /// The name of the offer.
     pub ballot: Ballot,

@@ -100,7 +100,7 @@ pub enum PeerMessage {
         flow: Flow,
         /// Of the packet that the ingress holds.
         stage: Stage,
-        /// Who asked.
+        /// The ingress that asked.
         ingress: NodeId,
         /// Whether the primary would know.
         is_informed: bool,
@@ -113,7 +113,7 @@ pub enum PeerMessage {
         flow: Flow,
         /// The placement.
         placement: Placement,
-        /// Who asked.
+        /// The ingress that asked.
         ingress: NodeId,
     },
     /// Secondary to host: take this flow.

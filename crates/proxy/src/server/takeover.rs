@@ -71,7 +71,7 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
         Err(_) => {}
     }
     let door = UnixListener::bind(path)?;
-    std::fs::set_permissions(path, PermissionsExt::from_mode(0o600))?; // until now, `check_user` alone kept others out
+    std::fs::set_permissions(path, PermissionsExt::from_mode(0o600))?; // before this line, only `check_user` keeps others out
     Ok(door)
 }
 

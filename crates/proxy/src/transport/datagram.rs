@@ -21,7 +21,7 @@ pub(crate) struct DatagramListener {
     wildcard: Option<UdpSocketState>,
 }
 
-/// Who sent a datagram, and to which address.
+/// The sender of a datagram, and the address that it was sent to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Path {
     pub(crate) peer: SocketAddr,

@@ -32,7 +32,7 @@ const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 const PUSH_ENABLED: [u8; SETTING_BYTES] = [0, 2, 0, 0, 0, 1];
 
-/// Who sends the frames.
+/// The side that sends the frames.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Peer {
     Client,

@@ -68,7 +68,7 @@ pub enum JlbCommand {
     /// Answer each request on port 80 with a greeting, for `quorate dev --jlb`.
     #[command(hide = true)]
     Greet {
-        /// Who greets.
+        /// The name in the greeting.
         name: String,
     },
 }
