@@ -35,11 +35,11 @@ unpack_missing() {
     mkdir -p "$tools/bin" "$tools/debs/partial"
     apt-get -qq update
     apt-get -qq install -y --reinstall --download-only --no-install-recommends -o Debug::NoLocking=1 -o "Dir::Cache::archives=$tools/debs" "${missing[@]#*:}"
-    for file in "$tools"/debs/*.deb; do dpkg-deb -x "$file" "$tools/root"; done
+    for file in "$tools"/debs/*.deb; do dpkg-deb -x "$file" "$tools/unpacked"; done
     rm -r "$tools/debs"
-    local libraries=$tools/root/usr/lib/$(uname -m)-linux-gnu:$tools/root/lib/$(uname -m)-linux-gnu
+    local libraries=$tools/unpacked/usr/lib/$(uname -m)-linux-gnu:$tools/unpacked/lib/$(uname -m)-linux-gnu
     for pair in "${missing[@]}"; do
-        file=$(PATH=$tools/root/usr/bin:$tools/root/usr/sbin command -v "${pair%:*}")
+        file=$(PATH=$tools/unpacked/usr/bin:$tools/unpacked/usr/sbin command -v "${pair%:*}")
         printf '#!/bin/sh\nLD_LIBRARY_PATH="%s" exec "%s" "$@"\n' "$libraries" "$file" >"$tools/bin/${pair%:*}"
         chmod +x "$tools/bin/${pair%:*}"
     done
