@@ -5,10 +5,14 @@ use quorate_check::casts::jlb::{self, Crowd, Message, Shape, cast, crowd, drawn,
 use quorate_check::scenario::check_file;
 use quorate_check::simulate::{Bounds, Draw};
 use quorate_check::{Alarms, Faults, Seeds, simulate};
+use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{Mutant, Stage};
 
 use crate::support::explored::{self, holds, refuted};
 use crate::support::simulated::{self, first, found};
+
+const TRACKER: Roles = Roles::TRACKER;
+const HOST: Roles = Roles::HOST_AGENT;
 
 /// Packets reach both ingresses.
 fn two() -> Shape {
@@ -54,13 +58,13 @@ fn a_flow_stays_at_one_host_under_every_single_fault() {
     holds(&cast(&two()), faults().crashes(1), expect!["holds: 365690 states, 831678 transitions, depth 56"]);
     holds(&cast(&safety(two())), alarms(1), expect!["holds: 6125 states, 15638 transitions, depth 22"]);
     holds(
-        &cast(&Shape { evicts: true, ..one() }),
+        &cast(&Shape { evicts: &[TRACKER], ..one() }),
         faults(),
         expect!["holds: 8324 states, 21869 transitions, depth 34"],
     );
     #[cfg(feature = "proofs")]
     holds(
-        &cast(&Shape { evicts: true, ..safety(two()) }),
+        &cast(&Shape { evicts: &[TRACKER], ..safety(two()) }),
         alarms(0),
         expect!["holds: 366620 states, 1275270 transitions, depth 34"],
     );
@@ -110,13 +114,48 @@ fn a_flow_stays_at_one_host_when_a_crash_meets_another_fault() {
 #[cfg(feature = "proofs")]
 #[test]
 fn a_flow_stays_at_one_host_when_a_false_suspicion_meets_another_fault() {
-    let (impatient, evicting) = (cast(&safety(two())), cast(&Shape { evicts: true, ..safety(one()) }));
+    let (impatient, evicting) = (cast(&safety(two())), cast(&Shape { evicts: &[TRACKER], ..safety(one()) }));
     holds(&impatient, alarms(1).losses(1), expect!["holds: 15402 states, 48395 transitions, depth 22"]);
     holds(&impatient, alarms(1).copies(1), expect!["holds: 169010 states, 568326 transitions, depth 27"]);
     holds(&evicting, alarms(0).losses(1), expect!["holds: 21994 states, 73015 transitions, depth 24"]);
     holds(&evicting, alarms(0).copies(1), expect!["holds: 195021 states, 710492 transitions, depth 31"]);
     holds(&evicting, alarms(1), expect!["holds: 206838 states, 747329 transitions, depth 33"]);
-    holds(&evicting, alarms(0).crashes(1), expect!["holds: 8297656 states, 34901948 transitions, depth 36"]);
+    holds(&evicting, alarms(0).crashes(1), expect!["holds: 8298272 states, 34903457 transitions, depth 36"]);
+}
+
+#[test]
+fn a_host_that_was_taken_for_dead_gets_back_the_flow_that_no_other_has() {
+    let evicting = Shape { evicts: &[HOST], ..one() };
+    holds(&cast(&evicting), faults(), expect!["holds: 27010 states, 71802 transitions, depth 40"]);
+    holds(&cast(&safety(evicting)), alarms(0).losses(1), expect!["holds: 56566 states, 225030 transitions, depth 29"]);
+    #[cfg(feature = "proofs")]
+    {
+        holds(
+            &cast(&Shape { evicts: &[HOST], ..safety(two()) }),
+            alarms(0),
+            expect!["holds: 1318444 states, 5277992 transitions, depth 40"],
+        );
+        holds(
+            &cast(&safety(evicting)),
+            alarms(0).copies(1),
+            expect!["holds: 596914 states, 2453905 transitions, depth 35"],
+        );
+        holds(&cast(&safety(evicting)), alarms(1), expect!["holds: 525058 states, 2127450 transitions, depth 37"]);
+        holds(
+            &cast(&safety(evicting)),
+            alarms(0).crashes(1),
+            expect!["holds: 18114392 states, 84215127 transitions, depth 41"],
+        );
+    }
+}
+
+#[cfg(feature = "proofs")]
+#[test]
+fn a_flow_stays_at_one_host_when_two_machines_are_taken_for_dead() {
+    let evicting = |evicts| cast(&Shape { evicts, ..safety(one()) });
+    holds(&evicting(&[TRACKER, TRACKER]), alarms(0), expect!["holds: 5560849 states, 28495055 transitions, depth 40"]);
+    holds(&evicting(&[TRACKER, HOST]), alarms(0), expect!["holds: 18004501 states, 92000372 transitions, depth 42"]);
+    holds(&evicting(&[HOST, TRACKER]), alarms(0), expect!["holds: 13073789 states, 71581750 transitions, depth 47"]);
 }
 
 #[test]
@@ -126,7 +165,7 @@ fn each_rule_is_needed() {
             &cast(&Shape { alter: |options| options.breaking(Mutant::$mutant), ..$shape })
         };
     }
-    let (evicting, closing) = (Shape { evicts: true, ..safety(two()) }, Shape { closes: true, ..safety(two()) });
+    let (evicting, closing) = (Shape { evicts: &[TRACKER], ..safety(two()) }, Shape { closes: true, ..safety(two()) });
     refuted(
         broken!(SkipsRecall, safety(two())),
         alarms(0).crashes(1),
@@ -158,6 +197,11 @@ fn each_rule_is_needed() {
         expect!["refuted in 15 steps: an informed tracker knows the host of each of its flows"],
     );
     refuted(
+        broken!(KeepsFlows, Shape { evicts: &[HOST], ..safety(two()) }),
+        alarms(0),
+        expect!["refuted in 16 steps: an informed tracker knows the host of each of its flows"],
+    );
+    refuted(
         broken!(NoHopLimit, Shape { limit: 0, ..two() }),
         faults(),
         expect!["refuted in 9 steps: every chain of rejections ends"],
@@ -175,6 +219,10 @@ fn under_every_fault_a_connection_breaks_only_with_its_host() {
     let broken =
         |draw: &mut Draw| crowd(&Crowd { alter: |options| options.breaking(Mutant::SkipsRecall), ..drawn(draw) }, draw);
     found("SkipsRecall", simulate(broken, &seeds(0..100)));
+    let broken = |draw: &mut Draw| {
+        crowd(&Crowd { alter: |options| options.breaking(Mutant::PlacesEarlyClaims), ..drawn(draw) }, draw)
+    };
+    found("PlacesEarlyClaims", simulate(broken, &seeds(0..1_000)));
 }
 
 #[test]

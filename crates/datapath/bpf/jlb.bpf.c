@@ -7,6 +7,7 @@
 // |-----------------|---------|-------------------------------|----------------------------------------------------|
 // | XDP             | ingress | of a known flow               | wrapped, and sent to its host                      |
 // | XDP             | ingress | other, to a service's address | passed while the budget lasts, else dropped        |
+// | XDP             | ingress | a dropped SYN, sent again     | passed, on a budget of its own                     |
 // | XDP             | any     | GUE from a stranger           | dropped                                            |
 // | XDP             | host    | of an open flow               | unwrapped. SYN, FIN and RST go to the agent        |
 // | XDP             | host    | an offer, at the limit        | turned back to its tracker, with the load          |
@@ -20,11 +21,17 @@
 #define PORT 6080
 #define MARK 6080
 #define BURST_NS 250000000
+#define PEAK_NS 10000000 // the longest step of the coarse clock
+#define TICK_SHIFT 26   // a tick is 67 ms
+#define AGAIN_TICKS 3   // no client sends a packet again sooner
+#define MULTIPLIER 0x9e3779b97f4a7c15
 #define SLOTS 1024
 #define EGRESSES_MAX 64
 
 enum role { INGRESS = 1 << 4, HOST = 1 << 6, EGRESS = 1 << 7 };
 enum kind { OFFER = 1, TURNED_BACK = 2 };
+// Apart, so that a flood of SYNs starves neither a connection whose route has changed, nor a client that asks twice.
+enum budget { UNKNOWN, NEW, REPEATED, PEAK, BUDGETS };
 // The counters are those of hosts, those of services, and then these.
 enum event { UNKNOWN_SENDER = 2 * SLOTS, FORGED, MALFORMED, OVER_BUDGET, REJECTED, REPLIES, COUNTERS };
 
@@ -65,6 +72,15 @@ struct bucket {
         __be32 client, service, ports;
         __u32 rest; // the slot of the host, and that of the service, in 12 bits each; then the protocol, which is never 0
     } entries[4];
+};
+
+// Dropped SYNs: 24 bits of each one's hash, and the tick in which it came.
+struct marks {
+    __u32 entries[16];
+};
+
+struct budgets {
+    __u64 paid_ns[BUDGETS]; // when the packets so far will be paid for
 };
 
 struct macs {
@@ -109,7 +125,8 @@ MAP(egresses, BPF_MAP_TYPE_ARRAY, __u32, __be32, EGRESSES_MAX, 0);
 MAP(machines, BPF_MAP_TYPE_HASH, __be32, __u32, 2 * SLOTS, 0);
 MAP(addresses, BPF_MAP_TYPE_HASH, struct address, __u32, 2 * SLOTS, 0);
 MAP(counters, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct counter, COUNTERS, 0);
-MAP(budgets, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, __u64, 2, 0); // when the packets that were passed will be paid for
+MAP(budgets, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct budgets, 1, 0);
+MAP(marks, BPF_MAP_TYPE_ARRAY, __u32, struct marks, 1 << 18, 0);
 
 INLINE void count(__u32 at, __u32 bytes) {
     struct counter *counter = bpf_map_lookup_elem(&counters, &at);
@@ -131,21 +148,25 @@ struct packet {
     struct slots slots;
     __u8 is_known; // whether its flow is in the table
     __u32 length, hash;
-    __u8 flags; // of TCP. A datagram counts as a SYN while its flow is unknown
+    __u32 detail; // with the hash, it tells a packet from all but its repetitions
+    __u8 flags; // of TCP
+    __u8 is_datagram;
 };
 
-INLINE void look_up(struct packet *packet, void *flows, void *flow, __u32 protocol) {
+// The flow of a SYN is nearly always unknown. Not to look for it saves a flood two reads from memory.
+INLINE int is_syn(struct packet *packet) { return (packet->flags & (SYN | ACK)) == SYN; }
+
+INLINE void look_up(struct packet *packet, void *flows, void *flow) {
     struct slots *slots = bpf_map_lookup_elem(flows, flow);
     if (slots) packet->slots = *slots, packet->is_known = 1;
-    else if (protocol == IPPROTO_UDP) packet->flags = SYN;
 }
 
 INLINE int has_ports(struct packet *packet, __u8 protocol, __u8 *ports, __u32 length, void *end) {
     if (protocol == IPPROTO_TCP && (void *)(ports + 20) <= end && length >= 20) {
-        packet->flags = ports[13];
+        packet->flags = ports[13], packet->detail = ((__u32 *)ports)[1]; // the sequence number
         return 1;
     }
-    return protocol == IPPROTO_UDP && (void *)(ports + 8) <= end && length >= 8;
+    return packet->is_datagram = protocol == IPPROTO_UDP && (void *)(ports + 8) <= end && length >= 8;
 }
 
 // Fragments, options, extension headers and ICMP have no flow here. User space reads those.
@@ -157,8 +178,10 @@ INLINE void read4(struct packet *packet, struct settings *own, struct iphdr *ip,
         !has_ports(packet, ip->protocol, (void *)ports, packet->length - sizeof *ip, end))
         return;
     struct flow4 flow = {ip->saddr, ip->daddr, *ports, ip->protocol};
-    __u64 mixed = ((__u64)(flow.client ^ flow.service) << 32 | flow.ports) * 0x9e3779b97f4a7c15;
-    packet->hash = (mixed ^ mixed >> 32) * 0x9e3779b97f4a7c15 >> 32;
+    __u64 mixed = ((__u64)(flow.client ^ flow.service) << 32 | flow.ports) * MULTIPLIER;
+    packet->hash = (mixed ^ mixed >> 32) * MULTIPLIER >> 32;
+    packet->detail ^= flow.ports;
+    if (is_syn(packet)) return;
     __u32 at = packet->hash & own->bucket_mask;
     struct bucket *bucket = bpf_map_lookup_elem(&buckets, &at);
     for (at = 0; bucket && at < 4; at++) {
@@ -169,7 +192,7 @@ INLINE void read4(struct packet *packet, struct settings *own, struct iphdr *ip,
         packet->slots = (struct slots){rest & 0xfff, rest >> 12 & 0xfff}, packet->is_known = 1;
         return;
     }
-    look_up(packet, &flows4, &flow, flow.protocol);
+    look_up(packet, &flows4, &flow);
 }
 
 INLINE void read6(struct packet *packet, struct ipv6hdr *ip, void *end) {
@@ -180,7 +203,8 @@ INLINE void read6(struct packet *packet, struct ipv6hdr *ip, void *end) {
         return;
     struct flow6 flow = {*(struct address *)&ip->saddr, *(struct address *)&ip->daddr, *ports, ip->nexthdr};
     packet->hash = flow.client.words[1] ^ flow.client.words[3] ^ flow.ports;
-    look_up(packet, &flows6, &flow, flow.protocol);
+    packet->detail ^= flow.client.words[2] ^ flow.client.words[3];
+    if (!is_syn(packet)) look_up(packet, &flows6, &flow);
 }
 
 // The source port differs between flows, so that routers and network cards spread them.
@@ -221,15 +245,46 @@ INLINE int reframe(struct xdp_md *context, int bytes, struct macs macs, __be16 t
     return 1;
 }
 
-// New flows and unknown ones have separate budgets, so that a flood of SYNs starves no connection whose route has changed.
-INLINE int hand_over(struct settings *own, struct address service, __u8 flags) {
-    if (!bpf_map_lookup_elem(&addresses, &service)) return XDP_PASS;
-    __u32 class = (flags & (SYN | ACK)) == SYN;
-    __u64 *paid = bpf_map_lookup_elem(&budgets, &class), now = bpf_ktime_get_coarse_ns();
-    if (!paid) return XDP_PASS;
-    if (*paid > now + BURST_NS) return drop(OVER_BUDGET);
-    *paid = (*paid > now ? *paid : now) + (class ? own->spacing_ns : own->spacing_ns / 4);
-    return XDP_PASS;
+INLINE int spend(__u64 *paid, __u64 now, __u32 price) {
+    if (*paid > now + BURST_NS) return 0;
+    *paid = (*paid > now ? *paid : now) + price;
+    return 1;
+}
+
+// Whether the same packet was dropped a while ago. If not, it leaves its mark, in the place of an older one.
+INLINE int is_repeated(struct settings *own, struct packet *packet, __u64 now) {
+    __u64 mixed = (((__u64)packet->hash << 32 | packet->detail) ^ own->control_token) * MULTIPLIER;
+    mixed = (mixed ^ mixed >> 32) * MULTIPLIER;
+    __u32 at = mixed >> 36 & own->bucket_mask, mark = (__u32)mixed & ~0xff;
+    __u8 tick = now >> TICK_SHIFT;
+    struct marks *line = bpf_map_lookup_elem(&marks, &at);
+    if (!line) return 0;
+    __u32 *entry = &line->entries[mixed >> 32 & 15], before = *entry;
+    int is_same = (before & ~0xff) == mark;
+    if (is_same && (__u8)(tick - before) < AGAIN_TICKS) return 0;
+    *entry = mark | tick;
+    return is_same;
+}
+
+// Whether SYNs come four times as fast as the budget allows. A flood is over after a pause of BURST_NS.
+INLINE int is_flood(__u64 *paid, __u64 now, __u32 price) {
+    __u64 limit = now + PEAK_NS + 16ull * price;
+    if (*paid < limit + BURST_NS) *paid = (*paid > now ? *paid : now) + price / 4;
+    return *paid > limit;
+}
+
+// In a flood no SYN passes at first, so SYNs that all differ cost the fleet nothing. A real client sends its SYN again, and gets in then.
+// A datagram only needs the budget, since its client may try again from another port.
+//
+// Rejected: SYN cookies, since the host's socket has to choose the sequence number; and a wrong SYN-ACK as a challenge, which firewalls drop.
+INLINE int hand_over(struct settings *own, struct address service, struct packet *packet) {
+    __u32 zero = 0, price = own->spacing_ns;
+    struct budgets *own_budgets = bpf_map_lookup_elem(&budgets, &zero);
+    if (!own_budgets || !bpf_map_lookup_elem(&addresses, &service)) return XDP_PASS;
+    __u64 *paid = own_budgets->paid_ns, now = bpf_ktime_get_coarse_ns();
+    if (!is_syn(packet) && !packet->is_datagram) return spend(&paid[UNKNOWN], now, price / 4) ? XDP_PASS : drop(OVER_BUDGET);
+    if (!(is_syn(packet) && is_flood(&paid[PEAK], now, price)) && spend(&paid[NEW], now, price)) return XDP_PASS;
+    return is_repeated(own, packet, now) && spend(&paid[REPEATED], now, price) ? XDP_PASS : drop(OVER_BUDGET);
 }
 
 INLINE int forward(struct xdp_md *context, struct settings *own, struct packet *packet, __u8 protocol) {
@@ -334,11 +389,11 @@ SECTION("xdp") int jlb_receive(struct xdp_md *context) {
         if (ip4->daddr == own->address) return on_own_address(context, own, ethernet, end);
         if (!(own->roles & INGRESS)) return XDP_PASS;
         read4(&packet, own, ip4, end);
-        return packet.is_known ? forward(context, own, &packet, IPPROTO_IPIP) : hand_over(own, mapped(ip4->daddr), packet.flags);
+        return packet.is_known ? forward(context, own, &packet, IPPROTO_IPIP) : hand_over(own, mapped(ip4->daddr), &packet);
     }
     if (ethernet->h_proto != htons(ETH_P_IPV6) || !(own->roles & INGRESS) || (void *)(ip6 + 1) > end) return XDP_PASS;
     read6(&packet, ip6, end);
-    return packet.is_known ? forward(context, own, &packet, IPPROTO_IPV6) : hand_over(own, *(struct address *)&ip6->daddr, packet.flags);
+    return packet.is_known ? forward(context, own, &packet, IPPROTO_IPV6) : hand_over(own, *(struct address *)&ip6->daddr, &packet);
 }
 
 // All that has a service's address as its source is routed to the TUN device. Here it may still be 64 KB that the kernel cuts up later.

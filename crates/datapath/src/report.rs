@@ -37,6 +37,8 @@ pub struct Report {
     pub limit: Option<u32>,
     /// Of a host: the offers that it has rejected.
     pub rejected: u64,
+    /// Of a host that has restarted or was taken for dead: the flows that it has yet to ask the trackers for.
+    pub claiming: u64,
     /// Of a tracker: the hosts whose flows it has not learned yet.
     pub recalling: Vec<Ipv4Addr>,
     /// The packets of clients and services that its programs have moved.

@@ -117,6 +117,12 @@ impl StoredFleet {
         Ok(())
     }
 
+    /// Whether the machine at this address is a host.
+    #[must_use]
+    pub fn is_host(&self, address: Ipv4Addr) -> bool {
+        self.fleet().is_host(node_of(address))
+    }
+
     /// Whether the suspect still has one of the roles that it should lose.
     #[must_use]
     pub fn would_change(&self, suspect: Suspect) -> bool {

@@ -50,8 +50,8 @@ pub struct Shape {
     pub frees: bool,
     /// The limit of each host.
     pub limit: u32,
-    /// Whether the control log takes a live tracker for dead, once. The tracker then joins again.
-    pub evicts: bool,
+    /// For each of these roles in turn, the control log takes a live machine for dead. The machine then joins again.
+    pub evicts: &'static [Roles],
     /// Whether the socket may close at any time, and not only when all is quiet.
     pub closes: bool,
     /// Changes the options. Tests use it to break a rule.
@@ -64,7 +64,7 @@ impl Default for Shape {
             second: Some(Stage::Opens),
             frees: true,
             limit: u32::MAX,
-            evicts: false,
+            evicts: &[],
             closes: false,
             alter: |options| options,
         }
@@ -96,8 +96,19 @@ pub fn cast(shape: &Shape) -> Cast<JlbRole> {
     cast = cast.tells(Pid::outside(101, 1), pid(Service::Ingress, NodeId(101)), [request(Stage::Opens)]);
     // The first ingress has an old fleet. The second one gets the newest together with its packet.
     cast = cast.tells(Pid::outside(1, 2), CONTROL_LOG, shape.second.map(request));
-    if shape.evicts {
-        cast = cast.tells(Pid::outside(1, 1), CONTROL_LOG, [Message::Suspect]);
+    // The hosts are alike until one has been taken for dead.
+    let suspects =
+        (1..).zip(shape.evicts).map(|(turn, role)| if *role == Roles::TRACKER { 201..203 } else { 301..301 + turn });
+    cast = cast.tells(
+        Pid::outside(1, 1),
+        CONTROL_LOG,
+        suspects.map(|nodes| Message::Suspect(nodes.map(NodeId).collect())),
+    );
+    if shape.evicts.contains(&Roles::HOST_AGENT) && shape.frees {
+        cast = cast.sometimes("a host that was taken for dead has its flow again", |view| {
+            machines(view)
+                .any(|it| matches!(&it.role, Role::Host(host) if it.given_up.iter().any(|flow| host.is_open(flow))))
+        });
     }
     if shape.closes {
         cast = cast.tells(Pid::outside(301, 1), pid(Service::HostAgent, NodeId(301)), [Message::Close(flow(0))]);
@@ -126,7 +137,7 @@ pub fn drawn(draw: &mut Draw) -> Crowd {
     Crowd { counts, flow_count: 1 + draw.below(60) as u32, alter: |options| options }
 }
 
-/// The cast of a fleet in which machines join, drain and die, and trackers are taken for dead.
+/// The cast of a fleet in which machines join, drain and die, and trackers and hosts are taken for dead.
 #[must_use]
 pub fn crowd(crowd: &Crowd, draw: &mut Draw) -> Cast<JlbRole> {
     let limit = (crowd.flow_count / crowd.counts[2]).max(1) / (1 + draw.below(3) as u32);
@@ -142,14 +153,28 @@ pub fn crowd(crowd: &Crowd, draw: &mut Draw) -> Cast<JlbRole> {
         }
     });
     let ingresses = (0..crowd.counts[0]).map(|at| pid(Service::Ingress, NodeId(101 + at))).collect();
+    // Only a mutant takes a host for an ingress.
+    let cast = (301..301 + crowd.counts[2]).fold(cast, |cast, host| cast.absent(pid(Service::Ingress, NodeId(host))));
+    let suspects = (201..201 + crowd.counts[1]).chain(301..301 + crowd.counts[2]).map(NodeId).collect();
     cast.process(CLIENTS, JlbRole::Clients(Clients::new(ingresses, crowd.flow_count)))
-        .tells(Pid::outside(1, 1), CONTROL_LOG, vec![Message::Suspect; draw.below(5) as usize])
+        .tells(Pid::outside(1, 1), CONTROL_LOG, vec![Message::Suspect(suspects); draw.below(8) as usize])
         .finally(FREES, is_empty)
-        .finally("a connection breaks only if its own host dies", |view| {
-            let Some(JlbRole::Clients(clients)) = view.process(CLIENTS) else { return false };
-            let lives: BTreeMap<_, _> = machines(view).map(|machine| (machine.node, machine.life)).collect();
-            clients.are_done_unless(|host, life| lives[&host] > life)
-        })
+        .finally(
+            "a connection breaks only if its host dies, or if it starts over while a host is taken for dead",
+            |view| {
+                let (Some(JlbRole::Clients(clients)), Some(log)) = (view.process(CLIENTS), control_log(view)) else {
+                    return false;
+                };
+                let all: BTreeMap<_, _> = machines(view).map(|machine| (machine.node, machine)).collect();
+                clients.unfinished().all(|(flow, it)| {
+                    let has_died = it.socket.is_some_and(|(host, life)| all[&host].life > life);
+                    let has_met_removal = it.socket.is_some_and(|(host, _)| all[&host].lost.contains(flow))
+                        || it.intruder.is_some_and(|host| log.removal(host) > 0);
+                    let openings = all.values().flat_map(|machine| &machine.openings).filter(|own| *own == flow);
+                    has_died || (has_met_removal && openings.count() > 1)
+                })
+            },
+        )
 }
 
 /// Faults end before a client gives up.
@@ -183,13 +208,13 @@ fn fleet_of(counts: [u32; 4], options: Options, mut career: impl FnMut(Service, 
     })
     .always("the packets of a flow reach the socket of one host", |view| {
         let mut flows = BTreeSet::new();
-        machines(view).flat_map(|machine| &machine.sockets).all(|flow| flows.insert(flow))
+        members(view).flat_map(|machine| &machine.sockets).all(|flow| flows.insert(flow))
     })
     .always("an informed tracker knows the host of each of its flows", |view| {
-        let Some(JlbRole::ControlLog(log)) = view.process(CONTROL_LOG) else { return true };
+        let Some(log) = control_log(view) else { return true };
         trackers(view).filter(|tracker| tracker.revision() == log.revision()).all(|tracker| {
             let knows = |flow, host| tracker.placements().get(flow).is_some_and(|placement| placement.host == host);
-            machines(view).all(|it| it.sockets.iter().all(|flow| knows(flow, it.node) || !tracker.is_informed(flow)))
+            members(view).all(|it| it.sockets.iter().all(|flow| knows(flow, it.node) || !tracker.is_informed(flow)))
         })
     })
     .always("every chain of rejections ends", move |view| {
@@ -199,6 +224,16 @@ fn fleet_of(counts: [u32; 4], options: Options, mut career: impl FnMut(Service, 
 
 fn machines<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a Machine> {
     view.processes().filter_map(|(_, role)| if let JlbRole::Machine(machine) = role { Some(&**machine) } else { None })
+}
+
+/// The machines, without the hosts that have yet to hear of their removal. None while the control log is down.
+fn members<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a Machine> {
+    let log = control_log(view);
+    machines(view).filter(move |it| log.is_some_and(|log| log.removal(it.node) <= it.absent_in))
+}
+
+fn control_log<'a>(view: &View<'a, JlbRole>) -> Option<&'a ControlLog> {
+    if let JlbRole::ControlLog(log) = view.process(CONTROL_LOG)? { Some(log) } else { None }
 }
 
 fn trackers<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a Tracker> {
@@ -241,8 +276,8 @@ pub enum Message {
     Register(jlb::Machine, u64),
     /// Machine to control log, in place of the failure detector: the machine is gone.
     Dead,
-    /// Outside to control log: remove a tracker, although it may be alive.
-    Suspect,
+    /// Outside to control log: remove one of these machines, although it may be alive.
+    Suspect(Vec<NodeId>),
     /// Control log to machine.
     Fleet(Arc<Fleet>),
     /// Control log to ingress: both at once, which saves an exploration many orders that differ in nothing.
@@ -252,7 +287,7 @@ pub enum Message {
 impl Wire for Message {
     wire_enum! { "message of a fleet",
         1 => Peer(message), 2 => Request(packet), 3 => Reply(packet), 4 => Close(flow), 5 => Register(machine, revision),
-        6 => Dead, 7 => Suspect, 8 => Fleet(fleet), 9 => FleetAndRequest(fleet, packet),
+        6 => Dead, 7 => Suspect(nodes), 8 => Fleet(fleet), 9 => FleetAndRequest(fleet, packet),
     }
 }
 
@@ -270,7 +305,7 @@ impl std::fmt::Debug for Message {
                 write!(f, "Request({:?}, {:?}, {fleet:?})", packet.flow, packet.stage)
             }
             Self::Dead => f.write_str("Dead"),
-            Self::Suspect => f.write_str("Suspect"),
+            Self::Suspect(_) => f.write_str("Suspect"),
             Self::Fleet(fleet) => write!(f, "Fleet({fleet:?})"),
         }
     }

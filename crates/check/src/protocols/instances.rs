@@ -6,7 +6,7 @@ use quorate_model::{NodeId, Pid};
 use quorate_protocols::abd::Request::{Read, Write};
 use quorate_protocols::alf::Terms;
 use quorate_protocols::chain::Change;
-use quorate_protocols::gossip::push_pull;
+use quorate_protocols::gossip::{Roles, push_pull};
 use quorate_protocols::paxos::log::Lease;
 
 use super::Settings;
@@ -160,7 +160,7 @@ pub(super) fn jlb(settings: &Settings) -> Box<dyn Instance> {
     let shape = jlb::Shape {
         second: usual.second.filter(|_| settings.get("packets") > 1),
         limit: if settings.is_on("full") { 0 } else { usual.limit },
-        evicts: settings.is_on("evict"),
+        evicts: if settings.is_on("evict") { &[Roles::TRACKER] } else { &[] },
         // Nothing polls here, so a lost fleet would never be replaced.
         frees: settings.get(LOSSES) == 0 || (settings.get(CRASHES) == 0 && !settings.is_on("evict")),
         ..usual

@@ -13,7 +13,7 @@ pub(super) const SWEEP: Duration = Duration::from_secs(1);
 /// After how many sweeps without a socket a TCP flow is closed. A handshake with a SYN cookie has no socket yet.
 const TCP_SWEEPS: u32 = 4;
 
-/// The open flows of a host.
+/// The flows of a host that are open, or were given up and may still be claimed.
 pub(super) struct Expiry {
     flows: HashMap<Flow, Life>,
     udp_sweeps: u32,
@@ -43,10 +43,6 @@ impl Expiry {
         self.flows.insert(flow, Life { since_ms, quiet_sweeps: 0 });
     }
 
-    pub fn remove(&mut self, flow: &Flow) {
-        self.flows.remove(flow);
-    }
-
     pub fn since_ms(&self, flow: &Flow) -> Option<u64> {
         self.flows.get(flow).map(|life| life.since_ms)
     }
@@ -65,6 +61,7 @@ impl Expiry {
             swept.doubted.extend((life.quiet_sweeps == limit / 2).then_some(*flow));
             swept.ended.extend((life.quiet_sweeps >= limit).then_some(*flow));
         }
+        swept.ended.iter().for_each(|flow| _ = self.flows.remove(flow));
         swept
     }
 }

@@ -44,7 +44,7 @@ pub struct Suspect {
 }
 
 pub(crate) enum Command {
-    Fleet(Arc<StoredFleet>),
+    Fleet(Arc<StoredFleet>, oneshot::Sender<()>),
     /// These flows have a socket.
     Connections(Vec<Flow>),
     /// All connections have been named.
@@ -60,12 +60,14 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Tells the machine the next fleet.
+    /// Tells the machine the next fleet, and waits until its processes have it.
     ///
     /// # Errors
     /// When its thread has ended.
     pub async fn set_fleet(&self, fleet: Arc<StoredFleet>) -> anyhow::Result<()> {
-        self.commands.send(Command::Fleet(fleet)).await.map_err(|_| anyhow!("the thread for packets has ended"))
+        let (done, is_done) = oneshot::channel();
+        self.commands.send(Command::Fleet(fleet, done)).await.ok();
+        is_done.await.context("the thread for packets has ended")
     }
 
     /// Waits until its thread has ended, which only a bug can cause.

@@ -106,12 +106,19 @@ impl Machine {
         if let Some(host) = &mut self.host {
             let connections =
                 sockets::connections(&self.settings.services).context("the kernel does not list its connections")?;
-            flows.extend(connections.into_iter().map(|flow| (flow, self.settings.address)));
-            for (flow, address) in flows {
-                host.process.replay(Record::Added(flow, node_of(address)));
+            let (me, has_table) = (self.settings.address, self.kernel.maps().is_some_and(|maps| maps.is_inherited));
+            flows.iter().for_each(|(flow, _)| host.process.replay(Record::Added(*flow, node_of(me))));
+            for flow in connections.into_iter().filter(|flow| !host.process.is_open(flow)).collect::<Vec<_>>() {
+                host.process.add_claim(flow);
+                // Without a table, nearly all connections were open. They go on until a tracker names another host.
+                if !has_table {
+                    host.process.replay(Record::Added(flow, node_of(me)));
+                }
+                flows.push((flow, me));
+            }
+            for (flow, _) in flows {
                 self.expiry.add(flow, clock::wall_ms());
-                self.kernel.maps().into_iter().for_each(|maps| maps.unpark(&flow));
-                self.kernel.speed_up(&flow, address);
+                self.put_into_xdp(&flow);
             }
         }
         Ok(())
@@ -137,10 +144,11 @@ impl Machine {
 
     pub fn on_command(&mut self, command: Command) {
         match command {
-            Command::Fleet(stored) => {
+            Command::Fleet(stored, done) => {
                 if let Err(error) = self.on_fleet(&stored) {
                     tracing::error!("the kernel does not follow the fleet: {error:#}");
                 }
+                let _ = done.send(()); // the process may be ending
             }
             Command::Connections(flows) => flows.iter().for_each(|flow| self.on_life(flow)),
             Command::Sweep => {
@@ -198,6 +206,7 @@ impl Machine {
         let service = match &message {
             PeerMessage::Forward(_) | PeerMessage::Deliver(..) => Service::HostAgent,
             PeerMessage::Offer { .. } | PeerMessage::Audit(_) | PeerMessage::Recall { .. } => Service::HostAgent,
+            PeerMessage::Found { .. } if self.host.is_some() => Service::HostAgent,
             PeerMessage::Found { .. } | PeerMessage::NotFound(_) | PeerMessage::Refused(_) => Service::Ingress,
             PeerMessage::Returned(_) => Service::Ingress,
             PeerMessage::Reply(_) => Service::Egress,
@@ -265,10 +274,7 @@ impl Machine {
                     self.expiry.add(flow, clock::wall_ms());
                 }
             }
-            Effect::Record(Record::Removed(flow)) => {
-                self.kernel.maps().into_iter().for_each(|maps| maps.remove(&flow));
-                self.expiry.remove(&flow);
-            }
+            Effect::Record(Record::Removed(flow)) => self.kernel.maps().into_iter().for_each(|maps| maps.remove(&flow)),
             Effect::Send(to, Message::Peer(message)) => {
                 match &message {
                     PeerMessage::Forward(packet) | PeerMessage::Deliver(packet, _) => {
@@ -299,6 +305,12 @@ impl Machine {
 
     fn on_life(&mut self, flow: &Flow) {
         if self.expiry.on_life(flow) {
+            self.put_into_xdp(flow);
+        }
+    }
+
+    fn put_into_xdp(&mut self, flow: &Flow) {
+        if self.host.as_ref().is_some_and(|host| host.process.is_open(flow)) {
             self.kernel.maps().into_iter().for_each(|maps| maps.unpark(flow));
             self.kernel.speed_up(flow, self.settings.address);
         }

@@ -32,6 +32,7 @@ impl Machine {
             load: self.host.as_ref().map(|host| host.process.load()),
             limit: Some(self.settings.options.limit).filter(|limit| self.host.is_some() && *limit < u32::MAX),
             rejected: self.counts.rejected,
+            claiming: self.host.as_ref().map_or(0, |host| host.process.claim_count() as u64),
             recalling: self.tracker.iter().flat_map(|tracker| tracker.process.recalling()).map(address_of).collect(),
             xdp_packets: 0,
             user_space_packets: self.counts.packets,
@@ -61,12 +62,15 @@ impl Machine {
                 revision: Some(placement.ballot.revision),
                 ..sighting(if is_primary { "primary" } else { "secondary" }, placement.host)
             }),
-            self.expiry.since_ms(flow).map(|since_ms| Sighting {
-                decided_by: decision.map(|decision| address_of(decision.tracker)),
-                revision: decision.map(|decision| decision.ballot.revision),
-                since_ms: Some(since_ms),
-                ..sighting("host", me)
-            }),
+            self.expiry
+                .since_ms(flow)
+                .filter(|_| self.host.as_ref().is_some_and(|host| host.process.is_open(flow)))
+                .map(|since_ms| Sighting {
+                    decided_by: decision.map(|decision| address_of(decision.tracker)),
+                    revision: decision.map(|decision| decision.ballot.revision),
+                    since_ms: Some(since_ms),
+                    ..sighting("host", me)
+                }),
         ]
     }
 }

@@ -12,13 +12,16 @@ use super::layout::{self, Key, REFUSALS, REJECTED, REPLIES, SLOTS, Settings};
 use crate::address::address_of;
 use crate::report::{Report, Traffic};
 
-pub(super) const NAMES: [&str; 10] =
-    ["settings", "flows4", "flows6", "buckets", "hosts", "egresses", "machines", "addresses", "counters", "budgets"];
+/// The maps that outlive the process.
+pub(super) const NAMES: [&str; 9] =
+    ["settings", "flows4", "flows6", "buckets", "hosts", "egresses", "machines", "addresses", "counters"];
 
 /// The maps of one machine.
 pub(crate) struct Maps {
     /// Written by [`Self::publish`].
     pub settings: Settings,
+    /// Whether the process before has left them.
+    pub is_inherited: bool,
     published: Option<Settings>,
     settings_map: Array<MapData, [u8; 64]>,
     flows4: HashMap<MapData, [u8; 16], [u16; 2]>,
@@ -38,6 +41,7 @@ impl Maps {
         let mut take = |name| object.take_map(name).context("the object lacks a map");
         Ok(Self {
             settings,
+            is_inherited: false,
             published: None,
             settings_map: take("settings")?.try_into()?,
             flows4: take("flows4")?.try_into()?,

@@ -81,12 +81,15 @@ impl Programs {
         let pins = pins_in(folder, &format!("v{}-{roles}-{flows_max}-{}", layout::VERSION, device.index))?;
         let (mut loader, bucket_count) = (EbpfLoader::new(), (flows_max / 2).next_power_of_two());
         loader.map_max_entries("buckets", bucket_count);
+        loader.map_max_entries("marks", if settings.roles.has(Roles::INGRESS) { bucket_count } else { 1 });
         loader.map_max_entries("flows4", flows_max).map_max_entries("flows6", flows_max);
         for (pins, name) in pins.iter().flat_map(|pins| maps::NAMES.map(|name| (pins, name))) {
             loader.map_pin_path(name, pins.join(name));
         }
+        let is_inherited = pins.as_ref().is_some_and(|pins| pins.join("flows4").exists());
         let mut object = loader.load(OBJECT)?;
         let mut maps = Maps::take(&mut object, ProgramSettings { bucket_mask: bucket_count - 1, ..own })?;
+        maps.is_inherited = is_inherited;
         maps.set_fleet(fleet)?;
         let path = attach_xdp(&mut object, device, settings.path, pins.as_deref())?;
         if settings.roles.has(Roles::HOST_AGENT) {

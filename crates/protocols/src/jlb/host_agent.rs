@@ -3,6 +3,8 @@
 //! An accepted flow is first only *reserved*, because the answer may be lost and another host may accept it too. It *opens* when an
 //! ingress shows the ballot. Open flows outlive the process, since their sockets do.
 
+mod claims;
+
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,6 +12,7 @@ use core::time::Duration;
 
 use quorate_model::{Context, Event, NodeId, Pid, Process, Service};
 
+use self::claims::Claims;
 use super::audit::{Pages, after};
 use super::{
     Ballot, Fleet, Flow, FlowDirectory, LocalMessage, Message, Mutant, Options, PAGE_FLOWS_MAX, Packet, PeerMessage,
@@ -29,7 +32,7 @@ pub struct HostAgent<D = Rendezvous> {
     directory: D,
     options: Options,
     fleet: Arc<Fleet>,
-    /// The first revision that it saw itself in. Until then it accepts nothing.
+    /// The first revision that it saw itself in, since it started or was removed. Until then it accepts nothing.
     joined: Option<u64>,
     /// Offers from earlier revisions are refused.
     fence: u64,
@@ -39,6 +42,7 @@ pub struct HostAgent<D = Rendezvous> {
     /// The keys are durable.
     open: BTreeMap<Flow, Open>,
     ending_count: usize,
+    claims: Claims,
 }
 
 /// The offer that brought a flow to its host.
@@ -63,8 +67,20 @@ struct Open {
 impl<D: FlowDirectory> HostAgent<D> {
     /// An agent that knows no fleet yet. `epoch` must differ from that of each earlier start on this machine.
     pub fn new(epoch: u64, directory: D, options: Options) -> Self {
-        let (fleet, latest, reserved, open) = Default::default();
-        Self { epoch, directory, options, fleet, joined: None, fence: 0, latest, reserved, open, ending_count: 0 }
+        let (fleet, latest, reserved, open, claims) = Default::default();
+        Self {
+            epoch,
+            directory,
+            options,
+            fleet,
+            joined: None,
+            fence: 0,
+            latest,
+            reserved,
+            open,
+            ending_count: 0,
+            claims,
+        }
     }
 
     /// How many flows are reserved, or open and not ending.
@@ -77,9 +93,14 @@ impl<D: FlowDirectory> HostAgent<D> {
         self.open.len()
     }
 
-    /// Whether it has neither reserved nor open flows.
+    /// Whether it has no reserved, open or claimed flows.
     pub fn is_empty(&self) -> bool {
-        self.reserved.is_empty() && self.open.is_empty()
+        self.reserved.is_empty() && self.open.is_empty() && self.claims.flows.is_empty()
+    }
+
+    /// Whether packets of this flow reach their socket.
+    pub fn is_open(&self, flow: &Flow) -> bool {
+        self.open.contains_key(flow)
     }
 
     /// What brought an open flow here, if that was in this epoch.
@@ -98,11 +119,16 @@ impl<D: FlowDirectory> HostAgent<D> {
     }
 
     fn on_fleet(&mut self, fleet: Arc<Fleet>, cx: &mut Context<'_, Self>) {
-        if self.joined.is_none() && fleet.epoch_of(cx.me.node, Roles::HOST_AGENT) == Some(self.epoch) {
-            // No earlier epoch has promised a later revision than this.
-            (self.joined, self.fence) = (Some(fleet.revision()), fleet.revision());
-        }
         self.fleet = fleet;
+        match self.fleet.epoch_of(cx.me.node, Roles::HOST_AGENT) {
+            None => self.give_up(cx),
+            Some(epoch) if epoch == self.epoch && self.joined.is_none() => {
+                // No earlier epoch has promised a later revision than this.
+                (self.joined, self.fence) = (Some(self.fleet.revision()), self.fleet.revision());
+                self.claim(cx);
+            }
+            Some(_) => {} // nothing new, or still its earlier epoch
+        }
     }
 
     fn on_offer(&mut self, flow: Flow, offer: Decision, is_last: bool, cx: &mut Context<'_, Self>) {
@@ -128,19 +154,25 @@ impl<D: FlowDirectory> HostAgent<D> {
     }
 
     fn on_deliver(&mut self, ingress: NodeId, packet: Packet, ballot: Option<Ballot>, cx: &mut Context<'_, Self>) {
-        let flow = packet.flow;
+        self.open_reserved(packet.flow, ballot, cx);
+        self.open.entry(packet.flow).and_modify(|open| open.ingress = Some(ingress));
+        self.on_forward(ingress, packet, cx);
+    }
+
+    /// A primary has told this ballot. If the reservation has ended, the trackers are told that.
+    fn open_reserved(&mut self, flow: Flow, ballot: Option<Ballot>, cx: &mut Context<'_, Self>) {
         let decision = self.reserved.get(&flow).copied().filter(|reserved| Some(reserved.ballot) == ballot);
         if decision.is_some() || self.options.breaks(Mutant::OpensAnything) {
             self.reserved.remove(&flow);
+            self.claims.flows.remove(&flow);
             cx.stop(Timer::Flow(flow));
             cx.append(self, Record::Added(flow, cx.me.node));
         }
         match (self.open.get_mut(&flow), ballot) {
-            (Some(open), _) => (open.decision, open.ingress) = (decision.or(open.decision), Some(ingress)),
+            (Some(open), _) => open.decision = decision.or(open.decision),
             (None, Some(ballot)) => self.announce([(flow, ballot, None)], cx),
             (None, None) => {}
         }
-        self.on_forward(ingress, packet, cx);
     }
 
     fn on_forward(&mut self, ingress: NodeId, packet: Packet, cx: &mut Context<'_, Self>) {
@@ -169,6 +201,7 @@ impl<D: FlowDirectory> HostAgent<D> {
     fn on_close(&mut self, flows: Vec<Flow>, cx: &mut Context<'_, Self>) {
         let mut closed = Vec::new();
         for flow in flows {
+            self.claims.flows.remove(&flow);
             let Some(open) = self.open.get(&flow) else { continue };
             closed.push((flow, self.ballot_of(open), open.ingress));
             cx.append(self, Record::Removed(flow));
@@ -235,6 +268,7 @@ impl<D: FlowDirectory> HostAgent<D> {
             PeerMessage::Offer { flow, ballot, is_last } => {
                 self.on_offer(flow, Decision { tracker: from.node, ballot }, is_last, cx);
             }
+            PeerMessage::Found { flow, host, ballot, .. } => self.on_found(flow, host, ballot, cx),
             PeerMessage::Audit(flows) => self.on_audit(from, flows, cx),
             PeerMessage::Recall { revision, trackers, after } if self.joined.is_some() => {
                 self.on_recall(from.node, revision, &trackers, after, cx);
@@ -262,6 +296,7 @@ impl<D: FlowDirectory> Process for HostAgent<D> {
                 let expired = self.reserved.remove(&flow);
                 self.announce(expired.map(|reserved| (flow, reserved.ballot, None)), cx);
             }
+            Event::Alarm(Timer::Claim) => self.claim(cx),
             _ => {} // the start; it sets no other alarms
         }
     }

@@ -3,12 +3,15 @@
 //! Its table is only a cache, since a host returns what is not its own. Nothing is evicted from it, and new flows may fill only half of
 //! it. So a flood of SYNs takes no room from flows that have proved themselves with a second packet.
 
+mod window;
+
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use quorate_model::{Context, Event, NodeId, Process, Service};
 
+use self::window::Windows;
 use super::audit::Audit;
 use super::{
     Ballot, Dropped, Fleet, Flow, FlowDirectory, LocalMessage, Message, Options, Packet, PeerMessage, Placement,
@@ -20,6 +23,9 @@ const HELD_BYTES_MAX: usize = 16 << 20;
 const PACKET_OVERHEAD_BYTES: usize = 1 << 10;
 /// How many packets of one flow are held.
 const HELD_PACKETS_MAX: usize = 64;
+/// So many tries outlast the removal of a dead tracker. Then a flow leaves its place in the window to one that waits. Outside the window,
+/// each try takes as long as these together, and counts as so many.
+const WINDOW_TRIES: u32 = 8;
 
 /// The ingress.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -30,6 +36,7 @@ pub struct Ingress<D = Rendezvous> {
     /// Durable.
     hosts: BTreeMap<Flow, NodeId>,
     asking: BTreeMap<Flow, Asking>,
+    windows: Windows,
     held_bytes: usize,
     audit: Audit,
 }
@@ -37,6 +44,7 @@ pub struct Ingress<D = Rendezvous> {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct Asking {
     packets: Vec<Packet>,
+    /// 0 while the flow waits for a place in the window.
     tries: u32,
 }
 
@@ -49,8 +57,8 @@ impl Asking {
 impl<D: FlowDirectory> Ingress<D> {
     /// An ingress that knows no fleet yet.
     pub fn new(directory: D, options: Options) -> Self {
-        let (fleet, hosts, asking, audit) = Default::default();
-        Self { directory, options, fleet, hosts, asking, held_bytes: 0, audit }
+        let (fleet, hosts, asking, windows, audit) = Default::default();
+        Self { directory, options, fleet, hosts, asking, windows, held_bytes: 0, audit }
     }
 
     /// The host of each flow that it knows.
@@ -88,34 +96,46 @@ impl<D: FlowDirectory> Ingress<D> {
     }
 
     fn hold(&mut self, packet: Packet, cx: &mut Context<'_, Self>) {
-        let flow = packet.flow;
+        let Packet { flow, stage, .. } = packet;
         if !self.fleet.services().contains_key(&flow.service) {
             return output(cx, LocalMessage::Dropped(Dropped::NoService, 1));
         }
-        let room = if packet.stage.opens() { HELD_BYTES_MAX / 2 } else { HELD_BYTES_MAX };
+        let room = if stage.opens() { HELD_BYTES_MAX / 2 } else { HELD_BYTES_MAX };
         let held = self.asking.get(&flow).map_or(0, |asking| asking.packets.len());
-        if self.held_bytes >= room || held >= HELD_PACKETS_MAX {
+        if self.held_bytes >= room || held >= HELD_PACKETS_MAX || (held == 0 && self.windows.is_full(&flow, stage)) {
             return output(cx, LocalMessage::Dropped(Dropped::Overflow, 1));
         }
         self.held_bytes += size(&packet);
         self.asking.entry(flow).or_default().packets.push(packet);
-        if held == 0 {
+        if held == 0 && self.windows.enter(flow, stage) {
             self.ask(flow, cx);
         }
     }
 
     fn ask(&mut self, flow: Flow, cx: &mut Context<'_, Self>) {
         let Some(asking) = self.asking.get_mut(&flow) else { return };
-        if asking.tries == self.options.tries_max {
+        if asking.tries >= self.options.tries_max {
             return self.give_up(flow, Dropped::Unanswered, cx);
         }
-        asking.tries += 1;
-        cx.set(Timer::Flow(flow), exactly(self.options.patience));
+        let is_slow = asking.tries >= WINDOW_TRIES && !self.windows.may_stay(&flow);
+        let weight = if is_slow { WINDOW_TRIES } else { 1 };
+        asking.tries += weight;
+        let (tries, stage) = (asking.tries, asking.stage());
+        cx.set(Timer::Flow(flow), exactly(self.options.patience * weight));
+        if is_slow {
+            self.leave_window(flow, cx);
+        }
         let Some(trackers) = self.directory.locate(&flow, self.fleet.trackers()) else { return };
-        let stage = asking.stage();
         send(cx, Service::Tracker, trackers.primary, PeerMessage::Find(flow, stage));
-        if asking.tries > 1 && !stage.opens() && trackers.secondary != trackers.primary {
+        if tries > 1 && !stage.opens() && trackers.secondary != trackers.primary {
             send(cx, Service::Tracker, trackers.secondary, PeerMessage::Find(flow, stage));
+        }
+    }
+
+    fn leave_window(&mut self, flow: Flow, cx: &mut Context<'_, Self>) {
+        let still_waits = |next: &Flow| self.asking.get(next).is_some_and(|asking| asking.tries == 0);
+        if let Some(next) = self.windows.leave(flow, still_waits) {
+            self.ask(next, cx);
         }
     }
 
@@ -148,6 +168,7 @@ impl<D: FlowDirectory> Ingress<D> {
         cx.stop(Timer::Flow(flow));
         let packets = self.asking.remove(&flow).unwrap_or_default().packets;
         self.held_bytes -= packets.iter().map(size).sum::<usize>();
+        self.leave_window(flow, cx);
         packets
     }
 

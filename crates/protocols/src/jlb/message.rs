@@ -75,7 +75,7 @@ pub enum PeerMessage {
     Forward(Packet),
     /// Host to egress: a packet for a client.
     Reply(Packet),
-    /// Ingress to tracker: which host has this flow?
+    /// Ingress to tracker: which host has this flow? A host that claims a flow asks in the place of an ingress.
     Find(Flow, Stage),
     /// Tracker to ingress: this one.
     Found {
@@ -177,6 +177,8 @@ pub enum Timer {
     Pardon(NodeId),
     /// Audit the next flows.
     Audit,
+    /// Claim the next flows.
+    Claim,
 }
 
 /// A change of the flow table in the kernel, which outlives the process.

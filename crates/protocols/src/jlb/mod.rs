@@ -16,6 +16,8 @@
 //! | host      | Audit                      |                                        | sender: Closed, for what is gone  |
 //! | tracker   | the trackers have changed  |                                        | all hosts: Recall                 |
 //! | host      | Recall                     | cancels and refuses older reservations | tracker: Recalled, page by page   |
+//! | host      | it has been removed        | gives up its flows                     |                                   |
+//! | host      | it has joined again        | claims them                            | primary: Find                     |
 //!
 //! The control log numbers each [`Fleet`] with a revision. In one revision, a flow has one primary and one secondary tracker.
 //!
@@ -29,9 +31,10 @@
 //!    The recall has shown it the flows that were open, and has ended all older reservations. Later placements have passed it (2). So it
 //!    knows the usable placement, if there is one.
 //! 4. A placement begins only if neither tracker knows one, and one of them is informed.
+//! 5. Trackers forget the placements of a host that is removed, although it may be alive. It joins again only after it has heard of its
+//!    removal, and has given up its flows. Until it has heard, it may get packets of flows that have started over elsewhere.
 //!
-//! When one tracker fails, the other one is still informed, so nothing waits for a recall. All of this holds for hosts that stay in the
-//! fleet: the flows of a host that is declared dead are given up.
+//! When one tracker fails, the other one is still informed, so nothing waits for a recall.
 //!
 //! Rejected: consistent hashing with a cache at each ingress (Maglev), which breaks flows when hosts and ingresses change together. Also
 //! rejected: letting the secondary place flows while the primary is silent, since the primary may only be slow.
@@ -65,7 +68,7 @@ pub use tracker::Tracker;
 pub struct Options {
     /// How long a process waits for an answer before it asks again, or asks another.
     pub patience: Duration,
-    /// How often an ingress asks for a flow before it drops the packets.
+    /// After so many times `patience` of asking for a flow, an ingress drops its packets.
     pub tries_max: u32,
     /// How often an ingress asks again for a packet that a host has returned.
     pub returns_max: u32,
@@ -129,6 +132,10 @@ pub enum Mutant {
     OpensAnything,
     /// A primary takes a placement from another revision.
     IgnoresRevision,
+    /// A host that was removed keeps its flows open.
+    KeepsFlows,
+    /// A tracker places a claimed flow before it has heard that the host is back.
+    PlacesEarlyClaims,
     /// Offers go on for ever.
     NoHopLimit,
     /// Nobody asks hosts whether their flows still exist.

@@ -90,15 +90,30 @@ impl<D: FlowDirectory> Tracker<D> {
         self.directory.locate(flow, self.fleet.as_ref()?.trackers()).filter(|trackers| trackers.include(self.me))
     }
 
+    fn is_host(&self, node: NodeId) -> bool {
+        self.fleet.as_ref().is_some_and(|fleet| fleet.is_host(node))
+    }
+
+    /// Sends a message to the ingress that has asked, or to the host that has asked in the place of one.
+    fn answer(&self, ingress: NodeId, message: PeerMessage, cx: &mut Context<'_, Self>) {
+        send(cx, if self.is_host(ingress) { Service::HostAgent } else { Service::Ingress }, ingress, message);
+    }
+
     fn on_find(&mut self, ingress: NodeId, flow: Flow, stage: Stage, cx: &mut Context<'_, Self>) {
         let Some(Trackers { primary, secondary }) = self.trackers_of(&flow) else { return };
+        if stage == Stage::Migrates(ingress)
+            && !self.is_host(ingress)
+            && !self.options.breaks(Mutant::PlacesEarlyClaims)
+        {
+            return; // a host claims the flow, and this tracker has yet to hear that the host is back
+        }
         let is_informed = self.is_informed(&flow);
         if let Some(&Placement { host, ballot }) = self.placements.get(&flow) {
             // (2) A secondary cannot know whether the placement has reached the primary.
             let ballot = (primary == self.me).then_some(ballot);
-            send(cx, Service::Ingress, ingress, PeerMessage::Found { flow, host, ballot, is_new: false });
+            self.answer(ingress, PeerMessage::Found { flow, host, ballot, is_new: false }, cx);
         } else if is_informed && !stage.opens() {
-            send(cx, Service::Ingress, ingress, PeerMessage::NotFound(flow));
+            self.answer(ingress, PeerMessage::NotFound(flow), cx);
         } else if primary == self.me {
             self.tell(secondary, PeerMessage::Place { revision: self.revision, flow, stage, ingress, is_informed }, cx);
         }
@@ -109,7 +124,7 @@ impl<D: FlowDirectory> Tracker<D> {
             Some(&placement) => self.pass_back(ingress, flow, placement, cx),
             None if !is_informed && !self.is_informed(&flow) => {} // (4) the ingress asks again
             None if stage.opens() => self.begin_offers(ingress, flow, stage, cx),
-            None => send(cx, Service::Ingress, ingress, PeerMessage::NotFound(flow)),
+            None => self.answer(ingress, PeerMessage::NotFound(flow), cx),
         }
     }
 
@@ -120,7 +135,7 @@ impl<D: FlowDirectory> Tracker<D> {
 
     fn on_placed(&mut self, ingress: NodeId, flow: Flow, placement: Placement, cx: &mut Context<'_, Self>) {
         let Placement { host, ballot } = self.record(flow, placement, cx);
-        send(cx, Service::Ingress, ingress, PeerMessage::Found { flow, host, ballot: Some(ballot), is_new: true });
+        self.answer(ingress, PeerMessage::Found { flow, host, ballot: Some(ballot), is_new: true }, cx);
     }
 
     /// Keeps the later of two placements, and returns it.

@@ -23,13 +23,15 @@ pub struct Clients {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-struct Connection {
+pub(super) struct Connection {
     /// The host that answered first, and its life.
-    socket: Option<(NodeId, u64)>,
+    pub socket: Option<(NodeId, u64)>,
     answers: u32,
     /// Of the packet that waits for its answer.
     tries: u32,
     is_broken: bool,
+    /// The host of another socket that has answered.
+    pub intruder: Option<NodeId>,
 }
 
 impl Clients {
@@ -37,11 +39,9 @@ impl Clients {
         Self { ingresses, connections: (0..count).map(|at| (flow(at), Connection::default())).collect() }
     }
 
-    /// Whether each connection got all its answers, except those whose host has died in that life.
-    pub(super) fn are_done_unless(&self, has_died: impl Fn(NodeId, u64) -> bool) -> bool {
-        self.connections
-            .values()
-            .all(|it| it.answers == ANSWERS || it.socket.is_some_and(|(host, life)| has_died(host, life)))
+    /// The connections that have not got all their answers.
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = (&Flow, &Connection)> {
+        self.connections.iter().filter(|(_, connection)| connection.answers < ANSWERS)
     }
 
     pub(super) fn on(&mut self, event: Event<JlbRole>, cx: &mut Context<'_, JlbRole>) {
@@ -59,6 +59,7 @@ impl Clients {
                     return;
                 }
                 connection.is_broken = *connection.socket.get_or_insert(socket) != socket;
+                connection.intruder = connection.is_broken.then_some(socket.0);
                 if connection.tries > 0 && !connection.is_broken {
                     (connection.answers, connection.tries) = (connection.answers + 1, 0);
                     cx.set(Timer::Flow(reply.flow), Duration::ZERO..TURMOIL / ANSWERS);

@@ -14,15 +14,22 @@ pub struct ControlLog {
     fleet: Arc<Fleet>,
     /// The least epoch with which each machine may still register. A real registration cannot be late.
     epochs: BTreeMap<NodeId, u64>,
+    /// The revision in which each host was last taken for dead.
+    removals: BTreeMap<NodeId, u64>,
 }
 
 impl ControlLog {
     pub(super) fn new(fleet: Arc<Fleet>) -> Self {
-        Self { fleet, epochs: BTreeMap::new() }
+        Self { fleet, epochs: BTreeMap::new(), removals: BTreeMap::new() }
     }
 
     pub(super) fn revision(&self) -> u64 {
         self.fleet.revision()
+    }
+
+    /// 0 for a machine that was never taken for dead as a host.
+    pub(super) fn removal(&self, host: NodeId) -> u64 {
+        self.removals.get(&host).copied().unwrap_or(0)
     }
 
     pub(super) fn on(&mut self, event: Event<JlbRole>, cx: &mut Context<'_, JlbRole>) {
@@ -30,7 +37,10 @@ impl ControlLog {
         match message {
             Message::Register(machine, _)
                 if self.epochs.get(&from.node).is_some_and(|least| *least > machine.epoch) => {}
-            Message::Register(machine, _) if self.fleet.machines().get(&from.node) != Some(&machine) => {
+            Message::Register(machine, known)
+                if self.fleet.machines().get(&from.node) != Some(&machine)
+                    && (self.fleet.is_host(from.node) || known >= self.removal(from.node)) =>
+            {
                 self.epochs.insert(from.node, machine.epoch);
                 self.change(from.node, Some(machine), cx);
             }
@@ -41,9 +51,14 @@ impl ControlLog {
                 self.epochs.insert(from.node, u64::MAX);
                 self.change(from.node, None, cx);
             }
-            Message::Suspect if self.fleet.trackers().len() > 1 => {
-                let tracker = *cx.choose(self.fleet.trackers());
-                self.change(tracker, None, cx);
+            Message::Suspect(mut nodes) => {
+                nodes.retain(|node| self.fleet.machines().contains_key(node));
+                if nodes.is_empty() {
+                    return;
+                }
+                let suspect = *cx.choose(&nodes);
+                self.removals.extend(self.fleet.is_host(suspect).then_some((suspect, self.revision() + 1)));
+                self.change(suspect, None, cx);
             }
             Message::Request(packet) => {
                 cx.send(pid(Service::Ingress, NodeId(102)), Message::FleetAndRequest(Arc::clone(&self.fleet), packet));
@@ -59,11 +74,12 @@ impl ControlLog {
         machines.extend(machine.map(|machine| (changed, machine)));
         self.fleet = Arc::new(Fleet::new(before.revision() + 1, machines));
         // The others hear of it when they poll. That keeps explorations small, and their fleets old.
-        let has_lost_hosts = self.fleet.has_lost_hosts_of(&before);
+        let is_dead = self.epochs.get(&changed) == Some(&u64::MAX);
         for (service, roles, first) in ROLES {
-            let is_told = service == Service::Tracker || (service == Service::Ingress && has_lost_hosts);
+            let is_told =
+                service == Service::Tracker || (service == Service::Ingress && is_dead && before.is_host(changed));
             let others = self.fleet.with_role(roles).filter(|node| is_told && *node != changed);
-            let own = (first..first + 100).contains(&changed.0) && self.epochs.get(&changed) != Some(&u64::MAX);
+            let own = (first..first + 100).contains(&changed.0) && !is_dead;
             for node in others.chain(own.then_some(changed)) {
                 cx.send(pid(service, node), Message::Fleet(Arc::clone(&self.fleet)));
             }

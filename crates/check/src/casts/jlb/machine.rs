@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use quorate_model::{AlarmChange, Choose, Context, Event, NodeId, Outbox, Pid, Process, Service, Wire};
 use quorate_protocols::jlb::{
-    self, Egress, Fleet, Flow, HostAgent, Ingress, LocalMessage, Options, Packet, Rendezvous, Stage, Tracker,
+    self, Egress, Fleet, Flow, HostAgent, Ingress, LocalMessage, Options, Packet, PeerMessage, Rendezvous, Stage,
+    Tracker,
 };
 
 use super::{CLIENTS, CONTROL_LOG, JlbRole, Message, Timer};
@@ -44,6 +45,14 @@ pub struct Machine {
     pub(super) node: NodeId,
     pub(super) role: Role,
     pub(super) sockets: BTreeSet<Flow>,
+    /// The sockets that a host had when it heard of its removal, until a packet reaches them again.
+    pub(super) given_up: BTreeSet<Flow>,
+    /// Those of them that it was told another host has.
+    pub(super) lost: BTreeSet<Flow>,
+    /// Of a tracker: each question that could open a flow. A flow starts over only with a second one.
+    pub(super) openings: Vec<Flow>,
+    /// The last revision without this host that it has heard of.
+    pub(super) absent_in: u64,
     /// How often the whole machine has died.
     pub(super) life: u64,
     entry: jlb::Machine,
@@ -66,7 +75,22 @@ impl Machine {
             Service::HostAgent => Role::Host(HostAgent::new(entry.epoch, Rendezvous, options)),
             _ => Role::Egress(Egress::default()),
         };
-        Self { node: pid.node, role, sockets: BTreeSet::new(), life: 0, entry, career, options, founded, revision: 0 }
+        let (sockets, given_up, lost, openings) = Default::default();
+        Self {
+            node: pid.node,
+            role,
+            sockets,
+            given_up,
+            lost,
+            openings,
+            absent_in: 0,
+            life: 0,
+            entry,
+            career,
+            options,
+            founded,
+            revision: 0,
+        }
     }
 
     pub(super) fn after_crash(&self, chance: &mut dyn Choose) -> Self {
@@ -86,9 +110,21 @@ impl Machine {
             Role::Gone => Role::Gone,
         };
         if !keeps_tables {
-            (next.sockets, next.life) = (BTreeSet::new(), self.life + 1);
+            next.lose_power();
+        }
+        if let Role::Host(host) = &mut next.role {
+            for flow in &next.given_up {
+                if !host.is_open(flow) {
+                    host.add_claim(*flow);
+                }
+            }
         }
         next
+    }
+
+    fn lose_power(&mut self) {
+        (self.sockets, self.given_up) = Default::default();
+        self.life += 1;
     }
 
     pub(super) fn on(&mut self, event: Event<JlbRole>, cx: &mut Context<'_, JlbRole>) {
@@ -99,7 +135,8 @@ impl Machine {
                 match std::mem::replace(&mut self.career, Career::Stays) {
                     Career::Drains(_) => self.entry.is_draining = true,
                     Career::Dies(_) => {
-                        (self.role, self.sockets, self.life) = (Role::Gone, BTreeSet::new(), self.life + 1)
+                        self.role = Role::Gone;
+                        self.lose_power();
                     }
                     _ => {}
                 }
@@ -110,6 +147,14 @@ impl Machine {
                 self.close(flow, cx)
             }
             Event::Message { from, message: Message::Peer(message) } => {
+                match message {
+                    _ if self.career == Career::Explored => {} // only a simulation asks why a connection broke
+                    PeerMessage::Find(flow, Stage::Opens) => self.openings.push(flow),
+                    PeerMessage::Found { flow, host, .. } if host != self.node && self.given_up.contains(&flow) => {
+                        self.lost.insert(flow);
+                    }
+                    _ => {}
+                }
                 self.step(Input::Message(from, jlb::Message::Peer(message)), cx);
             }
             Event::Message { message: Message::Request(packet), .. } => self.tell(LocalMessage::Request(packet), cx),
@@ -124,7 +169,7 @@ impl Machine {
 
     fn on_start(&mut self, cx: &mut Context<'_, JlbRole>) {
         self.step(Input::Start, cx);
-        self.sockets.iter().for_each(|flow| cx.set(Timer::Flow(*flow), IDLE..IDLE));
+        self.sockets.union(&self.given_up).for_each(|flow| cx.set(Timer::Flow(*flow), IDLE..IDLE));
         if let Career::Joins(after) | Career::Drains(after) | Career::Dies(after) = self.career {
             cx.set(Timer::Career, after..after);
         }
@@ -152,6 +197,10 @@ impl Machine {
     fn on_fleet(&mut self, fleet: Arc<Fleet>, cx: &mut Context<'_, JlbRole>) {
         if fleet.revision() > self.revision && self.role != Role::Gone {
             self.revision = fleet.revision();
+            if matches!(self.role, Role::Host(_)) && !fleet.is_host(self.node) {
+                self.absent_in = self.revision;
+                self.given_up.append(&mut self.sockets);
+            }
             if self.career == Career::Explored && !fleet.machines().contains_key(&self.node) {
                 self.poll(cx);
             }
@@ -161,6 +210,7 @@ impl Machine {
 
     fn on_packet(&mut self, packet: Packet, cx: &mut Context<'_, JlbRole>) {
         self.sockets.insert(packet.flow);
+        self.given_up.remove(&packet.flow);
         cx.set(Timer::Flow(packet.flow), IDLE..IDLE);
         if packet.stage == Stage::Ends {
             self.close(packet.flow, cx);
@@ -170,7 +220,7 @@ impl Machine {
     }
 
     fn close(&mut self, flow: Flow, cx: &mut Context<'_, JlbRole>) {
-        if self.sockets.remove(&flow) {
+        if self.sockets.remove(&flow) || self.given_up.remove(&flow) {
             cx.stop(Timer::Flow(flow));
             self.tell(LocalMessage::Close(vec![flow]), cx);
         }

@@ -35,12 +35,12 @@ impl<D: FlowDirectory> Tracker<D> {
             return;
         }
         if self.offers.len() >= OFFERS_MAX || self.placements.len() >= self.options.room_for(&flow) {
-            return send(cx, Service::Ingress, ingress, PeerMessage::Refused(flow));
+            return self.answer(ingress, PeerMessage::Refused(flow), cx);
         }
         let offers = Offers { ingress, made: Vec::new(), is_last: false, has_met_silence: false };
         match stage {
             // No other host has the keys of this connection, so its own takes it even while it drains.
-            Stage::Migrates(host) if self.fleet.as_ref().is_some_and(|fleet| fleet.is_host(host)) => {
+            Stage::Migrates(host) if self.is_host(host) => {
                 self.offer(flow, host, Offers { is_last: true, ..offers }, cx);
             }
             _ => self.next_offer(flow, offers, cx),
@@ -68,7 +68,7 @@ impl<D: FlowDirectory> Tracker<D> {
                 cx.stop(Timer::Flow(flow));
                 // Otherwise the ingress asks again, and the next offers go to the hosts that are left.
                 if avoids_all && !offers.has_met_silence {
-                    send(cx, Service::Ingress, offers.ingress, PeerMessage::Refused(flow));
+                    self.answer(offers.ingress, PeerMessage::Refused(flow), cx);
                 }
             }
         }

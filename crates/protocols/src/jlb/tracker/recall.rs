@@ -19,8 +19,6 @@ const OVERFILL_MAX: usize = 4;
 pub(super) struct Recall {
     revision: u64,
     after: Option<Flow>,
-    /// Whether the tracker is informed only after it. It is not for a host that has joined since the trackers changed.
-    is_needed: bool,
     has_begun: bool,
 }
 
@@ -65,14 +63,10 @@ impl<D: FlowDirectory> Tracker<D> {
         } else if have_trackers_changed {
             self.informed_among.clear();
         }
-        for host in
-            fleet.with_role(Roles::HOST_AGENT).filter(|_| !self.options.breaks(Mutant::SkipsRecall)).collect::<Vec<_>>()
-        {
-            let pending = self.recalls.get(&host);
-            if needs_all || !before.is_host(host) || (have_trackers_changed && pending.is_some()) {
-                let is_needed = needs_all || pending.is_some_and(|recall| recall.is_needed);
-                self.recalls.insert(host, Recall { revision: self.revision, after: None, is_needed, has_begun: false });
-            }
+        // (5) A host that joins later brings no flows.
+        if needs_all && !self.options.breaks(Mutant::SkipsRecall) {
+            let recall = Recall { revision: self.revision, after: None, has_begun: false };
+            self.recalls = fleet.with_role(Roles::HOST_AGENT).map(|host| (host, recall.clone())).collect();
         }
         self.go_on(cx);
     }
@@ -103,12 +97,8 @@ impl<D: FlowDirectory> Tracker<D> {
             return;
         };
         recall.after = next;
-        let is_needed = recall.is_needed;
         for (flow, ballot) in flows {
-            // A host that returns from the dead has lost the flows that were placed elsewhere meanwhile.
-            if is_needed || !self.placements.contains_key(&flow) {
-                self.record(flow, Placement { host, ballot }, cx);
-            }
+            self.record(flow, Placement { host, ballot }, cx);
         }
         if next.is_some() {
             return self.recall(host, cx);
@@ -118,14 +108,14 @@ impl<D: FlowDirectory> Tracker<D> {
         self.go_on(cx);
     }
 
-    /// Begins the next recalls, and notices when all that are needed have ended.
+    /// Begins the next recalls, and notices when all have ended.
     fn go_on(&mut self, cx: &mut Context<'_, Self>) {
         let room = self.options.recalls_max.saturating_sub(self.recalls.values().filter(|it| it.has_begun).count());
         let waiting = self.recalls.iter().filter(|(_, recall)| !recall.has_begun).map(|(host, _)| *host);
         for host in waiting.take(room).collect::<Vec<_>>() {
             self.recall(host, cx);
         }
-        if let Some(fleet) = self.fleet.as_ref().filter(|_| self.recalls.values().all(|recall| !recall.is_needed)) {
+        if let Some(fleet) = self.fleet.as_ref().filter(|_| self.recalls.is_empty()) {
             self.informed_among = alloc::vec![fleet.trackers().to_vec()];
         }
     }

@@ -107,7 +107,9 @@ pub async fn jlb(target: &Target, command: JlbCommand) -> anyhow::Result<()> {
                 );
                 Ok(())
             };
-            change(target, &format!("removed {machine}"), remove).await
+            let said =
+                format!("removed {machine}. If it still runs, it joins again, and a host is then no longer drained");
+            change(target, &said, remove).await
         }
         JlbCommand::Clean { address, pins } => {
             let address = address.map_or_else(default_address, Ok)?;

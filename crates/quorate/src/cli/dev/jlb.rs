@@ -113,7 +113,7 @@ async fn fleet(program: &std::path::Path, processes: &mut Vec<Supervised>) -> an
         namespaces.push(namespace);
         let mut line = format!("{role} --endpoints {ROUTER}:2379 --timeout 60s --path user-space");
         if role == "host-agent" {
-            start(&address, id, &format!("jlb greet {address}"))?;
+            start(&format!("web server of {address}"), id, &format!("jlb greet {address}"))?;
             line += &format!(" --serve {SERVICE}:80");
         }
         lines.push(format!("  {role:10}  {address}  process {}", start(&address, id, &line)?));

@@ -275,10 +275,13 @@ async fn write(
             () = sleep_until(join_at.unwrap_or_else(Instant::now)), if join_at.is_some() => {
                 let known = Arc::clone(&fleets.borrow());
                 let join = |fleet: &mut StoredFleet| {
-                    fleet.machines.insert(me, own.clone());
+                    // A host gives up its flows when it hears of its removal, and must have done that before it is back.
+                    let has_missed = fleet.revision > known.revision && known.is_host(me) && !fleet.is_host(me);
+                    fleet.machines.extend((!has_missed).then(|| (me, own.clone())));
                     Ok(())
                 };
                 match store.change(&known, join).await {
+                    Ok(fleet) if fleet.machines.get(&me) != Some(own) => join_at = Some(Instant::now() + REJOIN_PAUSE),
                     Ok(_) if known.machines.get(&me) == Some(own) => (join_at, pause) = (None, REJOIN_PAUSE),
                     Ok(_) => {
                         joined_at.inspect(|_| tracing::warn!("was removed from the fleet, and has joined it again"));

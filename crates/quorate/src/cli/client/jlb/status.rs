@@ -82,6 +82,7 @@ fn cells(row: &Row<'_>, revision: u64) -> [String; 9] {
     let state = match () {
         () if report.revision < revision => "behind",
         () if !report.recalling.is_empty() => "recalling",
+        () if report.claiming > 0 => "claiming",
         () if row.draining => "draining",
         () => "up",
     };
@@ -148,7 +149,9 @@ pub(super) async fn flow(target: &Target, fleet: &StoredFleet, client: SocketAdd
     let silent = found.silent.iter().map(|machine| format!("{machine} does not answer"));
     if found.sightings.is_empty() {
         let silent: String = silent.map(|line| format!("; {line}")).collect();
-        bail!("no machine knows a flow of {client}. A flow is forgotten a few seconds after its end{silent}");
+        bail!(
+            "no machine knows a flow of {client}. A flow is forgotten a few seconds after its end, and while its host is removed{silent}"
+        );
     }
     let order = |role: &str| ["ingress", "primary", "secondary", "host"].iter().position(|own| *own == role);
     found.sightings.sort_by_key(|seen| (seen.sighting.service.clone(), order(&seen.sighting.role)));
