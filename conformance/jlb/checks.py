@@ -18,6 +18,7 @@ import time
 import traceback
 from collections.abc import Callable
 
+from load import send_frames
 from network import CLIENT, CLIENT6, CLUSTER, SERVICE, SERVICE6, Lab, Machine, enter_namespaces, shell, until
 
 PATHS = ["native-xdp", "generic-xdp", "user-space"]
@@ -253,6 +254,53 @@ def a_paused_machine_loses_only_its_role_as_a_tracker(fleet: Fleet) -> None:
     machine.process.terminate()
     machine.process.wait()
     fleet.quorate(f"jlb remove {machine.address}")
+
+
+def a_host_that_was_taken_for_dead_gets_back_the_flows_that_no_other_has(fleet: Fleet) -> None:
+    fleet.route(fleet.ingresses[0])
+    for at, host in enumerate(fleet.hosts):
+        connection = fleet.one_for_each_host()[at]
+        moving = until("a flow at this host", lambda number=host.number: (flow := fleet.datagrams()) and host_of(flow) == number and flow)  # type: ignore[misc]
+        assert host.process and moving
+        host.process.send_signal(signal.SIGSTOP)
+        fleet.quorate(f"jlb remove {host.address}")
+        until("the flow has started over", lambda flow=moving, number=host.number: host_of(flow) != number)  # type: ignore[misc]
+        other = host_of(moving)
+        if at == 1:
+            host.kill()
+            fleet.start(host)
+        else:
+            host.process.send_signal(signal.SIGCONT)
+        fleet.settle()
+        echoes(connection, 10_000)
+        assert host_of(moving) == other
+        sightings = fleet.quorate(f"jlb flow {CLIENT}:{moving.getsockname()[1]}")["sightings"]
+        assert {it["host"] for it in sightings} == {f"10.90.{other}.2"}, sightings
+
+
+def a_client_gets_in_during_a_flood(fleet: Fleet) -> None:
+    ingress = fleet.add("ingress", "--path native-xdp --new-flows-max 8")
+    fleet.settle()
+    fleet.route(ingress)
+    cores = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, {min(cores)})  # each core has its own budget
+    flood = threading.Thread(target=send_frames, args=(fleet, ingress, "tcp", "198.18.0.0", 160_000, 160_000, 20_000))
+    flood.start()
+    until("the flood", lambda: fleet.dropped(ingress, "over_budget"))
+    try:
+        for family in FAMILIES:
+            echoes(fleet.connect(family)[0])
+        for _ in range(2):
+            own = fleet.datagrams()
+            own.send(b"?")
+            assert own.recv(200)  # the first one passes
+        assert flood.is_alive(), "the clients had to wait for the end of the flood"
+    finally:
+        os.sched_setaffinity(0, cores)
+        flood.join()
+        ingress.kill()
+        fleet.quorate(f"jlb remove {ingress.address}")
+        fleet.route(*fleet.ingresses)
 
 
 def new_trackers_learn_the_flows_from_the_hosts(fleet: Fleet) -> None:

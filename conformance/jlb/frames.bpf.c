@@ -3,8 +3,10 @@
 #include "kernel.h"
 
 HELPER(long, tail_call, void *context, void *programs, __u32 at);
+HELPER(long, redirect_map, void *devices, __u64 at, __u64 flags);
 
 #define FRAME_BYTES 64
+#define COPIES 64
 
 // Flow n comes from port 1024 + n % 32768 of the address first_client + n / 32768.
 struct plan {
@@ -13,6 +15,7 @@ struct plan {
 
 MAP(plans, BPF_MAP_TYPE_ARRAY, __u32, struct plan, 1, 0);
 MAP(subjects, BPF_MAP_TYPE_PROG_ARRAY, __u32, __u32, 1, 0);
+MAP(copies, BPF_MAP_TYPE_DEVMAP, __u32, struct bpf_devmap_val, COPIES, 0);
 
 INLINE struct plan *the_plan(void) {
     __u32 zero = 0;
@@ -33,6 +36,31 @@ INLINE int next_flow(struct xdp_md *context) {
     ip->saddr = client;
     ports[0] = port;
     return 1;
+}
+
+INLINE __u16 added(__u16 checksum, __u32 sum) {
+    sum += (__u16)~checksum;
+    sum = (sum & 0xffff) + (sum >> 16);
+    return ~(sum + (sum >> 16));
+}
+
+// A socket takes 2 us for a frame, so each one is copied.
+SECTION("xdp") int copy(struct xdp_md *context) {
+    __u8 *frame = START(context);
+    if ((void *)(frame + FRAME_BYTES) > END(context) || frame[FRAME_BYTES - 1] != 'q') return XDP_DROP;
+    return bpf_redirect_map(&copies, 0, BPF_F_BROADCAST);
+}
+
+// The checksums of a copy are those for the address 0 and the port 0.
+SECTION("xdp/devmap") int vary(struct xdp_md *context) {
+    if (!next_flow(context)) return XDP_DROP;
+    struct iphdr *ip = START(context) + ETH_HLEN;
+    __u16 *words = (void *)(ip + 1);
+    if ((void *)(words + 10) > END(context)) return XDP_DROP;
+    __u32 client = (ip->saddr >> 16) + (ip->saddr & 0xffff);
+    ip->check = added(ip->check, client);
+    if (ip->protocol == IPPROTO_TCP) words[8] = added(words[8], client + words[0]);
+    return XDP_PASS;
 }
 
 SECTION("xdp") int pass(struct xdp_md *context __attribute__((unused))) { return XDP_PASS; }

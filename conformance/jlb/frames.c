@@ -1,14 +1,15 @@
-// Sends frames from a packet socket, or times JLB's program with BPF_PROG_TEST_RUN. OBJECT is built from frames.bpf.c.
+// Sends frames, or times JLB's program with BPF_PROG_TEST_RUN. OBJECT is built from frames.bpf.c.
 //
 //   frames OBJECT send DEVICE TO_MAC tcp|udp CLIENT SERVICE FLOWS COUNT RATE [sink]   SYNs or datagrams to port 80, out of a veth device
 //   frames OBJECT time JLB_OBJECT FLOWS                                               nanoseconds for a packet of a known flow
+//
+// `send` needs the veth pair `originals` and `copier`. It sends one frame there for every 64 that leave DEVICE.
 
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <bpf/bpf.h>
 #include <bpf/libbpf.h>
 #include <err.h>
-#include <errno.h>
 #include <linux/if_packet.h>
 #include <net/if.h>
 #include <netinet/ether.h>
@@ -19,7 +20,7 @@
 
 #define CHECK(is_good) ((is_good) ? (void)0 : err(1, "%s", #is_good))
 
-enum { BURST = 64, BUCKETS = 1 << 18, ROUNDS = 15, REPEAT = 1000000 };
+enum { COPIES = 64, BUCKETS = 1 << 18, ROUNDS = 15, REPEAT = 1000000 };
 
 struct plan {
     __u32 first_client, flow_count, next, arrived;
@@ -40,9 +41,8 @@ static void put_checksum(int at, __u32 sum, int from, int to) {
     frame[at] = ~sum >> 8, frame[at + 1] = ~sum;
 }
 
-static void make_frame(int protocol, __u32 client, __u16 port) {
-    frame[23] = protocol, frame[24] = frame[25] = frame[50] = frame[51] = 0, frame[34] = port >> 8, frame[35] = port;
-    memcpy(frame + 26, &(__u32){htonl(client)}, 4);
+static void make_frame(int protocol) {
+    frame[23] = protocol;
     put_checksum(24, 0, 14, 34);
     if (protocol == IPPROTO_UDP) {
         frame[39] = 30;
@@ -65,34 +65,28 @@ static void put(struct bpf_object *object, const char *map, const void *key, con
 }
 
 static void send_frames(struct bpf_object *own, char **words) {
-    static __u8 frames[BURST][sizeof frame];
-    static struct iovec parts[BURST];
-    static struct mmsghdr messages[BURST];
-    struct sockaddr_ll device = {.sll_family = AF_PACKET, .sll_ifindex = if_nametoindex(words[0])};
-    struct plan plan;
-    long first_client = ntohl(inet_addr(words[3])), flow_count = atol(words[5]), count = atol(words[6]), rate = atol(words[7]), sent = 0;
-    int out = socket(AF_PACKET, SOCK_RAW, 0), protocol = strcmp(words[2], "tcp") ? IPPROTO_UDP : IPPROTO_TCP;
-    CHECK(!bind(out, (void *)&device, sizeof device) && !setsockopt(out, SOL_PACKET, PACKET_QDISC_BYPASS, &(int){1}, sizeof(int)));
+    struct sockaddr_ll originals = {.sll_family = AF_PACKET, .sll_ifindex = if_nametoindex("originals")};
+    struct bpf_devmap_val device = {if_nametoindex(words[0]), {program(own, "vary")}};
+    struct plan plan = {ntohl(inet_addr(words[3])), atoi(words[5]), 0, 0};
+    long count = atol(words[6]), rate = atol(words[7]);
+    int out = socket(AF_PACKET, SOCK_RAW, 0);
+    CHECK(!bind(out, (void *)&originals, sizeof originals));
     CHECK(ether_aton_r(words[1], (void *)frame) && inet_pton(AF_INET, words[4], frame + 30) == 1);
-    if (words[8]) CHECK(!bpf_xdp_attach(device.sll_ifindex, program(own, "sink"), 0, NULL));
+    make_frame(strcmp(words[2], "tcp") ? IPPROTO_UDP : IPPROTO_TCP);
+    put(own, "plans", &zero, &plan);
+    for (__u32 at = 0; at < COPIES; at++) put(own, "copies", &at, &device);
+    CHECK(!bpf_xdp_attach(if_nametoindex("copier"), program(own, "copy"), 0, NULL));
+    if (words[8]) CHECK(!bpf_xdp_attach(device.ifindex, program(own, "sink"), 0, NULL));
     double began = now();
-    for (long made = 0; sent < count;) {
+    for (long sent = 0; sent < count; sent += COPIES) {
         double early = began + (double)sent / rate - now();
         if (early > 0) usleep(early * 1e6);
-        for (int at = 0; at < BURST; at++) {
-            long n = made++ % flow_count;
-            make_frame(protocol, first_client + (n >> 15), 1024 + (n & 32767));
-            parts[at] = (struct iovec){memcpy(frames[at], frame, sizeof frame), sizeof frame};
-            messages[at].msg_hdr = (struct msghdr){.msg_iov = &parts[at], .msg_iovlen = 1};
-        }
-        int taken = sendmmsg(out, messages, BURST, 0);
-        CHECK(taken > 0 || errno == ENOBUFS);
-        sent += taken > 0 ? taken : 0;
+        CHECK(send(out, frame, sizeof frame, 0) == sizeof frame);
     }
     double seconds = now() - began;
     usleep(100000);
     CHECK(!bpf_map_lookup_elem(bpf_object__find_map_fd_by_name(own, "plans"), &zero, &plan));
-    printf("{\"sent\": %ld, \"arrived\": %u, \"seconds\": %f}\n", sent, plan.arrived, seconds);
+    printf("{\"sent\": %u, \"arrived\": %u, \"seconds\": %f}\n", plan.next, plan.arrived, seconds);
 }
 
 // The best of all rounds.
@@ -113,7 +107,8 @@ static void time_program(struct bpf_object *own, char **words) {
     struct plan plan = {0xc6120000, atoi(words[1]), 0, 0};
     const __u32 settings[16] = {[6] = 1, [7] = 1 << 4, [9] = 1460, [15] = BUCKETS - 1}; // an ingress; generation 0 means that next hops are known
     memcpy(frame + 30, (__u8[]){203, 0, 113, 1}, 4);
-    make_frame(IPPROTO_TCP, 0, 0);
+    make_frame(IPPROTO_TCP);
+    frame[47] = 16; // an ACK
     put(own, "plans", &zero, &plan);
     put(jlb, "settings", &zero, settings);
     for (__u32 n = 0; n < plan.flow_count; n++) {

@@ -2,7 +2,7 @@
 """A fleet of JLB under real TCP, while its machines die: 2 ingresses, 3 trackers, 3 hosts and an egress behind a router with ECMP.
 
 Within two seconds an ingress loses power, a tracker is killed, a host is added, a host is drained, and the ingress returns without its
-flows and gets a route again. Then a flood of forged SYNs, ten times the size of the flow table, hits one ingress.
+flows and gets a route again. Then a flood of forged SYNs, ten times the size of the flow table, hits one ingress, while 100 real connections open in each second.
 
 With --small the load is light, and nothing that depends on speed is judged.
 """
@@ -16,12 +16,11 @@ import sys
 import time
 from typing import Any
 
-from load import Traffic, send_frames, serve
+from load import Traffic, leave_a_core_to_frames, send_frames, serve
 from network import SERVICE, Lab, enter_namespaces, shell
 
 #: After so long, traffic.c calls an unanswered request broken.
 BROKEN_AFTER_S = 5.5
-FLOOD_BUDGET = 200
 
 
 def main() -> None:
@@ -33,10 +32,10 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     args = parser.parse_args()
     enter_namespaces("jlb-lab")
-    connections, rate, table, flood_rate = (500, 100, 5000, 50_000) if args.small else (10_000, 2000, 500_000, 1_000_000)
+    connections, rate, table, flood_rate = (500, 100, 5000, 50_000) if args.small else (10_000, 2000, 500_000, 1_050_000)
     chance, lab, verdicts = random.Random(args.seed), Lab(args.binary), {}
     flags = f"--path {args.path} --flows-max {table}"
-    ingresses = [lab.add("ingress", flags) for _ in range(2)]
+    ingresses = [lab.add("ingress", flags + " --new-flows-max 2000" * args.small) for _ in range(2)]
     trackers = [lab.add("tracker") for _ in range(3)]
     hosts = [lab.prepare("host-agent", f"{flags} --serve {SERVICE}:80") for _ in range(4)]
     lab.add("egress", flags)
@@ -95,23 +94,20 @@ def main() -> None:
 
     if args.path != "user-space":
         traffic.stop()
-        # All machines share this one's cores, so the flood may open only few flows. The restart keeps the ingress's table.
-        traffic = Traffic(lab, connections, 2, 0)
-        staying.kill()
-        staying.flags += f" --new-flows-max {FLOOD_BUDGET}"
-        lab.start(staying)
-        lab.settle()
+        traffic = Traffic(lab, connections, 2, 100)
+        leave_a_core_to_frames()
         measure("settling", 1 if args.small else 6)
         calm = measure("no flood", 1 if args.small else 4)
         sent = send_frames(lab, staying, "tcp", "198.18.0.0", 10 * table, 10 * table, flood_rate)
         flood, late = measure("flood", 0), measure("after it", BROKEN_AFTER_S)
-        report = lab.reports()[staying.address]
+        dropped = lab.reports()[staying.address]["dropped"].get("over_budget", 0)
         per_second = sent["sent"] / sent["seconds"]
-        verdicts[f"all connections survive {sent['sent']:,} SYNs at {per_second:,.0f} a second"] = not flood["lasting"]["broken"] + late["lasting"]["broken"]
-        verdicts[f"the ingress has counted {report['dropped'].get('over_budget', 0):,} of them as dropped"] = "over_budget" in report["dropped"]
+        verdicts[f"all connections survive {sent['sent']:,} SYNs"] = not any(it["broken"] for phase in (flood, late) for it in phase.values())
+        verdicts[f"the ingress has counted {dropped:,} SYNs as dropped"] = dropped > (0 if args.small else 0.99 * sent["sent"])
         if not args.small:
             ratio = flood["lasting"]["p99_ms"] / calm["lasting"]["p99_ms"]
-            verdicts[f"their p99 at most doubles ({ratio:.1f} times)"] = ratio <= 2
+            verdicts[f"a million came in a second ({per_second:,.0f})"] = per_second >= 1_000_000
+            verdicts[f"the p99 of the lasting connections at most doubles ({ratio:.1f} times)"] = ratio <= 2
     failed = sum(not holds for holds in verdicts.values())
     if args.json:
         print(json.dumps({"seed": args.seed, "phases": phases, "verdicts": verdicts}))

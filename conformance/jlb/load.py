@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
+import pathlib
 import subprocess
 from typing import Any
 
@@ -41,11 +44,29 @@ class Traffic:
         self.process.wait()
 
 
+def leave_a_core_to_frames() -> None:
+    """Moves all other processes of the lab away from it. A flood from outside would neither take their time nor be slowed by them.
+
+    Clients and servers then go first, since they would otherwise measure how long they wait for the core that they share with the fleet.
+    """
+    cores = os.sched_getaffinity(0)
+    for thread in pathlib.Path("/proc").glob("[0-9]*/task/*"):
+        if int(thread.name) != os.getpid():
+            with contextlib.suppress(ProcessLookupError, FileNotFoundError):
+                os.sched_setaffinity(int(thread.name), cores - {min(cores)} or cores)
+                if (thread / "comm").read_text() == "traffic\n":
+                    os.setpriority(os.PRIO_PROCESS, int(thread.name), -10)
+
+
 def frames(lab: Lab, *words: object) -> Any:
-    return json.loads(shell(f"chrt --idle 0 {program(lab, 'frames', '-lbpf')} {lab.home}/frames.bpf.o " + " ".join(map(str, words))))
+    core = min(os.sched_getaffinity(0))
+    return json.loads(shell(f"taskset --cpu-list {core} {program(lab, 'frames', '-lbpf')} {lab.home}/frames.bpf.o " + " ".join(map(str, words))))
 
 
 def send_frames(lab: Lab, to: Machine, protocol: str, client: str, flows: int, count: int, rate: int, *more: str) -> Any:
     """From the router straight to a machine."""
+    shell("ip link show copier || { ip link add originals up type veth peer name copier; ip link set copier up; }")
+    if "native-xdp" not in to.flags:  # what XDP sends into a veth pair arrives only if the other end polls
+        to.shell("ethtool -K eth0 gro on")
     mac = json.loads(to.shell("ip -json link show eth0"))[0]["address"]
     return frames(lab, "send", to.cable, mac, protocol, client, SERVICE, flows, count, rate, *more)

@@ -27,6 +27,8 @@ CLIENT, CLIENT6 = "192.0.2.10", "2001:db8:c::10"
 CLIENT_ADDRESSES = 32
 CLUSTER = "10.90.0.1"
 INSIDE = "QUORATE_LAB_IN_NAMESPACE"
+#: So many cores have a queue of their own at each machine.
+CORES = min(os.cpu_count() or 1, 32)
 CLONE_NEWNET = 0x40000000
 T = TypeVar("T")
 
@@ -123,7 +125,9 @@ class Lab:
             cd /proc/sys/net
             for it in ipv4/ip_forward ipv6/conf/all/forwarding ipv4/fib_multipath_hash_policy ipv6/fib_multipath_hash_policy; do echo 1 > $it; done
             for it in ipv4/conf/all/rp_filter ipv4/conf/default/rp_filter ipv6/conf/default/accept_dad ipv4/icmp_ratemask; do echo 0 > $it; done
+            echo 16384 > ipv4/tcp_child_ehash_entries || true # since Linux 6.1, an agent need not look through the sockets of all machines
             mkdir {self.home}/pins; mount -t bpf bpf {self.home}/pins
+            mkdir {self.home}/sys; mount -t sysfs sysfs {self.home}/sys
         """)
         compile_bpf(HERE / "frames.bpf.c", self.home / "frames.bpf.o")
         self.run("cluster", [self.binary, "dev", "--nodes", "1", "--data", str(self.home / "cluster")])
@@ -148,10 +152,13 @@ class Lab:
         self.machines.append(machine)
         n, cable = machine.number, machine.cable
         machine.shell("echo 0 > /proc/sys/net/ipv6/conf/default/accept_dad")
+        queues = f"numtxqueues {CORES} numrxqueues {CORES}"
         shell(f"""
-            ip link add {cable} up type veth peer name eth0 netns {holder.pid}; ethtool -K {cable} tx off
+            ip link add {cable} up {queues} type veth peer name eth0 netns {holder.pid} {queues}; ethtool -K {cable} tx off
             ip address add 10.90.{n}.1/24 dev {cable}; ip address add 2001:db8:{n}::1/64 dev {cable}
         """)
+        for core in range(CORES):  # a queue that two cores feed overflows whenever the one that empties it has other work
+            (self.home / f"sys/class/net/{cable}/queues/tx-{core}/xps_cpus").write_text(f"{1 << core:x}")
         machine.shell(f"""
             ethtool -K eth0 tx off; ip link set lo up; ip link set eth0 up
             ip address add {machine.address}/24 dev eth0; ip address add 2001:db8:{n}::2/64 dev eth0
@@ -201,7 +208,7 @@ class Lab:
             done = self.attempt("jlb status --output json")
             status = json.loads(done.stdout or '{"machines": []}')
             reports = [machine["report"] for machine in status["machines"]]
-            is_current = all(report and report["revision"] == status["revision"] and not report["recalling"] for report in reports)
+            is_current = all(report and report["revision"] == status["revision"] and not report["recalling"] and not report.get("claiming") for report in reports)
             return is_current and {machine["address"] for machine in status["machines"]} == running
 
         try:

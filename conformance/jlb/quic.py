@@ -1,0 +1,161 @@
+#!/usr/bin/env python3
+"""Real QUIC connections (aioquic) through JLB, while their clients change port, address and ingress."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import socket
+import ssl
+import sys
+import time
+import types
+
+from aioquic.buffer import Buffer
+from aioquic.quic import connection as aioquic_connection
+from aioquic.quic.configuration import QuicConfiguration
+from aioquic.quic.connection import QuicConnection
+from aioquic.quic.events import StreamDataReceived
+from aioquic.quic.packet import pull_quic_header
+from checks import FAMILIES, PATHS, in_background
+from network import SERVICE, SERVICE6, Lab, Machine, enter_namespaces, shell
+
+PORT, ID_BYTES, PATIENCE_S = 443, 11, 20
+#: The hosts of the service on this port tell JLB nothing about their connection ids.
+PLAIN_PORT = 444
+
+
+class Server:
+    """Answers each stream with the number of its host, and an echo."""
+
+    #: The one that runs in this process.
+    number = 0
+
+    def __init__(self, lab: Lab, own: socket.socket) -> None:
+        self.socket, self.connections = own, dict[bytes, QuicConnection]()
+        self.configuration = QuicConfiguration(is_client=False, alpn_protocols=["echo"], connection_id_length=ID_BYTES)
+        self.configuration.load_cert_chain(lab.home / "cert.pem", lab.home / "key.pem")
+
+    @classmethod
+    def random_bytes(cls, count: int) -> bytes:
+        """aioquic has no setting for its connection ids, and draws nothing else of their length."""
+        drawn = os.urandom(count)
+        return drawn[:1] + cls.number.to_bytes(4, "big") + drawn[5:] if count == ID_BYTES else drawn
+
+    def run(self) -> None:
+        self.socket.settimeout(0.02)
+        while True:
+            with contextlib.suppress(socket.timeout):
+                self.on_datagram(*self.socket.recvfrom(2000))
+            for connection in set(self.connections.values()):
+                for event in turn(connection):
+                    connection.send_stream_data(event.stream_id, event.data + bytes([self.number] * event.end_stream), event.end_stream)
+                for datagram, client in connection.datagrams_to_send(time.monotonic()):
+                    self.socket.sendto(datagram, client)
+
+    def on_datagram(self, datagram: bytes, client: tuple[str, int]) -> None:
+        name = pull_quic_header(Buffer(data=datagram), ID_BYTES).destination_cid
+        if name not in self.connections and datagram[0] & 0x80:
+            self.connections[name] = QuicConnection(configuration=self.configuration, original_destination_connection_id=name)
+        if connection := self.connections.get(name):
+            connection.receive_datagram(datagram, client, time.monotonic())
+            self.connections.update((own.cid, connection) for own in connection._host_cids)
+
+
+def turn(connection: QuicConnection) -> list[StreamDataReceived]:
+    if (connection.get_timer() or float("inf")) <= time.monotonic():
+        connection.handle_timer(time.monotonic())
+    return [event for event in iter(connection.next_event, None) if isinstance(event, StreamDataReceived)]
+
+
+def serve(lab: Lab, host: Machine) -> None:
+    """In a process of its own, since the connection ids depend on the host."""
+    if os.fork():
+        return
+    Server.number = host.number
+    aioquic_connection.os = types.SimpleNamespace(urandom=Server.random_bytes)
+    for family, (service, _) in FAMILIES.items():
+        for port in (PORT, PLAIN_PORT):
+            own = host.socket(family, socket.SOCK_DGRAM)
+            own.setsockopt(socket.IPPROTO_IP, 15, 1)  # IP_FREEBIND, since the agent has yet to add the address
+            own.bind((service, port))
+            in_background(Server(lab, own).run)
+    time.sleep(3600)
+
+
+class Client:
+    def __init__(self, lab: Lab, family: int, port: int = PORT) -> None:
+        self.lab, self.family, self.service = lab, family, (FAMILIES[family][0], port)
+        self.connection = QuicConnection(configuration=QuicConfiguration(alpn_protocols=["echo"], verify_mode=ssl.CERT_NONE))
+        self.connection.connect(self.service, time.monotonic())
+        self.move()
+        self.host = self.ask()
+
+    def move(self, address: str = "") -> None:
+        self.socket = self.lab.client.socket(self.family, socket.SOCK_DGRAM)
+        self.socket.bind((address, 0))
+        self.socket.settimeout(0.02)
+
+    def ask(self, size: int = 100, patience_s: float = PATIENCE_S) -> int | None:
+        """The number of the host that has answered."""
+        data, answer, deadline = os.urandom(size), b"", time.monotonic() + patience_s
+        self.connection.send_stream_data(self.connection.get_next_available_stream_id(), data, end_stream=True)
+        while len(answer) <= size and time.monotonic() < deadline:
+            for datagram, _ in self.connection.datagrams_to_send(time.monotonic()):
+                self.socket.sendto(datagram, self.service)
+            with contextlib.suppress(socket.timeout):
+                self.connection.receive_datagram(self.socket.recv(2000), self.service, time.monotonic())
+            answer += b"".join(event.data for event in turn(self.connection))
+        return answer[-1] if answer[:-1] == data else None
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary")
+    args = parser.parse_args()
+    enter_namespaces("jlb-quic")
+    lab, verdicts = Lab(args.binary), {}
+    shell(f"cd {lab.home}; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=echo -keyout key.pem -out cert.pem")
+    ingresses = [lab.add("ingress", f"--path {path}") for path in PATHS]
+    for _ in range(2):
+        lab.add("tracker")
+    hosts, plain = ([lab.prepare("host-agent", f"--path {path}") for path in PATHS] for _ in range(2))
+    for host in hosts:
+        host.flags += f" --serve {SERVICE}:{PORT}/udp,[{SERVICE6}]:{PORT}/udp --quic-server-id {host.number:08x}"
+    for host in plain:
+        host.flags += f" --serve {SERVICE}:{PLAIN_PORT}/udp"
+    for host in hosts + plain:
+        serve(lab, lab.start(host))
+    lab.route(*ingresses)
+    lab.settle()
+    clients = [Client(lab, family) for family in FAMILIES for _ in range(10)]
+
+    def all_stay(size: int = 100) -> bool:
+        return all(client.host and client.ask(size) == client.host for client in clients)
+
+    verdicts["connections open on several hosts, and carry 100 KB"] = len({client.host for client in clients}) > 1 and all_stay(100_000)
+    for path, ingress in zip(PATHS, ingresses):
+        lab.route(ingress)
+        verdicts[f"they go on over the {path} ingress"] = all_stay()
+        for client in clients:
+            client.move()
+        verdicts[f"they go on there from a new port, as behind NAT ({path})"] = all_stay()
+    lab.quorate(f"jlb drain 10.90.{clients[0].host}.2")
+    for client in clients:
+        client.connection.change_connection_id()
+        client.move("192.0.2.11" if client.family == socket.AF_INET else "")
+    verdicts["they migrate to a new address with a new connection id, also at a drained host"] = all_stay(10_000)
+    clients = [Client(lab, socket.AF_INET, PLAIN_PORT) for _ in range(15)]
+    verdicts["without --quic-server-id, connections open"] = all_stay()
+    for client in clients:
+        client.move()
+    verdicts["and some break when they move"] = any(client.ask(patience_s=2) is None for client in clients)
+    failed = sum(not holds for holds in verdicts.values())
+    print("".join(f"{'ok ' if holds else 'FAILED'} {claim}\n" for claim, holds in verdicts.items()) + (lab.logs() if failed else ""), end="")
+    print(f"jlb-quic: {len(verdicts) - failed} passed, {failed} failed, 0 skipped")
+    sys.exit(failed > 0)
+
+
+if __name__ == "__main__":
+    main()
