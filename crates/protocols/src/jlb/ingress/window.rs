@@ -29,7 +29,7 @@ impl Windows {
         stage.opens() && self.0.get(&(flow.service, true)).is_some_and(|window| window.waiting.len() >= WAITING_MAX)
     }
 
-    /// Whether the flow may be asked for now. If not, it waits.
+    /// Whether the flow gets a place at once. If not, it waits.
     pub fn enter(&mut self, flow: Flow, stage: Stage) -> bool {
         let window = self.0.entry((flow.service, stage.opens())).or_default();
         let has_room = window.asked.len() < ASKED_MAX;
