@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0
 //
-// The fast path of JLB. These programs decide nothing: they repeat what the processes have written into the maps, and pass every other
+// The fast path of JLB. These programs place no flow: they repeat what the processes have written into the maps, and pass every other
 // packet to the kernel, which brings it to the user-space path. `cargo xtask bpf` builds jlb.bpf.o from this file.
 //
 // | hook            | role    | packet                        | verdict                                            |
