@@ -18,6 +18,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 PORT = int(os.environ.get("UPGRADE_PORT", "5010"))
@@ -86,13 +87,13 @@ def restore_old_snapshot(cluster: Cluster, new: str) -> None:
 class Load:
     """Clients that write new keys and read them back at the nodes in `serving`, without ever repeating a request."""
 
-    def __init__(self, kinds: list[str]) -> None:
+    def __init__(self, kinds: Sequence[str]) -> None:
         self.serving = list(NODES)
         self.failed: list[str] = []
         self.written: list[str] = []
         self.longest_s = 0.0
         self.stopped = threading.Event()
-        prefixes = ["load"] * WRITERS + kinds
+        prefixes = [*["load"] * WRITERS, *kinds]
         self.clients = [threading.Thread(target=self.run, args=(prefix, number), daemon=True) for number, prefix in enumerate(prefixes)]
         for client in self.clients:
             client.start()
@@ -151,7 +152,7 @@ def keys_at(at: int, prefix: str) -> set[str]:
     return {base64.b64decode(pair["key"]).decode() for pair in json.loads(said).get("kvs", [])}
 
 
-def count_missing(written: list[str], kinds: list[str]) -> int:
+def count_missing(written: list[str], kinds: Sequence[str]) -> int:
     """How many writes the nodes lack together. Only gossip gets time to spread them."""
     missing, end = 0, time.monotonic() + 30
     for prefix in ["load", *kinds]:
@@ -163,7 +164,7 @@ def count_missing(written: list[str], kinds: list[str]) -> int:
     return missing
 
 
-def upgrade(cluster: Cluster, old: str, new: str, kinds: list[str]) -> int:
+def upgrade(cluster: Cluster, old: str, new: str, kinds: Sequence[str] = ()) -> int:
     for at in NODES:
         cluster.start(at, old, "--found")
     for at in NODES:
