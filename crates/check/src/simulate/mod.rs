@@ -6,6 +6,7 @@
 //! | processes | crashes at any point, restarts, pauses |
 //! | disks | unsynced writes lost from any point on, the last record torn, a sync that fails, slow syncs, snapshots |
 //! | clocks | rates that differ |
+//! | sites, if asked for | long round trips, slow disks and dead nodes that outlast the faults |
 //!
 //! After the faults everything is healed, and then all that was asked must be answered in bounded time. A run that fails
 //! prints its seed, and the same seed fails in the same way: the run is repeated to write down its trace.
@@ -20,6 +21,7 @@ mod disk;
 mod draw;
 mod network;
 mod plan;
+mod site;
 mod world;
 
 use std::fmt;
@@ -35,6 +37,7 @@ pub use network::Links;
 pub use plan::{Fault, Plan, Severity};
 use quorate_model::trace::Trace;
 use quorate_model::{Process, Wire};
+pub use site::{Geography, Site};
 use world::World;
 pub(crate) use world::node_ids;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{Draw, Drift, Links};
+use super::{Draw, Drift, Geography, Links, Site};
 
 /// One fault. Nodes are counted from 0, in the order of the cast.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -81,6 +81,8 @@ pub struct Plan {
     pub sync_mean: Duration,
     /// How fast each node's clock runs, for the whole run.
     pub drifts: Vec<Drift>,
+    /// What never heals, for each node.
+    pub sites: Vec<Site>,
     /// The faults, and when they begin.
     pub faults: Vec<(Duration, Fault)>,
     /// For each asker, the earliest time of each request. A request without a time is sent at once.
@@ -102,6 +104,8 @@ pub struct Severity {
     pub loss_max_per_mille: u32,
     /// The most disks that are lost in a run.
     pub disk_losses_max: u64,
+    /// What never heals.
+    pub geography: Geography,
 }
 
 impl Default for Severity {
@@ -113,6 +117,7 @@ impl Default for Severity {
             drift_max: Drift(10_000),
             loss_max_per_mille: 300,
             disk_losses_max: 0,
+            geography: Geography::default(),
         }
     }
 }
@@ -126,6 +131,7 @@ impl Plan {
             links: Links::good(),
             sync_mean: Duration::from_millis(1),
             drifts: vec![Drift(0); node_count],
+            sites: vec![Site::default(); node_count],
             faults: Vec::new(),
             asks_at: Vec::new(),
         }
@@ -180,7 +186,8 @@ impl Plan {
                 at
             })
             .collect();
-        Self { heals_at, links, sync_mean, drifts, faults, asks_at }
+        let sites = severity.geography.draw(node_count, draw);
+        Self { heals_at, links, sync_mean, drifts, sites, faults, asks_at }
     }
 }
 

@@ -1,7 +1,7 @@
 //! One simulated run: virtual time jumps from event to event.
 //!
 //! 1. *Faulty*: faults happen as planned, askers send requests.
-//! 2. *Healed*: links are good, partitions are over, every node is up; all that is asked must be answered in bounded time.
+//! 2. *Healed*: links are good, partitions are over, every node that is not doomed is up; all that is asked must be answered in bounded time.
 //! 3. *Settling*: nobody asks; then what must be true at rest is checked, and the history is judged.
 //!
 //! Every message and record is encoded, framed and decoded on its way, as in production.
@@ -23,7 +23,7 @@ use super::clock::Clock;
 use super::disk::Disk;
 use super::network::Network;
 use super::plan::Plan;
-use super::{Bounds, Draw, Drift, FaultCounts, Links, Simulated, Simulation};
+use super::{Bounds, Draw, Drift, FaultCounts, Links, Simulated, Simulation, Site};
 use crate::cast::Cast;
 use crate::fingerprint::Fingerprinter;
 
@@ -68,6 +68,7 @@ struct Node {
     /// The number of the current pause, if the node is paused.
     paused: Option<u64>,
     slow_factor: u32,
+    site: Site,
     sync_fails_for: Option<Duration>,
 }
 
@@ -138,6 +139,7 @@ impl<'a, P: Simulated> World<'a, P> {
                 clock: Clock::new(plan.drifts.get(node).copied().unwrap_or(Drift(0)), &mut draw),
                 paused: None,
                 slow_factor: 1,
+                site: plan.sites.get(node).copied().unwrap_or_default(),
                 sync_fails_for: None,
             })
             .collect();
@@ -382,7 +384,7 @@ impl<'a, P: Simulated> World<'a, P> {
         it.syncing = true;
         let (epoch, factor) = (it.epoch, self.nodes[it.node].slow_factor);
         let mean = if self.healed { self.plan.sync_mean } else { self.plan.sync_mean * factor };
-        let lasts = self.draw.around(mean);
+        let lasts = self.draw.around(mean) + self.nodes[it.node].site.sync;
         self.after(lasts, ScheduledEvent::Synced { seat, epoch, count });
     }
 
@@ -424,6 +426,20 @@ impl<'a, P: Simulated> World<'a, P> {
         }
     }
 
+    /// How long a message takes between two nodes, because of their distance alone.
+    fn one_way(&self, from: usize, to: usize) -> Duration {
+        if from == to {
+            Duration::ZERO
+        } else {
+            self.nodes[from].site.round_trip.max(self.nodes[to].site.round_trip) / 2
+        }
+    }
+
+    /// Whether the node has died for good.
+    fn is_gone(&self, node: usize) -> bool {
+        self.healed && self.nodes[node].site.is_doomed
+    }
+
     fn send(&mut self, from: usize, to: usize, message: &P::Message) {
         let id = self.message_count;
         self.message_count += 1;
@@ -450,8 +466,9 @@ impl<'a, P: Simulated> World<'a, P> {
             self.note(target, 8, id, || What::Lose { id });
         }
         self.counts.copied += u64::from(fate.copy.is_some());
+        let distance = self.one_way(self.seats[from].node, self.seats[to].node);
         for delay in [fate.first, fate.copy].into_iter().flatten() {
-            self.after(delay, ScheduledEvent::Arrive { from, to, id, frame: frame.clone(), damaged: false });
+            self.after(distance + delay, ScheduledEvent::Arrive { from, to, id, frame: frame.clone(), damaged: false });
         }
         if let Some(delay) = fate.damaged.filter(|_| !frame.is_empty()) {
             let mut bytes = frame.to_vec();

@@ -242,6 +242,7 @@ impl State {
     pub(super) fn remove_keyspace(&mut self, number: u32) {
         self.keyspaces.remove(&number);
         self.chains.remove(&number);
+        self.least_copies.remove(&number);
         self.moves.remove(&number);
         self.resting.remove(&number);
     }

@@ -48,6 +48,8 @@
 //! Source: van Renesse and Schneider, "Chain Replication", OSDI 2004, section 5 (the master).
 
 mod alone;
+mod command;
+mod copies;
 mod decide;
 mod decider;
 mod electorate;

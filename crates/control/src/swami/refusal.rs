@@ -69,6 +69,8 @@ pub enum Refusal {
     Single(String),
     /// A read could miss a write with these quorums, or the keyspace has none.
     Quorums,
+    /// The least copies of a chain are from 1 to this number, its wanted length.
+    Copies(u32),
 }
 
 pub(super) fn check(addresses: &Addresses) -> Result<(), Refusal> {
@@ -150,6 +152,10 @@ impl fmt::Display for Refusal {
                 "one node alone answers a read or a write of the keyspace {name}, and nobody else could know what that one has: it stays \
                  where it is. Make another keyspace, and copy its keys"
             ),
+            Self::Copies(wanted) => write!(
+                f,
+                "a chain of {wanted} members has 1 to {wanted} least copies: choose one of these, or run `quorate chain resize` first"
+            ),
             Self::Quorums => write!(
                 f,
                 "only a keyspace of the kind `quorum` has quorums, and those of reads and writes together are more than it has nodes"
@@ -188,6 +194,7 @@ impl Wire for Refusal {
         24 => Late,
         25 => Quorums,
         26 => Single(name),
+        27 => Copies(wanted),
         50 => Trust(refusal),
     }
 }

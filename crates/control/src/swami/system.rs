@@ -12,6 +12,7 @@
 //! | `Remove` | like `Drain`, and then forgets the node | the node is unknown |
 //! | `Lose` | like `Remove`, without waiting for data that only this node had | the node is unknown |
 //! | `SetLength` | sets the wanted length of a chain | the chain is unknown; the length is out of bounds |
+//! | `SetLeastCopies` | sets how many members a chain keeps at least: see `copies` | the chain is unknown; the number is out of bounds |
 //! | `Lead` | makes a member the head, which affects no lease | the chain is unknown; the node is not a member, or is the head |
 //! | `TakeOver` | raises the revision of every chain, so that late changes of earlier swamis are refused | |
 //! | `Level` | raises the feature level, which never falls | |
@@ -32,11 +33,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use quorate_model::{DecodeError, Machine, NodeId, Wire};
 
-use super::keyspaces::{Keyspace, Wish};
-use super::moves::{Move, Step};
+pub use super::command::{Answer, Command, Query};
+use super::keyspaces::Keyspace;
+use super::moves::Move;
 use super::refusal::{Refusal, check, check_len};
-use super::shard::{ReshardStep, Resharding};
-use super::trust::{Trust, TrustCommand};
+use super::shard::Resharding;
+use super::trust::Trust;
 use crate::auth;
 use quorate_protocols::chain::{Change, Configuration};
 
@@ -104,146 +106,6 @@ pub struct Founded {
     pub members: Vec<NodeId>,
 }
 
-/// A command of the `_system` log.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Command {
-    /// Found the cluster.
-    Found {
-        /// The nodes.
-        nodes: BTreeMap<NodeId, Addresses>,
-        /// The chains, by the number of their keyspace.
-        chains: BTreeMap<u32, Founded>,
-    },
-    /// Add a node.
-    Register(Addresses),
-    /// Change the addresses of a node.
-    Update(NodeId, Addresses),
-    /// Put the node back in service.
-    Restore(NodeId),
-    /// Let the node leave all chains.
-    Drain(NodeId),
-    /// Let the node leave all chains, and forget it.
-    Remove(NodeId),
-    /// Remove a node that will never return, without waiting for data that only it had.
-    Lose(NodeId),
-    /// Set the wanted length of a chain.
-    SetLength {
-        /// The number of its keyspace.
-        chain: u32,
-        /// The number of members.
-        len: u32,
-    },
-    /// Let the member be the head of the chain.
-    Lead {
-        /// The number of its keyspace.
-        chain: u32,
-        /// The new head.
-        node: NodeId,
-    },
-    /// A new swami decides from now on.
-    TakeOver,
-    /// Change a chain, unless it has changed since the swami decided.
-    Change {
-        /// The number of its keyspace.
-        chain: u32,
-        /// What changes.
-        change: Change,
-        /// The revision of the chain that this was decided on.
-        expected: u64,
-    },
-    /// Let the cluster use what belongs to this feature level: all nodes support it.
-    Level(u32),
-    /// These keyspaces are idle on the node. From feature level 1 on.
-    Rest {
-        /// The node.
-        node: NodeId,
-        /// Their numbers.
-        keyspaces: Vec<u32>,
-    },
-    /// A request needs these keyspaces.
-    Wake(Vec<u32>),
-    /// Change users or roles. From feature level 3 on.
-    Auth(Box<auth::Change>),
-    /// Change tickets or the CA of the nodes. From feature level 3 on.
-    Trust(TrustCommand),
-    /// Create a keyspace.
-    Create(Wish),
-    /// Delete the keyspace with this name, and all its keys.
-    Delete(String),
-    /// A node begins with an empty folder for a keyspace.
-    Begin {
-        /// The number of the keyspace.
-        keyspace: u32,
-        /// The node.
-        node: NodeId,
-        /// The random number that the node wrote into the folder.
-        nonce: u64,
-    },
-    /// A node has lost its registers of a keyspace, and will copy them into a new folder.
-    Replace {
-        /// The number of the keyspace.
-        keyspace: u32,
-        /// The node.
-        node: NodeId,
-        /// The random number that the node wrote into the new folder.
-        nonce: u64,
-    },
-    /// Route requests to the keyspace: the previous owner of its keys now refuses them.
-    Open(u32),
-    /// A step towards another number of shards of the keyspace of this name.
-    Reshard(String, ReshardStep),
-    /// Move a keyspace to other nodes.
-    Move {
-        /// Its name.
-        name: String,
-        /// The target nodes. They also set the number of replicas.
-        to: Vec<NodeId>,
-    },
-    /// A node reports a step of a move.
-    Moved {
-        /// The number of the keyspace.
-        keyspace: u32,
-        /// The revision at which the move last changed, as far as the node knew.
-        at: u64,
-        /// The completed step.
-        step: Step,
-    },
-}
-
-/// A read of the state.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Query {
-    /// The whole state, unless its revision is still this one.
-    Since(u64),
-}
-
-/// The result of a command or a query.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Answer {
-    /// The node has this number.
-    Registered(NodeId),
-    /// Done.
-    Done {
-        /// At this revision.
-        revision: u64,
-    },
-    /// The chain was changed, and this is how it is now.
-    Changed(Box<Chain>),
-    /// The whole state.
-    Everything(Box<State>),
-    /// The revision is the one that was asked about.
-    Unchanged,
-    /// Nothing changed.
-    Refused(Refusal),
-    /// Users and roles did not change.
-    AuthRefused(auth::Refusal),
-    /// The keyspace exists.
-    Created {
-        /// Its number.
-        keyspace: u32,
-    },
-}
-
 /// The replicated state of the `_system` keyspace.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct State {
@@ -271,6 +133,8 @@ pub struct State {
     pub auth: Arc<auth::Table>,
     /// The nodes on which a keyspace is idle, by keyspace number.
     pub(super) resting: BTreeMap<u32, Vec<NodeId>>,
+    /// The least copies that operators have chosen, by chain. Encoded from feature level 5 on.
+    pub(super) least_copies: BTreeMap<u32, u32>,
 }
 
 /// The state machine of the `_system` log.
@@ -414,6 +278,7 @@ impl Machine for System {
             Command::Remove(node) => state.remove(*node),
             Command::Lose(node) => state.lose(*node),
             Command::SetLength { chain, len } => state.set_len(*chain, *len),
+            Command::SetLeastCopies { chain, copies } => state.set_least_copies(*chain, *copies),
             Command::Lead { chain, node } => state.change(*chain, Change::Lead(*node), None),
             Command::TakeOver => Ok(state.take_over()),
             Command::Change { chain, change, expected } => {

@@ -9,6 +9,7 @@ use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 use super::system::{Addresses, Answer, Chain, Command, Founded, Registered, State, Wanted};
 use super::trust::{self, Trust};
 use crate::auth;
+use quorate_protocols::chain::membership;
 
 impl Wire for Addresses {
     wire_struct!(peer, client);
@@ -60,6 +61,9 @@ impl Wire for State {
         if self.level >= trust::LEVEL {
             self.trust.encode(out);
         }
+        if self.level >= membership::LEVEL {
+            self.least_copies.encode(out);
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -80,6 +84,7 @@ impl Wire for State {
             resting: if level > 0 { Wire::decode(input)? } else { BTreeMap::new() },
             auth: if level >= auth::LEVEL { Wire::decode(input)? } else { Arc::default() },
             trust: if level >= trust::LEVEL { Wire::decode(input)? } else { Trust::default() },
+            least_copies: if level >= membership::LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
         })
     }
 }
@@ -108,6 +113,7 @@ impl Wire for Command {
         20 => Level(level),
         21 => Rest { node, keyspaces },
         22 => Wake(keyspaces),
+        23 => SetLeastCopies { chain, copies },
         40 => Auth(change),
         50 => Trust(command),
     }

@@ -25,6 +25,9 @@ use quorate_model::{Instant, Wire, wire_enum, wire_struct};
 
 use super::configuration::Configuration;
 
+/// The feature level from which on chains keep their least copies, follow measured times, and answer reads without a lease.
+pub const LEVEL: u32 = 5;
+
 /// When a node requested a read lease, by its own epoch and clock. Times of different nodes are never compared.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Asked {

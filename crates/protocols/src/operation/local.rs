@@ -7,6 +7,8 @@
 //! | client            | member            | Order, OrderMembers, Read, Peek                            |
 //! | member            | client            | Applied, ReadDone; Refused, Moved                          |
 //! | the host, outside | member            | Observe, Checkpoint, Sweep, NoSpace, SpaceAgain, Swamis    |
+//! | the host, outside | member            | Level                                                      |
+//! | member            | itself            | Synced                                                     |
 //! | member            | observer, outside | Observed, Leads                                            |
 
 use alloc::vec::Vec;
@@ -118,6 +120,13 @@ pub enum LocalMessage<C, Q, A> {
     SpaceAgain,
     /// From now on these swamis may decide the members of the chain. Only one does at a time, but the member sends to all.
     Swamis(Vec<Pid>),
+    /// The cluster is at this feature level ([`quorate_model::level`]). A member assumes level 0 from its start until it hears this.
+    Level(u32),
+    /// From a member to itself, behind its records: they are on disk now. This is how a process times its disk.
+    Synced {
+        /// When the member sent this.
+        sent: Instant,
+    },
     /// Something was applied.
     Observed {
         /// See [`Machine::mark`].

@@ -27,6 +27,10 @@ impl<P: Simulated> World<'_, P> {
         let who = &self.cast.askers[asker];
         let seat = self.cast.index_of(who.to).unwrap_or_else(|| panic!("{} is asked and not in the cast", who.to));
         let node = self.seats[seat].node;
+        if self.is_gone(node) {
+            self.askers[asker].next = who.asks.len();
+            return self.close(asker);
+        }
         if self.seats[seat].live.is_none() || self.nodes[node].paused.is_some() {
             let wait = self.draw.around(ASK_AGAIN_MEAN);
             return self.after(wait, ScheduledEvent::Ask { asker });

@@ -127,6 +127,9 @@ impl<P: Simulated> World<'_, P> {
     }
 
     pub(super) fn restart(&mut self, node: usize) {
+        if self.is_gone(node) {
+            return;
+        }
         for seat in 0..self.seats.len() {
             if self.seats[seat].node != node || self.seats[seat].live.is_some() {
                 continue;
@@ -168,6 +171,9 @@ impl<P: Simulated> World<'_, P> {
             self.nodes[node].sync_fails_for = None;
             if self.nodes[node].paused.is_some() {
                 self.resume(node);
+            }
+            if self.is_gone(node) {
+                self.crash(node, Duration::ZERO, false);
             }
             self.restart(node);
         }

@@ -139,6 +139,8 @@ pub struct LogAdapter {
     is_alarm_pending: bool,
     /// Whether a command that raises the feature level is in flight.
     is_level_pending: bool,
+    /// The feature level that the members of this loop were last told.
+    told_level: u32,
     /// The fault that was last reported.
     fault: Option<Fault>,
     /// Whether the member of the log was last told that there is no space.
@@ -203,6 +205,7 @@ impl LogAdapter {
             was_joining: false,
             is_alarm_pending: false,
             is_level_pending: false,
+            told_level: 0,
             fault: None,
             is_full: false,
             backpressure_since: None,

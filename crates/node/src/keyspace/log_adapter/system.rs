@@ -261,7 +261,9 @@ impl SystemAdapter {
 
     /// The feature level of the cluster, as far as this node knows.
     pub fn level(&self, cx: &AdapterContext<'_, Role>) -> u32 {
-        log_of(self.me, cx).map_or(0, |log| log.machine().state().level)
+        // After a restart the log learns its decisions anew, and needs the level for that. The published ones are from before the restart.
+        let published = self.directory.borrow().state.level;
+        log_of(self.me, cx).map_or(0, |log| log.machine().state().level).max(published)
     }
 
     /// On the leader's node, raises the feature level as soon as all nodes support and agree to a higher one.

@@ -1,8 +1,11 @@
 //! Commands that the head's adapter proposes itself: the alarm for a store that exceeds its quota, and the feature level of the cluster.
 
+use quorate_control::cluster::SYSTEM_KEYSPACE;
+use quorate_control::swami;
 use quorate_kv::{Alarm, AlarmKind, Command};
-use quorate_protocols::chain::Request;
-use quorate_runtime::host::AdapterContext;
+use quorate_model::Pid;
+use quorate_protocols::chain::{LocalMessage, Request};
+use quorate_runtime::host::{AdapterContext, Busy};
 
 use super::super::Role;
 use super::{LogAdapter, PendingRequest};
@@ -30,16 +33,27 @@ impl LogAdapter {
         self.request(PendingRequest::Alarm, Request::Command(command), cx);
     }
 
-    /// On the head, raises the feature level of the store to that of the cluster.
+    /// Tells the members of this loop the feature level of the cluster. On the head, raises the level of the store to it.
     pub(super) fn raise_feature_level(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let decided = match (&self.system, &self.secondary) {
             (Some(system), _) => system.level(cx),
             (None, Some(secondary)) => secondary.moving.level(),
             (None, None) => 0,
         };
+        if decided > self.told_level && self.tell_level(decided, cx).is_ok() {
+            self.told_level = decided; // else the next batch tries again
+        }
         if !self.is_level_pending && self.member(cx).machine().view().level() < decided && self.is_head(cx) {
             self.is_level_pending = true;
             self.request(PendingRequest::Level, Request::Command(Command::Level(decided)), cx);
         }
+    }
+
+    fn tell_level(&self, level: u32, cx: &mut AdapterContext<'_, Role>) -> Result<(), Busy> {
+        if self.system.is_some() {
+            let member = Pid::consensus(self.options.me.0, SYSTEM_KEYSPACE);
+            cx.push(self.outside(), member, swami::Message::from(LocalMessage::Level(level)))?;
+        }
+        self.send_to_member(LocalMessage::Level(level), cx)
     }
 }
