@@ -35,6 +35,9 @@ use crate::transport::Stream;
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 /// Room for all streams: otherwise those in the queue could take the window from those that they wait for.
 const CONNECTION_WINDOW_BYTES: u32 = (STREAMS_MAX + 1) * STREAM_WINDOW_BYTES;
+/// How much memory a client's small DATA frames may take while they wait, at up to 255 bytes each. A gRPC client sends a frame for each
+/// message: this is for 28 streams whose windows are full of messages of 7 bytes.
+const SMALL_FRAMES_BYTES_MAX: usize = 64 << 20;
 /// How much of one response waits in h2 for the socket.
 const SEND_BUFFER_BYTES_MAX: usize = 128 << 10;
 /// How long the rest of a request is read after its response. Some clients drop a response if its stream is reset.
@@ -48,6 +51,9 @@ pub(super) async fn serve(stream: &mut Stream, input: Bytes, session: &Rc<Sessio
             .max_concurrent_streams(STREAMS_MAX)
             // A browser may cancel all its requests at once. `frames::Guard` limits rapid reset.
             .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+            // h2 ignores late frames on so many streams that were reset here. Those on others count as a flood.
+            .max_concurrent_reset_streams(STREAMS_MAX as usize)
+            .data_frame_budget(SMALL_FRAMES_BYTES_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .initial_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

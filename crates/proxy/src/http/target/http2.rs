@@ -29,6 +29,9 @@ use crate::http::{HEAD_BYTES_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX, frames, head
 
 /// How long an unused connection may take to say goodbye.
 const CLOSE_WAIT: Duration = Duration::from_secs(5);
+/// How much memory a target's small DATA frames may take while they wait for slow clients, at up to 255 bytes each. Beyond it, h2 ends the
+/// connection of all: this is for 128 streams whose windows are full of messages of 32 bytes.
+const SMALL_FRAMES_BYTES_MAX: usize = 256 << 20;
 
 /// A connection to a target. The pool holds one reference, and each exchange another.
 pub(super) struct Connection {
@@ -46,6 +49,7 @@ impl Connection {
             .enable_push(false)
             // Late frames on streams that some clients cancelled must not end the connection of all.
             .max_local_error_reset_streams(None)
+            .data_frame_budget(SMALL_FRAMES_BYTES_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .initial_window_size(STREAM_WINDOW_BYTES)
             // Room for all streams, so that clients that do not read cannot stop the others.
