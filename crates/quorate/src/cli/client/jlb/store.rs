@@ -17,7 +17,7 @@ use crate::cli::client::{START, Target};
 use pb::kv_client::KvClient;
 
 const KEY: Bytes = Bytes::from_static(FLEET_KEY.as_bytes());
-/// How long one node may take before the next one is asked.
+/// How long one node may take before the next one is asked. It doubles with each node that takes longer, since all may be slow.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// A change of the leader takes fewer attempts, and is no news.
@@ -132,9 +132,14 @@ impl Store {
         send: impl Fn(KvClient<crate::cli::channel::Channel>) -> F,
     ) -> anyhow::Result<T> {
         let until = Instant::now() + self.0.target.timeout;
+        let mut patience = ATTEMPT_TIMEOUT;
         loop {
             let attempt = async { anyhow::Ok(send(KvClient::new(self.0.channel().await?)).await?.into_inner()) };
-            let error = match timeout(ATTEMPT_TIMEOUT, attempt).await.context("the node does not answer").flatten() {
+            let answered = timeout(patience, attempt).await;
+            if answered.is_err() {
+                patience *= 2;
+            }
+            let error = match answered.context("the node does not answer").flatten() {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };

@@ -37,7 +37,9 @@ impl Lease {
 
     /// Renews the lease, or gets a new one. Returns its id, and what is stored under `key` now.
     pub async fn renew(&mut self, key: &str) -> anyhow::Result<(i64, Option<KeyValue>)> {
-        let limit = (self.ttl / 3).max(Duration::from_secs(1));
+        // Without a lease, no haste saves it, and a grant waits for the disks of all members.
+        let haste = (self.ttl / 3).max(Duration::from_secs(1));
+        let limit = if self.id.is_none() && self.is_failing { haste.max(self.nodes.target.timeout) } else { haste };
         let renewed = async {
             let id = self.keep_alive().await?;
             let request = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
@@ -85,7 +87,7 @@ impl Lease {
     pub async fn put(&mut self, key: &str, value: String) -> anyhow::Result<()> {
         let lease = self.id.context("there is no lease yet")?;
         let request = pb::PutRequest { key: key.to_owned().into(), value: value.into(), lease, ..Default::default() };
-        let limit = self.ttl / 3;
+        let limit = if self.is_failing { self.ttl } else { self.ttl / 3 };
         let written = async { anyhow::Ok(KvClient::new(self.nodes.channel().await?).put(request).await?) };
         timeout(limit, written).await.context("the node does not answer")?.map(drop)
     }
