@@ -1,10 +1,8 @@
 //! The Lease service.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
 use futures_core::Stream;
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
 use quorate_kv::{LeaseId, lease};
 use tonic::{Request, Response, Status, Streaming};
@@ -12,8 +10,11 @@ use tonic::{Request, Response, Status, Streaming};
 use super::convert::header;
 use super::{call, previous};
 use crate::errors::{self, EtcdError, OrStatus};
-use quorate_frontend::{Call, Error, Frontend, LeaderRequired};
+use quorate_frontend::{Answers, Call, Error, Frontend, LeaderRequired};
 use quorate_proto::etcdserverpb::{self as pb, lease_server};
+
+/// How many renewals of one stream run at once.
+const RENEWALS_MAX: usize = 4_096;
 
 /// The service.
 #[derive(Clone, Debug)]
@@ -92,6 +93,9 @@ impl lease_server::Lease for Lease {
 
 /// Renews leases for as long as the client sends requests. If the client requires a leader, the stream ends with
 /// [`Error::NoLeader`] when there is none.
+///
+/// A Go client renews all its leases on one stream, and each renewal takes a round trip to the head. So all requests that have arrived run
+/// at once. Further ones are read only after these were answered, so that no requests pile up here.
 pub fn keep_alive<S>(
     frontend: &Frontend,
     call: &Call,
@@ -100,49 +104,34 @@ pub fn keep_alive<S>(
 where
     S: Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Unpin + Send + 'static,
 {
-    let renewals = Renewals { frontend: frontend.clone(), call: call.clone(), requests, renewal: None };
+    let (renewing, renewed_for) = (frontend.clone(), call.clone());
+    // Each item is an answer, or the error that ends the stream. The error around it is for `LeaderRequired`.
+    let renewals = Answers::<_, Error>::of(|sender| async move {
+        let mut batches = requests.ready_chunks(RENEWALS_MAX);
+        while let Some(batch) = batches.next().await {
+            let renewals = batch.into_iter().map(|request| renew(&renewing, &renewed_for, request));
+            for answer in join_all(renewals).await {
+                let is_last = answer.is_err();
+                sender.send(answer).await?;
+                if is_last {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    });
     let answers = LeaderRequired::new(frontend, call, renewals);
     answers.map(|answer| answer.unwrap_or_else(|error| Err(errors::status(&error)))).boxed()
 }
 
-type Renewal = Pin<Box<dyn Future<Output = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
-
-/// Lease renewals, one after the other. The next request is read only after the previous one was answered, so no
-/// requests pile up here.
-struct Renewals<S> {
-    frontend: Frontend,
-    call: Call,
-    requests: S,
-    renewal: Option<Renewal>,
-}
-
-async fn renew(frontend: Frontend, call: Call, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
-    let header = Some(header(&frontend, frontend.revision()));
-    let ttl = frontend.keep_alive(&call, LeaseId(id)).await.or_status()?.map_or(0, in_seconds);
-    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
-}
-
-impl<S> Stream for Renewals<S>
-where
-    S: Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Unpin,
-{
-    /// The inner result is the answer, or an error of the client's stream. The outer error is for [`LeaderRequired`].
-    type Item = Result<Result<pb::LeaseKeepAliveResponse, Status>, Error>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        loop {
-            if let Some(renewal) = &mut self.renewal {
-                let answer = std::task::ready!(renewal.as_mut().poll(cx));
-                self.renewal = None;
-                return Poll::Ready(Some(Ok(answer)));
-            }
-            match std::task::ready!(Pin::new(&mut self.requests).poll_next(cx)) {
-                Some(Ok(request)) => {
-                    self.renewal = Some(Box::pin(renew(self.frontend.clone(), self.call.clone(), request.id)))
-                }
-                Some(Err(status)) => return Poll::Ready(Some(Ok(Err(status)))),
-                None => return Poll::Ready(None),
-            }
-        }
-    }
+async fn renew(
+    frontend: &Frontend,
+    call: &Call,
+    request: Result<pb::LeaseKeepAliveRequest, Status>,
+) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    let id = request?.id;
+    let revision = frontend.revision();
+    frontend.announce_term().await;
+    let ttl = frontend.keep_alive(call, LeaseId(id)).await.or_status()?.map_or(0, in_seconds);
+    Ok(pb::LeaseKeepAliveResponse { header: Some(header(frontend, revision)), id, ttl })
 }

@@ -6,6 +6,7 @@
 //! | `kv`, `watch`, `lease`, `lock`, `election`, `cluster`, `maintenance`, `auth`, `health` | one service each    |
 //! | `call`                          | the options that a client sends in gRPC's metadata                         |
 //! | `convert`, `client`             | translate between etcd's messages and the store's types, for servers and for clients |
+//! | `endpoint`                      | the limits of HTTP/2 for channels to a node                                |
 //! | `errors`                        | the gRPC codes and texts that etcd's clients look for                      |
 //! | `streamed_answer`               | writes large range answers page by page                                    |
 //! | `previous`                      | the requests that nodes of the previous release send to each other         |
@@ -19,6 +20,7 @@ pub mod client;
 mod cluster;
 pub mod convert;
 mod election;
+mod endpoint;
 pub mod errors;
 mod health;
 mod kv;
@@ -34,6 +36,7 @@ pub use quorate_proto::{CLUSTER_VERSION, VERSION, rpc};
 pub use auth::Auth;
 pub use cluster::Cluster as ClusterService;
 pub use election::Election;
+pub use endpoint::with_http2_limits;
 pub use health::Health;
 pub use kv::{AcceptsStream, Kv, SlowToEncode};
 pub use lease::{Lease, keep_alive};

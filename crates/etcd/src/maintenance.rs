@@ -22,8 +22,7 @@ use quorate_proto::etcdserverpb::{self as pb, maintenance_server};
 /// The metadata of a Snapshot call that names a keyspace to leave out. It may be repeated.
 pub const WITHOUT_KEYSPACE: &str = "quorate-without-keyspace";
 
-/// How long to wait until this node knows the new leader, and how often to check.
-const MOVED_WITHIN: Duration = Duration::from_secs(5);
+/// How often to check whether this node knows the new leader.
 const MOVED_LOOK: Duration = Duration::from_millis(5);
 
 /// How often to check whether all compacted data has been freed.
@@ -158,7 +157,7 @@ impl maintenance_server::Maintenance for Maintenance {
                 tokio::time::sleep(MOVED_LOOK).await;
             }
         };
-        tokio::time::timeout(MOVED_WITHIN, moved).await.map_err(|_| Error::TimedOut).or_status()?;
+        tokio::time::timeout(self.0.leases.patience(), moved).await.map_err(|_| Error::TimedOut).or_status()?;
         Ok(Response::new(pb::MoveLeaderResponse { header: Some(header_without_revision(&self.0)) }))
     }
 

@@ -13,8 +13,9 @@ use quorate_node::keyspace::View;
 
 use super::{Call, Error, Frontend, Reply, Request};
 
-/// How long a keyspace other than the default one may take to list its alarms.
-const LIST_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a keyspace other than the default one may take to list its alarms: a new connection, a request and a read, at round trips
+/// of 300 ms. `etcdctl endpoint health` waits 5 s for the list.
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Frontend {
     /// The raised alarms for which `is_wanted` holds, and the revision of the default keyspace.

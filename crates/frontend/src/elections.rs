@@ -1,6 +1,8 @@
 //! Elections: the leader is the client with the first place in a [queue](super::queue). The value of its key is what it
 //! proclaims.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use quorate_kv::lock::{Claim, Place, holder, queue_of};
@@ -11,6 +13,9 @@ use super::answers::{AnswerSender, Answers};
 use super::auth::Action;
 use super::queue::Withdraw;
 use super::{Call, Error, Frontend, Reply, Request, WatchSpec};
+
+/// The pause before an observer asks all members again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A new leader, or a new value that the leader proclaims.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -91,14 +96,7 @@ impl Frontend {
         Ok(Answers::of(|sender| async move {
             let checked = here.authorize(&call, Action::ReadBelow(&name)).await?;
             let mut observer = Observer { sender, sent: None, frontend: &here, call: &call, name: &name };
-            let observing = async {
-                match observer.observe_locally(&here, &name).await {
-                    Err(Error::NoLeader) if call.forwarded_for.is_none() => {
-                        observer.observe_at_members(&here, &checked, &name).await
-                    }
-                    ended => ended,
-                }
-            };
+            let observing = observer.observe(&checked);
             tokio::select! {
                 ended = observing => ended,
                 error = here.until_refused(&call, Action::ReadBelow(&name)) => Err(error),
@@ -167,6 +165,21 @@ impl Observer<'_> {
         Ok(self.sender.send(LeaderEvent { revision, leader }).await?)
     }
 
+    /// Observes the election wherever that is possible. While no member answers, this waits, unless the client requires a leader.
+    async fn observe(&mut self, checked: &Call) -> Result<(), Error> {
+        let (here, name) = (self.frontend, Bytes::copy_from_slice(self.name));
+        loop {
+            match self.observe_locally(here, &name).await {
+                Err(Error::NoLeader | Error::TimedOut) if self.call.forwarded_for.is_none() => {}
+                ended => return ended,
+            }
+            match self.observe_at_members(here, checked, &name).await {
+                Err(Error::NoLeader) if !self.call.requires_leader => tokio::time::sleep(RETRY_INTERVAL).await,
+                ended => return ended,
+            }
+        }
+    }
+
     /// Observes the election at the other members of its keyspace, one after the other, until none of them answers.
     async fn observe_at_members(&mut self, frontend: &Frontend, call: &Call, name: &Bytes) -> Result<(), Error> {
         let number = frontend.number_of(&Span::prefix(queue_of(name)))?;
@@ -175,7 +188,12 @@ impl Observer<'_> {
         while std::mem::take(&mut was_answered) {
             for peer in frontend.others_with(number) {
                 let Ok(mut events) = frontend.observe_at(&peer, &call, name).await else { continue };
-                while let Some(Ok(LeaderEvent { revision, leader })) = events.next().await {
+                while let Some(event) = events.next().await {
+                    let LeaderEvent { revision, leader } = match event {
+                        Ok(event) => event,
+                        Err(error @ Error::Unsupported { .. }) => return Err(error),
+                        Err(_) => break,
+                    };
                     was_answered = true;
                     self.send(revision, leader).await?;
                 }

@@ -19,8 +19,9 @@ use super::{
     spans_of,
 };
 
-/// How long a request waits for this node to learn to which keyspace its keys were moved, and how often it checks.
-pub(super) const REROUTE_WAIT_MAX: Duration = Duration::from_secs(3);
+/// How long a request waits for this node to learn to which keyspace its keys were moved, and how often it checks. The
+/// wait covers three writes to the `_system` log at round trips of 300 ms and syncs of 1 s.
+pub(super) const REROUTE_WAIT_MAX: Duration = Duration::from_secs(7);
 pub(super) const REROUTE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The store's revision after a write, the result of the write, and the memory that is reserved for the result.

@@ -4,19 +4,23 @@
 //! A client that requires a leader wants to leave a node that is cut off from the rest. So without a leader this node
 //! refuses such a client's calls and, after [`LEADERLESS_MAX`], ends its streams, as etcd does.
 //!
-//! A member of the chain counts as cut off when it has had no valid lease to serve for a while, since it requests one
-//! all the time. A node that is not a member counts as cut off when gossip reaches no member.
+//! A member of the chain that serves and holds a lease has a leader. Any other member is in *doubt*: it may be cut off, but
+//! it may also be far from the swami, or have a slow disk. So it *probes*, with one linearizable read after the other, and
+//! counts as cut off when none is answered for [`DOUBT_MAX`], or for longer if recent probes were slow. A node that is not a
+//! member forwards its requests, and counts as cut off when gossip reaches no member.
 
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_core::Stream;
+use quorate_kv::Span;
 use quorate_model::NodeId;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
+use super::read_times::ReadTimes;
 use super::{Call, Error, Frontend};
 use quorate_node::keyspace::{Refusal, Status};
 use quorate_node::membership::Standing;
@@ -26,36 +30,66 @@ use quorate_node::metrics::Metrics;
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 /// After this many requests in a row without an answer, there is no leader.
 const MISSED_STATUS_MAX: u32 = 3;
-/// A member that has had no lease to serve for this long is cut off; before that it may just be slow. The same as
-/// etcd's election timeout.
-const NO_LEASE_MAX: Duration = Duration::from_secs(1);
+/// How long a member may be in doubt on a fast network before it counts as cut off: etcd's election timeout.
+const DOUBT_MAX: Duration = Duration::from_secs(1);
 /// A stream that requires a leader ends when there has been none for this long: three of etcd's election timeouts.
 pub(super) const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 
 /// The leader, as of the last status of the default keyspace.
 #[derive(Debug)]
 pub(super) struct LeaderStatus {
-    head: AtomicU64,
+    doubt: Mutex<Doubt>,
+    /// Asks for a probe.
+    probe: Notify,
     /// Since when there is no leader; `None` while there is one.
     leaderless: watch::Sender<Option<Instant>>,
 }
 
+#[derive(Debug, Default)]
+struct Doubt {
+    /// Since when the member has had no proof of a leader; `None` while it needs none.
+    since: Option<Instant>,
+    probe_times: ReadTimes,
+}
+
 impl Default for LeaderStatus {
     fn default() -> Self {
-        Self { head: AtomicU64::new(0), leaderless: watch::Sender::new(Some(Instant::now())) }
+        Self { doubt: Mutex::default(), probe: Notify::new(), leaderless: watch::Sender::new(Some(Instant::now())) }
     }
 }
 
 impl LeaderStatus {
     /// Handles a status. `reaches_member` is whether this node reaches a member of the chain; it matters only if this node is
     /// not a member itself.
-    fn on_status(&self, status: &Status, reaches_member: bool, metrics: &Metrics) {
-        let is_cut_off = status.leaseless_for >= NO_LEASE_MAX;
-        let has_leader =
-            status.head != 0 && if status.has_part { status.serving && !is_cut_off } else { reaches_member };
-        let before = self.head.swap(status.head, Ordering::Relaxed);
-        metrics.loop_status(status, has_leader, before != status.head);
-        self.set_leader(has_leader, if is_cut_off { status.leaseless_for } else { Duration::ZERO });
+    fn on_status(&self, status: &Status, reaches_member: bool, now: Instant) {
+        let mut doubt = self.doubt();
+        if status.head == 0 || !status.has_part {
+            doubt.since = None;
+            return self.set_leader(status.head != 0 && reaches_member, status.leaseless_for.min(LEADERLESS_MAX));
+        }
+        if status.serving && status.leaseless_for.is_zero() {
+            doubt.since = None;
+            return self.set_leader(true, Duration::ZERO);
+        }
+        self.probe.notify_one();
+        let began = now.checked_sub(status.leaseless_for.min(STATUS_INTERVAL)).unwrap_or(now);
+        let since = *doubt.since.get_or_insert(began);
+        if now.duration_since(since) >= DOUBT_MAX + doubt.probe_times.allowance() {
+            self.set_leader(false, DOUBT_MAX);
+        }
+    }
+
+    /// Handles the answer to a probe.
+    fn on_probe(&self, asked_at: Instant, now: Instant) {
+        let mut doubt = self.doubt();
+        if doubt.since.take().is_some() {
+            doubt.probe_times.record(now - asked_at);
+            self.set_leader(true, Duration::ZERO);
+        }
+    }
+
+    fn doubt(&self) -> MutexGuard<'_, Doubt> {
+        self.doubt.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn on_no_status(&self, metrics: &Metrics) {
@@ -106,8 +140,34 @@ impl Frontend {
         Ok(status)
     }
 
-    /// Requests the status regularly, until the keyspace's event loop ends.
+    /// Keeps track of whether there is a leader, until the keyspace's event loop ends.
     pub(super) async fn follow_leader(&self) {
+        tokio::select! {
+            () = self.follow_status() => {}
+            () = self.probe() => {}
+            () = self.follow_term() => {}
+        }
+    }
+
+    async fn probe(&self) {
+        loop {
+            self.leader_status.probe.notified().await;
+            let asked_at = Instant::now();
+            if self.keyspace.read(vec![Span::all()]).await.is_ok() {
+                self.leader_status.on_probe(asked_at, Instant::now());
+            }
+        }
+    }
+
+    /// Announces each term without waiting for a call, so that the headers of watches have it, too.
+    async fn follow_term(&self) {
+        loop {
+            self.announce_term().await;
+            tokio::time::sleep(STATUS_INTERVAL).await;
+        }
+    }
+
+    async fn follow_status(&self) {
         let mut missed = 0;
         loop {
             match self.keyspace.status().await {
@@ -128,7 +188,8 @@ impl Frontend {
     }
 
     fn on_status(&self, status: &Status) {
-        self.leader_status.on_status(status, status.has_part || self.reaches_member(), &self.metrics);
+        self.leader_status.on_status(status, status.has_part || self.reaches_member(), Instant::now());
+        self.metrics.loop_status(status, self.has_leader(), self.leases.take_head_changes());
     }
 
     /// Whether gossip reaches a member of the default chain, as far as gossip knows. Without gossip this assumes so:
@@ -164,14 +225,15 @@ pub type Leaderless = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A stream that ends with [`Error::NoLeader`] when there is no leader, if its client requires one.
 pub struct LeaderRequired<S> {
-    stream: S,
+    /// `None` after the end for want of a leader.
+    stream: Option<S>,
     leaderless: Option<Leaderless>,
 }
 
 impl<S> LeaderRequired<S> {
     /// Wraps the stream that answers `call`.
     pub fn new(frontend: &Frontend, call: &Call, stream: S) -> Self {
-        Self { stream, leaderless: call.requires_leader.then(|| frontend.leaderless()) }
+        Self { stream: Some(stream), leaderless: call.requires_leader.then(|| frontend.leaderless()) }
     }
 }
 
@@ -182,8 +244,61 @@ impl<T, S: Stream<Item = Result<T, Error>> + Unpin> Stream for LeaderRequired<S>
         if let Some(leaderless) = &mut self.leaderless
             && leaderless.as_mut().poll(cx).is_ready()
         {
+            (self.stream, self.leaderless) = (None, None);
             return Poll::Ready(Some(Err(Error::NoLeader)));
         }
-        Pin::new(&mut self.stream).poll_next(cx)
+        self.stream.as_mut().map_or(Poll::Ready(None), |stream| Pin::new(stream).poll_next(cx))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A member that has had no lease for `leaseless_for`.
+    fn member(leaseless_for: Duration) -> Status {
+        let (serving, has_part, is_current) = (true, true, true);
+        Status {
+            head: 1,
+            configuration: 1,
+            log_index: 0,
+            applied_index: 0,
+            serving,
+            has_part,
+            leaseless_for,
+            is_current,
+        }
+    }
+
+    /// Whether there is a leader after each status, while the member has no lease, and each probe takes `probe_len` intervals.
+    fn verdicts(pulse: &LeaderStatus, probe_len: u32) -> Vec<bool> {
+        let began = Instant::now();
+        pulse.on_status(&member(Duration::ZERO), true, began);
+        let verdict = |count: u32| {
+            let now = began + STATUS_INTERVAL * count;
+            if count.is_multiple_of(probe_len) {
+                pulse.on_probe(now - STATUS_INTERVAL * probe_len, now);
+            }
+            pulse.on_status(&member(now - began), true, now);
+            pulse.leaderless.borrow().is_none()
+        };
+        (1..=50).map(verdict).collect()
+    }
+
+    #[test]
+    fn a_member_without_a_lease_has_a_leader_while_its_reads_are_answered() {
+        assert!(!verdicts(&LeaderStatus::default(), 3).contains(&false));
+    }
+
+    #[test]
+    fn a_member_whose_reads_are_not_answered_is_cut_off_after_a_second() {
+        let verdicts = verdicts(&LeaderStatus::default(), u32::MAX);
+        assert!(!verdicts[..4].contains(&false) && !verdicts[4..].contains(&true), "{verdicts:?}");
+    }
+
+    #[test]
+    fn a_member_learns_that_its_reads_take_two_seconds() {
+        let verdicts = verdicts(&LeaderStatus::default(), 10);
+        assert!(!verdicts[20..].contains(&false), "{verdicts:?}");
     }
 }

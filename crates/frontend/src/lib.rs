@@ -23,6 +23,8 @@
 //! | `snapshot` | a snapshot of all keyspaces, and scheduled backups |
 //! | `alarms` | the alarms of all keyspaces, as one list |
 //! | `leader_status` | whether there is a leader |
+//! | `read_times` | how much longer to wait where round trips or syncs are slow |
+//! | `term` | etcd's term, which does not go back from one node to the next |
 //! | `memory` | a limit on the memory that answers take |
 //!
 //! Each gateway thread has one [`Frontend`]. Clones of a frontend share everything except the keyspace that they
@@ -45,6 +47,7 @@ mod leases;
 mod locks;
 mod memory;
 mod queue;
+mod read_times;
 mod reads;
 mod registers;
 mod request;
@@ -52,6 +55,7 @@ mod resharder;
 mod shards;
 pub mod snapshot;
 mod streamed_range;
+mod term;
 pub mod two_phase_commit;
 mod watch;
 
@@ -223,6 +227,8 @@ pub struct Shared {
     /// Connections to the frontends of other nodes.
     peers: Peers,
     leader_status: LeaderStatus,
+    /// Held while this gateway announces a term.
+    announcing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Deref for Frontend {
@@ -255,6 +261,7 @@ impl Frontend {
             hubs: Mutex::default(),
             peers: Peers::default(),
             leader_status: LeaderStatus::default(),
+            announcing: Arc::default(),
         };
         Self { shared: Arc::new(shared), keyspace, number: 0, gossip_name: None, hub }
     }
@@ -350,13 +357,6 @@ impl Frontend {
                 });
             }
         }
-    }
-
-    /// The length of the prefix of the configuration log that this node has applied. etcd's API calls this number the
-    /// term.
-    #[must_use]
-    pub fn term(&self) -> u64 {
-        self.leases.term()
     }
 
     /// The newest revision of the keyspace that this node has applied.

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use quorate_integration::Workflows;
 use rustix::net::sockopt;
@@ -28,21 +28,15 @@ use super::idle_timeout::IdleClock;
 use super::service::{ConnectionService, Services};
 use super::tls::ClientTls;
 use super::websocket::Websocket;
-use quorate_frontend::http2::{
-    LOCAL_RESETS_MAX, PENDING_RESETS_MAX, SEND_BUFFER_BYTES, SHUTDOWN_GRACE, STREAM_WINDOW_BYTES, STREAMS_MAX,
-};
+use quorate_frontend::http2::{SHUTDOWN_GRACE, server_for_clients};
 use quorate_frontend::{Connection, Frontend};
 use quorate_node::metrics::Metrics;
 use quorate_tls::Stream;
 
-/// How many bytes a client may send on one connection before it has to wait.
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// How many calls of one connection are served at once; further calls wait. This is a small part of what a gateway serves, so that one
 /// client does not lock out the others.
 const CALLS_MAX: usize = 2_048;
-/// How long an HTTP/2 connection may be silent before the server pings the client, and how long the client has to answer.
-pub(super) const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(20));
-/// The same for HTTP/1.1, where the kernel probes the client: the time before the first probe, the time between probes, and their number.
+/// How the kernel probes a silent client, which HTTP/1.1 cannot ping: the time before the first probe, the time between probes, and their number.
 const KERNEL_KEEP_ALIVE: (Duration, Duration, u32) = (Duration::from_secs(120), Duration::from_secs(20), 6);
 /// How long a client may take to show which protocol it speaks. The head of an HTTP/1.1 request may take up to twice as long once it has
 /// begun.
@@ -137,18 +131,7 @@ fn is_out_of_resources(error: &io::Error) -> bool {
 }
 
 fn server() -> auto::Builder<TokioExecutor> {
-    let mut server = auto::Builder::new(TokioExecutor::new());
-    server
-        .http2()
-        .timer(TokioTimer::new())
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(STREAMS_MAX)
-        .max_send_buf_size(SEND_BUFFER_BYTES)
-        .keep_alive_interval(KEEP_ALIVE.0)
-        .keep_alive_timeout(KEEP_ALIVE.1)
-        .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
-        .max_local_error_reset_streams(LOCAL_RESETS_MAX);
+    let mut server = server_for_clients();
     server.http1().header_read_timeout(HEAD_TIMEOUT);
     server
 }

@@ -137,13 +137,19 @@ impl Services {
     }
 
     fn call_grpc_if_allowed(&self, rpc: Rpc, request: Request<TimedBody>) -> BoxFuture<Response<Body>, Infallible> {
-        let Some(action) = permission::action(rpc) else { return self.call_grpc(rpc, request) };
+        let action = permission::action(rpc);
+        if action.is_none() && self.0.frontend.is_term_announced() {
+            return self.call_grpc(rpc, request);
+        }
         let services = self.for_sender(&request);
         Box::pin(async move {
-            match services.authorize(action).await {
-                Ok(()) => services.call_grpc(rpc, request).await,
-                Err(error) => Ok(errors::status(&error).into_http()),
+            services.frontend().announce_term().await;
+            if let Some(action) = action
+                && let Err(error) = services.authorize(action).await
+            {
+                return Ok(errors::status(&error).into_http());
             }
+            services.call_grpc(rpc, request).await
         })
     }
 
@@ -373,7 +379,11 @@ impl Services {
         if let Some(workflows) = self.0.workflows.as_ref().filter(|_| step_functions::is_call(&request)) {
             return step_functions::respond(&services, workflows, request).await;
         }
-        match Rpc::at_json_path(request.uri().path()) {
+        let rpc = Rpc::at_json_path(request.uri().path());
+        if rpc.is_some() {
+            self.0.frontend.announce_term().await;
+        }
+        match rpc {
             Some(rpc) if websocket::is_upgrade(&request) => websocket.open(&services, rpc, request),
             Some(rpc) => json::respond(&services, rpc, request).await,
             None => pages::page(&self.0.frontend, &request).await,

@@ -41,9 +41,9 @@ use tonic::body::Body;
 
 use super::json::{self, Framing};
 use super::pages;
-use super::serve::KEEP_ALIVE;
 use super::service::Services;
 use quorate_etcd::rpc::Rpc;
+use quorate_frontend::http2::KEEP_ALIVE;
 
 /// How many requests may wait for the call to take them. When there are more, the client has to wait (backpressure).
 const REQUESTS_MAX: usize = 4;

@@ -153,12 +153,12 @@ impl Metrics {
         }
     }
 
-    /// Records the status of the first loop, whether it has a leader, and whether that leader is a new one.
-    pub fn loop_status(&self, status: &Status, leads: bool, changed: bool) {
+    /// Records the status of the first loop, whether it has a leader, and how often the leader has changed since the last call.
+    pub fn loop_status(&self, status: &Status, leads: bool, changes: u64) {
         self.has_leader.store(leads, Ordering::Relaxed);
         self.log_index.store(status.log_index, Ordering::Relaxed);
         self.applied_index.store(status.applied_index, Ordering::Relaxed);
-        self.leader_changes.add(u64::from(changed));
+        self.leader_changes.add(changes);
     }
 
     /// Records that this node reaches no leader.

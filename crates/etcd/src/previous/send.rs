@@ -31,6 +31,7 @@ use super::{CLAIM, Claim, FENCE, FORWARDED_FOR, FORWARDED_ID, PAGE_BYTES, SHARD,
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 use quorate_frontend::forward::{AnswerStream, ClientPorts, Outcome, Peer, RequestStream};
+use quorate_frontend::http2::NODE_SILENCE_MAX;
 use quorate_frontend::{
     Call, Error, LeaderEvent, Listener, LockRequest, MemoryPermit, RangeReply, RangeRequest, Reply, ReshardRequest,
     Shard, TxnReply, WatchAnswer, WatchEnd, WatchRequest, WholeRange,
@@ -41,9 +42,6 @@ use quorate_proto::{mvccpb, v3lockpb};
 
 /// How long to wait for a connection to another node.
 const CONNECT_WITHIN: Duration = Duration::from_millis(500);
-/// How long a connection with an open request may be silent before a ping is sent, and how long the other node has to
-/// answer the ping.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Sends requests to the client ports of other nodes.
 #[derive(Default)]
@@ -59,8 +57,8 @@ impl PreviousNodes {
             return Some(channel.clone());
         }
         let endpoint = Endpoint::from_shared(format!("http://{}", peer.client)).ok()?.connect_timeout(CONNECT_WITHIN);
-        let endpoint = endpoint.http2_keep_alive_interval(SILENCE_MAX).keep_alive_timeout(SILENCE_MAX);
-        let channel = endpoint.tcp_nodelay(true).connect_lazy();
+        let endpoint = endpoint.http2_keep_alive_interval(NODE_SILENCE_MAX).keep_alive_timeout(NODE_SILENCE_MAX);
+        let channel = crate::with_http2_limits(endpoint).tcp_nodelay(true).connect_lazy();
         channels.insert(peer.client.clone(), channel.clone()); // the map stays small: one entry per node
         Some(channel)
     }

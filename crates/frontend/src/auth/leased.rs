@@ -18,7 +18,7 @@ use super::policy::{End, Subject};
 use crate::reads::read_offloaded;
 use crate::{Call, Error, Frontend, Reply, Request};
 
-/// How long a keyspace may take to answer before it is left out.
+/// How long a keyspace may take to answer before it is left out, on a fast network.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
 /// Asks whether a user has a right on all keys that a lease has in one keyspace.
@@ -72,7 +72,10 @@ impl Frontend {
             if is_required {
                 return Ok(matches!(asking.await?, Reply::Allowed(true)));
             }
-            Ok(!matches!(timeout(ANSWER_WITHIN, asking).await, Ok(Ok(Reply::Allowed(false)))))
+            Ok(!matches!(
+                timeout(ANSWER_WITHIN + self.auth.replica.allowance(), asking).await,
+                Ok(Ok(Reply::Allowed(false)))
+            ))
         }
         .boxed()
     }

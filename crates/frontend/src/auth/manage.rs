@@ -13,10 +13,9 @@ use tokio::time::timeout;
 use super::audit::{Event, describe_change};
 use super::needs::Need;
 use super::{Caller, random};
+use crate::kv::REROUTE_WAIT_MAX;
 use crate::{Error, Frontend};
 
-/// How long a change waits for a cluster that was just founded or upgraded to reach the feature level.
-const LEVEL_WAIT_MAX: Duration = Duration::from_secs(4);
 /// How long the status waits for the newest revision while authentication is off.
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Each change copies the table on the thread that renews the leases of chains, so only a few run at once.
@@ -37,7 +36,7 @@ impl Frontend {
     /// [`Error::NoLeader`] if this node cannot tell.
     pub async fn auth_status(&self) -> Result<(bool, u64), Error> {
         if self.auth.is_off() {
-            let _ = timeout(STATUS_WAIT_MAX, self.users()).await; // without a majority, the revision may be old
+            let _ = timeout(STATUS_WAIT_MAX + self.auth.replica.allowance(), self.users()).await; // without a majority, the revision may be old
         }
         let policy = self.auth.replica.current().await?;
         Ok((policy.table.is_enabled(), policy.table.revision))
@@ -110,7 +109,8 @@ impl Frontend {
             _ => LEVEL,
         };
         let mut directory = self.mounts.directory();
-        let reached = timeout(LEVEL_WAIT_MAX, directory.wait_for(|directory| directory.state.level >= level));
+        // A cluster that was just founded or upgraded reaches the level in a moment.
+        let reached = timeout(REROUTE_WAIT_MAX, directory.wait_for(|directory| directory.state.level >= level));
         if !reached.await.is_ok_and(|reached| reached.is_ok()) {
             return Err(Refusal::Level.into());
         }

@@ -32,6 +32,7 @@ use quorate_control::auth::Status;
 use quorate_control::swami::{Answer, Query, Registered, State};
 use quorate_model::{Instant, NodeId};
 use quorate_node::keyspace::Keyspace;
+use quorate_node::membership::{Membership, Standing};
 use quorate_protocols::paxos::log;
 use quorate_runtime::clock;
 use tokio::sync::watch;
@@ -40,6 +41,7 @@ use tokio::time::{sleep, timeout};
 use super::lock;
 use super::policy::Policy;
 use crate::forward::{Outcome, Peer};
+use crate::read_times::ReadTimes;
 use crate::{Call, Error, Frontend, Reply, Request};
 
 /// How long a node may use the table that it read. It outlasts a change of the log's leader.
@@ -48,7 +50,7 @@ const TERM: Duration = Duration::from_secs(2);
 const TERM_WITH_DRIFT: Duration = Duration::from_millis(2_200);
 const RENEW_INTERVAL: Duration = Duration::from_millis(400);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a request waits for its node to get a lease.
+/// How long a request waits for its node to get a lease, on a fast network.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 /// The empty file in the data folder that keeps the mark "off".
 const MARK_FILE: &str = "auth-off";
@@ -62,12 +64,14 @@ pub(super) struct Replica {
     policy: watch::Sender<Arc<Policy>>,
     /// When the lease ends. Written after the policy, and read before it.
     until: watch::Sender<Instant>,
+    /// How long reads of the `_system` log take.
+    read_times: Mutex<ReadTimes>,
 }
 
 impl Default for Replica {
     fn default() -> Self {
         let (policy, until) = (watch::Sender::default(), watch::Sender::default());
-        Self { is_off: true.into(), data: None, state: Mutex::default(), policy, until }
+        Self { is_off: true.into(), data: None, state: Mutex::default(), policy, until, read_times: Mutex::default() }
     }
 }
 
@@ -95,13 +99,18 @@ impl Replica {
         is_valid.then(|| self.newest())
     }
 
+    /// By how much a wait for other nodes is longer than on a fast network.
+    pub fn allowance(&self) -> Duration {
+        lock(&self.read_times).allowance()
+    }
+
     /// Waits for a valid policy.
     pub async fn current(&self) -> Result<Arc<Policy>, Error> {
         if let Some(policy) = self.valid() {
             return Ok(policy);
         }
         let (asked, mut until) = (clock::now(), self.until.subscribe());
-        let is_renewed = timeout(WAIT_MAX, until.wait_for(|until| asked < *until)).await.is_ok();
+        let is_renewed = timeout(WAIT_MAX + self.allowance(), until.wait_for(|until| asked < *until)).await.is_ok();
         if is_renewed || self.is_off() { Ok(self.newest()) } else { Err(Error::NoLeader) }
     }
 
@@ -112,6 +121,7 @@ impl Replica {
         }
         let (asked, known) = (clock::now(), lock(&self.state).revision);
         let answer = system.system(log::Request::Query(Query::Since(known))).await?;
+        lock(&self.read_times).record(clock::now().since(asked));
         let mut state = lock(&self.state);
         if let log::Outcome::Answer(Answer::Everything(read)) = answer
             && read.revision > state.revision
@@ -194,11 +204,29 @@ impl Frontend {
         for (&node, registered) in &state.nodes {
             let (peer, has_begun) = (Peer { node, client: String::new() }, registered.has_begun());
             asked.push(async move {
-                let is_silent = timeout(TERM_WITH_DRIFT, self.until_refreshed(&peer)).await.is_err();
+                let is_silent = tokio::select! {
+                    () = self.until_refreshed(&peer) => false,
+                    () = self.until_given_up(node, &state.auth.status) => true,
+                };
                 (is_silent && has_begun).then_some(node)
             });
         }
         join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Returns when the lease of `node` is over. But enabling fails without the node's answer, which needs a sync of its disk. So it waits
+    /// on for a node that is alive.
+    async fn until_given_up(&self, node: NodeId, status: &Status) {
+        let began = clock::now();
+        sleep(TERM_WITH_DRIFT).await;
+        let is_alive = || {
+            let roster = self.membership.as_ref().map(Membership::roster);
+            roster.is_some_and(|roster| roster.get(node).is_some_and(|known| known.standing == Standing::Alive))
+        };
+        while matches!(status, Status::Prepared(_)) && is_alive() && clock::now().since(began) < self.leases.patience()
+        {
+            sleep(RETRY_INTERVAL).await;
+        }
     }
 
     async fn until_refreshed(&self, peer: &Peer) {

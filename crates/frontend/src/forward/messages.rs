@@ -7,6 +7,7 @@
 //! | `/export` | a keyspace, as a [`Shard`](crate::Shard) | its pieces for a snapshot |
 //! | `/watch` | a [`Listener`](crate::Listener), then the client's requests | the answers to the client |
 //! | `/observe` | a call and the name of an election | each leader of the election as it changes |
+//! | `/term` | the term that the node knows | the same of the other node |
 //!
 //! The links between processes lack what HTTP/2 has and forwarding needs: many requests on one connection, answers of
 //! any length with flow control, and requests that can be cancelled.
@@ -16,6 +17,7 @@ use std::convert::Infallible;
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_core::Stream;
 use futures_util::{StreamExt as _, stream};
+use http::HeaderName;
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
@@ -28,6 +30,9 @@ pub const EXPORT: &str = "/export";
 pub const REQUEST: &str = "/ask";
 pub const WATCH: &str = "/watch";
 pub const OBSERVE: &str = "/observe";
+pub const TERM: &str = "/term";
+/// The header in which the response to `/ask` has the term that the node has announced.
+pub const TERM_HEADER: HeaderName = HeaderName::from_static("term");
 
 /// An HTTP/2 body that consists of such messages.
 pub type Body = UnsyncBoxBody<Bytes, Infallible>;

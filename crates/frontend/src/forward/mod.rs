@@ -15,6 +15,7 @@
 //! The request itself may be what crashed the member. So after one connection broke, the request goes to one more
 //! member at most: it must not crash one node after the other.
 
+mod connections;
 mod ids;
 mod messages;
 mod peers;
@@ -22,6 +23,7 @@ mod serve;
 
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate_kv::Span;
@@ -31,6 +33,7 @@ use super::auth::Action;
 use super::kv::{REROUTE_INTERVAL, REROUTE_WAIT_MAX};
 use super::request::Retry;
 use super::{Call, Error, Frontend, Reply, Request};
+use connections::DIAL_MAX;
 use ids::WriteId;
 pub use peers::{AnswerStream, ClientPorts, Peer, Peers, RequestStream, reserve_for_answer};
 use quorate_node::mounts::{LocalBackend, Mount};
@@ -38,8 +41,7 @@ pub use serve::serve;
 
 /// From this feature level of the cluster on, all nodes accept requests on their node ports.
 const NODE_PORTS_LEVEL: u32 = 2;
-/// How long a request waits for this node to learn where a keyspace is, and how long it pauses between two attempts.
-const KEYSPACE_WAIT_MAX: Duration = Duration::from_secs(3);
+/// How long a request pauses between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The outcome of a request to another node.
@@ -173,6 +175,14 @@ impl Frontend {
         }
     }
 
+    /// Waits until this node learns that another node is not a member of the keyspace any more.
+    pub(super) async fn until_left(&self, number: u32, node: NodeId) {
+        let mut directory = self.mounts.directory();
+        if directory.wait_for(|directory| !directory.state.members(number).contains(&node)).await.is_err() {
+            pending().await // this node is shutting down
+        }
+    }
+
     /// The other members of a keyspace, as far as this node knows. The one that orders the writes comes first.
     pub(super) fn others_with(&self, number: u32) -> Vec<Peer> {
         let state = Arc::clone(&self.mounts.directory().borrow().state);
@@ -240,10 +250,11 @@ impl<'f> Forwarding<'f> {
         }
         let is_moving = self.frontend.mounts.directory().borrow().state.moves.contains_key(&number);
         let mut may_succeed_later = is_moving || self.has_part(number);
+        let mut is_dialing = false;
         for peer in self.frontend.others_with(number) {
             let outcome = tokio::select! {
                 outcome = self.send(number, &peer) => Some(outcome),
-                () = self.until_left(number, peer.node), if self.may_resend(number) => None,
+                () = self.frontend.until_left(number, peer.node), if self.may_resend(number) => None,
             };
             match outcome {
                 Some(Outcome::Answered(Err(Error::NoLeader))) => may_succeed_later |= number > 0,
@@ -253,7 +264,7 @@ impl<'f> Forwarding<'f> {
                 }
                 // This node will learn which keyspace has the keys now.
                 Some(Outcome::Answered(Err(Error::KeysMoved | Error::NodesOnly))) => may_succeed_later = true,
-                Some(Outcome::Unsent) => {}
+                Some(Outcome::Unsent) => is_dialing |= self.frontend.peers.may_reach(peer.node),
                 Some(Outcome::Unknown) | None if self.may_resend(number) => {
                     if outcome.is_some() && std::mem::replace(&mut self.has_lost_connection, true) {
                         return Err(Error::TimedOut);
@@ -272,8 +283,12 @@ impl<'f> Forwarding<'f> {
                 Some(Outcome::Answered(done)) => return done.map(Next::Answer),
             }
         }
-        let patience = if is_moving { self.frontend.leases.patience() } else { KEYSPACE_WAIT_MAX };
-        if !may_succeed_later || self.since.elapsed() >= patience {
+        let patience = match (is_moving, may_succeed_later) {
+            (true, _) => self.frontend.leases.patience(),
+            (false, true) => REROUTE_WAIT_MAX,
+            (false, false) => DIAL_MAX,
+        };
+        if !(may_succeed_later || is_dialing) || self.since.elapsed() >= patience {
             return Err(Error::NoLeader);
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -308,14 +323,9 @@ impl<'f> Forwarding<'f> {
 
     async fn send(&self, number: u32, peer: &Peer) -> Outcome {
         let call = Call { forwarded_for: self.frontend.forwarded_for(number), ..self.call_for(number) };
-        self.frontend.peers.send(self.frontend.uses_client_ports(), peer, &call, &self.request).await
-    }
-
-    /// Waits until this node learns that another node is not a member of the keyspace any more.
-    async fn until_left(&self, number: u32, node: NodeId) {
-        let mut directory = self.frontend.mounts.directory();
-        if directory.wait_for(|directory| !directory.state.members(number).contains(&node)).await.is_err() {
-            pending().await // this node is shutting down
-        }
+        let Frontend { shared, .. } = self.frontend;
+        let outcome = shared.peers.send(self.frontend.uses_client_ports(), peer, &call, &self.request).await;
+        shared.leases.on_announced_term(shared.peers.answered_term.load(Ordering::Relaxed));
+        outcome
     }
 }

@@ -1,29 +1,28 @@
 //! The client side of forwarding: sends requests to other nodes over connections to their node ports or, where those
 //! are not accepted, to their client ports.
 
-use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::{StreamExt as _, stream};
 use http::{Request as HttpRequest, Response};
 use hyper::body::Incoming;
-use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper::client::conn::http2::SendRequest;
 use quorate_kv::KeyValue;
 use quorate_model::NodeId;
 use quorate_runtime::net::{Exchange, Tls};
-use tokio::sync::watch;
-use tokio::time::timeout;
 
 use super::Outcome;
+use super::connections::Connections;
 use super::ids::InFlight;
 use super::messages::{
-    Body, Broken, EXPORT, Messages, OBSERVE, REQUEST, WATCH, WireResult, encode_message, message_stream, single_message,
+    Body, Broken, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, WireResult, encode_message,
+    message_stream, single_message,
 };
+use crate::http2::UNREAD_BYTES;
 use crate::memory::{self, MemoryPermit};
 use crate::request::Retry;
 use crate::{
@@ -32,19 +31,6 @@ use crate::{
 };
 use quorate_node::keyspace::Message;
 
-/// How long to wait for a connection. A node that is starting accepts connections late. Meanwhile this node tries the
-/// others, and later that one again.
-const CONNECT_WITHIN: Duration = Duration::from_millis(500);
-/// The same with TLS. A handshake takes a further round trip, and each renewal replaces connections to healthy nodes: a
-/// request must not fail because such a node is busy for a moment.
-const TLS_CONNECT_WITHIN: Duration = Duration::from_secs(3);
-/// How long a connection with an open request may be silent before a ping is sent, and how long the other node has to
-/// answer the ping.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Flow control: how many bytes of one answer, and of all answers together, this node buffers before the sender has to
-/// wait. The limits differ so that a client that does not read its answer cannot block the answers to others.
-const UNREAD_BYTES: u32 = 256 << 10;
-const ALL_UNREAD_BYTES: u32 = 64 << 20;
 /// The largest message of an answer. Only streamed answers come in several messages; any other answer is a single one.
 const ANSWER_BYTES_MAX: usize = u32::MAX as usize;
 /// An answer of another node is in memory as it was received, and again as it is encoded for the client.
@@ -80,15 +66,14 @@ pub trait ClientPorts: Send + Sync {
     fn observe(&self, peer: &Peer, call: &Call, name: &Bytes) -> Pending<Result<AnswerStream<LeaderEvent>, Error>>;
 }
 
-/// A connection, and a receiver that tells whether the TLS settings have changed since it was opened.
-type Connection = (SendRequest<Body>, watch::Receiver<Option<Arc<Tls>>>);
-
 /// This node's connections to other nodes.
 #[derive(Default)]
 pub struct Peers {
     exchange: Option<Exchange<Message>>,
     client_ports: Option<Arc<dyn ClientPorts>>,
-    connections: Mutex<BTreeMap<NodeId, Connection>>,
+    connections: Connections,
+    /// The highest announced term in the answers of other nodes.
+    pub(super) answered_term: AtomicU64,
     /// The forwarded writes that are still unanswered.
     pub(super) in_flight: Arc<InFlight>,
 }
@@ -111,7 +96,11 @@ impl Peers {
             .body(single_message(&(call.clone(), request.clone())))
             .expect("its parts are constants");
         match connection.try_send_request(request).await {
-            Ok(response) => answer(response, retry).await.map_or(Outcome::Unknown, Outcome::Answered),
+            Ok(response) => {
+                let term = response.headers().get(TERM_HEADER).and_then(|term| term.to_str().ok()?.parse().ok());
+                self.answered_term.fetch_max(term.unwrap_or(0), Ordering::Relaxed);
+                answer(response, retry).await.map_or(Outcome::Unknown, Outcome::Answered)
+            }
             Err(mut error) => {
                 // The error still contains the request if it was never sent.
                 if error.take_message().is_some() { Outcome::Unsent } else { Outcome::Unknown }
@@ -119,30 +108,19 @@ impl Peers {
         }
     }
 
-    /// The connection to a node. Opens one if there is none.
+    /// Tells a node the term that this node knows, and returns the term that the other node knows.
+    pub(crate) async fn exchange_terms(&self, node: NodeId, term: u64) -> Option<u64> {
+        let mut answers = self.open_stream(node, TERM, single_message(&term)).await.ok()?;
+        Some(answers.next().await?.unwrap_or(0)) // a node that refuses this node tells it nothing
+    }
+
+    /// Whether a request that could not be sent to a node may be sent a moment later, because the dial still runs.
+    pub(crate) fn may_reach(&self, node: NodeId) -> bool {
+        self.connections.may_reach(node)
+    }
+
     async fn connection(&self, node: NodeId) -> Option<SendRequest<Body>> {
-        let connections = || self.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = connections().get(&node).cloned();
-        if let Some((known, settings)) = known
-            && !known.is_closed()
-            && matches!(settings.has_changed(), Ok(false))
-        {
-            return Some(known);
-        }
-        let settings = self.exchange.as_ref()?.security().changes();
-        let within = if settings.borrow().is_some() { TLS_CONNECT_WITHIN } else { CONNECT_WITHIN };
-        let stream = timeout(within, self.exchange.as_ref()?.dial(node)).await.ok()?.ok()?;
-        let mut builder = Builder::new(TokioExecutor::new());
-        builder
-            .timer(TokioTimer::new())
-            .initial_stream_window_size(UNREAD_BYTES)
-            .initial_connection_window_size(ALL_UNREAD_BYTES)
-            .keep_alive_interval(SILENCE_MAX)
-            .keep_alive_timeout(SILENCE_MAX);
-        let (connection, driver) = builder.handshake(TokioIo::new(stream)).await.ok()?;
-        tokio::spawn(driver); // ends when the connection breaks, or is not used any more
-        connections().insert(node, (connection.clone(), settings));
-        Some(connection)
+        self.connections.to(node, self.exchange.as_ref()?).await
     }
 
     async fn open_stream<T: quorate_model::Wire + Send + 'static>(

@@ -2,15 +2,13 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::{Request as HttpRequest, Response, StatusCode};
 use hyper::body::Incoming;
-use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use quorate_kv::{Command, Done};
 use quorate_model::NodeId;
 use quorate_node::keyspace::Message;
@@ -19,20 +17,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::messages::{
-    Body, EXPORT, Messages, OBSERVE, REQUEST, WATCH, WireResult, encode_message, message_stream, single_message,
+    Body, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, WireResult, encode_message, message_stream,
+    single_message,
 };
-use crate::http2::{
-    LOCAL_RESETS_MAX, PENDING_RESETS_MAX, SEND_BUFFER_BYTES, SHUTDOWN_GRACE, STREAM_WINDOW_BYTES, STREAMS_MAX,
-};
+use crate::http2::{SHUTDOWN_GRACE, server_for_nodes};
 use crate::{
     Call, Error, Frontend, Listener, MemoryPermit, RESHARD_BYTES_MAX, RangeReply, Reply, Request, StreamedRange,
     WatchRequest, WatchStream, offload,
 };
-
-/// How many bytes another node may send on one connection before it has to wait.
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// How long a connection may be silent before a ping is sent, and how long the other node has to answer the ping.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Answers the requests of other nodes until `stopped` is true, then lets the running requests finish. Watches and observed elections
 /// end at once, since they continue at another member.
@@ -77,17 +69,7 @@ async fn serve_connection(
             Ok::<_, Infallible>(if is_peer { answer(frontend, request, stopped).await } else { refused() })
         }
     });
-    let mut server = Builder::new(TokioExecutor::new());
-    server
-        .timer(TokioTimer::new())
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(STREAMS_MAX)
-        .max_send_buf_size(SEND_BUFFER_BYTES)
-        .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
-        .max_local_error_reset_streams(LOCAL_RESETS_MAX)
-        .keep_alive_interval(SILENCE_MAX)
-        .keep_alive_timeout(SILENCE_MAX);
+    let server = server_for_nodes();
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
@@ -111,7 +93,19 @@ async fn answer(frontend: Frontend, request: HttpRequest<Incoming>, stopped: wat
     let mut messages = Messages::of(body, bytes_max);
     let body = match head.uri.path() {
         REQUEST => match messages.next().await {
-            Ok(Some((call, request))) => reply(&frontend, &call, request).await,
+            Ok(Some((call, request))) => {
+                frontend.announce_term().await;
+                let mut response = Response::new(reply(&frontend, &call, request).await);
+                response.headers_mut().insert(TERM_HEADER, frontend.term().into());
+                return response;
+            }
+            _ => return status(StatusCode::BAD_REQUEST),
+        },
+        TERM => match messages.next().await {
+            Ok(Some(term)) => {
+                frontend.leases.on_term(term);
+                single_message(&WireResult::Answer(frontend.leases.term()))
+            }
             _ => return status(StatusCode::BAD_REQUEST),
         },
         EXPORT => match messages.next().await {

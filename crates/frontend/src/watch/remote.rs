@@ -30,7 +30,7 @@ use crate::leader_status::LEADERLESS_MAX;
 use crate::{Call, Error, Frontend};
 
 /// The pause before the next member is tried.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a member may take to open a stream.
 const OPEN_WITHIN: Duration = Duration::from_secs(2);
 /// How often to ask the member for its progress, and to check whether it is still the right node to relay from. Knowing
@@ -184,8 +184,9 @@ impl Relay {
             {
                 answered_at = Instant::now();
             }
-            if answered_at.elapsed() >= LEADERLESS_MAX {
-                self.on_no_member().await?;
+            // Any other client waits: Go's client would give up a refused watcher for good.
+            if self.listener.requires_leader && answered_at.elapsed() >= LEADERLESS_MAX {
+                return Err(Error::NoLeader);
             }
             sleep(RETRY_INTERVAL).await;
         }
@@ -202,19 +203,6 @@ impl Relay {
         let moved = self.watchers.iter().filter(|(_, watcher)| (gossips && watcher.is_created) || !is_held(watcher));
         for id in moved.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.end(id, self.refusal(Error::WatchMoved)).await?;
-        }
-        Ok(())
-    }
-
-    /// Runs when no member was reachable for [`LEADERLESS_MAX`]. The stream ends if its client requires a leader.
-    /// Otherwise, only the watchers that were not created yet are refused.
-    async fn on_no_member(&mut self) -> Result<(), Error> {
-        if self.listener.requires_leader {
-            return Err(Error::NoLeader);
-        }
-        let new = self.watchers.iter().filter(|(_, watcher)| !watcher.is_created).map(|(id, _)| *id);
-        for id in new.collect::<Vec<_>>() {
-            self.end(id, self.refusal(Error::NoLeader)).await?;
         }
         Ok(())
     }

@@ -2,6 +2,8 @@
 //!
 //! Both directions are one stream that the connection polls, without a task of its own. While a client does not read
 //! its events, its requests are not read either. This bounds the memory that a client can occupy.
+//!
+//! A watcher that cannot be created at present waits, and is not refused: Go's client gives up a refused watcher for good.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,7 +16,7 @@ use quorate_model::{Wire, wire_struct};
 use tokio::time::{Instant, Sleep};
 
 use super::hub::Subscription;
-use super::remote::{Remote, RemoteRequest};
+use super::remote::{RETRY_INTERVAL, Remote, RemoteRequest};
 use super::{WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
 use crate::auth::WatchGuard;
 use crate::{Call, Error, Frontend, Leaderless};
@@ -107,8 +109,9 @@ impl Source {
 }
 
 /// A request for the first watcher of a keyspace on this stream, while the stream registers at that keyspace's hub.
-/// Without a subscription, the request waited for a sleeping keyspace to wake, and is tried again.
-type Opening = Pin<Box<dyn Future<Output = Result<(u32, Option<Subscription>, WatchSpec), Error>> + Send>>;
+/// Without a subscription, the request has waited for the keyspace, and is tried again.
+type Opening = Pin<Box<dyn Future<Output = Opened> + Send>>;
+type Opened = Result<(Option<(u32, Subscription)>, WatchSpec), Error>;
 
 /// A watch stream; `S` is the stream of its client's requests.
 pub struct WatchStream<S> {
@@ -131,6 +134,8 @@ pub struct WatchStream<S> {
     /// Completes when the stream has to end because there is no leader.
     leaderless: Option<Leaderless>,
     guard: Option<WatchGuard>,
+    /// Whether the stream has returned an error, which is its last item.
+    has_failed: bool,
 }
 
 impl<S> WatchStream<S> {
@@ -139,7 +144,13 @@ impl<S> WatchStream<S> {
     /// # Errors
     /// When the default keyspace does not answer.
     pub async fn open(frontend: Frontend, call: &Call, requests: S, listener: Listener) -> Result<Self, Error> {
-        let subscription = frontend.hub.open().await?;
+        let subscription = loop {
+            match frontend.hub.open().await {
+                // Go's client does not open its stream again after this error.
+                Err(Error::TooManyRequests) => tokio::time::sleep(RETRY_INTERVAL).await,
+                opened => break opened?,
+            }
+        };
         let leaderless = listener.requires_leader.then(|| frontend.leaderless());
         Ok(Self {
             sources: vec![(0, Source::Here(subscription))],
@@ -153,6 +164,7 @@ impl<S> WatchStream<S> {
             listener,
             notice: None,
             leaderless,
+            has_failed: false,
         })
     }
 
@@ -183,6 +195,10 @@ impl<S> WatchStream<S> {
         let (number, here) = match self.frontend.watched(&spec.span) {
             Ok(watched) => watched,
             Err(Error::NoLeader) if self.listener.forwarded_for.is_some() => return self.end_forwarded(),
+            Err(Error::NoLeader) => {
+                self.opening = Some(Box::pin(later(spec))); // this node does not know yet which keyspaces exist
+                return;
+            }
             Err(error) => return self.refuse(error),
         };
         if spec.watch_id == 0 && (number > 0 || here.is_none()) {
@@ -197,7 +213,7 @@ impl<S> WatchStream<S> {
                 self.has_waited_for_keyspace = true;
                 self.opening = Some(Box::pin(async move {
                     frontend.awake(number).await;
-                    Ok((number, None, spec))
+                    Ok((None, spec))
                 }));
             }
             (Some(frontend), _) => self.watch_locally(frontend, spec),
@@ -212,7 +228,15 @@ impl<S> WatchStream<S> {
             self.sources[at].1.create(spec);
             self.answering = Some(at);
         } else {
-            self.opening = Some(Box::pin(async move { Ok((frontend.number, Some(frontend.hub.open().await?), spec)) }));
+            self.opening = Some(Box::pin(async move {
+                match frontend.hub.open().await {
+                    Ok(subscription) => Ok((Some((frontend.number, subscription)), spec)),
+                    Err(Error::NoLeader | Error::TimedOut | Error::TooManyRequests | Error::Stopped) => {
+                        later(spec).await
+                    }
+                    Err(error) => Err(error),
+                }
+            }));
         }
     }
 
@@ -252,8 +276,9 @@ impl<S> WatchStream<S> {
             let Poll::Ready(opened) = opening.as_mut().poll(cx) else { return true };
             self.opening = None;
             match opened {
-                Ok((number, subscription, spec)) if self.still_holds(number, &spec) => {
-                    self.sources.extend(subscription.map(|subscription| (number, Source::Here(subscription))));
+                Ok((None, spec)) => self.create(spec),
+                Ok((Some((number, subscription)), spec)) if self.still_holds(number, &spec) => {
+                    self.sources.push((number, Source::Here(subscription)));
                     self.create(spec); // finds the new source, unless this node has left the keyspace meanwhile
                 }
                 Ok(_) if self.listener.forwarded_for.is_some() => self.end_forwarded(),
@@ -338,6 +363,12 @@ impl<S> WatchStream<S> {
     }
 }
 
+/// Lets a request for a watcher be tried again after a pause.
+async fn later(spec: WatchSpec) -> Opened {
+    tokio::time::sleep(RETRY_INTERVAL).await;
+    Ok((None, spec))
+}
+
 impl<S> Stream for WatchStream<S>
 where
     S: Stream<Item = Result<WatchRequest, Error>> + Unpin,
@@ -345,43 +376,53 @@ where
     type Item = Result<WatchAnswer, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this = &mut *self;
-        if let Some(ended) = ready!(this.poll_revoked(cx)).transpose() {
+        if self.has_failed {
+            return Poll::Ready(None);
+        }
+        let item = ready!(self.poll_item(cx));
+        self.has_failed = matches!(item, Some(Err(_)));
+        Poll::Ready(item)
+    }
+}
+
+impl<S: Stream<Item = Result<WatchRequest, Error>> + Unpin> WatchStream<S> {
+    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<WatchAnswer, Error>>> {
+        if let Some(ended) = ready!(self.poll_revoked(cx)).transpose() {
             return Poll::Ready(Some(ended));
         }
-        if this.requests.is_none() && this.guard.as_ref().is_some_and(WatchGuard::has_revoked_all) {
+        if self.requests.is_none() && self.guard.as_ref().is_some_and(WatchGuard::has_revoked_all) {
             return Poll::Ready(None); // Patroni 3 ignores a cancelled watcher, and would trust its cache for ever
         }
         for turn in 0.. {
-            if this.must_wait(cx) {
+            if self.must_wait(cx) {
                 break; // whatever it waits for wakes the stream
             }
             if turn == REQUESTS_PER_POLL_MAX {
                 cx.waker().wake_by_ref(); // queued answers first, then more requests
                 break;
             }
-            let Some(requests) = &mut this.requests else { break };
+            let Some(requests) = &mut self.requests else { break };
             match Pin::new(requests).poll_next(cx) {
-                Poll::Ready(Some(Ok(request))) => this.on_request(request),
+                Poll::Ready(Some(Ok(request))) => self.on_request(request),
                 Poll::Ready(Some(Err(error))) => return Poll::Ready(Some(Err(error))),
-                Poll::Ready(None) => this.requests = None, // the client sends no more requests, but still receives events
+                Poll::Ready(None) => self.requests = None, // the client sends no more requests, but still receives events
                 Poll::Pending => break,
             }
         }
-        if let Some(leaderless) = &mut this.leaderless
+        if let Some(leaderless) = &mut self.leaderless
             && leaderless.as_mut().poll(cx).is_ready()
         {
             return Poll::Ready(Some(Err(Error::NoLeader)));
         }
-        while let Some(notice) = &mut this.notice
+        while let Some(notice) = &mut self.notice
             && notice.as_mut().poll(cx).is_ready()
         {
-            this.sources.iter_mut().for_each(|(_, source)| source.notify_progress());
-            let next = Instant::now() + this.notice_interval();
-            if let Some(notice) = &mut this.notice {
+            self.sources.iter_mut().for_each(|(_, source)| source.notify_progress());
+            let next = Instant::now() + self.notice_interval();
+            if let Some(notice) = &mut self.notice {
                 notice.as_mut().reset(next);
             }
         }
-        this.poll_answer(cx).map(Some)
+        self.poll_answer(cx).map(Some)
     }
 }

@@ -20,6 +20,10 @@ pub struct Signals {
     pub(super) has_prepared: AtomicBool,
     /// See [`Keyspace::term`].
     pub(super) term: AtomicU64,
+    /// See [`Keyspace::announced_term`].
+    announced_term: AtomicU64,
+    /// See [`Keyspace::take_head_changes`].
+    head_changes: AtomicU64,
     pub(super) used: LastUse,
     /// How many [`InUse`] exist.
     user_count: AtomicUsize,
@@ -73,6 +77,8 @@ impl Signals {
             reading_cost: AtomicUsize::new(view.reading_cost()),
             has_prepared: AtomicBool::new(view.has_prepared()),
             term: AtomicU64::new(0),
+            announced_term: AtomicU64::new(0),
+            head_changes: AtomicU64::new(0),
             used: LastUse::default(),
             user_count: AtomicUsize::new(0),
         }
@@ -94,6 +100,11 @@ impl Signals {
         self.term.fetch_max(configuration, Ordering::Relaxed);
     }
 
+    /// The chain has its first head, or another one.
+    pub(super) fn on_new_head(&self) {
+        self.head_changes.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// The store has changed, and is as `view` shows it.
     pub fn on_change(&self, view: &View) {
         self.reading_cost.store(view.reading_cost(), Ordering::Relaxed);
@@ -102,6 +113,31 @@ impl Signals {
 }
 
 impl Keyspace {
+    /// Another node knows this [term](Keyspace::term), and so does this node from now on.
+    pub fn on_term(&self, term: u64) {
+        self.signals.on_configuration(term);
+    }
+
+    /// The highest [term](Keyspace::term) that the other members are known to have heard of; 0 at the start.
+    #[must_use]
+    pub fn announced_term(&self) -> u64 {
+        self.signals.announced_term.load(Ordering::Relaxed)
+    }
+
+    /// The other members have heard of this term.
+    pub fn on_announced_term(&self, term: u64) {
+        if term > self.announced_term() {
+            self.on_term(term);
+            self.signals.announced_term.fetch_max(term, Ordering::Relaxed);
+        }
+    }
+
+    /// How often the chain's head has changed since any handle last asked. So each change is returned once.
+    #[must_use]
+    pub fn take_head_changes(&self) -> u64 {
+        self.signals.head_changes.swap(0, Ordering::Relaxed)
+    }
+
     /// Whether this node's copy of the store has prepared branches of transactions.
     #[must_use]
     pub fn has_prepared(&self) -> bool {

@@ -27,7 +27,7 @@ use crate::cli::credentials::{AUTH_NOT_ENABLED, Credentials, TOKEN, is_token_ref
 
 /// How long a connection may take to open.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The flow-control window of a stream and of the connection. It is so large that no answer has to wait for a window update.
+/// The flow-control window of a stream. It is so large that no answer has to wait for a window update.
 const WINDOW_BYTES: u32 = 16 << 20;
 /// The prefix of each message: one byte of flags and four bytes of length.
 const PREFIX_BYTES: usize = 5;
@@ -114,7 +114,8 @@ impl Connection {
             let stream = credentials.connect(endpoint).await.map_err(|error| refused(error.to_string()))?;
             h2::client::Builder::new()
                 .initial_window_size(WINDOW_BYTES)
-                .initial_connection_window_size(WINDOW_BYTES)
+                .initial_connection_window_size(quorate_frontend::http2::NODE_WINDOW_BYTES)
+                .max_local_error_reset_streams(None)
                 .handshake(stream)
                 .await
                 .map_err(|error| refused(error.to_string()))

@@ -46,7 +46,7 @@ impl Channel {
         let Ok(url) = credentials.url(endpoint).parse::<Uri>() else {
             bail!("`{endpoint}` is not an address like 127.0.0.1:2379");
         };
-        let builder = Endpoint::from(url).connect_timeout(CONNECT_TIMEOUT);
+        let builder = quorate_etcd::with_http2_limits(Endpoint::from(url)).connect_timeout(CONNECT_TIMEOUT);
         let transport = builder.connect_with_connector(Dialer(credentials.clone())).await;
         let transport = transport.map_err(|error| anyhow!("{}", anyhow::Error::new(error).root_cause()))?;
         Ok(Self { transport, credentials: credentials.clone(), token: Arc::default() })

@@ -11,6 +11,9 @@ impl LogAdapter {
             return;
         }
         self.signals.on_configuration(now.prefix_len());
+        if self.reported_configuration.as_ref().is_none_or(|before| before.head() != now.head()) {
+            self.signals.on_new_head();
+        }
         let members: Vec<_> = now.members().iter().map(|node| node.0.to_string()).collect();
         let (members, prefix_len) = (members.join(" > "), now.prefix_len());
         let before = self.reported_configuration.replace(now.clone());
