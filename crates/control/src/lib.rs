@@ -4,6 +4,7 @@
 //! |--------|--------------|
 //! | `swami` | the state of the `_system` log, and the process that decides which nodes join and leave each chain |
 //! | `auth` | users and roles, which are part of that state |
+//! | `settings` | the settings of keyspaces and of the cluster, which are part of it, too |
 //! | `cluster` | all processes of one node as a single type, so that one host can run them |
 //!
 //! This crate is `no_std`, so that the compiler rejects clocks, sockets, files and threads.
@@ -12,6 +13,7 @@ extern crate alloc;
 
 pub mod auth;
 pub mod cluster;
+pub mod settings;
 pub mod swami;
 
 #[cfg(test)]

@@ -20,17 +20,21 @@ const AT_ONCE: usize = 64;
 impl Herd {
     pub(crate) async fn expire_regularly(&self, shard: &Shard) {
         loop {
-            tokio::time::sleep((self.0.retention / 2).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+            tokio::time::sleep((self.retention() / 2).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
             if let Err(error) = self.expire(shard).await {
                 tracing::debug!("old executions stay until the next round: {error}");
             }
         }
     }
 
+    fn retention(&self) -> Duration {
+        self.0.cluster.retention().unwrap_or(self.0.retention)
+    }
+
     pub(crate) async fn expire(&self, shard: &Shard) -> Result<(), Error> {
         let before = |kept: Duration| self.now().saturating_sub(kept.as_millis() as u64);
-        let limits =
-            [(AgeClass::Standard, self.0.retention), (AgeClass::Express, self.0.retention.min(EXPRESS_RETENTION))];
+        let retention = self.retention();
+        let limits = [(AgeClass::Standard, retention), (AgeClass::Express, retention.min(EXPRESS_RETENTION))];
         let mut programs = layout::programs();
         loop {
             let found = shard.range(Range { keys_only: true, limit: 1, ..Range::of(programs.clone()) }).await?;
@@ -53,7 +57,7 @@ impl Herd {
             }
             programs = layout::after(&key, &programs);
         }
-        while let old @ [_, ..] = &shard.first(layout::finished_before(before(self.0.retention)), AT_ONCE).await?[..] {
+        while let old @ [_, ..] = &shard.first(layout::finished_before(before(retention)), AT_ONCE).await?[..] {
             let conditions = old.iter().map(|kv| is_at(&kv.key, kv.mod_revision)).collect();
             shard.write(conditions, old.iter().flat_map(|kv| operations::forget(kv.key.clone())).collect()).await?;
         }

@@ -130,7 +130,7 @@ struct Shared {
     cluster: Arc<dyn Cluster>,
     /// Without one, JSONata runs in this process.
     sandbox: Option<Sandbox>,
-    /// How long an execution is kept after its end.
+    /// How long an execution is kept after its end, unless the cluster says otherwise.
     retention: Duration,
     tasks: OnceLock<Arc<dyn Tasks>>,
     shards: OnceCell<Vec<store::Shard>>,

@@ -32,6 +32,11 @@ pub trait Cluster: Send + Sync {
     /// How many shards there should be. Only the answer of the node that first uses workflows counts.
     fn shard_count(&self) -> u32;
 
+    /// How long an execution is kept after its end, if the cluster has decided that.
+    fn retention(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// The wall clock.
     fn now(&self) -> Millis;
 }

@@ -46,8 +46,8 @@ pub(super) async fn page(frontend: &Frontend, request: &Request<Incoming>) -> Re
                 Err(Refusal::Behind | Refusal::NotMember) => None,
                 view => Some(view.unwrap_or_else(|_| frontend.keyspace.published())),
             };
-            let mut page =
-                frontend.metrics.page(view.as_ref(), frontend.cluster.member_id, frontend.limits.quota_bytes);
+            let quota_bytes = frontend.mounts.quota_bytes().unwrap_or(frontend.limits.quota_bytes);
+            let mut page = frontend.metrics.page(view.as_ref(), frontend.cluster.member_id, quota_bytes);
             let mounts = frontend.mounts.all();
             Gauges::write_all(mounts.iter().map(|mount| (mount.name.as_str(), &mount.gauges)), &mut page);
             response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page)

@@ -2,8 +2,10 @@
 //! of a second.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use quorate_control::settings::Setting;
 use quorate_control::swami::Replication;
 use quorate_frontend::{Error, Frontend, Internal};
 use quorate_herd::{Cluster, Error as HerdError, Store};
@@ -34,6 +36,10 @@ impl Cluster for NodeCluster {
 
     fn shard_count(&self) -> u32 {
         self.shard_count.unwrap_or_else(|| self.frontend.mounts.directory().borrow().state.nodes.len() as u32)
+    }
+
+    fn retention(&self) -> Option<Duration> {
+        self.frontend.mounts.directory().borrow().state.settings.time(Setting::WorkflowRetention)
     }
 
     fn now(&self) -> u64 {

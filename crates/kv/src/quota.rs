@@ -15,8 +15,8 @@
 //! | finish           | accepted          | accepted |
 //! | reshard          | accepted, unless it adds keys | refused |
 //!
-//! Only the raised alarms, which are replicated, decide what is refused. The quota itself is a setting of the node, and decides only when
-//! the node raises the alarm. So a changed setting cannot make replicas differ.
+//! Only the raised alarms, which are replicated, decide what is refused. The quota itself is a setting outside the store, and decides only when
+//! the host raises the alarm. So a changed setting cannot make replicas differ.
 
 use alloc::vec::Vec;
 
@@ -40,6 +40,19 @@ fn adds_data(command: &Command) -> bool {
 }
 
 impl<T: Table> View<T> {
+    /// Whether the store exceeds `quota_bytes`; 0 is no quota. Then its host orders [`Command::AlarmRaise`], and writes are refused once
+    /// that alarm is in the log.
+    #[must_use]
+    pub fn is_over_quota(&self, quota_bytes: u64) -> bool {
+        quota_bytes > 0 && self.bytes_in_use() > quota_bytes
+    }
+
+    /// Whether an alarm can be lowered without being raised again at once.
+    #[must_use]
+    pub fn is_well_below_quota(&self, quota_bytes: u64) -> bool {
+        quota_bytes == 0 || self.bytes_in_use() < quota_bytes / 10 * 9
+    }
+
     /// The error for `command`, if a raised alarm forbids it.
     pub(crate) fn forbidden(&self, command: &Command) -> Option<Refused> {
         if self.meta.alarms == 0

@@ -20,4 +20,5 @@ pub mod recovery;
 pub mod registration;
 pub mod repair;
 pub mod responder;
+pub mod settings;
 pub mod snapshot;

@@ -17,7 +17,7 @@ use quorate_storage::{Store, StoreOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
-use crate::bootstrap::{Bootstrap, FirstMembers, known_cluster};
+use crate::bootstrap::{Agreement, Bootstrap, FirstMembers, known_cluster};
 use crate::config::{Config, MemberConfig};
 use crate::folder;
 use crate::keyspace::{
@@ -43,6 +43,14 @@ pub struct Node {
     timer: TickTimer,
     store: Store,
     directory: watch::Receiver<Directory>,
+    agreement: Agreement,
+}
+
+/// How a node starts.
+struct Start {
+    bootstrap: Bootstrap,
+    first: FirstMembers,
+    agreement: Agreement,
 }
 
 impl Node {
@@ -74,6 +82,7 @@ impl Node {
             bootstrap.check(&config, false)?;
         }
         bootstrap.record_loss(&config.data)?;
+        let agreement = Agreement::open(&config, bootstrap)?;
         if bootstrap.knows_promises() {
             first.write(&config.data)?; // before other nodes learn of them
         }
@@ -82,7 +91,7 @@ impl Node {
         // Replay panics if an invariant is broken. Usually the program is right and the folder is wrong: for example, one of its subfolders
         // may be an older copy.
         let opened = catch_unwind(AssertUnwindSafe(|| {
-            Self::replay(config, peers, security, disk, store.clone(), bootstrap, &first)
+            Self::replay(config, peers, security, disk, store.clone(), Start { bootstrap, first, agreement })
         }));
         opened.unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<&str>().map(ToString::to_string);
@@ -105,14 +114,13 @@ impl Node {
         security: &Security,
         disk: Arc<Folder>,
         store: Store,
-        bootstrap: Bootstrap,
-        first: &FirstMembers,
+        Start { bootstrap, first, agreement }: Start,
     ) -> anyhow::Result<Self> {
         let me = config.node_id();
         let kv = Kv::new(store.table("kv")?, config.bounds.quota_bytes);
         let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, config.bounds.request_timeout());
 
-        let founding = founding(&config);
+        let founding = founding(&config, &agreement);
         let options = AdapterOptions {
             me,
             keyspace: 0,
@@ -135,6 +143,7 @@ impl Node {
         let mut host = HostConfig::new(NetConfig::new(config.cluster.clone(), me, others));
         host.net.security = security.clone();
         host.net.introduction = first.introduction(&config, bootstrap);
+        host.net.introduction.founders = agreement.founders();
         let (bytes_max, reserve_bytes) = (config.bounds.log_bytes, config.bounds.log_reserve_bytes());
         host.wal = Options { bytes_max, reserve_bytes, ..Options::default() };
         host.compact_growth_bytes = config.bounds.cut_growth_bytes();
@@ -173,7 +182,7 @@ impl Node {
                 "the log had a torn end of {bytes} bytes at {file}:{offset}, never acknowledged; it was cut"
             );
         }
-        Ok(Self { config, host, keyspace, requests, metrics, timer, store, directory })
+        Ok(Self { config, host, keyspace, requests, metrics, timer, store, directory, agreement })
     }
 
     /// The configuration, completed with the members with which the node started, and with all nodes that it knows.
@@ -230,7 +239,7 @@ impl Node {
     /// [`OutOfRoom`] if the failure may pass.
     pub async fn run(self, shutdown: impl Future<Output = ()>) -> anyhow::Result<()> {
         let security = self.exchange().security().clone();
-        let Self { config, host, requests, store, timer, .. } = self;
+        let Self { config, host, requests, store, timer, agreement, .. } = self;
         let ticking = async {
             // The store may fail in a gateway's thread, which ends with its request. So this loop checks for a failure, too.
             while store.failure().is_none() && requests.send(KeyspaceRequest::Tick).await.is_ok() {
@@ -242,6 +251,7 @@ impl Node {
                 Err(HostError::Wal(error @ WalError::Full { .. })) => Err(OutOfRoom(error.to_string()).into()),
                 outcome => outcome.context("the node failed"),
             },
+            Err(error) = agreement.reach() => Err(error),
             () = ticking => Ok(()), // the loop has ended and reports why, or the store has failed
         };
         match store.failure() {
@@ -256,10 +266,10 @@ impl Node {
 }
 
 /// The nodes and the chain with which the cluster is founded, from the configuration.
-fn founding(config: &Config) -> Founding {
+fn founding(config: &Config, agreement: &Agreement) -> Founding {
     let addresses = |member: &MemberConfig| Addresses { peer: member.peer.clone(), client: member.client.clone() };
     let nodes = config.members.iter().map(|member| (NodeId(member.id), addresses(member))).collect();
-    Founding { nodes, chain: config.chain() }
+    Founding { nodes, chain: config.chain(), is_awaited: agreement.is_awaited() }
 }
 
 /// The members of the chain as the node sees them before it receives a configuration. A node whose folder was lost does not count itself,

@@ -39,6 +39,9 @@ pub struct Welcome {
     /// Whether the nodes dial each other with TLS.
     #[serde(default)]
     pub has_tls: bool,
+    /// Whether the cluster holds the settings of keyspaces, so that the node's file need not repeat them.
+    #[serde(default)]
+    pub has_settings: bool,
     /// All nodes, including the new one.
     pub nodes: Vec<NodeAddress>,
     /// The members of the `_system` log, as far as the node that answered knows.
@@ -125,6 +128,7 @@ impl Registrar<'_> {
             cluster: self.cluster.to_owned(),
             keyed: self.keyed,
             has_tls: self.has_tls,
+            has_settings: before.level >= quorate_control::settings::LEVEL,
             nodes: others.chain([itself]).collect(),
             system: cluster.system.iter().map(|node| node.0).collect(),
             chain: cluster.own.acts_on.members().iter().map(|node| node.0).collect(),

@@ -184,6 +184,13 @@ enum Command {
         #[command(subcommand)]
         command: client::NodeCommand,
     },
+    /// Show and change the quota, automatic compaction, and other settings of the whole cluster.
+    Settings {
+        #[command(flatten)]
+        target: client::Target,
+        #[command(subcommand)]
+        command: client::SettingsCommand,
+    },
     /// Add users, and give them roles and access keys.
     User {
         #[command(flatten)]
@@ -340,6 +347,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Keyspace { target, command } => asynchronously(client::keyspace(&target, command)),
         Command::Chain { target, command } => asynchronously(client::chain(&target, command)),
         Command::Node { target, command } => asynchronously(client::node(&target, command)),
+        Command::Settings { target, command } => asynchronously(client::settings(&target, command)),
         Command::User { target, command } => asynchronously(client::user(&target, command)),
         Command::Role { target, command } => asynchronously(client::role(&target, command)),
         Command::Auth { target, command } => asynchronously(client::auth(&target, command)),

@@ -1,6 +1,6 @@
 //! Which nodes found a cluster, how they do it, and that they do it only once.
 
-use crate::cluster::{Cluster, Node, addresses, until};
+use crate::cluster::{Cluster, Node, addresses, quorate, until};
 use crate::kernel_members::chain;
 
 /// If such nodes served each other, some of the clusters would answer reads with stale data.
@@ -102,4 +102,50 @@ async fn a_node_that_moved_says_where_it_is_and_is_a_member_again() {
         is_one_of(&cluster.nodes[0], count);
         assert_eq!(cluster.nodes[0].keys().await, ["key"]);
     }
+}
+
+/// Node 1 of two is the only member of the `_system` log, so nothing else keeps it from deciding alone.
+#[tokio::test]
+async fn a_founder_serves_only_after_a_majority_of_its_list_has_agreed() {
+    let mut cluster = Cluster::new("unagreed", 3, "");
+    let [first, second, _] = &mut cluster.nodes[..] else { unreachable!("there are three") };
+    first.settings.members.truncate(2);
+    first.start();
+    second.start();
+    first.says("these are two clusters under one name");
+    let is_alone = |node: &Node| chain(node).filter(|chain| chain.members.len() == 1 && chain.own.serving).map(drop);
+    for _ in ["the first start", "a restart"] {
+        until("it has removed node 2 from its chain", || is_alone(first));
+        assert!(first.put("key", "alone").await.is_err() && first.everything(0, true).await.is_err());
+        first.kill();
+        first.start();
+    }
+
+    second.kill();
+    std::fs::remove_dir_all(&second.settings.data).expect("it is there");
+    second.settings.members.truncate(2);
+    second.always_founds = true;
+    second.start();
+    first.serves().await;
+    assert!(first.keys().await.is_empty());
+    second.kill();
+    first.kill();
+    first.start();
+    first.serves().await; // an agreement is reached once
+}
+
+#[tokio::test]
+async fn status_warns_when_its_endpoints_are_of_two_clusters() {
+    let mut clusters = ["one", "one", "recovered"].map(|name| Cluster::new(name, 1, ""));
+    clusters.iter_mut().for_each(|cluster| cluster.nodes[0].start());
+    for cluster in &mut clusters {
+        cluster.nodes[0].serves().await;
+    }
+    let status = |other: usize| {
+        let endpoints = [0, other].map(|at| clusters[at].nodes[0].settings.members[0].0.as_str()).join(",");
+        quorate(&clusters[0].nodes[0], &["status", "--endpoints", &endpoints])
+    };
+    assert!(!status(0).contains("warning"));
+    assert!(status(1).contains("different clusters under one name"));
+    assert!(status(2).contains("warning: these endpoints belong to different clusters"));
 }

@@ -85,6 +85,8 @@ pub enum Command {
     Auth(Box<auth::Change>),
     /// Change tickets or the CA of the nodes. From feature level 3 on.
     Trust(TrustCommand),
+    /// Change the settings. From feature level 5 on.
+    Settings(crate::settings::Change),
     /// Create a keyspace.
     Create(Wish),
     /// Delete the keyspace with this name, and all its keys.

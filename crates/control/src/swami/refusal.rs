@@ -71,6 +71,8 @@ pub enum Refusal {
     Quorums,
     /// The least copies of a chain are from 1 to this number, its wanted length.
     Copies(u32),
+    /// The command needs this feature level.
+    Level(u32),
 }
 
 pub(super) fn check(addresses: &Addresses) -> Result<(), Refusal> {
@@ -152,6 +154,7 @@ impl fmt::Display for Refusal {
                 "one node alone answers a read or a write of the keyspace {name}, and nobody else could know what that one has: it stays \
                  where it is. Make another keyspace, and copy its keys"
             ),
+            Self::Level(level) => write!(f, "this needs feature level {level}: upgrade all nodes"),
             Self::Copies(wanted) => write!(
                 f,
                 "a chain of {wanted} members has 1 to {wanted} least copies: choose one of these, or run `quorate chain resize` first"
@@ -196,5 +199,6 @@ impl Wire for Refusal {
         26 => Single(name),
         27 => Copies(wanted),
         50 => Trust(refusal),
+        60 => Level(level),
     }
 }

@@ -40,6 +40,7 @@ use super::refusal::{Refusal, check, check_len};
 use super::shard::Resharding;
 use super::trust::Trust;
 use crate::auth;
+use crate::settings::Settings;
 use quorate_protocols::chain::{Change, Configuration};
 
 /// The most nodes that can be registered.
@@ -135,6 +136,8 @@ pub struct State {
     pub(super) resting: BTreeMap<u32, Vec<NodeId>>,
     /// The least copies that operators have chosen, by chain. Encoded from feature level 5 on.
     pub(super) least_copies: BTreeMap<u32, u32>,
+    /// The settings of keyspaces and of the cluster, which clones of the state share. Encoded from feature level 5 on.
+    pub settings: Arc<Settings>,
 }
 
 /// The state machine of the `_system` log.
@@ -166,7 +169,7 @@ impl State {
         self.revision
     }
 
-    pub(super) fn done(&mut self) -> Answer {
+    pub(crate) fn done(&mut self) -> Answer {
         Answer::Done { revision: self.next_revision() }
     }
 
@@ -289,6 +292,7 @@ impl Machine for System {
             Command::Wake(keyspaces) => Ok(state.wake(keyspaces)),
             Command::Auth(change) => Ok(state.change_users(change)),
             Command::Trust(command) => state.change_trust(command),
+            Command::Settings(change) => state.change_settings(change),
             Command::Create(wish) => state.create(wish),
             Command::Delete(name) => state.delete(name),
             Command::Open(number) => state.open(*number),
@@ -347,6 +351,7 @@ impl Machine for System {
             Command::Register(addresses) | Command::Update(_, addresses) => text(addresses),
             Command::Auth(change) => change.to_bytes().len(),
             Command::Trust(command) => command.to_bytes().len(),
+            Command::Settings(change) => change.to_bytes().len(),
             Command::Create(wish) => 16 + wish.name.len() + wish.prefix.len() + 5 * wish.nodes.len(),
             Command::Delete(name) | Command::Reshard(name, _) => 16 + name.len(),
             Command::Move { name, to } => 8 + name.len() + 5 * to.len(),

@@ -8,7 +8,7 @@ use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 
 use super::system::{Addresses, Answer, Chain, Command, Founded, Registered, State, Wanted};
 use super::trust::{self, Trust};
-use crate::auth;
+use crate::{auth, settings};
 use quorate_protocols::chain::membership;
 
 impl Wire for Addresses {
@@ -64,6 +64,9 @@ impl Wire for State {
         if self.level >= membership::LEVEL {
             self.least_copies.encode(out);
         }
+        if self.level >= settings::LEVEL {
+            self.settings.encode(out);
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -85,6 +88,7 @@ impl Wire for State {
             auth: if level >= auth::LEVEL { Wire::decode(input)? } else { Arc::default() },
             trust: if level >= trust::LEVEL { Wire::decode(input)? } else { Trust::default() },
             least_copies: if level >= membership::LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
+            settings: if level >= settings::LEVEL { Wire::decode(input)? } else { Arc::default() },
         })
     }
 }
@@ -116,6 +120,7 @@ impl Wire for Command {
         23 => SetLeastCopies { chain, copies },
         40 => Auth(change),
         50 => Trust(command),
+        60 => Settings(change),
     }
 }
 

@@ -40,6 +40,9 @@ pub struct RegisteredRow {
     pub client: String,
     /// What it is registered for: `in service`, `draining` or `leaving`.
     pub wanted: String,
+    /// The revision of the cluster at which it was added. Earlier releases do not say.
+    #[serde(default)]
+    pub added: Option<u64>,
 }
 
 /// A chain.
@@ -111,6 +114,7 @@ impl ChainList {
             peer: registered.addresses.peer.clone(),
             client: registered.addresses.client.clone(),
             wanted: wanted(registered.wanted).to_owned(),
+            added: Some(registered.added),
         });
         let chains = cluster.state.chains.iter().map(|(keyspace, chain)| ChainRow {
             keyspace: *keyspace,

@@ -13,6 +13,7 @@
 //! | tickets, and the CA of the nodes | `trust` |
 //! | keyspaces | `keyspaces` |
 //! | services and their targets, for proxies | `services` |
+//! | settings of keyspaces and of the cluster | `settings` |
 //! | grants and access keys | `users` |
 //!
 //! `permission` says who may send each request.
@@ -29,6 +30,7 @@ mod nodes;
 mod permission;
 mod request;
 mod services;
+mod settings;
 mod time;
 mod trust;
 mod users;
@@ -53,6 +55,7 @@ pub use nodes::{NodeList, NodeRow, PATH as NODES_PATH, ProfileRow};
 pub use quorate_node::registration::{Newcomer, NodeAddress, Welcome};
 pub(super) use request::read_body;
 use request::{IDEMPOTENCY_KEY, decoded, read_json};
+pub use settings::{NewValue, PATH as SETTINGS_PATH};
 pub use time::{PATH as TIME_PATH, TimeRow};
 pub use trust::{AcceptedTicket, CaStatus, NewTicket};
 pub use versions::PATH as VERSIONS_PATH;
@@ -106,6 +109,9 @@ routes! {
     Compact: POST "/v1/keyspaces/{name}/compact";
     Reshard: POST "/v1/keyspaces/{name}/shards";
     Delete: DELETE "/v1/keyspaces/{name}";
+    ShowSettings: GET "/v1/settings";
+    SetSetting: PUT "/v1/settings/{setting}";
+    UnsetSetting: DELETE "/v1/settings/{setting}";
     ListServices: GET "/v1/services";
     ShowService: GET "/v1/services/{service}";
     PutService: PUT "/v1/services/{service}";
@@ -236,6 +242,9 @@ async fn answer(
             keyspaces::reshard(frontend, parameter, shards).await?
         }
         Route::Delete => keyspaces::delete(frontend, parameter.to_owned()).await?,
+        Route::ShowSettings => settings::show(frontend).await?,
+        Route::SetSetting => settings::set(frontend, parameter, head, admin::read(body).await?).await?,
+        Route::UnsetSetting => settings::unset(frontend, parameter, head).await?,
         Route::ListServices => services::list(services, head).await?,
         Route::ShowService => return services::show(services, parameter, head).await,
         Route::PutService | Route::PatchService | Route::DeleteService => {

@@ -64,7 +64,8 @@ pub(super) async fn check(
         Route::RotateCa => Action::Administer("rotate the CA"),
         Route::Drain | Route::Restore | Route::Remove => Action::On(Verb::Change, Resource::Node, &node),
         Route::Lengthen | Route::Lead => Action::On(Verb::Change, Resource::Keyspace, &keyspace),
-        Route::ListKeyspaces => Action::List(Resource::Keyspace),
+        Route::SetSetting | Route::UnsetSetting => Action::Administer("change settings"), // nobody lifts their own quota
+        Route::ListKeyspaces | Route::ShowSettings => Action::List(Resource::Keyspace),
         Route::ShowKeyspace => Action::On(Verb::See, Resource::Keyspace, called(parameter)),
         Route::Move | Route::Compact | Route::Reshard | Route::Delete => {
             Action::On(Verb::Change, Resource::Keyspace, called(parameter))

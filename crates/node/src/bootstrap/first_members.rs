@@ -94,7 +94,7 @@ impl FirstMembers {
             is_first_epoch: founds,
         });
         let acquaintances = Some(Arc::new(Acquaintances::read(&config.data)) as _);
-        Introduction { founding, address: config.me().peer.clone(), known_nodes: acquaintances }
+        Introduction { founding, address: config.me().peer.clone(), known_nodes: acquaintances, founders: None }
     }
 
     /// The members that the configuration names.

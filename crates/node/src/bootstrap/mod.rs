@@ -2,7 +2,7 @@
 //!
 //! | the folder | the node was told | result |
 //! |------------|-------------------|--------|
-//! | is empty | `serve --found`, and no other node has met it | it founds the cluster, with the other nodes of its configuration |
+//! | is empty | `serve --found`, and no other node has met it | it founds the cluster with the other nodes of its configuration, and serves when most of them agree (`agreement`) |
 //! | is empty | `serve --found`, and another node has met it | refused: its folder was lost |
 //! | has only what `node join` wrote | by `node join` that it is new, and the cluster confirms that it never ran | it joins as a new node |
 //! | is from an earlier start | nothing | it resumes. An earlier start that ended before the node recorded anything does not count |
@@ -20,6 +20,7 @@
 //! starts without its earlier log first records the loss in the folder, until it remembers its promises again.
 
 mod acquaintances;
+mod agreement;
 mod first_members;
 pub mod known_cluster;
 mod lone_founder;
@@ -35,6 +36,7 @@ use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
 pub use acquaintances::Acquaintances;
+pub use agreement::Agreement;
 pub use first_members::FirstMembers;
 pub use lone_founder::listen_before_founding;
 

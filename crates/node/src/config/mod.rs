@@ -19,6 +19,7 @@ mod client_tls;
 mod gossip_key;
 mod peer_tls;
 mod secret;
+pub mod settings;
 mod workflows;
 
 use std::collections::BTreeMap;
@@ -28,7 +29,6 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use quorate_control::swami::PATIENCE_MAX;
 use quorate_model::NodeId;
 use quorate_runtime::datagram::KEYS_LEN_MAX;
 use serde::{Deserialize, Serialize};
@@ -343,14 +343,11 @@ impl Config {
         if self.bounds.request_timeout_ms == 0 {
             return Err("`request_timeout_ms` is 0: no request could be answered in time".into());
         }
-        if self.bounds.failover_min() > PATIENCE_MAX {
-            return Err(format!("`failover_min_ms` must be at most {}", PATIENCE_MAX.as_millis()));
+        for (key, value) in self.settings() {
+            settings::check(key.setting, value)?;
         }
         if self.bounds.checkpoint_bytes == 0 {
             return Err("`checkpoint_bytes` is 0: the store would be checkpointed after each write".into());
-        }
-        if self.bounds.idempotency_ttl_ms == 0 {
-            return Err("`idempotency_ttl_ms` is 0: no operation could be sent again in time".into());
         }
         if self.bounds.gateway_threads > GATEWAY_THREADS_MAX {
             return Err(format!("`gateway_threads` must be at most {GATEWAY_THREADS_MAX}"));

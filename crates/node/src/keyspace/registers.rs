@@ -97,7 +97,7 @@ pub struct RegisterAdapter {
     configured: u64,
     /// Whether the storage was last told that its log has no space.
     is_full: bool,
-    /// How many bytes the registers may take; 0 means no limit.
+    /// How many bytes the registers may take, unless the cluster has decided that; 0 means no limit.
     quota_bytes: u64,
     /// When the next warning about refused values is due.
     warning_due: Instant,
@@ -190,7 +190,8 @@ impl RegisterAdapter {
     fn lacks_room(&mut self, cx: &AdapterContext<'_, Role>) -> Option<Refusal> {
         let (weight, deleted_len) =
             self.storage(cx).map_or((0, 0), |storage| (storage.weight(), storage.deleted_len()));
-        let refusal = match self.quota_bytes {
+        let decided = self.reporter.directory().state.quota_bytes(self.keyspace);
+        let refusal = match decided.unwrap_or(self.quota_bytes) {
             quota_bytes if quota_bytes > 0 && weight as u64 >= quota_bytes => Refusal::OverQuota,
             _ if cx.is_overloaded() => Refusal::LogFull,
             _ => return None,

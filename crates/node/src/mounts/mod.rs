@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_control::settings::Values;
 use quorate_control::swami::{self, DEFAULT, Replication};
 use quorate_kv::{Revision, Span};
 use quorate_model::hash::Shard;
@@ -128,12 +129,14 @@ struct KnownCluster {
     /// Sleeping keyspaces that a client uses on this node. A number is added before `wake_signal` is sent to the supervisor.
     to_wake: Mutex<BTreeSet<u32>>,
     wake_signal: Notify,
+    /// The settings that this node's file names.
+    own_settings: Values,
 }
 
 impl KnownCluster {
     /// For a node that does not know which keyspaces there are.
-    fn of(directory: watch::Receiver<Directory>) -> Self {
-        Self { is_known: false.into(), directory, to_wake: Mutex::default(), wake_signal: Notify::new() }
+    fn of(directory: watch::Receiver<Directory>, own_settings: Values) -> Self {
+        Self { is_known: false.into(), directory, to_wake: Mutex::default(), wake_signal: Notify::new(), own_settings }
     }
 
     /// Tells the supervisor to wake the keyspace if it sleeps, because a client uses it.
@@ -153,7 +156,10 @@ impl KnownCluster {
 impl Default for Mounts {
     /// No mounts, and none to come.
     fn default() -> Self {
-        let known = KnownCluster { is_known: true.into(), ..KnownCluster::of(watch::channel(Directory::default()).1) };
+        let known = KnownCluster {
+            is_known: true.into(),
+            ..KnownCluster::of(watch::channel(Directory::default()).1, Values::new())
+        };
         Self { table: watch::channel(Arc::default()).1, known: Arc::new(known) }
     }
 }
@@ -175,6 +181,18 @@ impl Mounts {
     #[must_use]
     pub fn directory(&self) -> watch::Receiver<Directory> {
         self.known.directory.clone()
+    }
+
+    /// The settings that this node's file names.
+    #[must_use]
+    pub fn own_settings(&self) -> &Values {
+        &self.known.own_settings
+    }
+
+    /// The quota of the default keyspace, if the cluster has decided on one; 0 is no bound.
+    #[must_use]
+    pub fn quota_bytes(&self) -> Option<u64> {
+        self.known.directory.borrow().state.quota_bytes(0)
     }
 
     /// Wakes the keyspace if it sleeps. For a client that uses it while its loop does not run here.

@@ -7,13 +7,15 @@
 //! |-------------|-------------------|-----------------|
 //! | founded the cluster | the list of founders, and a random number | the listener founded the cluster with a different list |
 //! | and is in its first epoch | that as well | the listener has met it before, so it is not new, but has lost its folder |
-//! | joined the cluster later, or runs an earlier release | nothing | never for this reason |
+//! | joined the cluster later, lost its folder, or runs an earlier release | nothing | the listener still waits for it to agree ([`Founders`]) |
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use quorate_model::{DecodeError, LEVEL_MAX, NodeId, Reader, Wire};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::NetConfig;
@@ -51,6 +53,62 @@ pub trait KnownNodes: fmt::Debug + Send + Sync {
     fn admit(&self, node: NodeId, founding: Option<&Founding>) -> bool;
 }
 
+/// The nodes on a founder's list, and which of them have said in a hello that they found the cluster with the same list.
+#[derive(Debug)]
+pub struct Founders {
+    listed: BTreeSet<NodeId>,
+    agreeing: watch::Sender<BTreeSet<NodeId>>,
+}
+
+impl Founders {
+    /// The founders, before `me` has heard from any other.
+    #[must_use]
+    pub fn new(me: NodeId, listed: BTreeSet<NodeId>) -> Self {
+        let agreeing = watch::Sender::new(listed.get(&me).copied().into_iter().collect());
+        Self { listed, agreeing }
+    }
+
+    /// Waits until a majority agrees.
+    pub async fn until_agreed(&self) {
+        let _ = self.agreeing.subscribe().wait_for(|agreeing| self.is_majority(agreeing)).await; // `self` has the sender
+    }
+
+    fn is_majority(&self, agreeing: &BTreeSet<NodeId>) -> bool {
+        agreeing.len() > self.listed.len() / 2
+    }
+
+    /// Refuses a listed node that was started without `--found`. It has agreed to nothing, and would serve what this node withholds.
+    fn check(&self, hello: &Hello) -> Result<(), HelloError> {
+        let is_earlier_release = hello.address.is_empty(); // it cannot name its list
+        let is_founder = hello.founding.is_some() || is_earlier_release;
+        if is_founder || !self.listed.contains(&hello.node) || self.is_majority(&self.agreeing.borrow()) {
+            return Ok(());
+        }
+        Err(HelloError::NoFounder(hello.node))
+    }
+
+    /// Counts a node whose hello was accepted.
+    fn on_admitted(&self, hello: &Hello) {
+        if hello.founding.as_ref().is_some_and(|founding| founding.number == 0) {
+            return; // it only asks whether it is new, and may never start
+        }
+        self.agreeing.send_modify(|agreeing| {
+            if self.listed.contains(&hello.node) {
+                agreeing.insert(hello.node);
+            } else {
+                agreeing.clone_from(&self.listed); // only a cluster that serves registers further nodes
+            }
+        });
+    }
+}
+
+impl fmt::Display for Founders {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let numbers = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+        write!(f, "of {:?}, only {:?} did", numbers(&self.listed), numbers(&self.agreeing.borrow()))
+    }
+}
+
 /// What a node says about itself in its hello beyond its name, and what it checks in the hello of others.
 #[derive(Clone, Debug, Default)]
 pub struct Introduction {
@@ -60,6 +118,8 @@ pub struct Introduction {
     pub address: String,
     /// The nodes that this one has met. `None` switches the check off.
     pub known_nodes: Option<Arc<dyn KnownNodes>>,
+    /// The other founders, if this node waits for them to agree.
+    pub founders: Option<Arc<Founders>>,
 }
 
 impl Introduction {
@@ -77,7 +137,16 @@ impl Introduction {
     /// Checks that the other node can be the one that it claims to be.
     pub(super) fn admit(&self, hello: &Hello) -> Result<(), HelloError> {
         let is_admitted = |known: &Arc<dyn KnownNodes>| known.admit(hello.node, hello.founding.as_ref());
-        if self.known_nodes.as_ref().is_none_or(is_admitted) { Ok(()) } else { Err(HelloError::NotNew(hello.node)) }
+        if let Some(founders) = &self.founders {
+            founders.check(hello)?;
+        }
+        if !self.known_nodes.as_ref().is_none_or(is_admitted) {
+            return Err(HelloError::NotNew(hello.node));
+        }
+        if let Some(founders) = &self.founders {
+            founders.on_admitted(hello);
+        }
+        Ok(())
     }
 }
 

@@ -145,6 +145,12 @@ pub enum HelloError {
         .0.0
     )]
     NotNew(NodeId),
+    /// This node waits for a majority of the founders, and one of them was started as if the cluster existed.
+    #[error(
+        "node {} was started without --found, and too few nodes have founded the cluster: empty its data folder, and start it with --found",
+        .0.0
+    )]
+    NoFounder(NodeId),
     /// The TLS handshake failed. The text says why, and what to do.
     #[error("TLS with the other node failed: {0}")]
     Tls(String),

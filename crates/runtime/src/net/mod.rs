@@ -49,7 +49,7 @@ use tokio::task::JoinHandle;
 
 pub use exchange::Exchange;
 use exchange::{AddressBook, SecondaryHost};
-pub use founding::{Founding, Introduction, KnownNodes, ask_whether_new};
+pub use founding::{Founders, Founding, Introduction, KnownNodes, ask_whether_new};
 pub use hello::{Hello, HelloError, Supported, take_frame};
 pub use lane::Lane;
 use lane::{URGENT_BYTES_MAX, URGENT_FRAME_BYTES_MAX};

@@ -45,6 +45,13 @@ impl Compactor {
         Self { rule, marks: VecDeque::new(), since: None, is_ordering: false }
     }
 
+    /// Follows `rule` from now on. The records of another rule are dropped, since they may be too many or too far apart.
+    pub fn set_rule(&mut self, rule: AutoCompaction) {
+        if rule != self.rule {
+            *self = Self { is_ordering: self.is_ordering, ..Self::of(rule) };
+        }
+    }
+
     /// The command that compacts was applied or refused.
     pub fn answered(&mut self) {
         self.is_ordering = false;
@@ -77,7 +84,7 @@ impl Compactor {
 impl LogAdapter {
     /// On the head, orders old versions to be forgotten if that is due.
     pub(super) fn order_compaction(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        if !self.ticked || !self.catch_up.is_done() || self.options.auto_compaction == AutoCompaction::Off {
+        if !self.ticked || !self.catch_up.is_done() || self.compactor.rule == AutoCompaction::Off {
             return;
         }
         let view = self.member(cx).machine().view();

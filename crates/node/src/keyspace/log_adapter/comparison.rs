@@ -91,6 +91,13 @@ impl Comparison {
         Self { every, ..Self::default() }
     }
 
+    /// Compares at this interval from now on.
+    pub fn set_interval(&mut self, every: Option<Duration>) {
+        if every != self.every {
+            (self.every, self.due) = (every, None);
+        }
+    }
+
     /// What the next loop of the keyspace starts with. That loop replays the last comparison, and need not hash the store for it again.
     pub fn for_next_loop(&self) -> Self {
         Self { due: self.due, hashed_index: self.hashed_index, ..Self::every(self.every) }

@@ -25,6 +25,7 @@ mod ordered_by;
 mod retention;
 mod schedule;
 mod secondary;
+mod settings;
 mod space;
 mod standing;
 mod system;
@@ -247,8 +248,8 @@ impl LogAdapter {
         request: Request<Command, Query>,
         cx: &mut AdapterContext<'_, Role>,
     ) {
-        if self.hands_over() && matches!(pending, PendingRequest::Propose(_) | PendingRequest::Read(_)) {
-            return self.refuse(pending, Refusal::NotMember); // another node is about to have the keyspace
+        if self.withholds(&pending) {
+            return self.refuse(pending, Refusal::NotMember);
         }
         let token = self.token_next;
         self.token_next += 1;
@@ -373,6 +374,7 @@ impl HostAdapter<Role> for LogAdapter {
                     secondary.tick(member, cx);
                     self.advance_move(cx);
                 }
+                self.follow_settings();
                 self.resend_rpcs(cx);
                 self.advance_comparison(cx);
                 if self.member(cx).machine().is_untidy() && !cx.is_overloaded() {

@@ -1,6 +1,7 @@
 //! The adapter's part in a move of its keyspace to other nodes, if consensus orders the log or if the keyspace is on one node. The swami
 //! moves chains.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_control::swami::{self, Pass, State, Step};
@@ -51,6 +52,11 @@ struct MemberChange {
 }
 
 impl Moving {
+    /// The newest decisions of the cluster.
+    pub fn decisions(&self) -> Arc<State> {
+        Arc::clone(&self.reporter.directory().state)
+    }
+
     pub fn new(reporter: MoveReporter) -> Self {
         Self {
             reporter,

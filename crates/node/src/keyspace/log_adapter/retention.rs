@@ -32,6 +32,10 @@ impl Retention {
         Self { term, marks: VecDeque::new(), is_ordering: false }
     }
 
+    pub fn set_term(&mut self, term: Duration) {
+        self.term = term;
+    }
+
     /// The command that forgets ids was applied or refused.
     pub fn answered(&mut self) {
         self.is_ordering = false;

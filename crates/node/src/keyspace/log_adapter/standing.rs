@@ -6,12 +6,19 @@ use quorate_protocols::chain::Fault;
 use quorate_runtime::host::AdapterContext;
 
 use super::super::{Own, Status};
-use super::{LogAdapter, Member, Role, Standing};
+use super::{LogAdapter, Member, PendingRequest, Role, Standing, SystemAdapter};
 
 impl LogAdapter {
     /// Whether this node's data is lost, so that any answer from it would be wrong.
     pub(super) fn is_lost(&self) -> bool {
         matches!(self.fault, Some(Fault::LostOwn { .. }))
+    }
+
+    /// Whether the node refuses a request although its member might answer: another node is about to have the keyspace, or too few
+    /// founders have agreed on the cluster.
+    pub(super) fn withholds(&self, pending: &PendingRequest) -> bool {
+        let is_of_client = matches!(pending, PendingRequest::Propose(_) | PendingRequest::Read(_));
+        (is_of_client && self.hands_over()) || self.system.as_ref().is_some_and(SystemAdapter::awaits_founders)
     }
 
     /// The status of the loop.

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_control::cluster::SYSTEM_KEYSPACE;
@@ -40,6 +41,8 @@ pub struct Founding {
     pub nodes: BTreeMap<NodeId, Addresses>,
     /// The members of the chain, head first.
     pub chain: Vec<NodeId>,
+    /// True until a majority of these nodes has agreed on them. Meanwhile this node serves no request.
+    pub is_awaited: Arc<AtomicBool>,
 }
 
 impl Founding {
@@ -107,7 +110,13 @@ impl SystemAdapter {
         }
     }
 
-    fn published(&self) -> Arc<swami::State> {
+    /// Whether this node still waits for a majority of the founders.
+    pub fn awaits_founders(&self) -> bool {
+        self.founding.is_awaited.load(Ordering::Relaxed)
+    }
+
+    /// The newest decisions that the other loops of this node can read.
+    pub fn published(&self) -> Arc<swami::State> {
         Arc::clone(&self.directory.borrow().state)
     }
 
@@ -136,6 +145,9 @@ impl SystemAdapter {
         sender: oneshot::Sender<Result<Outcome<Answer>, Refusal>>,
         cx: &mut AdapterContext<'_, Role>,
     ) {
+        if self.awaits_founders() {
+            return drop(sender.send(Err(Refusal::NotMember)));
+        }
         // The other nodes do not listen to a removed node, and any of them can answer this request.
         let was_removed = |state: &swami::State| state.revision > 0 && !state.nodes.contains_key(&self.me);
         let published = self.published();

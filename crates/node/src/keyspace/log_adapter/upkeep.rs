@@ -18,11 +18,12 @@ impl LogAdapter {
             return;
         }
         let store = self.member(cx).machine();
+        let quota_bytes = self.decisions().quota_bytes(self.options.keyspace).unwrap_or(store.quota_bytes());
         let raised = || store.view().alarms().into_iter().find(|alarm| alarm.kind == AlarmKind::NoSpace);
-        let command = if store.is_over_quota() && raised().is_none() {
+        let command = if store.view().is_over_quota(quota_bytes) && raised().is_none() {
             Command::AlarmRaise(Alarm { member: self.options.me.0.into(), kind: AlarmKind::NoSpace })
         } else if self.secondary.is_some()
-            && store.is_well_below_quota()
+            && store.view().is_well_below_quota(quota_bytes)
             && let Some(alarm) = raised()
         {
             Command::AlarmLower(alarm)

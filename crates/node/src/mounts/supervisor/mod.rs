@@ -13,8 +13,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use quorate_control::swami::{self, Registered, State};
-use quorate_model::NodeId;
+use quorate_control::swami::{self, State};
 use quorate_runtime::net::Exchange;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -26,9 +25,6 @@ use crate::config::Config;
 use crate::keyspace::{Directory, Gauges, Keyspace, Message, Schedule};
 use crate::repair;
 
-/// What decides whether the file is written again: nodes, keyspaces and the feature level.
-type Written = (BTreeMap<NodeId, Registered>, BTreeMap<u32, swami::Keyspace>, u32);
-
 /// See the module.
 pub struct KeyspaceSupervisor {
     context: NodeContext,
@@ -37,8 +33,8 @@ pub struct KeyspaceSupervisor {
     leaving: BTreeMap<u32, JoinHandle<()>>,
     /// Whether the folders were searched for deleted keyspaces.
     has_searched: bool,
-    /// The nodes, the keyspaces and the feature level that the file has.
-    written: Option<Written>,
+    /// The decisions that the file has.
+    written: Option<State>,
     /// The revision of the last decisions. A node that restarts may first receive older ones.
     revision: u64,
     /// Keyspaces that this node is no member of, and has nothing of.
@@ -89,7 +85,7 @@ impl KeyspaceSupervisor {
         system: Keyspace,
     ) -> (Self, Mounts) {
         let (mounts, seen) = watch::channel(Arc::default());
-        let known = Arc::new(KnownCluster::of(directory.clone()));
+        let known = Arc::new(KnownCluster::of(directory.clone(), config.settings()));
         let seen = Mounts { table: seen, known: Arc::clone(&known) };
         let context =
             NodeContext { config: config.clone(), exchange, directory, system, mounts: Arc::new(mounts), known };
@@ -108,7 +104,7 @@ impl KeyspaceSupervisor {
         };
         let state = Arc::clone(&supervisor.context.directory.borrow().state);
         if state.revision > 0 {
-            supervisor.written = Some((state.nodes.clone(), state.keyspaces.clone(), state.level));
+            supervisor.written = Some(State::clone(&state));
             supervisor.follow(&state);
         } // else the node starts for the first time, and receives the decisions later
         (supervisor, seen)
@@ -162,12 +158,13 @@ impl KeyspaceSupervisor {
         let left: Vec<_> = self.running.keys().copied().filter(|number| !state.has_part(*number, me)).collect();
         let left = left.into_iter().filter(|number| !state.was_deleted(*number) && self.mark_left(*number));
         let left: Vec<_> = left.collect();
-        let is_written = |(nodes, keyspaces, level): &_| {
-            *nodes == state.nodes && *keyspaces == state.keyspaces && *level == state.level
+        let is_written = |written: &State| {
+            (&written.nodes, &written.keyspaces, written.level, &written.settings)
+                == (&state.nodes, &state.keyspaces, state.level, &state.settings)
         };
         if !self.written.as_ref().is_some_and(is_written) {
             match known_cluster::write(&self.context.config.data, state) {
-                Ok(()) => self.written = Some((state.nodes.clone(), state.keyspaces.clone(), state.level)),
+                Ok(()) => self.written = Some(State::clone(state)),
                 // The next decision repeats this.
                 Err(error) => tracing::warn!("cannot write {}: {error}", known_cluster::FILE),
             }

@@ -1,12 +1,22 @@
 //! `quorate status`: shows every endpoint, side by side.
 
+mod clusters;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use anyhow::bail;
+use quorate_http::v1::{CHAINS_PATH, ChainList, SETTINGS_PATH};
+use quorate_node::settings::Overview;
 use serde::Serialize;
 
-use super::{START, Target, emit, places, refusal};
+use super::{START, Target, emit, places, refusal, settings};
 use crate::cli::{Output, say};
 use pb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb as pb;
+
+/// How long a node that has told its status may take to say what it knows of its cluster.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
 struct Row {
@@ -18,6 +28,9 @@ struct Row {
     error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<pb::StatusResponse>,
+    /// What an operator should look at.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// Runs `quorate status`.
@@ -27,11 +40,13 @@ struct Row {
 pub async fn status(target: &Target) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     for endpoint in target.endpoints.iter() {
-        rows.push(match status_of(target, endpoint).await {
-            Ok((status, place)) => Row { endpoint: endpoint.clone(), place, error: None, status: Some(status) },
-            Err(error) => Row { endpoint: endpoint.clone(), place: None, error: Some(error), status: None },
-        });
+        let (status, place, error) = match status_of(target, endpoint).await {
+            Ok((status, place)) => (Some(status), place, None),
+            Err(error) => (None, None, Some(error)),
+        };
+        rows.push(Row { endpoint: endpoint.clone(), place, error, status, warnings: Vec::new() });
     }
+    add_warnings(target, &mut rows).await;
     if target.output == Output::Json {
         emit(&[serde_json::to_string(&rows)?.into()])?;
     } else {
@@ -39,11 +54,32 @@ pub async fn status(target: &Target) -> anyhow::Result<()> {
         for row in &rows {
             say_row(row)?;
         }
+        for warning in rows.iter().flat_map(|row| &row.warnings).collect::<BTreeSet<_>>() {
+            say!("warning: {warning}");
+        }
     }
     if rows.iter().all(|row| row.status.is_none()) {
         bail!("no node answers. {START}");
     }
     Ok(())
+}
+
+/// Asks the nodes that answered about their clusters.
+async fn add_warnings(target: &Target, rows: &mut [Row]) {
+    let target = Target { timeout: target.timeout.min(DETAILS_TIMEOUT), ..target.clone() };
+    let mut rows: Vec<_> = rows.iter_mut().filter(|row| row.status.is_some()).collect();
+    let endpoints: Vec<_> = rows.iter().map(|row| row.endpoint.clone()).collect();
+    let lists = target.http_each::<ChainList>(endpoints.clone(), CHAINS_PATH).await;
+    let claims = rows.iter().zip(&lists).filter_map(|(row, list)| {
+        let cluster_id = row.status.as_ref()?.header?.cluster_id;
+        Some(clusters::Claim { endpoint: &row.endpoint, cluster_id, list: list.as_ref() })
+    });
+    let warning = clusters::warning(&claims.collect::<Vec<_>>());
+    let overviews = target.http_each::<Overview>(endpoints, SETTINGS_PATH).await;
+    for (row, overview) in rows.iter_mut().zip(&overviews) {
+        row.warnings.extend(warning.clone());
+        row.warnings.extend(overview.iter().flat_map(|own| settings::warnings(own, overviews.iter().flatten())));
+    }
 }
 
 /// The status of a node and its place in the chain, or why they are unknown.

@@ -1,4 +1,4 @@
-//! The tasks of a node that serve the port for nodes: they keep its certificates current, and answer questions.
+//! The tasks of a node beside its gateways: they keep its certificates current, answer questions of other nodes, and follow its files.
 
 use std::path::PathBuf;
 
@@ -9,6 +9,7 @@ use quorate_node::membership::Membership;
 use quorate_node::node::Node;
 use quorate_node::peer_tls::PeerTls;
 use quorate_node::responder::Responder;
+use quorate_node::settings;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_local;
 
@@ -26,6 +27,9 @@ pub(super) fn start(args: &ServeArgs, node: &Node, tls: &PeerTls, membership: &M
         membership.clone(),
     ));
     spawn_local(tls.clone().run(node.config().clone(), node.keyspace(), node.directory(), membership.clone()));
+    spawn_local(settings::run(node.config().node_id(), node.config().settings(), node.keyspace(), node.directory()));
+    let directory = node.directory();
+    frontend.metrics.also(move |page| settings::put_metrics(&directory.borrow().state.clone(), page));
     let auth = frontend.auth.clone();
     let audit = move |admitted: Result<u32, &anyhow::Error>| auth.audit_ticket(admitted);
     let serves = async move |span: Span| {

@@ -127,6 +127,11 @@ pub(super) async fn join(target: &Target, args: JoinArgs) -> anyhow::Result<()> 
     say!(
         "If other nodes have [client_tls], [auth], [backup] or [workflows], add those sections first: they are not copied."
     );
+    if !welcome.has_settings {
+        say!(
+            "Below feature level 5, also copy [bounds], [keyspace] and `auto_compaction_*`: as the head, it follows its own file."
+        );
+    }
     say!("It takes the place of a member that fails or is removed; `quorate chain resize` lets it join at once.");
     Ok(())
 }

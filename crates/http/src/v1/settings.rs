@@ -1,0 +1,81 @@
+//! The settings that concern a keyspace or the cluster.
+//!
+//! | request | what it does |
+//! |---------|--------------|
+//! | `GET /v1/settings` | shows what is in force, and where the files of nodes differ |
+//! | `PUT /v1/settings/NAME` `{"value": "72h"}` | sets a value; with `?keyspace=K` for that keyspace |
+//! | `DELETE /v1/settings/NAME` | lets the files decide again |
+
+use std::time::Duration;
+
+use http::request::Parts;
+use quorate_control::settings::{Change, Key, LEVEL};
+use quorate_control::swami::Command;
+use quorate_frontend::Frontend;
+use quorate_node::config::settings::{parse_key, parse_value};
+use quorate_node::registration::current_state;
+use quorate_node::settings::Overview;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::admin;
+use super::error::Refused;
+use super::request::Query;
+
+/// The path of the settings.
+pub const PATH: &str = "/v1/settings";
+
+/// How long a read waits for a majority. Then the node answers with what it knows.
+const NEWEST_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a change waits for a cluster that was just founded or upgraded to reach the feature level.
+const LEVEL_WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// The new value of a setting.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewValue {
+    /// The value, written as in the configuration file.
+    pub value: String,
+}
+
+/// Answers with the settings, as JSON.
+pub(super) async fn show(frontend: &Frontend) -> Result<String, Refused> {
+    let state = match timeout(NEWEST_WAIT_MAX, current_state(&frontend.leases)).await {
+        Ok(Ok(state)) => *state,
+        _ => frontend.decided().await?.state,
+    };
+    let overview = Overview::of(&state, frontend.mounts.own_settings());
+    Ok(serde_json::to_string(&overview).expect("plain fields can be written"))
+}
+
+/// Sets a value.
+pub(super) async fn set(frontend: &Frontend, name: &str, head: &Parts, new: NewValue) -> Result<String, Refused> {
+    let key = key(name, head)?;
+    let value = parse_value(key.setting, &new.value).map_err(Refused::bad_request)?;
+    change(frontend, Change::Set(key, Some(value))).await
+}
+
+/// Takes back what was set.
+pub(super) async fn unset(frontend: &Frontend, name: &str, head: &Parts) -> Result<String, Refused> {
+    change(frontend, Change::Set(key(name, head)?, None)).await
+}
+
+fn key(name: &str, head: &Parts) -> Result<Key, Refused> {
+    let query = Query::of(head, &["keyspace"])?;
+    let keyspace = query.get("keyspace").map(|name| String::from_utf8_lossy(name).into_owned());
+    parse_key(name, keyspace).map_err(Refused::bad_request)
+}
+
+async fn change(frontend: &Frontend, change: Change) -> Result<String, Refused> {
+    // Below the level, the command must not enter the log: nodes of the previous release cannot read it.
+    let mut directory = frontend.mounts.directory();
+    let reached = timeout(LEVEL_WAIT_MAX, directory.wait_for(|directory| directory.state.level >= LEVEL));
+    if !reached.await.is_ok_and(|reached| reached.is_ok()) {
+        let why = format!(
+            "the cluster holds settings from feature level {LEVEL} on: upgrade all nodes, and take `feature_level_max` out of their files. \
+             Until then, change the files"
+        );
+        return Err(Refused(http::StatusCode::CONFLICT, why));
+    }
+    admin::execute(frontend, Command::Settings(change)).await
+}

@@ -1,0 +1,177 @@
+//! The keys of the file that concern a keyspace or the cluster: their names, their values as text, and which value is in force.
+//! [`quorate_control::settings`] says how the cluster decides on them.
+
+use std::time::Duration;
+
+use quorate_control::settings::{Key, Setting, Settings, Value, Values};
+use quorate_control::swami::{NAME_BYTES_MAX, PATIENCE_MAX};
+
+use super::{AutoCompaction, AutoCompactionMode, Bounds, Config, KeyspaceConfig, WorkflowsConfig};
+use crate::duration::milliseconds;
+
+/// All settings, with the names that they have in the file.
+pub const NAMES: [(Setting, &str); 7] = [
+    (Setting::Quota, "quota_bytes"),
+    (Setting::AutoCompaction, "auto_compaction_retention"),
+    (Setting::IdempotencyTtl, "idempotency_ttl_ms"),
+    (Setting::Compare, "compare_ms"),
+    (Setting::ReadRounds, "read_rounds"),
+    (Setting::FailoverMin, "failover_min_ms"),
+    (Setting::WorkflowRetention, "workflows.retention_ms"),
+];
+
+/// The longest time that the `_system` log can hold.
+const TIME_MAX: Duration = Duration::from_nanos(u64::MAX);
+
+impl Config {
+    /// The settings that this file names. A default counts as not named, since `quorate node join` writes all defaults out.
+    #[must_use]
+    pub fn settings(&self) -> Values {
+        let value = |setting| value_in(&self.bounds, &self.workflows, self.auto_compaction(None), setting);
+        let named = NAMES.iter().filter(|(setting, _)| value(*setting) != default(*setting));
+        let mut values: Values = named.map(|(setting, _)| (Key::of_cluster(*setting), value(*setting))).collect();
+        for (name, own) in &self.keyspaces {
+            if name.len() <= NAME_BYTES_MAX && *own != KeyspaceConfig::default() {
+                let key = Key { keyspace: Some(name.clone()), setting: Setting::AutoCompaction };
+                values.insert(key, retention(self.auto_compaction(Some(name))));
+            }
+        }
+        values
+    }
+}
+
+/// The value that is in force on a node whose file names `own`.
+#[must_use]
+pub fn in_force(settings: &Settings, key: &Key, own: &Values) -> Value {
+    settings.get(key, own).map_or_else(|| default(key.setting), |(value, _)| value)
+}
+
+fn default(setting: Setting) -> Value {
+    value_in(&Bounds::default(), &WorkflowsConfig::default(), AutoCompaction::Off, setting)
+}
+
+fn value_in(bounds: &Bounds, workflows: &WorkflowsConfig, rule: AutoCompaction, setting: Setting) -> Value {
+    match setting {
+        Setting::Quota => Value::Bytes(bounds.quota_bytes),
+        Setting::AutoCompaction => retention(rule),
+        Setting::IdempotencyTtl => time(bounds.idempotency_ttl_ms),
+        Setting::Compare => time(bounds.compare_ms),
+        Setting::ReadRounds => Value::Switch(bounds.read_rounds),
+        Setting::FailoverMin => time(bounds.failover_min_ms),
+        Setting::WorkflowRetention => time(workflows.retention_ms),
+    }
+}
+
+fn time(ms: u64) -> Value {
+    Value::Time(Duration::from_millis(ms).min(TIME_MAX))
+}
+
+impl AutoCompaction {
+    /// The rule that a value of [`Setting::AutoCompaction`] stands for.
+    #[must_use]
+    pub fn of(value: Value) -> Self {
+        match value {
+            Value::Revisions(count) => Self::Revision(count),
+            Value::Time(time) if !time.is_zero() => Self::Periodic(time),
+            _ => Self::Off,
+        }
+    }
+}
+
+fn retention(rule: AutoCompaction) -> Value {
+    match rule {
+        AutoCompaction::Off => Value::Time(Duration::ZERO),
+        AutoCompaction::Periodic(time) => Value::Time(time.min(TIME_MAX)),
+        AutoCompaction::Revision(count) => Value::Revisions(count),
+    }
+}
+
+/// The name of a setting.
+#[must_use]
+pub fn name(setting: Setting) -> &'static str {
+    NAMES.iter().find(|(its, _)| *its == setting).map_or("", |(_, name)| name)
+}
+
+/// The setting of this name, for a keyspace or for the cluster.
+///
+/// # Errors
+/// When there is no such setting, or it cannot differ between keyspaces.
+pub fn parse_key(name: &str, keyspace: Option<String>) -> Result<Key, String> {
+    let Some((setting, _)) = NAMES.into_iter().find(|(_, its)| *its == name) else {
+        return Err(format!("the cluster has no setting `{name}`, only {}", NAMES.map(|(_, name)| name).join(", ")));
+    };
+    if keyspace.is_some() && matches!(setting, Setting::FailoverMin | Setting::WorkflowRetention) {
+        return Err(format!("`{name}` holds for the whole cluster: leave the keyspace out"));
+    }
+    Ok(Key { keyspace, setting })
+}
+
+/// Parses a value as the file has it. A retention by revisions is written like `10000 revisions`.
+///
+/// # Errors
+/// When the text is no value of this setting.
+pub fn parse_value(setting: Setting, text: &str) -> Result<Value, String> {
+    let value = match setting {
+        Setting::Quota => Value::Bytes(text.parse().map_err(|_| format!("`{text}` is no number of bytes"))?),
+        Setting::ReadRounds => Value::Switch(text.parse().map_err(|_| format!("`{text}` is neither true nor false"))?),
+        Setting::AutoCompaction => {
+            let count = text.strip_suffix("revisions").map(str::trim_end);
+            let rule = KeyspaceConfig {
+                auto_compaction_mode: count.map(|_| AutoCompactionMode::Revision),
+                auto_compaction_retention: Some(count.unwrap_or(text).to_owned()),
+            };
+            retention(rule.auto_compaction(&KeyspaceConfig::default())?)
+        }
+        _ => time(milliseconds(text)?),
+    };
+    check(setting, value)?;
+    Ok(value)
+}
+
+/// Checks the range of a value, from a file or from a command.
+pub(super) fn check(setting: Setting, value: Value) -> Result<(), String> {
+    match (setting, value) {
+        (Setting::FailoverMin, Value::Time(time)) if time > PATIENCE_MAX => {
+            Err(format!("`failover_min_ms` must be at most {}", PATIENCE_MAX.as_millis()))
+        }
+        (Setting::IdempotencyTtl, Value::Time(Duration::ZERO)) => {
+            Err("`idempotency_ttl_ms` is 0: no operation could be sent again in time".into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A value as [`parse_value`] reads it.
+#[must_use]
+pub fn text(value: Value) -> String {
+    match value {
+        Value::Bytes(bytes) => bytes.to_string(),
+        Value::Revisions(count) => format!("{count} revisions"),
+        Value::Switch(is_on) => is_on.to_string(),
+        Value::Time(Duration::ZERO) => "0".to_owned(),
+        Value::Time(time) => {
+            let ms = time.as_millis();
+            let mut units = [("h", 3_600_000), ("m", 60_000), ("s", 1_000)].into_iter();
+            let (unit, unit_ms) = units.find(|(_, unit_ms)| ms.is_multiple_of(*unit_ms)).unwrap_or(("ms", 1));
+            format!("{}{unit}", ms / unit_ms)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_read_as_it_is_shown() {
+        for (setting, _) in NAMES {
+            assert_eq!(parse_value(setting, &text(default(setting))), Ok(default(setting)));
+            assert!(parse_value(setting, "-1").is_err() && parse_value(setting, "").is_err());
+        }
+        for (written, shown) in [("72", "72h"), ("1h30m", "90m"), ("10 revisions", "10 revisions"), ("0revisions", "0")]
+        {
+            assert_eq!(parse_value(Setting::AutoCompaction, written).map(text).as_deref(), Ok(shown));
+        }
+        assert!(parse_value(Setting::FailoverMin, "1h").is_err() && parse_value(Setting::IdempotencyTtl, "0").is_err());
+    }
+}

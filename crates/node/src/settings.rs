@@ -1,0 +1,146 @@
+//! Tells the cluster which settings this node's file names, and reports the nodes whose files differ from what is in force.
+//!
+//! A file differs when it names another value. A founder's file also differs when it lacks a value that other files have. The file of a
+//! node that joined need not repeat anything.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use quorate_control::settings::{Change, Key, LEVEL, Settings, Source, Values};
+use quorate_control::swami::{Command, State};
+use quorate_model::NodeId;
+use quorate_protocols::paxos::log::Request;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::config::settings::{NAMES, in_force, name, text};
+use crate::keyspace::{Directory, Keyspace};
+
+/// The least time between two looks at the decisions, and so between two reports of a node.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// The revision at which the founders were added.
+const FOUNDING_REVISION: u64 = 1;
+
+/// The settings, as one node knows them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Overview {
+    /// Whether the cluster holds the settings. Below feature level 5, each node follows its own file.
+    pub is_shared: bool,
+    /// The values for the cluster, and then those for single keyspaces.
+    pub settings: Vec<Row>,
+    /// Where files differ from these.
+    pub differences: Vec<Difference>,
+}
+
+/// A value that is in force.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Row {
+    /// The name of the setting.
+    pub name: String,
+    /// The keyspace; `None` for the cluster.
+    pub keyspace: Option<String>,
+    /// The value.
+    pub value: String,
+    /// Where it comes from: `command`, `files`, `own file` or `default`.
+    pub source: String,
+}
+
+/// A value in a node's file that is not in force.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Difference {
+    /// The node.
+    pub node: u32,
+    /// The name of the setting.
+    pub name: String,
+    /// The keyspace; `None` for the cluster.
+    pub keyspace: Option<String>,
+    /// What the file says.
+    pub file: String,
+    /// What is in force.
+    pub cluster: String,
+}
+
+impl Overview {
+    /// The settings on a node whose file names `own`.
+    #[must_use]
+    pub fn of(state: &State, own: &Values) -> Self {
+        let settings = &state.settings;
+        let named = settings.commanded.keys().chain(settings.adopted.keys()).chain(own.keys()).cloned();
+        let keys: BTreeSet<_> = named.chain(NAMES.map(|(setting, _)| Key::of_cluster(setting))).collect();
+        let row = |key: Key| {
+            let source = match settings.get(&key, own) {
+                Some((_, Source::Command)) => "command",
+                Some((_, Source::Files)) => "files",
+                Some((_, Source::OwnFile)) => "own file",
+                None => "default",
+            };
+            let value = text(in_force(settings, &key, own));
+            Row { name: name(key.setting).to_owned(), keyspace: key.keyspace, value, source: source.to_owned() }
+        };
+        Self {
+            is_shared: state.level >= LEVEL,
+            settings: keys.into_iter().map(row).collect(),
+            differences: differences(state),
+        }
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { node, name, keyspace, file, cluster } = self;
+        let of = keyspace.as_ref().map(|keyspace| format!(" of keyspace {keyspace}")).unwrap_or_default();
+        write!(
+            f,
+            "the file of node {node} differs: `{name}`{of} is {file} there, and {cluster} in the cluster, which counts. Correct the file \
+             and restart the node, or use `quorate settings set`"
+        )
+    }
+}
+
+/// Reports the file of the node `me` until the cluster has it, and logs each new difference. Runs until the node stops.
+pub async fn run(me: NodeId, own: Values, system: Keyspace, mut directory: watch::Receiver<Directory>) {
+    let report = Change::Report(me, own);
+    let mut logged = Vec::new();
+    loop {
+        let state = directory.borrow_and_update().state.clone();
+        if state.settings_after(&report).is_ok_and(|next| next != *state.settings) {
+            let _ = system.system(Request::Command(Command::Settings(report.clone()))).await; // the next look shows the outcome
+        } else {
+            let found = differences(&state);
+            for difference in found.iter().filter(|difference| !logged.contains(*difference)) {
+                tracing::warn!("{difference}");
+            }
+            logged = found;
+            if directory.changed().await.is_err() {
+                return;
+            }
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// Adds the metric to the page for Prometheus.
+pub fn put_metrics(state: &State, page: &mut String) {
+    let (name, count) = ("quorate_settings_differences", differences(state).len());
+    let help = "Values in the files of the nodes that differ from those of the cluster.";
+    *page += &format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {count}\n");
+}
+
+fn differences(state: &State) -> Vec<Difference> {
+    let (settings, mut found) = (&state.settings, Vec::new());
+    for (node, file) in &settings.files {
+        let Some(registered) = state.nodes.get(node) else { continue };
+        let is_expected = |key: &&Key| {
+            registered.added == FOUNDING_REVISION && matches!(settings.get(key, file), Some((_, Source::Files)))
+        };
+        for key in file.keys().chain(settings.adopted.keys().filter(is_expected)).collect::<BTreeSet<_>>() {
+            let (alone, shared) = (in_force(&Settings::default(), key, file), in_force(settings, key, file));
+            if alone != shared {
+                let (name, keyspace) = (name(key.setting).to_owned(), key.keyspace.clone());
+                found.push(Difference { node: node.0, name, keyspace, file: text(alone), cluster: text(shared) });
+            }
+        }
+    }
+    found
+}
