@@ -26,6 +26,8 @@ mod paxos_costs;
 mod paxos_explore;
 mod paxos_scenarios;
 mod paxos_simulate;
+mod paxos_terms;
+mod paxos_timing;
 mod protocols;
 mod push_pull_costs;
 mod push_pull_explore;

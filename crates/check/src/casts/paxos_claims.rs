@@ -32,6 +32,12 @@ pub(super) fn claims<P: Seat>(cast: Cast<P>, shape: &Shape) -> Cast<P> {
     let (node_count, member_count) = (shape.node_count, shape.member_count);
     let waiting_len_max = shape.options.waiting_len_max;
     let mut cast = always(cast.answers(answers), node_count);
+    if shape.is_paced {
+        cast = cast.always("no two lead at once", move |view| {
+            let leads = |(pid, role): &(Pid, &P)| role.member().is_some_and(|it| view.now(*pid) < it.leads_until());
+            view.processes().filter(leads).count() <= 1
+        });
+    }
     if !shape.full.is_empty() {
         cast = cast.always("a member without room takes nothing", move |view| {
             let live = members(view, node_count).filter_map(|(live, _)| Some(live?.status()));

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_control::swami::{LEASE, PATIENCE_MAX};
+use quorate_model::level::LEVEL_MAX;
 use quorate_model::{NodeId, Pid, Process, Service};
 use quorate_protocols::operation;
 use quorate_protocols::paxos::log::{
@@ -44,6 +46,8 @@ pub struct Shape {
     pub options: NodeOptions,
     /// Whether members may lose their disks.
     pub losing: bool,
+    /// Whether the log runs as in production: it is observed, and its members and clients measure.
+    pub is_paced: bool,
     /// The members whose disk fills up and is freed again, and how often.
     pub full: Vec<(u32, usize)>,
     /// If machines have their own storage: how many checkpoints each node is told to write, starting with node 1.
@@ -65,6 +69,7 @@ impl Shape {
             people,
             options,
             losing: false,
+            is_paced: false,
             full: Vec::new(),
             stores: Vec::new(),
             retry_after_max: Duration::ZERO,
@@ -117,7 +122,18 @@ impl Shape {
         self.options.lease = Some(lease);
         self
     }
+
+    /// The same, with the leases and timeouts of production, which follow what the members measure.
+    #[must_use]
+    pub fn paced(mut self) -> Self {
+        self.options.patience_max = Some(PATIENCE_MAX);
+        let lease = Lease { drift_per_million: SIMULATED_DRIFT_PER_MILLION, ..LEASE };
+        Self { is_paced: true, retry_after_max: ClientBounds::default().retry_after_max, ..self.leasing(lease) }
+    }
 }
+
+/// The number of the observers among the outsiders of a node.
+const OBSERVER: u32 = HOST + 2;
 
 /// A client uses fewer epochs than this on one disk.
 const EPOCHS_PER_DISK_MAX: u64 = 1_000_000;
@@ -253,7 +269,7 @@ pub fn with_storage(shape: &Shape) -> Cast<RoleWithStorage> {
         RoleWithStorage::Node(node) => {
             RoleWithStorage::Node(Box::new(WithStorage::new(member(&found, pid.node, node.after_crash(chance)))))
         }
-        RoleWithStorage::Client(_) => RoleWithStorage::Client(Client::new(client_bounds(&found))),
+        RoleWithStorage::Client(_) => RoleWithStorage::Client(client(&found)),
     })
 }
 
@@ -265,9 +281,12 @@ where
     let mut cast = Cast::new();
     for node in 1..=shape.node_count {
         cast = cast.process(Pid::consensus(node, 0), operation::Role::Node(Box::new(member(NodeId(node)))));
+        if shape.is_paced {
+            cast = cast.absent(Pid::outside(node, OBSERVER));
+        }
         let pid = Pid::client(node, 0);
         cast = if shape.people.iter().any(|(at, _)| *at == node) {
-            cast.process(pid, operation::Role::Client(Client::new(client_bounds(shape))))
+            cast.process(pid, operation::Role::Client(client(shape)))
         } else {
             cast.absent(pid)
         };
@@ -284,11 +303,12 @@ where
     cast
 }
 
-/// Derives a client's retry times from those of its member.
-fn client_bounds(shape: &Shape) -> ClientBounds {
+/// A client whose retry times derive from those of its member.
+fn client(shape: &Shape) -> Client<Lists> {
     let retry_after = shape.options.retry_after * 2;
     let retry_after_max = shape.retry_after_max.max(retry_after);
-    ClientBounds { retry_after, retry_after_max, ..ClientBounds::default() }
+    let client = Client::new(ClientBounds { retry_after, retry_after_max, ..ClientBounds::default() });
+    if shape.is_paced { client.measuring() } else { client }
 }
 
 /// A founding member, which has no votes to recall.
@@ -300,7 +320,11 @@ fn member(shape: &Shape, node: NodeId, machine: Lists) -> Node<Lists> {
 
 fn member_with_empty_disk(shape: &Shape, node: NodeId, machine: Lists) -> Node<Lists> {
     let members = Members::first((1..=shape.member_count).map(NodeId).collect()).expect("a shape has members");
-    (shape.alter)(Node::new(node, members, shape.options.clone(), machine))
+    let mut member = Node::new(node, members, shape.options.clone(), machine);
+    if shape.is_paced {
+        member = member.observed_by(Pid::outside(node.0, OBSERVER)).at_level(LEVEL_MAX);
+    }
+    (shape.alter)(member)
 }
 
 /// The state of a process after a disk loss. A client's epoch exceeds all its earlier ones.
@@ -308,7 +332,7 @@ fn after_loss(shape: &Shape, pid: Pid, nth: u64) -> LogRole {
     if pid.service == Service::Consensus {
         return Role::Node(Box::new(member_with_empty_disk(shape, pid.node, Lists::default()).with_nonce(nth)));
     }
-    let mut client = Client::new(client_bounds(shape));
+    let mut client = client(shape);
     client.replay(operation::EpochBegan(nth * EPOCHS_PER_DISK_MAX));
     Role::Client(client)
 }

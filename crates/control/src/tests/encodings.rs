@@ -181,6 +181,8 @@ fn messages_and_records_of_logs_that_are_decided_by_consensus() {
             Message::Fetch { index: 7, at: at.clone() },
             Message::Page { index: 7, at, page: page.clone(), next: log::Next::End(Box::new(beside)) },
             Message::Relay(page),
+            Message::Renew { ballot, round: 6, term: Duration::from_nanos(300) },
+            Message::Renewed { ballot, round: 6, term: Duration::from_nanos(300) },
         ],
         &[
             "01ac02020605011401",
@@ -202,6 +204,8 @@ fn messages_and_records_of_logs_that_are_decided_by_consensus() {
             "1207026174",
             "1307026174047061676502000201ac02ac0201ac02020102080109ac020205020607020601050700",
             "140470616765",
+            "15ac020106ac02",
+            "16ac020106ac02",
         ],
     );
     type Record = log::Record<System>;
@@ -209,6 +213,7 @@ fn messages_and_records_of_logs_that_are_decided_by_consensus() {
     assert_bytes(
         vec![
             Record::Epoch(300),
+            Record::Term(Duration::from_nanos(300)),
             Record::Promised(ballot),
             Record::Voted { ballot, first: 7, items: items.clone() },
             Record::Recalled { promised: ballot, votes: votes() },
@@ -217,6 +222,7 @@ fn messages_and_records_of_logs_that_are_decided_by_consensus() {
         ],
         &[
             "01ac02",
+            "07ac02",
             "02ac0201",
             "03ac020107030001ac0202060501140101ac02020605020201ac020103",
             "05ac02010204ac020101ac0202060501140105ac020100",

@@ -42,7 +42,7 @@ pub fn chain_processes(
     let configuration = Configuration::new(CONFIGURATION_PREFIX_LEN, members.to_vec());
     let options = NodeOptions { lease_term, silence_max: Some(SILENCE_MAX), ..NodeOptions::default() };
     let member = chain::Node::new(me, configuration, options, kv).observed_by(Pid::outside(me.0, keyspace));
-    let client = Client::new(ClientBounds::default());
+    let client = Client::new(ClientBounds::default()).measuring();
     vec![
         (Pid::chain(me.0, keyspace), Role::Chain(chain::Role::Node(Box::new(member)))),
         (Pid::client(me.0, keyspace), Role::Chain(chain::Role::Client(client))),
@@ -50,8 +50,8 @@ pub fn chain_processes(
 }
 
 /// The member, the client and the swami of the `_system` log. `remembers` is false for a node whose disk was lost: the member promises
-/// nothing until the other members have told it what it had promised. The swami removes no member that was silent for less than
-/// `failover_min`.
+/// nothing until the other members have told it what it had promised. The swami removes no member, and the member replaces no leader,
+/// that was silent for less than `failover_min`.
 ///
 /// # Errors
 /// When `members` cannot be the members of a log.
@@ -65,6 +65,7 @@ pub fn system_processes(
     let options = log::NodeOptions {
         patience: LEADER_PATIENCE,
         patience_max: Some(swami::PATIENCE_MAX),
+        patience_min: failover_min,
         lease: Some(swami::LEASE),
         ..log::NodeOptions::default()
     };
@@ -72,7 +73,7 @@ pub fn system_processes(
     let member = log::Node::new(me, members, options, System::default());
     let member = member.observed_by(pid(Pid::swami)).with_nonce(rand::random());
     let member = if remembers { member.begun_anew() } else { member };
-    let client = log::Client::new(log::ClientBounds::default());
+    let client = log::Client::new(log::ClientBounds::default()).measuring();
     let swami = Swami::new(pid(Pid::client), swami::LEASE).patient(swami::PATIENCE_MAX).waiting_at_least(failover_min);
     Ok(vec![
         (pid(Pid::consensus), Role::System(swami::Role::Log(Box::new(member)))),

@@ -3,13 +3,18 @@
 //! The number ensures that a command is applied once, however often the client retries. When a client dies, its open requests end: each was
 //! applied once or not at all, and no other process proposes it again. The queue of requests is bounded, and the client refuses further
 //! requests at once. The pause between retries grows while no answer comes.
+//!
+//! Where links or disks are slow, a retry would send every command several times. So a client that measures retries only what has waited
+//! for twice as long as answers usually take, or what its member may have dropped.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use core::fmt::Debug;
 use core::marker::PhantomData;
 use core::time::Duration;
 
-use quorate_model::{Context, Event, Machine, Pid, Process, Service};
+use quorate_model::time::Latency;
+use quorate_model::{Context, Event, Instant, Machine, Pid, Process, Service};
 
 use super::local::{Local, LocalMessage, Request};
 use super::members::check_members;
@@ -65,7 +70,18 @@ pub struct Client<M: Machine, O> {
     old_below: u64,
     /// The pause before the next retry.
     pause: Duration,
+    /// `None` if requests are retried whatever their age.
+    pace: Option<Box<Pace>>,
     ordered_by: PhantomData<O>,
+}
+
+/// How long answers take.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+struct Pace {
+    queries: Latency,
+    commands: Latency,
+    /// Requests below this number were asked before the member's last new configuration or leader.
+    moved_below: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -73,6 +89,8 @@ struct Waiting<C, Q> {
     user: Pid,
     token: u64,
     request: Request<C, Q>,
+    /// When the user asked, if the client measures.
+    asked: Option<Instant>,
 }
 
 /// The alarm of a client: it is time to ask again.
@@ -95,8 +113,15 @@ impl<M: Machine, O: OrderedBy> Client<M, O> {
             waiting: BTreeMap::new(),
             waiting_weight: 0,
             old_below: 0,
+            pace: None,
             ordered_by: PhantomData,
         }
+    }
+
+    /// Lets the client measure how long answers take, and retry no request that is still in time.
+    #[must_use]
+    pub fn measuring(self) -> Self {
+        Self { pace: Some(Box::default()), ..self }
     }
 
     /// How many requests wait for their answers.
@@ -124,7 +149,8 @@ impl<M: Machine, O: OrderedBy> Client<M, O> {
             self.set_alarm(cx);
         }
         self.waiting_weight += weight;
-        self.waiting.insert(number, Waiting { user, token, request });
+        let asked = self.pace.is_some().then_some(cx.now);
+        self.waiting.insert(number, Waiting { user, token, request, asked });
         self.tell_member(number, cx);
     }
 
@@ -145,7 +171,7 @@ impl<M: Machine, O: OrderedBy> Client<M, O> {
 
     /// An operation was applied. It has no answer if it changed the members, or if no node kept the answer.
     fn on_applied(&mut self, operation: OperationId, answer: Option<M::Answer>, cx: &mut Context<'_, Self>) {
-        let Some(Waiting { user, token, request }) = self.finish(operation, cx) else { return };
+        let Some(Waiting { user, token, request, .. }) = self.finish(operation, cx) else { return };
         let message = match (answer, request) {
             (Some(answer), _) => LocalMessage::Answered { token, answer },
             (None, Request::Command(_)) => LocalMessage::Executed { token },
@@ -167,6 +193,14 @@ impl<M: Machine, O: OrderedBy> Client<M, O> {
         let number = Some(operation.number).filter(|_| operation.epoch == self.epoch)?;
         let waiting = self.waiting.remove(&number)?;
         self.waiting_weight -= weight_of::<M>(&waiting.request);
+        if let (Some(pace), Some(asked)) = (&mut self.pace, waiting.asked) {
+            match waiting.request {
+                _ if number < pace.moved_below => {} // it has waited for the move
+                Request::Query(_) => pace.queries.note(cx.now - asked),
+                Request::Command(_) => pace.commands.note(cx.now - asked),
+                Request::Peek(_) | Request::Members(_) => {}
+            }
+        }
         let was_longer = self.pause > self.bounds.retry_after;
         self.pause = self.bounds.retry_after;
         if self.waiting.is_empty() {
@@ -180,6 +214,9 @@ impl<M: Machine, O: OrderedBy> Client<M, O> {
     fn ask_again(&mut self, cx: &mut Context<'_, Self>) {
         let mut weight = 0;
         for (number, waiting) in self.waiting.range(..self.old_below) {
+            if self.is_in_time(*number, waiting, cx.now) {
+                continue;
+            }
             let own_weight = weight_of::<M>(&waiting.request);
             weight += own_weight;
             if weight > self.bounds.again_weight_max && weight > own_weight {
@@ -192,10 +229,20 @@ impl<M: Machine, O: OrderedBy> Client<M, O> {
         self.set_alarm(cx);
     }
 
+    /// Whether the answer to a request may still be on its way.
+    fn is_in_time(&self, number: u64, waiting: &Waiting<M::Command, M::Query>, now: Instant) -> bool {
+        let (Some(pace), Some(asked)) = (&self.pace, waiting.asked) else { return false };
+        let latency = if matches!(waiting.request, Request::Query(_)) { &pace.queries } else { &pace.commands };
+        number >= pace.moved_below && now - asked < latency.overdue_after().min(self.bounds.retry_after_max * 2)
+    }
+
     /// Our own node has a new configuration. Other nodes may get it later, so the next retry comes soon.
     fn on_moved(&mut self, cx: &mut Context<'_, Self>) {
         if !self.waiting.is_empty() {
             self.old_below = self.next;
+            if let Some(pace) = &mut self.pace {
+                pace.moved_below = self.next;
+            }
             self.pause = self.bounds.retry_after / AFTER_MOVE;
             self.ask_again(cx);
         }

@@ -9,6 +9,7 @@
 //! | the host, outside | member            | Observe, Checkpoint, Sweep, NoSpace, SpaceAgain, Swamis    |
 //! | the host, outside | member            | Level                                                      |
 //! | member            | itself            | Synced                                                     |
+//! | the swami         | member            | StepAside                                                  |
 //! | member            | observer, outside | Observed, Leads                                            |
 
 use alloc::vec::Vec;
@@ -105,7 +106,7 @@ pub enum LocalMessage<C, Q, A> {
     },
     /// The operation is refused, because this node is not a member.
     Refused(OperationId),
-    /// The member has a new configuration and may have dropped requests. The client should retry them.
+    /// The member has a new configuration or a new leader, and may have dropped requests. The client should retry them.
     Moved,
 
     /// Answer this query whenever something was applied. `None` withdraws the query.
@@ -127,6 +128,9 @@ pub enum LocalMessage<C, Q, A> {
         /// When the member sent this.
         sent: Instant,
     },
+    /// This node is far slower than the others. The leader of a Paxos log hands over to another member. For some seconds, the member
+    /// campaigns only if nobody else leads.
+    StepAside,
     /// Something was applied.
     Observed {
         /// See [`Machine::mark`].

@@ -1,6 +1,6 @@
 //! The instance of a keyspace with a store that a log drives, whether one node, a chain or a majority orders the log.
 
-use quorate_control::swami::{LEASE, Replication};
+use quorate_control::swami::{LEASE, PATIENCE_MAX, Replication};
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::paxos::log;
 use quorate_runtime::host::{Entrance, Host};
@@ -99,13 +99,19 @@ impl KeyspaceInstance {
     fn consensus_processes(&self, me: NodeId, log_start: LogStart, kv: Kv) -> anyhow::Result<Vec<(Pid, Role)>> {
         let folder = self.context.folder(self.number).join("log");
         let members = log::Members::first(first_voters(&folder, self.nodes())?)?;
-        let read_rounds = self.context.config.bounds.read_rounds;
-        let options = log::NodeOptions { lease: Some(LEASE), read_rounds, ..log::NodeOptions::default() };
+        let bounds = &self.context.config.bounds;
+        let options = log::NodeOptions {
+            lease: Some(LEASE),
+            patience_max: Some(PATIENCE_MAX),
+            patience_min: bounds.failover_min(),
+            read_rounds: bounds.read_rounds,
+            ..log::NodeOptions::default()
+        };
         let outside = Pid::outside(me.0, self.number);
         let member = log::Node::new(me, members, options, kv).observed_by(outside).shown_to(outside);
         let member = member.with_nonce(rand::random());
         let member = if log_start.is_after_loss { member } else { member.begun_anew() };
-        let client = log::Client::new(log::ClientBounds::default());
+        let client = log::Client::new(log::ClientBounds::default()).measuring();
         Ok(vec![
             (Pid::consensus(me.0, self.number), Role::Consensus(log::Role::Node(Box::new(member)))),
             (Pid::client(me.0, self.number), Role::Consensus(log::Role::Client(client))),

@@ -4,11 +4,9 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use quorate_model::time::Staleness;
 use quorate_model::{Instant, NodeId, Pid};
 
 use super::super::ballot::Ballot;
-use super::lease::Lease;
 use super::message::{Order, Vote};
 use crate::operation::{Entry, OperationId};
 
@@ -87,17 +85,14 @@ pub(super) struct Leading<C> {
     pub peers: BTreeMap<NodeId, Peer>,
     pub proposals: Proposals<C>,
     pub round: Round,
-    /// The newest proof that we lead.
-    pub proof: Option<Staleness>,
+    /// When our lease ends, once a round has succeeded.
+    pub leased_until: Option<Instant>,
 }
 
 impl<C> Leading<C> {
     /// What is left of the time in which nobody else can lead.
-    pub fn lease_left(&self, lease: Option<Lease>, now: Instant) -> Duration {
-        match (lease, &self.proof) {
-            (Some(lease), Some(proof)) => proof.remaining(lease.term, now),
-            _ => Duration::ZERO,
-        }
+    pub fn lease_left(&self, now: Instant) -> Duration {
+        self.leased_until.map_or(Duration::ZERO, |until| until - now)
     }
 }
 
@@ -166,6 +161,11 @@ impl<C> Proposals<C> {
         self.queue.pop_front().map(|(_, entry)| entry)
     }
 
+    /// Whether the first entry changes the members.
+    pub fn is_change_next(&self) -> bool {
+        matches!(self.queue.front(), Some((_, Entry { command: Order::Members(_), .. })))
+    }
+
     /// How many wait to be ordered.
     pub fn waiting_len(&self) -> usize {
         self.queue.len()
@@ -187,7 +187,10 @@ pub(super) struct Round {
     pub asked: Instant,
     /// The read index: the slot that must be applied before the reads of this round are answered.
     pub index: u64,
-    pub confirmed: BTreeSet<NodeId>,
+    /// The term of the lease that it asks for.
+    pub term: Duration,
+    /// The members that have confirmed it, each with the term that it granted.
+    pub confirmed: BTreeMap<NodeId, Duration>,
     /// The `ReadIndex` requests that wait for this round: sender and id.
     pub askers: Vec<(Pid, OperationId)>,
     /// The requests that arrived later, and wait for the next round.

@@ -6,6 +6,8 @@
 //! request. A member counts from the arrival of the request, and adds the possible drift. Thus the leader's lease ends before the member's
 //! grant does. A member that restarts has forgotten its grant, and waits for the length of a whole one.
 //!
+//! This file has the fixed term. On slow links, a leader asks for a longer one (`node/term`).
+//!
 //! Source: Gray and Cheriton, "Leases", SOSP 1989; Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 6.4.1 (for reads).
 
 use core::time::Duration;

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
+use core::time::Duration;
 
 use bytes::Bytes;
 use quorate_model::Machine;
@@ -253,6 +254,24 @@ pub enum PeerMessage<M: Machine> {
         /// Which round.
         round: u64,
     },
+    /// Leader to members: as `Confirm`, for a lease that is longer than the fixed term. From feature level 5 on.
+    Renew {
+        /// The leader's ballot.
+        ballot: Ballot,
+        /// The number of the round in this ballot.
+        round: u64,
+        /// The term that the leader wants.
+        term: Duration,
+    },
+    /// Member to leader: as `Confirmed`, with a lease that is longer than the fixed term. It only ever answers `Renew`.
+    Renewed {
+        /// The leader's ballot.
+        ballot: Ballot,
+        /// Which round.
+        round: u64,
+        /// The term that I granted.
+        term: Duration,
+    },
     /// Member to leader: up to where must I have applied the log to answer reads that came before this?
     ReadIndex {
         /// The id of one of the reads. It identifies the request.
@@ -310,6 +329,8 @@ pub enum Record<M: Machine> {
     },
     /// The state after a prefix of the log.
     Base(Box<Base<M::Answer, M::Snapshot>>),
+    /// The member grants leases up to this term, and waits as long after a restart. From feature level 5 on.
+    Term(Duration),
 }
 
 impl<M: Machine> From<PeerMessage<M>> for Message<M> {

@@ -1,21 +1,27 @@
 //! A member of the log. The table at the top of [`super`] says what it does. This file has its state, and passes each event to its handler:
 //! `vote` (acceptor), `campaign` (candidate), `lead` (leader), `apply` (chosen slots), `answer` (reads), `observe` (the observer of the
-//! lead), `recall` (a lost disk), `backpressure` (a full disk) and `copy` (snapshots).
+//! lead), `recall` (a lost disk), `backpressure` (a full disk), `copy` (snapshots), `pace` (measurements), `term` (the length of leases)
+//! and `handover` (a slow leader).
 
 mod answer;
 mod apply;
 mod backpressure;
 mod campaign;
 mod copy;
+mod handover;
 mod invariants;
 mod lead;
 mod mutant;
 mod observe;
+mod options;
+mod pace;
 mod recall;
 mod salvage;
 mod status;
+mod term;
 mod vote;
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
@@ -24,7 +30,7 @@ use quorate_model::{Context, Event, Machine, NodeId, Pid, Process, Service, Wire
 use super::super::ballot::Ballot;
 use super::acceptor::Acceptor;
 use super::leader::Phase;
-use super::lease::{Grant, Lease};
+use super::lease::Grant;
 use super::members::Members;
 use super::message::{Base, Item, Message, Order, Outcome, PeerMessage, Record, Timer};
 use super::replica::Replica;
@@ -32,64 +38,17 @@ use crate::operation::{AnswerCache, Entry, Local, LocalMessage, OperationId, Rea
 use copy::{Copying, SnapshotOut};
 pub use mutant::Mutant;
 use observe::Observer;
+pub use options::NodeOptions;
+use pace::Pace;
 use recall::Recall;
 pub use status::NodeStatus;
+use term::Terms;
 
 /// How often the time until the next attempt to lead doubles.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// The settings of a member.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct NodeOptions {
-    /// Approximate bytes of the items of one message and one record.
-    pub batch_weight_max: usize,
-    /// How many batches may be ordered and not chosen, and how many may be in flight to one member. What comes meanwhile gathers into the
-    /// next batch.
-    pub window_len_max: usize,
-    /// How many commands may wait to be ordered.
-    pub waiting_len_max: usize,
-    /// Their approximate size in bytes. A single one may weigh more.
-    pub waiting_weight_max: usize,
-    /// Approximate bytes of the applied items that are kept for lagging members. A member that lags further gets a snapshot.
-    pub kept_weight_max: usize,
-    /// The same bound while a node copies a snapshot, since it needs the slots that are chosen meanwhile. Beyond the bound the copy starts
-    /// over, so this must cover the writes of the time that a copy takes.
-    pub copied_weight_max: usize,
-    /// Approximate bytes of chosen items in one `Promise` or `Recalled`. A node that lacks more does not get that answer. Together with a
-    /// full window of votes, this must fit a frame.
-    pub told_weight_max: usize,
-    /// How long to wait before repeating an unanswered message: at least this, at most twice this.
-    pub retry_after: Duration,
-    /// How long to wait for the leader's answer before trying to lead: at least this, at most twice this, and doubled after each failed
-    /// attempt. In an observed log the first attempt comes sooner (`node/observe`).
-    pub patience: Duration,
-    /// In an observed log, members wait longer for a leader that was slow recently ([`quorate_model::time::Punctuality`]), up to this
-    /// bound. With `None` they always use `patience`.
-    pub patience_max: Option<Duration>,
-    /// The lease under which the leader answers reads alone. With `None`, each read costs a round of `Confirm`.
-    pub lease: Option<Lease>,
-    /// Whether each read costs that round even with a lease: then no read relies on clocks.
-    pub read_rounds: bool,
-}
-
-impl Default for NodeOptions {
-    fn default() -> Self {
-        Self {
-            batch_weight_max: 1 << 20,
-            window_len_max: 16,
-            waiting_len_max: 64 << 10,
-            waiting_weight_max: 32 << 20,
-            kept_weight_max: 16 << 20,
-            copied_weight_max: 256 << 20,
-            told_weight_max: 32 << 20,
-            retry_after: Duration::from_millis(50),
-            patience: Duration::from_millis(300),
-            patience_max: None,
-            lease: None,
-            read_rounds: false,
-        }
-    }
-}
+/// How many entries `Node::records` may have before `Term` records, which an idle log never applies, push out the oldest.
+const IDLE_RECORDS_LEN_MAX: usize = 1_024;
 
 /// What the alarm is set for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -133,6 +92,9 @@ pub struct Node<M: Machine> {
     end: (Ballot, u64),
     reads: Reads<M::Query, OperationId>,
     grant: Option<Grant>,
+    terms: Terms,
+    /// `None` if all times are fixed.
+    pace: Option<Box<Pace>>,
     recall: Recall<M::Command>,
     observer: Option<Observer>,
     /// The process to notify when entries were applied, and the query to answer then.
@@ -181,6 +143,8 @@ impl<M: Machine> Node<M> {
             end: (never, 0),
             reads: Reads::new(),
             grant: None,
+            terms: Terms::default(),
+            pace: None,
             recall: Recall::new(),
             observer: None,
             onlooker: None,
@@ -265,14 +229,26 @@ impl<M: Machine> Node<M> {
     /// How many of our newest records hold only votes in slots after `slot`. A message about the slots up to there, or about an earlier
     /// promise, does not depend on them.
     fn newer_than(&self, slot: u64) -> usize {
-        self.records.iter().rev().take_while(|first| **first > slot).count()
+        match &self.pace {
+            Some(pace) if slot == 0 => pace.loose_count, // it includes votes that are applied and not yet on our disk
+            _ => self.records.iter().rev().take_while(|first| **first > slot).count(),
+        }
     }
 
     fn append(&mut self, record: Record<M>, cx: &mut Context<'_, Self>) {
-        self.records.push_back(match &record {
-            Record::Voted { first, .. } => *first,
-            _ => 0,
-        });
+        let (first, is_loose) = match &record {
+            Record::Voted { ballot, first, .. } => (*first, *ballot <= self.acceptor.promised()),
+            Record::Term(_) => {
+                self.records.drain(..self.records.len().saturating_sub(IDLE_RECORDS_LEN_MAX));
+                (self.replica.applied + 1, true) // no message about applied slots depends on it
+            }
+            _ => (0, false),
+        };
+        self.records.push_back(first);
+        if let Some(pace) = &mut self.pace {
+            pace.loose_count = if is_loose { pace.loose_count + 1 } else { 0 };
+            pace.has_appended = true;
+        }
         cx.append(self, record);
     }
 
@@ -290,6 +266,7 @@ impl<M: Machine> Node<M> {
 
     fn start(&mut self, cx: &mut Context<'_, Self>) {
         assert!(self.lacks().is_none(), "the store holds less than the log forgot");
+        self.terms.synced = self.terms.recorded;
         self.observe_start();
         self.notify_onlooker(cx);
         self.record_if_new(cx);
@@ -297,11 +274,7 @@ impl<M: Machine> Node<M> {
         if is_fresh && self.may_decide() {
             return; // a new log waits for its first request
         }
-        if let Some(lease) = self.options.lease
-            && !self.breaks(Mutant::ForgetsGrant)
-        {
-            self.grant = Some(Grant { holder: None, until: cx.now + lease.bound() });
-        }
+        self.honour_forgotten_grant(cx.now);
         if self.breaks(Mutant::SkipsPhaseOne) && self.acceptor.promised().node == self.me {
             return self.lead_at_once(cx);
         }
@@ -336,7 +309,7 @@ impl<M: Machine> Node<M> {
         let doublings = if self.is_member() { self.attempts.min(DOUBLINGS_MAX) } else { 0 };
         match waiting {
             None => cx.stop(Timer::Retry),
-            Some(Waiting::Leader) => cx.set(Timer::Retry, self.wait_for_leader(doublings, cx.now)),
+            Some(Waiting::Leader) => self.await_leader(doublings, cx),
             Some(Waiting::Promises) => cx.set(Timer::Retry, self.wait_for_promises()),
             Some(Waiting::Members) => cx.set(Timer::Retry, self.options.retry_after..self.options.retry_after * 2),
         }
@@ -344,7 +317,9 @@ impl<M: Machine> Node<M> {
     }
 
     fn on_retry(&mut self, cx: &mut Context<'_, Self>) {
+        let has_stood_still = self.end_wait(cx.now);
         match &self.phase {
+            Phase::Following if has_stood_still => {} // the leader's messages may be waiting for us
             Phase::Following if self.is_copied_to() => {} // the copy makes progress, so we need no leader yet
             Phase::Following if self.is_member() => self.campaign(cx),
             Phase::Following => {
@@ -378,8 +353,12 @@ impl<M: Machine> Node<M> {
             PeerMessage::Offer { index } => self.on_offer(from, index, cx),
             PeerMessage::Fetch { index, at } => self.on_fetch(from, index, at, cx),
             PeerMessage::Page { index, at, page, next } => self.on_page(from, index, &at, page, next, cx),
-            PeerMessage::Confirm { ballot, round } => self.on_confirm(from, ballot, round, cx),
-            PeerMessage::Confirmed { ballot, round } => self.on_confirmed(from.node, ballot, round, cx),
+            PeerMessage::Confirm { ballot, round } => self.on_confirm(from, ballot, round, self.fixed_term(), cx),
+            PeerMessage::Renew { ballot, round, term } => self.on_confirm(from, ballot, round, term, cx),
+            PeerMessage::Renewed { ballot, round, term } => self.on_confirmed(from.node, ballot, round, term, cx),
+            PeerMessage::Confirmed { ballot, round } => {
+                self.on_confirmed(from.node, ballot, round, self.fixed_term(), cx)
+            }
             PeerMessage::ReadIndex { operation } => self.on_read_index(from, operation, cx),
             PeerMessage::ReadIndexReply { operation, index } => self.on_read_index_reply(operation, index, cx),
             PeerMessage::Nudge { applied } => self.on_nudge(from, applied, cx),
@@ -398,6 +377,9 @@ impl<M: Machine> Node<M> {
             LocalMessage::Sweep => self.replica.machine.sweep(),
             LocalMessage::NoSpace => self.on_no_space(cx),
             LocalMessage::SpaceAgain => self.on_space_again(cx),
+            LocalMessage::Level(level) => self.on_level(level),
+            LocalMessage::Synced { sent } => self.on_synced(sent, cx),
+            LocalMessage::StepAside => self.step_aside(cx),
             LocalMessage::Observe(query) => {
                 if let Some((_, wanted)) = &mut self.onlooker {
                     *wanted = query;
@@ -440,6 +422,7 @@ impl<M: Machine> Process for Node<M> {
             Event::Alarm(Timer::Fetch) => self.continue_copy(cx),
         }
         self.update_observer(cx);
+        self.update_pace(cx);
         self.update_alarm(cx);
         self.assert_invariants(before, cx.now);
     }
@@ -461,6 +444,7 @@ impl<M: Machine> Process for Node<M> {
                 self.acceptor.forget(self.replica.applied.max(index));
                 self.kept_weight = 0;
             }
+            Record::Term(term) => self.terms.recorded = term,
             Record::Epoch(_) => {} // written by the client
         }
     }
@@ -481,6 +465,7 @@ impl<M: Machine> Process for Node<M> {
             Some(Record::Voted { ballot: vote.ballot, first, items })
         });
         let recalled = self.acceptor.remembers().then(Self::nothing_to_recall);
-        [Record::Base(alloc::boxed::Box::new(base))].into_iter().chain(recalled).chain(votes)
+        let term = Some(self.terms.recorded).filter(|term| *term > Duration::ZERO).map(Record::Term);
+        [Record::Base(Box::new(base))].into_iter().chain(term).chain(recalled).chain(votes)
     }
 }

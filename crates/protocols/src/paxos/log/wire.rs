@@ -89,11 +89,13 @@ impl<M: Machine<Command: Wire>> Wire for PeerMessage<M> {
         18 => Fetch { index: decode_count, at },
         19 => Page { index: decode_count, at, page, next },
         20 => Relay(bytes),
+        21 => Renew { ballot, round: decode_count, term },
+        22 => Renewed { ballot, round: decode_count, term },
     }
 
     /// The messages that renew a leader's lease must not queue behind entries.
     fn is_urgent(&self) -> bool {
-        matches!(self, Self::Confirm { .. } | Self::Confirmed { .. })
+        matches!(self, Self::Confirm { .. } | Self::Confirmed { .. } | Self::Renew { .. } | Self::Renewed { .. })
     }
 }
 
@@ -105,5 +107,6 @@ impl<M: Machine<Command: Wire, Snapshot: Wire>> Wire for Record<M> {
         3 => Voted { ballot, first: decode_slot, items },
         5 => Recalled { promised, votes },
         6 => Base(base),
+        7 => Term(term),
     }
 }

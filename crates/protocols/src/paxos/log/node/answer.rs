@@ -6,11 +6,11 @@
 //! have chosen, and they end at its read barrier. If it found a change of members there, it answers only after it has repeated phase 1 with
 //! the new members.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
+use core::time::Duration;
 
-use quorate_model::time::Staleness;
 use quorate_model::{Context, Machine, NodeId, Pid};
 
 use super::super::super::ballot::Ballot;
@@ -58,7 +58,7 @@ impl<M: Machine> Node<M> {
         }
         let Phase::Leading(leading) = &mut self.phase else { return };
         let index = leading.read_barrier.max(self.replica.applied);
-        let left = leading.lease_left(self.options.lease, cx.now);
+        let left = leading.lease_left(cx.now);
         let round = &mut leading.round;
         let has_lease = !left.is_zero() && !self.options.read_rounds;
         let is_sure = has_lease || self.mutant == Some(Mutant::ReadsUnconfirmed);
@@ -80,12 +80,13 @@ impl<M: Machine> Node<M> {
 
     /// Whether a quorum is bound to let nobody else lead.
     pub(super) fn leads_by_lease(&self, cx: &Context<'_, Self>) -> bool {
-        matches!(&self.phase, Phase::Leading(leading) if !leading.lease_left(self.options.lease, cx.now).is_zero())
+        matches!(&self.phase, Phase::Leading(leading) if !leading.lease_left(cx.now).is_zero())
     }
 
     /// Begins a round for all waiting requests. It replaces an open round, since a later round serves its requests too.
     pub(super) fn open_round(&mut self, cx: &mut Context<'_, Self>) {
-        self.grant_lease(self.me, cx);
+        let term = self.wanted_term();
+        let own = self.grant_lease(self.me, term, cx);
         let applied = self.replica.applied;
         let Phase::Leading(leading) = &mut self.phase else { return };
         let mut askers = mem::take(&mut leading.round.askers);
@@ -95,7 +96,8 @@ impl<M: Machine> Node<M> {
             is_open: true,
             asked: cx.now,
             index: leading.read_barrier.max(applied),
-            confirmed: BTreeSet::from([self.me]),
+            term,
+            confirmed: BTreeMap::from([(self.me, own)]),
             askers,
             waiting: Vec::new(),
         };
@@ -103,22 +105,39 @@ impl<M: Machine> Node<M> {
         self.close_round(cx);
     }
 
-    /// Sends `Confirm` to the members that have not confirmed this round.
+    /// Sends `Confirm` to the members that have not confirmed this round. Where a round may be long, the others get it as a heartbeat.
     pub(super) fn confirm_again(&mut self, cx: &mut Context<'_, Self>) {
         let Phase::Leading(leading) = &self.phase else { return };
         let round = &leading.round;
-        let silent = |node: &&NodeId| round.is_open && !round.confirmed.contains(node);
-        for &node in self.replica.members.nodes().iter().filter(silent) {
-            let message = PeerMessage::Confirm { ballot: leading.ballot, round: round.number };
+        let is_due = |node: &&NodeId| !round.confirmed.contains_key(node) || (self.pace.is_some() && **node != self.me);
+        for &node in self.replica.members.nodes().iter().filter(|_| round.is_open).filter(is_due) {
+            let message = if round.term > self.fixed_term() {
+                PeerMessage::Renew { ballot: leading.ballot, round: round.number, term: round.term }
+            } else {
+                PeerMessage::Confirm { ballot: leading.ballot, round: round.number }
+            };
             cx.send_without(self.newer_than(0), Self::member(node, cx), message.into());
         }
     }
 
-    /// A member says that we still lead.
-    pub(super) fn on_confirmed(&mut self, node: NodeId, ballot: Ballot, number: u64, cx: &mut Context<'_, Self>) {
+    /// A member says that we still lead, and that it has granted a lease of `term`.
+    pub(super) fn on_confirmed(
+        &mut self,
+        node: NodeId,
+        ballot: Ballot,
+        number: u64,
+        term: Duration,
+        cx: &mut Context<'_, Self>,
+    ) {
         let Phase::Leading(leading) = &mut self.phase else { return };
-        if leading.ballot == ballot && leading.round.number == number {
-            leading.round.confirmed.insert(node);
+        if leading.ballot != ballot {
+            return;
+        }
+        if let Some(follower) = self.pace.as_mut().and_then(|pace| pace.followers.get_mut(&node)) {
+            follower.confirmed_at = Some(cx.now);
+        }
+        if leading.round.number == number {
+            leading.round.confirmed.insert(node, term);
             self.close_round(cx);
         }
     }
@@ -126,21 +145,30 @@ impl<M: Machine> Node<M> {
     fn close_round(&mut self, cx: &mut Context<'_, Self>) {
         let quorum = self.quorum();
         let counts_from_grant = self.breaks(Mutant::CountsLeaseFromGrant);
+        let counts_on_wanted = self.breaks(Mutant::CountsOnWantedTerm);
         let members = self.replica.members.nodes();
         let Phase::Leading(leading) = &mut self.phase else { return };
         let round = &mut leading.round;
-        let confirmed = members.iter().filter(|node| round.confirmed.contains(node)).count();
-        if !round.is_open || confirmed < quorum {
+        let granted = || members.iter().filter_map(|node| round.confirmed.get(node).copied());
+        if !round.is_open || granted().count() < quorum {
             return;
         }
+        // Step 1 of `term`.
+        let term = if counts_on_wanted { round.term } else { granted().fold(round.term, Duration::min) };
         round.is_open = false;
-        let asked = if counts_from_grant { cx.now } else { round.asked };
-        leading.proof.get_or_insert(Staleness::proven(asked)).renew(asked);
-        self.tell_leads(asked, cx);
+        let took = cx.now - round.asked;
+        let until = if counts_from_grant { cx.now + term } else { round.asked + term };
+        leading.leased_until = leading.leased_until.max(Some(until));
+        if let Some(pace) = &mut self.pace {
+            pace.rounds.note(took);
+            pace.given_up_count = 0;
+        }
+        self.tell_leads(until, cx);
+        let is_next_due = self.pace.is_some() && took > self.fixed_term() / 3;
         let Phase::Leading(leading) = &mut self.phase else { return };
         let round = &mut leading.round;
         let (index, askers) = (round.index, mem::take(&mut round.askers));
-        if !round.waiting.is_empty() {
+        if !round.waiting.is_empty() || is_next_due {
             self.open_round(cx);
         }
         for (asker, request) in askers {

@@ -78,8 +78,9 @@ impl<M: Machine> Node<M> {
     /// Campaigns at once, unless we have tried since we last heard from a leader. Then we wait for the alarm, or two candidates under load
     /// would refuse each other for ever.
     pub(super) fn campaign_if_fresh(&mut self, cx: &mut Context<'_, Self>) {
-        if self.attempts == 0 {
+        if self.attempts == 0 && !self.stands_aside(cx.now) {
             self.campaign(cx);
+            self.campaign_after_grant(cx);
         } else {
             self.behind = true;
         }
@@ -92,6 +93,11 @@ impl<M: Machine> Node<M> {
             return;
         }
         self.attempts = self.attempts.saturating_add(1);
+        if let Some(pace) = &mut self.pace
+            && pace.candidate.take().is_some()
+        {
+            pace.given_up_count = pace.given_up_count.saturating_add(1);
+        }
         (self.asked, self.behind) = (false, false); // clients retry their open requests
         let ballot = self.highest().next_of(self.me);
         let proposals = match mem::replace(&mut self.phase, Phase::Following) {
@@ -131,6 +137,9 @@ impl<M: Machine> Node<M> {
         round_count: u64,
         cx: &mut Context<'_, Self>,
     ) {
+        if let Some(pace) = &mut self.pace {
+            pace.loose_count = 0; // a change of members counts only when our vote for it is on disk
+        }
         let applied = self.replica.applied;
         let recovered = self.acceptor.after(applied).map(|(slot, vote)| (slot, vote.clone())).collect();
         let promises = BTreeMap::from([(self.me, applied)]);
@@ -138,12 +147,13 @@ impl<M: Machine> Node<M> {
         self.ask_for_promises(cx);
     }
 
-    /// Sends `Prepare` to the members that have not promised. After a change of members, the promises that we have may already be a quorum.
+    /// Sends `Prepare` to the members that have not promised, and to the others as a heartbeat (`pace`). After a change of members, the
+    /// promises that we have may already be a quorum.
     pub(super) fn ask_for_promises(&mut self, cx: &mut Context<'_, Self>) {
         let Phase::Preparing(preparing) = &self.phase else { return };
         let message = PeerMessage::Prepare { ballot: preparing.ballot, applied: self.replica.applied };
         for &node in self.replica.members.nodes().iter().filter(|_| self.is_member()) {
-            if !preparing.promises.contains_key(&node) {
+            if !preparing.promises.contains_key(&node) || (self.pace.is_some() && node != self.me) {
                 cx.send(Self::member(node, cx), message.clone().into());
             }
         }
@@ -185,6 +195,9 @@ impl<M: Machine> Node<M> {
         let Phase::Preparing(preparing) = &self.phase else { return };
         if self.awaits_copy() {
             return; // asked again when it is durable
+        }
+        if !self.may_change_members(cx.now) && preparing.recovered.values().any(|vote| vote.item.changes_members()) {
+            return; // step 5 of `term`; tried again at the alarm
         }
         let members = self.replica.members.nodes();
         let promised = members.iter().filter(|node| preparing.promises.contains_key(node)).count();

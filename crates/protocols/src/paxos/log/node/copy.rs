@@ -121,6 +121,9 @@ impl<M: Machine> Node<M> {
         let lacks = index > self.replica.applied && !matches!(self.phase, Phase::Leading(_));
         if lacks && !takes && self.has_space() && !self.cannot_copy {
             self.copying = Some(Copying { from, snapshot_in: None, silent_count: 0 });
+            if let Some(pace) = &mut self.pace {
+                pace.page_asked = None;
+            }
             self.fetch(cx);
         }
     }
@@ -136,14 +139,21 @@ impl<M: Machine> Node<M> {
     }
 
     /// Asks for the next page, unless our storage is busy.
-    fn fetch(&self, cx: &mut Context<'_, Self>) {
+    fn fetch(&mut self, cx: &mut Context<'_, Self>) {
         let Some(copying) = &self.copying else { return };
-        cx.set(Timer::Fetch, self.options.retry_after..self.options.retry_after * 2);
+        let mut pause = self.options.retry_after;
         if !copying.is_whole() && !copying.is_busy() && self.has_space() {
+            if let Some(pace) = &self.pace {
+                pause = self.overdue_after(&pace.pages);
+            }
+            if let Some(pace) = &mut self.pace {
+                pace.page_asked.get_or_insert(cx.now);
+            }
             let at = copying.snapshot_in.as_ref().map_or_else(Bytes::new, |snapshot| snapshot.at().clone());
             let message = PeerMessage::Fetch { index: copying.index(), at };
             cx.send_without(self.newer_than(0), copying.from, message.into());
         }
+        cx.set(Timer::Fetch, pause..pause * 2);
     }
 
     /// The alarm rang: perhaps a page was lost, perhaps our storage has caught up.
@@ -204,6 +214,11 @@ impl<M: Machine> Node<M> {
         let is_next = |snapshot: &&mut SnapshotIn<M, _>| snapshot.at() == at && (snapshot.index() == index || mixes);
         let Some(snapshot) = copying.snapshot_in.as_mut().filter(is_next) else { return }; // a duplicate, or of another copy
         copying.silent_count = 0;
+        if let Some(pace) = &mut self.pace
+            && let Some(asked) = pace.page_asked.take()
+        {
+            pace.pages.note(cx.now - asked);
+        }
         if snapshot.paste(page, next, |meta| meta.sessions.node() == self.me).is_err() {
             // Fetching the pages again would not help.
             self.cannot_copy = true;

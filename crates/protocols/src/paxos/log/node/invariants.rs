@@ -42,7 +42,7 @@ impl<M: Machine> Node<M> {
         assert!(granted_until >= before.granted_until, "the member shortened a lease that it had granted");
         if let Phase::Leading(leading) = &self.phase {
             // The leader counts itself in the quorum of its lease, so it must be bound like the others.
-            let left = leading.lease_left(self.options.lease, now);
+            let left = leading.lease_left(now);
             let is_bound = self.grant.is_some_and(|grant| grant.holder == Some(self.me) && now + left <= grant.until);
             assert!(left.is_zero() || is_bound, "the leader's lease outlasts its own grant");
         }

@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use quorate_model::quorum::reached;
-use quorate_model::{Context, Machine, NodeId, Pid};
+use quorate_model::{Context, Instant, Machine, NodeId, Pid};
 
 use super::super::super::ballot::Ballot;
 use super::super::leader::{Leading, Peer, Phase, Preparing, Proposals, Round};
@@ -44,7 +44,7 @@ impl<M: Machine> Node<M> {
             peers: peers.collect(),
             proposals: preparing.proposals,
             round: Round { number: preparing.round_count, ..Round::default() },
-            proof: None,
+            leased_until: None,
         });
         if !items.is_empty() {
             self.propose_items(items.into(), cx);
@@ -85,7 +85,7 @@ impl<M: Machine> Node<M> {
             if leading.window.len() >= self.options.window_len_max || is_changing {
                 return;
             }
-            let batch = self.next_batch();
+            let batch = self.next_batch(cx.now);
             if batch.is_empty() {
                 return;
             }
@@ -94,13 +94,16 @@ impl<M: Machine> Node<M> {
     }
 
     /// The waiting commands that fit one message. A change of members ends the batch.
-    fn next_batch(&mut self) -> Vec<Item<M::Command>> {
+    fn next_batch(&mut self, now: Instant) -> Vec<Item<M::Command>> {
         let (mut weight, mut batch) = (0, Vec::new());
+        let may_change = self.may_change_members(now);
         let Phase::Leading(leading) = &mut self.phase else { return batch };
-        while let Some(entry) = leading.proposals.next_if(|next| {
-            weight += next;
-            weight <= self.options.batch_weight_max || batch.is_empty()
-        }) {
+        while (may_change || !leading.proposals.is_change_next())
+            && let Some(entry) = leading.proposals.next_if(|next| {
+                weight += next;
+                weight <= self.options.batch_weight_max || batch.is_empty()
+            })
+        {
             let item = Item::Entry(entry);
             let is_change = item.changes_members();
             batch.push(item);
@@ -310,11 +313,20 @@ impl<M: Machine> Node<M> {
     /// The alarm rang: asks the nodes that have not answered again.
     pub(super) fn probe(&mut self, cx: &mut Context<'_, Self>) {
         let applied = self.replica.applied;
-        let Phase::Leading(leading) = &mut self.phase else { return };
-        for peer in leading.peers.values_mut() {
+        for node in self.peers() {
+            let (is_in_time, without) = (self.is_in_time(node, cx.now), self.newer_than(applied));
+            let Phase::Leading(leading) = &mut self.phase else { return };
+            let Some(peer) = leading.peers.get_mut(&node) else { continue };
             // Do not resend to a member that is slow but makes progress.
-            if (peer.applied < applied || peer.held < leading.last) && !core::mem::take(&mut peer.moves) {
+            if (peer.applied >= applied && peer.held >= leading.last) || core::mem::take(&mut peer.moves) {
+                continue;
+            }
+            if !is_in_time {
                 peer.sent = None;
+            } else if peer.sent.is_some() && peer.held >= leading.last {
+                // Only its report is missing. New slots do not wait for that.
+                let message = PeerMessage::Chosen { ballot: leading.ballot, index: applied };
+                cx.send_without(without, Self::member(node, cx), message.into());
             }
         }
         self.probe_unknown(cx);

@@ -19,6 +19,20 @@ pub enum Mutant {
     CountsLeaseFromGrant,
     /// Promises at once after a restart, although it may have granted a lease before.
     ForgetsGrant,
+    /// Waits only for the fixed term after a restart or a lost disk, although it may have granted a longer one.
+    ForgetsTerm,
+    /// Grants a longer term before the record of it is on disk.
+    GrantsUnsyncedTerm,
+    /// Lets a short grant replace a long one that has not ended.
+    ShortensGrant,
+    /// Counts on the term that it asked for, whatever the members granted.
+    CountsOnWantedTerm,
+    /// Proposes a change of members while its lease outlasts the time for which new members wait.
+    ChangesUnderLongLease,
+    /// Asks for the fixed term, however long a round trip takes.
+    KeepsFixedTerm,
+    /// Goes on leading although its disk is far slower than the others'.
+    LeadsThoughSlow,
     /// Says that it leads although a change of members is in flight, which may be chosen.
     LeadsDuringChange,
     /// Says that it leads as soon as new members have confirmed it, whatever the former ones granted.

@@ -21,10 +21,13 @@
 //! **When a follower tries to lead.** No candidate can win while a quorum is bound by its grants, and all members gave their last grants at
 //! about the same time. So a follower waits until its own grant ends, and then for a short random time. Usually one follower is first. If
 //! two collide, the higher ballot wins with the other's promise. A member whose grant lasts a little longer does not answer, and the
-//! candidate soon asks again. After a failed attempt a candidate backs off as in any log (`campaign`).
+//! candidate soon asks again. After a failed attempt a candidate backs off as in any log (`campaign`). A follower that stood still
+//! itself first reads the messages that came meanwhile.
 //!
 //! Source: Gray and Cheriton, "Leases", SOSP 1989.
 
+use alloc::boxed::Box;
+use core::mem;
 use core::ops::Range;
 use core::time::Duration;
 
@@ -54,6 +57,20 @@ pub(super) struct Observer {
     changed: Option<Instant>,
     /// The leader that was heard last, and how punctual it is.
     leader: Option<(Ballot, Punctuality)>,
+    /// Why we wait for a leader, and when that wait ends at the latest. Only a member that measures (`pace`) keeps them.
+    wait: Wait,
+    due: Option<Instant>,
+}
+
+/// Why a follower waits before it tries to lead.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum Wait {
+    /// The leader may only be slow.
+    Patient,
+    /// The leader has given up, and only our grant holds us back.
+    Called,
+    /// Our patience ended while we stood still.
+    Awoken,
 }
 
 impl<M: Machine> Node<M> {
@@ -64,7 +81,10 @@ impl<M: Machine> Node<M> {
     #[must_use]
     pub fn observed_by(mut self, observer: Pid) -> Self {
         assert!(self.options.lease.is_some(), "an observed log needs leases");
-        self.observer = Some(Observer { pid: observer, leads: false, since: 0, changed: None, leader: None });
+        let wait = Wait::Patient;
+        self.observer =
+            Some(Observer { pid: observer, leads: false, since: 0, changed: None, leader: None, wait, due: None });
+        self.pace = self.options.patience_max.map(|_| Box::default());
         self
     }
 
@@ -79,6 +99,9 @@ impl<M: Machine> Node<M> {
     /// Restarts the wait for a leader, because a node leads or is about to. A member that recalls keeps its alarm. Otherwise it would only
     /// ever ask the leader and never finish, and the next member in that state would stop the log.
     pub(super) fn restart_wait(&mut self) {
+        if let Some(observer) = &mut self.observer {
+            observer.wait = Wait::Patient;
+        }
         if self.observer.is_some() && self.waiting == Some(Waiting::Leader) && !self.is_amnesic() {
             self.waiting = None;
         }
@@ -86,20 +109,68 @@ impl<M: Machine> Node<M> {
 
     /// Notes a message from the leader of `ballot`.
     pub(super) fn note_leader(&mut self, ballot: Ballot, now: Instant) {
-        let (Some(observer), Some(_)) = (&mut self.observer, self.options.patience_max) else { return };
+        let (Some(observer), Some(pace)) = (&mut self.observer, &mut self.pace) else { return };
+        (pace.candidate, pace.given_up_count) = (None, 0);
         match &mut observer.leader {
             Some((known, punctuality)) if *known == ballot => punctuality.hear(now),
             leader => *leader = Some((ballot, Punctuality::first_heard(now))),
         }
     }
 
-    /// The range of the random wait before we try to lead, after the patience has doubled `doublings` times.
-    pub(super) fn wait_for_leader(&self, doublings: u32, now: Instant) -> Range<Duration> {
-        let patience = self.patience() * (1 << doublings);
-        if self.observer.is_none() || doublings > 0 {
-            return patience..patience * 2;
+    /// The ballot of the leader that was heard last, in a log that measures.
+    pub(super) fn followed(&self) -> Option<Ballot> {
+        self.observer.as_ref()?.leader.map(|(ballot, _)| ballot)
+    }
+
+    /// We are asked to lead. If our grant forbids that, we try as soon as it has ended.
+    pub(super) fn campaign_after_grant(&mut self, cx: &Context<'_, Self>) {
+        let is_bound = self.pace.is_some() && self.may_not_promise(self.me, cx);
+        if let Some(observer) = self.observer.as_mut().filter(|observer| is_bound && observer.wait != Wait::Called) {
+            observer.wait = Wait::Called;
+            self.waiting = None;
         }
-        let least = self.grant.map_or(patience, |grant| patience.max(grant.until - now));
+    }
+
+    /// Sets the alarm at which we try to lead, after the patience has doubled `doublings` times.
+    pub(super) fn await_leader(&mut self, doublings: u32, cx: &mut Context<'_, Self>) {
+        let wait = self.wait_for_leader(doublings, cx.now);
+        if let (Some(observer), Some(_)) = (&mut self.observer, &self.pace) {
+            observer.due = Some(cx.now + wait.end);
+        }
+        cx.set(Timer::Retry, wait);
+    }
+
+    /// The alarm rang. Returns whether it is so late that we stood still, and have not yet waited once more for that reason.
+    pub(super) fn end_wait(&mut self, now: Instant) -> bool {
+        let late_after = self.options.retry_after / SOONER;
+        let Some(observer) = &mut self.observer else { return false };
+        let is_late = observer.due.take().is_some_and(|due| now > due + late_after);
+        let was_patient = mem::replace(&mut observer.wait, Wait::Patient) == Wait::Patient;
+        let waits_again = is_late && was_patient && matches!(self.phase, Phase::Following);
+        if waits_again {
+            observer.wait = Wait::Awoken;
+        }
+        waits_again
+    }
+
+    /// The range of the random wait before we try to lead.
+    fn wait_for_leader(&self, doublings: u32, now: Instant) -> Range<Duration> {
+        let patience = self.patience() * (1 << doublings);
+        let Some(observer) = &self.observer else { return patience..patience * 2 };
+        if !self.is_member() && self.pace.is_some() {
+            return self.options.patience..self.options.patience * 2; // it only asks again, which no grant forbids
+        }
+        let granted = self.grant.map_or(Duration::ZERO, |grant| grant.until - now);
+        let least = match observer.wait {
+            Wait::Called => return granted..granted + self.options.retry_after / CHANCE,
+            Wait::Awoken => return self.options.retry_after / 2..self.options.retry_after,
+            // The others wait for the longest patience at most.
+            Wait::Patient if self.stands_aside(now) => {
+                patience.max(granted) + self.options.patience_max.unwrap_or_default()
+            }
+            Wait::Patient if doublings > 0 => return patience..patience * 2,
+            Wait::Patient => patience.max(granted),
+        };
         least..least + patience / CHANCE
     }
 
@@ -114,7 +185,9 @@ impl<M: Machine> Node<M> {
     fn patience(&self) -> Duration {
         let leader = self.observer.as_ref().and_then(|observer| observer.leader);
         match (leader, self.options.patience_max) {
-            (Some((_, leader)), Some(max)) => self.options.patience.max(leader.patience().min(max)),
+            (Some((_, leader)), Some(max)) => {
+                self.options.patience.max(leader.patience().min(max)).max(self.options.patience_min)
+            }
             _ => self.options.patience,
         }
     }
@@ -146,20 +219,32 @@ impl<M: Machine> Node<M> {
             cx.set(Timer::Confirm, lease.term / 3..lease.term / 3);
         }
         self.ask_round(cx);
+        if let Some(pace) = &self.pace {
+            if let Some(sync) = pace.sync {
+                self.judge_sync(sync.since, cx);
+            }
+            self.order(cx); // a change of members may have waited for our lease to run down
+        }
     }
 
     fn ask_round(&mut self, cx: &mut Context<'_, Self>) {
         let (Phase::Leading(leading), Some(lease)) = (&self.phase, self.options.lease) else { return };
         let round = &leading.round;
-        if round.is_open && cx.now < round.asked + lease.term {
-            self.confirm_again(cx);
-        } else {
-            self.open_round(cx); // a round that is older than the lease would prove nothing
+        let (age, deaf_after) = (cx.now - round.asked, self.deaf_after());
+        match &mut self.pace {
+            _ if !round.is_open => self.open_round(cx),
+            None if age >= lease.term => self.open_round(cx), // a round that is older than the lease would prove nothing
+            Some(pace) if age >= deaf_after => {
+                pace.given_up_count = pace.given_up_count.saturating_add(1);
+                self.stand_aside(cx.now);
+            }
+            // A round that outlasts its lease still answers reads, and measures the round trip.
+            _ => self.confirm_again(cx),
         }
     }
 
-    /// Tells the observer that a quorum has confirmed our lead, in a round that began at `asked`.
-    pub(super) fn tell_leads(&self, asked: Instant, cx: &mut Context<'_, Self>) {
+    /// Tells the observer that a quorum has confirmed our lead, with a lease that ends at `until`.
+    pub(super) fn tell_leads(&mut self, until: Instant, cx: &mut Context<'_, Self>) {
         let (Some(observer), Some(lease)) = (self.observer, self.options.lease) else { return };
         let since = self.replica.members.since();
         let changed = if observer.since == since { observer.changed } else { Some(cx.now) };
@@ -168,7 +253,7 @@ impl<M: Machine> Node<M> {
         if (is_over || self.breaks(Mutant::LeadsAfterChange))
             && (!is_changing || self.breaks(Mutant::LeadsDuringChange))
         {
-            let until = asked + lease.term;
+            self.terms.told_until = self.terms.told_until.max(until);
             cx.send_without(self.newer_than(0), observer.pid, LocalMessage::Leads { until }.into());
         }
     }

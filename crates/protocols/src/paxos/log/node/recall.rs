@@ -179,6 +179,9 @@ impl<M: Machine> Node<M> {
             return;
         }
         let votes = highest.into_iter().map(|(slot, vote)| (slot, vote.clone())).collect();
+        if !self.cover_grant(cx) {
+            return; // tried again at the alarm
+        }
         self.recall.heard.clear();
         self.append(Record::Recalled { promised, votes }, cx);
         self.seen = self.seen.max(promised);

@@ -63,10 +63,14 @@ impl<M: Machine> Node<M> {
         &self.replica.members
     }
 
-    /// Whether `node` has answered our newest round of `Confirm`. With a lease there are three rounds per term.
+    /// Whether `node` has answered our newest round of `Confirm`, or, from afar, an older one just before. With a lease there are three
+    /// rounds per fixed term.
     #[must_use]
     pub fn is_confirmed_by(&self, node: NodeId) -> bool {
-        matches!(&self.phase, Phase::Leading(leading) if leading.round.confirmed.contains(&node))
+        let Phase::Leading(leading) = &self.phase else { return false };
+        let answered = self.pace.as_ref().and_then(|pace| pace.followers.get(&node)?.confirmed_at);
+        leading.round.confirmed.contains_key(&node)
+            || answered.is_some_and(|at| leading.round.asked <= at + self.fixed_term())
     }
 
     /// The machine, with everything applied that is known to be chosen.

@@ -1,10 +1,11 @@
 //! As an acceptor: promises, votes, and confirms to a leader that it has promised no higher ballot.
 
+use core::time::Duration;
+
 use quorate_model::{Context, Instant, Machine, NodeId, Pid};
 
 use super::super::super::ballot::Ballot;
 use super::super::leader::Phase;
-use super::super::lease::Grant;
 use super::super::message::{Batch, PeerMessage, Record};
 use super::{Mutant, Node};
 
@@ -32,7 +33,9 @@ impl<M: Machine> Node<M> {
             return self.lead_instead(from, ballot, cx);
         }
         self.promise(ballot, cx);
-        self.restart_wait();
+        if !self.note_candidate(ballot, cx.now) {
+            return; // our last answer may still be on its way
+        }
         let votes = self.acceptor.after(applied).map(|(slot, vote)| (slot, vote.clone())).collect();
         cx.send(from, PeerMessage::Promise { ballot, applied: self.replica.applied, votes }.into());
     }
@@ -131,8 +134,15 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// A leader asks whether it still leads.
-    pub(super) fn on_confirm(&mut self, from: Pid, ballot: Ballot, round: u64, cx: &mut Context<'_, Self>) {
+    /// A leader asks whether it still leads, and for a lease of `wanted`.
+    pub(super) fn on_confirm(
+        &mut self,
+        from: Pid,
+        ballot: Ballot,
+        round: u64,
+        wanted: Duration,
+        cx: &mut Context<'_, Self>,
+    ) {
         if ballot < self.acceptor.promised() {
             return self.refuse(from, ballot, cx);
         }
@@ -141,20 +151,18 @@ impl<M: Machine> Node<M> {
             return self.reply_with_recall(from, ballot, cx);
         }
         self.promise(ballot, cx);
-        self.grant_lease(ballot.node, cx);
-        cx.send(from, PeerMessage::Confirmed { ballot, round }.into());
+        let term = self.grant_lease(ballot.node, wanted, cx);
+        let answer = if term > self.fixed_term() {
+            PeerMessage::Renewed { ballot, round, term }
+        } else {
+            PeerMessage::Confirmed { ballot, round }
+        };
+        // The answer says nothing about votes.
+        cx.send_without(self.pace.as_ref().map_or(0, |pace| pace.loose_count), from, answer.into());
         if self.observer.is_some() && self.behind {
             // We never time out while `Confirm` arrives, so we repeat our `Nudge` here. It goes to the sender, which we may not know as a
             // member.
             cx.send_without(self.newer_than(0), from, PeerMessage::Nudge { applied: self.replica.applied }.into());
-        }
-    }
-
-    /// Grants a lease, counted from now. While it lasts, we answer `Prepare` only for `holder`.
-    pub(super) fn grant_lease(&mut self, holder: NodeId, cx: &Context<'_, Self>) {
-        if let Some(lease) = self.options.lease {
-            let bound = if self.breaks(Mutant::IgnoresDrift) { lease.term } else { lease.bound() };
-            self.grant = Some(Grant { holder: Some(holder), until: cx.now + bound });
         }
     }
 }

@@ -1,0 +1,180 @@
+//! Pace: a member of an observed log measures its links and disks, so that their speed decides how soon an answer comes and never whether.
+//!
+//! | who       | measures                              | and uses it for                                                   |
+//! |-----------|---------------------------------------|-------------------------------------------------------------------|
+//! | leader    | its rounds of `Confirm`               | the term of its lease (`term`)                                    |
+//! | leader    | how long each member takes to vote    | when to send slots again; whether to hand over (`handover`)       |
+//! | any       | its own syncs, by a message to itself | which term is on its disk; whether to hand over                   |
+//! | follower  | the leader's silences                 | how long to wait for it (`observe`)                               |
+//! | receiver  | how long a page of a snapshot takes   | when to ask for it again                                          |
+//!
+//! **Heartbeats wait for no vote.** `Confirm`, its answers and `Leads` depend on the promise and on the set of members, and on no other
+//! record. `Pace::loose_count` counts the records since these last changed.
+//!
+//! **An election takes as long as it needs.** A candidate repeats `Prepare` to all members, and a member that hears it does not campaign.
+//! So nobody has to guess how long two syncs and a round trip take. The member repeats its `Promise`, which may be large, ever more seldom.
+//!
+//! **A node that sends and does not receive** would keep the others from electing a leader for ever. So a leader gives up a round, and a
+//! follower a candidate, after the longest term. That limit doubles each time, so that slower links still get through.
+
+use alloc::collections::BTreeMap;
+use core::mem;
+use core::time::Duration;
+
+use quorate_model::time::Latency;
+use quorate_model::{Context, Instant, Machine, NodeId};
+
+use super::super::super::ballot::Ballot;
+use super::super::leader::Phase;
+use super::handover::Handover;
+use super::{DOUBLINGS_MAX, Node};
+use crate::operation::LocalMessage;
+
+/// The longest pause before a member repeats its `Promise`.
+const PROMISE_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// What a member has measured.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct Pace {
+    /// Our rounds of `Confirm`, until a quorum had answered.
+    pub rounds: Latency,
+    /// The pages of snapshots, and since when we wait for the next.
+    pub pages: Latency,
+    pub page_asked: Option<Instant>,
+    /// The nodes that we send slots to, while we lead.
+    pub followers: BTreeMap<NodeId, Follower>,
+    /// The sync that is being timed.
+    pub sync: Option<TimedSync>,
+    /// Whether records were appended that no timed sync covers.
+    pub has_appended: bool,
+    /// How many of our newest records change neither the promise nor the members.
+    pub loose_count: usize,
+    pub handover: Handover,
+    /// The candidate that we promised last, until a leader is heard.
+    pub candidate: Option<Candidate>,
+    /// How many rounds and candidates we gave up since a round succeeded or a leader was heard.
+    pub given_up_count: u32,
+    /// The ballot of the last leader that our client was told of.
+    announced: Ballot,
+}
+
+/// How quick another node is, as the leader sees it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct Follower {
+    /// From ordering a slot until the node holds it.
+    votes: Latency,
+    /// The slot that is being timed, and since when.
+    timed: Option<(u64, Instant)>,
+    /// When it last answered a round, even an old one.
+    pub confirmed_at: Option<Instant>,
+}
+
+/// A `Synced` that is on its way to ourselves.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct TimedSync {
+    pub since: Instant,
+    /// When it was last sent. A host under overload may drop it.
+    sent: Instant,
+    /// The term that is on disk when it arrives.
+    pub term: Duration,
+}
+
+/// A candidate that has our promise.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Candidate {
+    ballot: Ballot,
+    since: Instant,
+    /// When we answer its `Prepare` again.
+    answer_at: Instant,
+}
+
+impl Follower {
+    /// How long its votes take, by the worst of all that we know.
+    pub fn vote_time(&self, now: Instant) -> Duration {
+        let waited = self.timed.map_or(Duration::ZERO, |(_, since)| now - since);
+        self.votes.usual().max(self.votes.last()).max(waited)
+    }
+}
+
+impl<M: Machine> Node<M> {
+    /// After each step: times our next sync and the members' votes, and lets our client retry at once when there is a new leader.
+    pub(super) fn update_pace(&mut self, cx: &mut Context<'_, Self>) {
+        let (term, term_max, followed) = (self.terms.recorded, self.term_max(), self.followed());
+        let Some(pace) = &mut self.pace else { return };
+        match &mut pace.sync {
+            None if mem::take(&mut pace.has_appended) => {
+                pace.sync = Some(TimedSync { since: cx.now, sent: cx.now, term });
+                cx.send(cx.me, LocalMessage::Synced { sent: cx.now }.into());
+            }
+            Some(sync) if cx.now > sync.sent + term_max => {
+                sync.sent = cx.now;
+                cx.send(cx.me, LocalMessage::Synced { sent: sync.since }.into());
+            }
+            _ => {}
+        }
+        let mut leader = followed.unwrap_or_default();
+        if let Phase::Leading(leading) = &self.phase {
+            leader = leading.ballot;
+            for (node, peer) in &leading.peers {
+                let follower = pace.followers.entry(*node).or_default();
+                if let Some((_, since)) = follower.timed.take_if(|(slot, _)| *slot <= peer.held) {
+                    follower.votes.note(cx.now - since);
+                }
+                if peer.held < leading.last {
+                    follower.timed.get_or_insert((leading.last, cx.now));
+                }
+            }
+        } else {
+            pace.followers.clear();
+        }
+        if leader > pace.announced {
+            pace.announced = leader;
+            cx.send_without(pace.loose_count, Self::own_client(cx), LocalMessage::Moved.into());
+        }
+    }
+
+    /// The records that we had appended at `since` are on disk.
+    pub(super) fn on_synced(&mut self, since: Instant, cx: &mut Context<'_, Self>) {
+        let Some(sync) = self.pace.as_mut().and_then(|pace| pace.sync.take_if(|sync| sync.since == since)) else {
+            return; // it was sent twice
+        };
+        self.terms.synced = sync.term;
+        self.judge_finished_sync(since, cx);
+    }
+
+    /// Whether the votes of `node` may still be on their way, so that it is too early to send it the slots again.
+    pub(super) fn is_in_time(&self, node: NodeId, now: Instant) -> bool {
+        let Some(follower) = self.pace.as_ref().and_then(|pace| pace.followers.get(&node)) else { return false };
+        follower.timed.is_none_or(|(_, since)| now - since < self.overdue_after(&follower.votes))
+    }
+
+    /// How long to wait for an answer with this latency before we ask again.
+    pub(super) fn overdue_after(&self, latency: &Latency) -> Duration {
+        latency.overdue_after().min(self.term_max()).max(self.options.retry_after)
+    }
+
+    /// How long a round or a campaign may last before we suspect that its node receives nothing.
+    pub(super) fn deaf_after(&self) -> Duration {
+        self.term_max() * (1 << self.pace.as_ref().map_or(0, |pace| pace.given_up_count.min(DOUBLINGS_MAX)))
+    }
+
+    /// We have promised `ballot`, whose candidate asks for the first time or again. Waits for it, and returns whether to answer.
+    pub(super) fn note_candidate(&mut self, ballot: Ballot, now: Instant) -> bool {
+        let deaf_after = self.deaf_after();
+        let Some(pace) = &mut self.pace else {
+            self.restart_wait();
+            return true;
+        };
+        let known = pace.candidate.filter(|candidate| candidate.ballot == ballot);
+        let candidate = pace.candidate.insert(known.unwrap_or(Candidate { ballot, since: now, answer_at: now }));
+        let waited = now - candidate.since;
+        let answers = now >= candidate.answer_at;
+        if answers {
+            candidate.answer_at = now + waited.min(PROMISE_PAUSE_MAX);
+        }
+        if waited < deaf_after {
+            self.restart_wait();
+        }
+        answers
+    }
+}
