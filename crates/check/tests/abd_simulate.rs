@@ -1,10 +1,12 @@
 //! Atomic registers under every fault that the simulator has. One seed is one history.
 
+use std::time::Duration;
+
 use quorate_check::casts::abd::{
     AbdRole, Shape, cast, drawn, drawn_losing, drawn_moving, losing_bounds, losing_severity,
 };
-use quorate_check::simulate;
-use quorate_check::simulate::Draw;
+use quorate_check::simulate::{Bounds, Draw, Geography, Severity};
+use quorate_check::{Seeds, simulate};
 use quorate_protocols::abd::{Mutant, Quorums};
 
 use crate::support::simulated::{MUTANT_SEEDS_MAX, first, found, holds, seeds};
@@ -23,6 +25,27 @@ fn registers_outlive_their_disks() {
 #[test]
 fn registers_move_to_another_node() {
     holds(&simulate(|draw: &mut Draw| cast(&drawn_moving(draw)), &seeds(first(2_000))));
+}
+
+/// Clients measure, as in production. Each round takes up to a round trip and two syncs, and an asker may have a dozen requests left.
+fn worldwide(doomed_max: usize, severity: Severity) -> Seeds {
+    let bounds = Bounds { answers_within: Duration::from_secs(120), ..losing_bounds() };
+    seeds(first(500)).severity(Severity { geography: Geography::worldwide(doomed_max), ..severity }).bounds(bounds)
+}
+
+#[test]
+fn registers_on_slow_links_and_disks_outlive_their_disks() {
+    let make = |draw: &mut Draw| cast(&Shape { measures: true, ..drawn_losing(draw) });
+    holds(&simulate(make, &worldwide(0, losing_severity())));
+}
+
+/// A node that never returns takes its disk with it.
+#[test]
+fn any_majority_answers_every_request_on_slow_links_and_disks() {
+    for count in [3, 5] {
+        let make = |draw: &mut Draw| cast(&Shape { measures: true, ..Shape::new(count, drawn(draw).people) });
+        holds(&simulate(make, &worldwide(count as usize / 2, Severity::default())));
+    }
 }
 
 type Alter = fn(AbdRole) -> AbdRole;

@@ -33,6 +33,8 @@ pub struct Shape {
     pub losing: bool,
     /// Whether a storage on one more node takes the place of the first one, at any time.
     pub moving: bool,
+    /// Whether clients measure the storages and back off, as in production.
+    pub measures: bool,
     /// Changes each process before it starts. Tests use it to break a rule.
     pub alter: fn(AbdRole) -> AbdRole,
 }
@@ -42,7 +44,7 @@ impl Shape {
     #[must_use]
     pub fn new(storage_count: u32, people: Vec<(u32, Vec<Request<u32, u64>>)>) -> Self {
         let quorums = Quorums::majorities(storage_count as usize);
-        Self { storage_count, people, quorums, losing: false, moving: false, alter: |role| role }
+        Self { storage_count, people, quorums, losing: false, moving: false, measures: false, alter: |role| role }
     }
 
     /// The same, with every process altered.
@@ -152,6 +154,7 @@ pub fn drawn_moving(draw: &mut Draw) -> Shape {
 fn opened(shape: &Shape, pid: Pid, disk: u64, configuration: Configuration) -> AbdRole {
     (shape.alter)(match pid.service {
         Service::Storage => Role::Storage(Storage::new(pid.node, disk, configuration)),
+        _ if shape.measures => Role::Client(Client::new(configuration, ClientOptions::default()).measuring()),
         _ => {
             let options = ClientOptions::default();
             // The timing of alarms does not matter here, and must not make states differ.

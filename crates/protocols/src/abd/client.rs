@@ -1,6 +1,7 @@
 //! The client: reads and writes registers for the senders on its node, many requests at a time.
 
 mod options;
+mod pace;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use core::time::Duration;
 use quorate_model::{Context, Event, NodeId, Pid, Process, Service};
 
 pub use options::ClientOptions;
+use pace::{Pace, Sent};
 
 use super::message::{
     Answer, LocalMessage, Message, PeerMessage, Record, Registers, Request, Round, Timer, Version, Versioned,
@@ -45,6 +47,8 @@ pub struct Client<K, V> {
     slow: BTreeSet<NodeId>,
     /// The time until the next alarm.
     pause: Duration,
+    /// `None` if the client does not measure.
+    pace: Option<Pace>,
 }
 
 /// A request, in its present round.
@@ -57,6 +61,8 @@ struct Waiting<K, V> {
     asked: BTreeSet<NodeId>,
     /// The storages that answered.
     answered: BTreeSet<NodeId>,
+    /// `None` if the client does not measure.
+    sent: Option<Sent>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -105,7 +111,14 @@ impl<K: Datum, V: Datum> Client<K, V> {
             weight: 0,
             old_below: Round { epoch: 0, number: 0 },
             slow: BTreeSet::new(),
+            pace: None,
         }
+    }
+
+    /// Lets the client measure how long each storage takes.
+    #[must_use]
+    pub fn measuring(self) -> Self {
+        Self { pace: Some(Pace::default()), ..self }
     }
 
     fn next_round(&self) -> Round {
@@ -126,7 +139,7 @@ impl<K: Datum, V: Datum> Client<K, V> {
                 Phase::Listing { from, until, count_max, found: Found::default() }
             }
         };
-        self.begin(Waiting { asker, token, phase, asked: BTreeSet::new(), answered: BTreeSet::new() }, cx);
+        self.begin(Waiting { asker, token, phase, asked: BTreeSet::new(), answered: BTreeSet::new(), sent: None }, cx);
     }
 
     /// Begins a round.
@@ -140,6 +153,7 @@ impl<K: Datum, V: Datum> Client<K, V> {
         let first = if asks_all { self.storages().collect() } else { self.first_asked(cx.me.node) };
         self.send_round(round, &waiting, &first, cx);
         waiting.asked = first.into_iter().collect();
+        waiting.sent = self.pace.is_some().then_some(Sent { first: cx.now, last: cx.now });
         if let (Phase::Storing { registers, .. }, true) =
             (&waiting.phase, super::breaks(self.mutant, Mutant::ConfirmsTooEarly))
         {
@@ -153,12 +167,19 @@ impl<K: Datum, V: Datum> Client<K, V> {
         self.configuration.storages.keys().copied()
     }
 
-    /// The quorum to ask first: our own storage if it is not slow, and others that are not.
+    /// The quorum to ask first: storages that were not late and are not far slower than a quorum, and among them our own.
     fn first_asked(&self, me: NodeId) -> Vec<NodeId> {
         let mut storages: Vec<_> = self.storages().collect();
-        storages.sort_by_key(|node| (self.slow.contains(node), *node != me));
+        let far = self.overdue_after(self.configuration.quorums.read()) + self.options.retry_after;
+        let is_far = |node| self.pace.as_ref().is_some_and(|pace| pace.usual(node) > far);
+        storages.sort_by_key(|node| (self.slow.contains(node), is_far(*node), *node != me));
         storages.truncate(self.configuration.quorums.read());
         storages
+    }
+
+    /// After how long `count` storages should have answered; zero if the client does not measure.
+    fn overdue_after(&self, count: usize) -> Duration {
+        self.pace.as_ref().map_or(Duration::ZERO, |pace| pace.overdue_after(self.storages(), count))
     }
 
     fn wait(&mut self, round: Round, cx: &mut Context<'_, Self>) {
@@ -170,9 +191,16 @@ impl<K: Datum, V: Datum> Client<K, V> {
     fn on_retry(&mut self, cx: &mut Context<'_, Self>) {
         let mut silent = BTreeSet::new();
         let mut all = core::mem::take(&mut self.waiting);
+        let overdue_after = self.overdue_after(self.configuration.quorums.write());
         for (round, waiting) in all.range_mut(..self.old_below) {
             silent.extend(waiting.asked.difference(&waiting.answered).copied());
-            let rest: Vec<_> = self.storages().filter(|node| !waiting.answered.contains(node)).collect();
+            let is_due =
+                waiting.sent.is_none_or(|sent| sent.is_due(overdue_after, self.options.retry_after_max, cx.now));
+            if let Some(sent) = waiting.sent.as_mut().filter(|_| is_due) {
+                sent.last = cx.now;
+            }
+            let spared = if is_due { &waiting.answered } else { &waiting.asked };
+            let rest: Vec<_> = self.storages().filter(|node| !spared.contains(node)).collect();
             self.send_round(*round, waiting, &rest, cx);
             waiting.asked.extend(rest);
         }
@@ -369,9 +397,12 @@ impl<K: Datum, V: Datum> Client<K, V> {
     }
 
     /// Sends the question of a round to these storages.
-    fn send_round(&self, round: Round, waiting: &Waiting<K, V>, to: &[NodeId], cx: &mut Context<'_, Self>) {
+    fn send_round(&mut self, round: Round, waiting: &Waiting<K, V>, to: &[NodeId], cx: &mut Context<'_, Self>) {
         let configuration = self.configuration.number;
         for node in to {
+            if let Some(pace) = &mut self.pace {
+                pace.note_asked(*node, round, cx.now);
+            }
             let message = match &waiting.phase {
                 Phase::Querying { key, .. } => {
                     Message::Peer(PeerMessage::Query { configuration, round, key: key.clone() })
@@ -395,6 +426,13 @@ impl<K: Datum, V: Datum> Process for Client<K, V> {
     type Record = Record<K, V>;
 
     fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
+        if let (Some(pace), Event::Message { from, message: Message::Peer(message) }) = (&mut self.pace, &event)
+            && let PeerMessage::QueryReply { round, .. }
+            | PeerMessage::ListReply { round, .. }
+            | PeerMessage::Stored { round, .. } = message
+        {
+            pace.note_answered(from.node, *round, cx.now);
+        }
         match event {
             Event::Start if super::breaks(self.mutant, Mutant::ForgetsEpoch) => {}
             Event::Start => {

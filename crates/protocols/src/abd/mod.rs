@@ -36,8 +36,9 @@
 //! no lock. These need consensus.
 //!
 //! The client both reads and writes. It sends *hedged requests* (Dean and Barroso, "The Tail at Scale", 2013): first it asks one quorum,
-//! and prefers storages that recently answered in time. A slow storage costs some more messages, and the time until the alarm. A `Store`
-//! goes to all storages. A deletion writes a version without a value. The version stays, since an older write may still be in flight.
+//! and prefers storages that recently answered in time (`client/pace`). A storage that turns slow costs some more messages, and the time
+//! until the alarm. A `Store` goes to all storages. A deletion writes a version without a value. The version stays, since an
+//! older write may still be in flight.
 //!
 //! Rejected: fast writes of one round. They need a single writer, or may bring back a value that was overwritten.
 //!

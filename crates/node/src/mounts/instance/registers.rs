@@ -33,7 +33,7 @@ impl KeyspaceInstance {
         let (disk, log_start) = self.open_log().await?;
         let configuration = self.configuration(log_start).await?;
         let storage = abd::Storage::new(me, log_start.name, configuration.clone());
-        let client = abd::Client::new(configuration, abd::ClientOptions::default());
+        let client = abd::Client::new(configuration, abd::ClientOptions::default()).measuring();
         let mut processes = vec![
             (Pid::storage(me.0, self.number), Role::Registers(abd::Role::Storage(storage))),
             (Pid::client(me.0, self.number), Role::Registers(abd::Role::Client(client))),

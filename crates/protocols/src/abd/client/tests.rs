@@ -72,3 +72,54 @@ fn storages_that_cannot_keep_up_are_not_asked_ever_more() {
     let hasty = ClientOptions { retry_after_max: ClientOptions::default().retry_after, ..ClientOptions::default() };
     assert!(asked(hasty, 1) > 100, "the test does not notice a client that asks too often");
 }
+
+/// Makes `count` writes one after the other, while each storage takes its time for each answer. Returns how long the last write took, and
+/// how many messages it cost.
+fn last_write(client: Client<u32, u32>, millis: [u64; 3], count: u64) -> (Duration, usize) {
+    let (mut client, mut outbox, me) = (client, Outbox::new(), Pid::client(1, 0));
+    let (mut now, mut rings_at, mut last) = (Instant(0), None, (Duration::ZERO, 0));
+    let mut answers: Vec<(Instant, Pid, PeerMessage<u32, u32>)> = Vec::new();
+    for token in 0..count {
+        let ask = Message::Local(LocalMessage::Ask { token, request: Request::Write(7, Some(1)) });
+        let (began, mut sent_count, mut event) =
+            (now, 0, Some(Event::Message { from: Pid::outside(1, 0), message: ask }));
+        while let Some(next) = event.take() {
+            client.on(next, &mut Context::new(me, now, &mut outbox, &mut First));
+            while let Some((to, message)) = outbox.release() {
+                let answer = match message {
+                    Message::Peer(PeerMessage::Query { round, .. }) => {
+                        PeerMessage::QueryReply { round, held: Versioned::default(), is_confirmed: false }
+                    }
+                    Message::Peer(PeerMessage::Store { round, .. }) => {
+                        PeerMessage::Stored { round, is_confirmed: false }
+                    }
+                    _ => continue,
+                };
+                sent_count += 1;
+                answers.push((now + Duration::from_millis(millis[to.node.0 as usize - 1]), to, answer));
+            }
+            while let Some(change) = outbox.alarm_change() {
+                rings_at = if let AlarmChange::Set(_, after) = change { Some(now + after.start) } else { None };
+            }
+            answers.sort_by_key(|(at, ..)| *at);
+            let Some(rings) = rings_at else { break }; // the write is answered
+            (now, event) = if answers[0].0 <= rings {
+                let (at, from, answer) = answers.remove(0);
+                (at, Some(Event::Message { from, message: Message::Peer(answer) }))
+            } else {
+                (rings, Some(Event::Alarm(Timer::Retry)))
+            };
+        }
+        last = (now - began, sent_count);
+    }
+    last
+}
+
+#[test]
+fn a_client_that_measures_avoids_a_slow_storage_and_repeats_nothing_that_is_in_time() {
+    let client = Client::new(Configuration::new((1..4).map(|node| (NodeId(node), 0))), ClientOptions::default());
+    let millis = Duration::from_millis;
+    assert_eq!(last_write(client.clone().measuring(), [1, 20, 1], 100), (millis(2), 5));
+    assert_eq!(last_write(client.clone().measuring(), [1, 300, 300], 10), (millis(600), 6));
+    assert!(last_write(client, [1, 300, 300], 10).1 > 12, "the test does not notice a client that repeats");
+}
