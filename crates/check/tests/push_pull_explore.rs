@@ -68,7 +68,7 @@ fn a_deletion_is_forgotten_by_all() {
     holds(
         &forgetting(&one_deletes()),
         faults().losses(1).copies(1),
-        expect!["holds: 1560 states, 2956 transitions, depth 29"],
+        expect!["holds: 2128 states, 3893 transitions, depth 29"],
     );
 }
 

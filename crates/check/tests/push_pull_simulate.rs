@@ -1,8 +1,10 @@
 //! The gossip store under every fault that the simulator has. One seed is one history.
 
+use std::time::Duration;
+
 use quorate_check::casts::push_pull::{bounds, drawn, drawn_losable, severity, simulated};
 use quorate_check::simulate;
-use quorate_check::simulate::Draw;
+use quorate_check::simulate::{Bounds, Draw, Geography, Severity};
 use quorate_protocols::gossip::push_pull::{Mutant, Replica};
 
 use crate::support::simulated::{MUTANT_SEEDS_MAX, first, found, holds, seeds};
@@ -10,6 +12,15 @@ use crate::support::simulated::{MUTANT_SEEDS_MAX, first, found, holds, seeds};
 #[test]
 fn replicas_converge_after_every_fault() {
     holds(&simulate(|draw: &mut Draw| simulated(&drawn(draw)), &seeds(first(2_000)).bounds(bounds())));
+}
+
+/// Each step of a comparison may take longer than two alarms.
+#[test]
+fn replicas_converge_on_slow_links_and_disks() {
+    let geography = Geography { round_trip_max: Duration::from_secs(5), ..Geography::worldwide(0) };
+    let bounds = Bounds { settles_for: Duration::from_secs(600), ..bounds() };
+    let seeds = seeds(first(300)).severity(Severity { geography, ..Severity::default() }).bounds(bounds);
+    holds(&simulate(|draw: &mut Draw| simulated(&drawn(draw)), &seeds));
 }
 
 #[test]

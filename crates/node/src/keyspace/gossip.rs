@@ -32,7 +32,7 @@ const ENTRY_BYTES: usize = 64;
 const REPLICA_BITS: u32 = 10;
 /// How long other nodes answer for a replica that has restarted, unless it has everything sooner that one of them held before.
 const RETURNS_WITHIN: Duration = Duration::from_secs(2);
-/// How long a comparison with another replica may take. One that ends sooner after a newcomer was filled may have begun before.
+/// How long an offer of another replica may be on its way. One that arrives sooner after a newcomer was filled may have been made before.
 const COMPARED_WITHIN: Duration = Duration::from_secs(2);
 /// How often the replica is told the wall-clock time.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);

@@ -65,7 +65,7 @@ pub struct Status {
     pub accepted: u64,
     /// How late the entries of other replicas arrived.
     pub lag: Lag,
-    /// When it last had all entries of each other replica; `None` if it never had since it started.
+    /// For each other replica, when the last offer arrived of which it has all entries; `None` if there was none since it started.
     pub caught_up: Vec<(NodeId, Option<Instant>)>,
 }
 
@@ -91,6 +91,8 @@ pub struct Replica<K, V> {
     news_weight: usize,
     peers: BTreeMap<NodeId, Peer>,
     pull: Option<Pull>,
+    /// For how many alarms without a message a comparison is kept.
+    patience: u8,
     /// How many comparisons it began in this epoch.
     round_count: u64,
     advance: Option<Advance>,
@@ -117,6 +119,7 @@ impl<K: Datum, V: Datum> Replica<K, V> {
             news_weight: 0,
             peers: BTreeMap::new(),
             pull: None,
+            patience: 1,
             round_count: 0,
             advance: None,
             lags: Lags::default(),

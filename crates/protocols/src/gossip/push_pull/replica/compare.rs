@@ -11,15 +11,21 @@
 //! The replica that offers stores nothing about it, and the other one fetches from one replica at a time. A lost message ends the
 //! comparison, but the entries that arrived before stay. Each direction is a separate comparison. So a replica knows what it has received
 //! of another, whatever is written in the meantime: all entries that the other one had at its offer.
+//!
+//! Each step takes a round trip and up to two syncs on either side. An answer that comes after the replica has given up shows that it was
+//! too impatient, so it waits twice as long from then on, until a comparison is quick again.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use quorate_model::{Context, NodeId, Pid};
+use quorate_model::{Context, Instant, NodeId, Pid};
 
 use super::super::entries::end_of;
 use super::super::message::{Entry, Offer, PeerMessage, Progress, Round, Sum, Timer};
 use super::{Datum, Replica, weight};
+
+/// The most alarms without a message for which a comparison is kept.
+const PATIENCE_MAX: u8 = 16;
 
 /// A comparison in which this replica fetches.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -32,8 +38,10 @@ pub(super) struct Pull {
     ranges: Option<BTreeSet<u32>>,
     /// The place at which to continue.
     next: u64,
-    /// No message of this comparison has arrived since the last alarm.
-    is_silent: bool,
+    /// When the offer arrived.
+    offered: Instant,
+    /// How many alarms rang since the last message of this comparison.
+    silent_count: u8,
 }
 
 impl<K: Datum, V: Datum> Replica<K, V> {
@@ -43,7 +51,10 @@ impl<K: Datum, V: Datum> Replica<K, V> {
 
     /// Offers all entries to another replica, and ends a comparison that makes no progress.
     pub(super) fn on_compare_alarm(&mut self, cx: &mut Context<'_, Self>) {
-        self.pull = self.pull.take().filter(|pull| !pull.is_silent).map(|pull| Pull { is_silent: true, ..pull });
+        self.pull = self.pull.take().filter(|pull| pull.silent_count < self.patience);
+        if let Some(pull) = &mut self.pull {
+            pull.silent_count += 1;
+        }
         self.advance(cx);
         if !self.others.is_empty() {
             let to = *cx.choose(&self.others);
@@ -59,11 +70,12 @@ impl<K: Datum, V: Datum> Replica<K, V> {
             return;
         }
         if offer.sum == self.entries.sum() || self.has_received(from.node, offer.progress) {
-            self.note_caught_up(from.node, offer.progress, cx);
+            self.note_caught_up(from.node, offer.progress, cx.now, cx);
         } else if self.pull.is_none() {
             self.round_count += 1;
             let round = Round { epoch: self.progress.epoch, number: self.round_count };
-            self.pull = Some(Pull { from, round, progress: offer.progress, ranges: None, next: 0, is_silent: false });
+            let (progress, offered) = (offer.progress, cx.now);
+            self.pull = Some(Pull { from, round, progress, ranges: None, next: 0, offered, silent_count: 0 });
             cx.send(from, PeerMessage::Compare { round, sums: self.entries.group_sums() }.into());
         }
     }
@@ -75,10 +87,13 @@ impl<K: Datum, V: Datum> Replica<K, V> {
 
     /// The present comparison, if a message belongs to it and its sender is still in the epoch of the offer.
     fn pull_of(&mut self, from: NodeId, round: Round, epoch: u64) -> Option<&mut Pull> {
+        if round.epoch == self.progress.epoch && self.pull.as_ref().is_none_or(|pull| pull.round != round) {
+            self.patience = (self.patience * 2).min(PATIENCE_MAX);
+        }
         let pull = self.pull.as_mut()?;
         let belongs = pull.from.node == from && pull.round == round && pull.progress.epoch == epoch;
         belongs.then(|| {
-            pull.is_silent = false;
+            pull.silent_count = 0;
             pull
         })
     }
@@ -102,7 +117,7 @@ impl<K: Datum, V: Datum> Replica<K, V> {
 
     /// Requests more entries, if some are missing.
     fn want(&mut self, cx: &mut Context<'_, Self>) {
-        let Some(Pull { from, round, progress, ranges: Some(left), next, .. }) = &self.pull else { return };
+        let Some(Pull { from, round, progress, ranges: Some(left), next, offered, .. }) = &self.pull else { return };
         let (from, round, next) = (*from, *round, *next);
         let (mut ranges, mut weight) = (Vec::new(), 0);
         for range in left {
@@ -114,9 +129,12 @@ impl<K: Datum, V: Datum> Replica<K, V> {
             ranges.push((*range, hashes));
         }
         if ranges.is_empty() {
-            let progress = *progress;
+            let (progress, offered) = (*progress, *offered);
+            if cx.now - offered < self.options.compare_after {
+                self.patience = 1;
+            }
             self.pull = None;
-            return self.note_caught_up(from.node, progress, cx);
+            return self.note_caught_up(from.node, progress, offered, cx);
         }
         cx.send(from, PeerMessage::Want { round, from: next, ranges }.into());
     }

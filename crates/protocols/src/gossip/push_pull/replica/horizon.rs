@@ -28,7 +28,7 @@ pub(super) struct Peer {
     clock: HybridTime,
     /// What this replica has received of the other one. Offers say so.
     pub received: Received,
-    /// When this replica last had all entries of the other one.
+    /// When the last offer arrived of which this replica has all entries, however long it took to fetch them.
     pub caught_up_at: Option<Instant>,
     /// How many of this replica's entries the other one has received.
     pub acknowledged: u64,
@@ -62,15 +62,21 @@ impl<K: Datum, V: Datum> Replica<K, V> {
         true
     }
 
-    /// This replica has all entries that `node` had at this progress.
-    pub(super) fn note_caught_up(&mut self, node: NodeId, progress: Progress, cx: &mut Context<'_, Self>) {
+    /// This replica has all entries that `node` had at this progress, of which it heard at `offered`.
+    pub(super) fn note_caught_up(
+        &mut self,
+        node: NodeId,
+        progress: Progress,
+        offered: Instant,
+        cx: &mut Context<'_, Self>,
+    ) {
         let peer = self.peers.entry(node).or_default();
         if peer.epoch != progress.epoch {
             return; // the other replica restarted in the meantime
         }
         peer.clock = peer.clock.max(progress.clock);
         peer.received = peer.received.max(Received { epoch: progress.epoch, accepted: progress.accepted });
-        peer.caught_up_at = Some(cx.now);
+        peer.caught_up_at = peer.caught_up_at.max(Some(offered));
         self.move_horizon(progress.horizon, cx);
     }
 
