@@ -27,6 +27,8 @@ use super::{Common, Inbound, LaneId, PING_EVERY, SILENCE_MAX, count_link_change,
 const UNIDENTIFIED_COUNT_MAX: usize = 64;
 /// While more than half as many are open, those that have not sent their first frame within this time make room for others.
 const CROWDED_HELLO_TIMEOUT: Duration = Duration::from_millis(250);
+/// The same for a connection that has begun a TLS handshake, whose first frame comes a round trip later.
+const CROWDED_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The capacity of the buffer for reads.
 const READ_BYTES: usize = 64 << 10;
@@ -94,7 +96,9 @@ async fn serve<M: Wire + Send + 'static>(
     // If this fails, the connection works as well, only slower.
     let _ = socket.set_nodelay(true);
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
+    let shakes_hands = AtomicBool::new(false);
     let opening = async {
+        shakes_hands.store(matches!(quorate_tls::starts_with_tls(&socket).await, Ok(true)), Ordering::Relaxed);
         let mut stream = common.config.security.accept(socket).await?;
         let first = read_first_frame(&mut stream, &mut buffer).await;
         Ok::<_, HelloError>((stream, first))
@@ -102,7 +106,7 @@ async fn serve<M: Wire + Send + 'static>(
     let (mut stream, first) = tokio::select! {
         biased;
         opened = opening => opened?,
-        _ = timeout(HELLO_TIMEOUT, until_crowded(permit.semaphore())) => return Err(HelloError::Silent),
+        _ = timeout(HELLO_TIMEOUT, until_crowded(permit.semaphore(), &shakes_hands)) => return Err(HelloError::Silent),
     };
     let chain = chain_of(&stream);
     let accepted = match first {
@@ -155,11 +159,13 @@ async fn serve<M: Wire + Send + 'static>(
     Ok(())
 }
 
-/// Waits for [`CROWDED_HELLO_TIMEOUT`], and then until most places for unidentified connections are taken.
-async fn until_crowded(unidentified: &Semaphore) {
+/// Waits for the time that a connection has in a crowd, and then until most places for unidentified connections are taken.
+async fn until_crowded(unidentified: &Semaphore, shakes_hands: &AtomicBool) {
+    let began = tokio::time::Instant::now();
     loop {
         tokio::time::sleep(CROWDED_HELLO_TIMEOUT).await;
-        if unidentified.available_permits() < UNIDENTIFIED_COUNT_MAX / 2 {
+        let is_in_time = shakes_hands.load(Ordering::Relaxed) && began.elapsed() < CROWDED_HANDSHAKE_TIMEOUT;
+        if !is_in_time && unidentified.available_permits() < UNIDENTIFIED_COUNT_MAX / 2 {
             return;
         }
     }

@@ -27,6 +27,9 @@ const REPLACE_WITHIN: Duration = Duration::from_millis(500);
 /// After a longer interruption, the messages that waited for the connection are dropped when it comes up, because they are stale.
 const STALE_AFTER: Duration = Duration::from_secs(1);
 
+/// A peer is silent only if it has left this many pings unanswered. While a long transfer keeps the connection busy, none are sent.
+const UNANSWERED_COUNT_MAX: u32 = 5;
+
 /// The most bytes of one write. After each write, other tasks of the thread can run.
 const WRITE_BYTES_MAX: usize = 1 << 20;
 
@@ -226,7 +229,7 @@ async fn send_queued(
     let ping = frame_of(PING, &());
     let mut tick = tokio::time::interval(PING_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut answered_at = Instant::now();
+    let (mut answered_at, mut unanswered_count) = (Instant::now(), 0);
     loop {
         tokio::select! {
             biased;
@@ -247,7 +250,7 @@ async fn send_queued(
                 }
                 loop {
                     match take_frame(&mut received, 0) {
-                        Ok(Some((PONG, _))) => answered_at = Instant::now(),
+                        Ok(Some((PONG, _))) => (answered_at, unanswered_count) = (Instant::now(), 0),
                         Ok(Some((kind, _))) => {
                             metrics.malformed.fetch_add(1, Ordering::Relaxed);
                             return DecodeError::Unknown { what: "frame", value: kind.into() }.into();
@@ -261,9 +264,10 @@ async fn send_queued(
                 }
             }
             _ = tick.tick() => {
-                if answered_at.elapsed() > SILENCE_MAX {
+                if answered_at.elapsed() > SILENCE_MAX && unanswered_count >= UNANSWERED_COUNT_MAX {
                     return Ended::Silent;
                 }
+                unanswered_count += 1;
                 if let Err(ended) = write_all(&mut stream, &ping, metrics).await {
                     return ended;
                 }
