@@ -1,4 +1,4 @@
-//! The term of the leader's lease follows the round trip to a majority. A member honours the term that it has granted, also after a restart.
+//! The term of the lease follows the round trip to a majority. A member honours the term that it has granted, also after a restart.
 //!
 //! | at     | event                                       | does                            | sends                               |
 //! |--------|---------------------------------------------|---------------------------------|-------------------------------------|
