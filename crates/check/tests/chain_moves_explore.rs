@@ -3,11 +3,11 @@
 
 use expect_test::{Expect, expect};
 use quorate_check::Faults;
-use quorate_check::casts::Lists;
 use quorate_check::casts::chain::Wish;
 use quorate_check::casts::chain_moves::{Moves, cast};
-use quorate_model::{NodeId, Pid};
-use quorate_protocols::chain::{Change, Mutant, Node};
+use quorate_check::casts::{self, Lists};
+use quorate_model::{LEVEL_MAX, NodeId, Pid, Process};
+use quorate_protocols::chain::{Change, Entry, Mark, Mutant, Node, OperationId, Record};
 
 use crate::support::explored::{self, faults};
 
@@ -174,4 +174,41 @@ fn a_joiner_that_keeps_its_old_log_is_refuted() {
         |node| node.breaking(Mutant::JoinsWithOldLog),
         expect!["refuted in 14 steps: members that applied the same are the same"],
     );
+}
+
+/// Node 2 returns to node 1. It has marked the first of its three entries. The chain has another second entry, and has ordered the same
+/// third one again.
+fn with_history(mut node: Node<Lists>) -> Node<Lists> {
+    let operation = |number| OperationId { owner: NodeId(3), epoch: 1, number };
+    let entry =
+        |number| Entry { operation: operation(number), done_below: 0, command: casts::Append { key: 0, item: 0 } };
+    let second = 1 + u64::from(node.sessions().node().0);
+    node.replay(Record::Entries { first: 1, entries: [1, second, 4].map(entry).into() });
+    node.replay(Record::Committed(Mark { index: 1, operation: operation(1) }));
+    node
+}
+
+fn one_returns() -> Moves {
+    Moves::new(vec![1], join_and_admit(2), Vec::new()).at_level(LEVEL_MAX).altered(with_history)
+}
+
+/// With its admission there are millions of states; the simulator covers that case.
+#[test]
+fn a_node_returns_with_entries_that_the_chain_has_replaced_and_crashes() {
+    let moves = Moves { plan: vec![Join(NodeId(2))], ..one_returns() };
+    holds(&moves, crash_of(2).same_max(1), expect!["holds: 55752 states, 228961 transitions, depth 36"]);
+}
+
+#[test]
+#[cfg(feature = "proofs")]
+fn a_node_returns_while_the_tail_crashes() {
+    holds(&one_returns(), crash_of(1).same_max(1), expect!["holds: 1631372 states, 9128852 transitions, depth 45"]);
+}
+
+#[test]
+fn a_node_that_returns_with_uncommitted_entries_is_refuted() {
+    let keeps = |node| with_history(node).breaking(Mutant::ResumesWithUncommitted);
+    refuted(one_returns(), crash_of(2), keeps, expect!["refuted in 12 steps: members never differ at an index"]);
+    let marks = |node| with_history(node).breaking(Mutant::MarksUncommitted);
+    refuted(one_returns(), crash_of(2), marks, expect!["refuted in 5 steps: members never differ at an index"]);
 }

@@ -1,12 +1,14 @@
 //! Chains whose members come and go, under every fault that the simulator has. One seed is one history.
 
+mod returns;
+
 use std::ops::Range;
 use std::time::Duration;
 
 use quorate_check::casts::Lists;
 use quorate_check::casts::chain::Wish;
 use quorate_check::casts::chain_moves::{
-    DECIDER, LEASE, Lease, Moves, Part, all_hear_answers, bounds, cast, drawn, drawn_storage,
+    DECIDER, LEASE, Lease, Moves, Part, all_hear_answers, bounds, cast, drawn, drawn_retention, drawn_storage,
 };
 use quorate_check::simulate::{Bounds, Draw, Drift, Plan, Report, Severity, run};
 use quorate_check::{Seeds, Status, View, simulate};
@@ -111,6 +113,24 @@ fn joins_twice(range: Range<u64>, alter: Alter) -> Report {
         cast(&drawn_storage(moves, draw))
     };
     simulate(make, &seeds(range))
+}
+
+/// Each member leaves and returns in turn, as in an upgrade, while all clients write.
+fn each_returns(range: Range<u64>, alter: Alter) -> Report {
+    let make = |draw: &mut Draw| {
+        let plan = [1, 2, 3, 1].map(NodeId).map(|node| [Change::Leave(node), Change::Join(node), Change::Admit(node)]);
+        let people =
+            [1, 2, 3].map(|node| (node, (0..10).map(|item| Wish::Append(item % 2, node * 100 + item)).collect()));
+        let moves = Moves::new(vec![1, 2, 3], plan.concat(), people.to_vec()).paged(16).leased(LEASE).altered(alter);
+        let moves = drawn_retention(moves, draw);
+        cast(&if draw.per_mille(700) { drawn_storage(moves, draw) } else { moves })
+    };
+    simulate(make, &seeds(range))
+}
+
+#[test]
+fn members_resume_in_turn_under_every_fault() {
+    holds(&each_returns(first(2_000), |node| node));
 }
 
 #[test]

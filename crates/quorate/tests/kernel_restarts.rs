@@ -1,8 +1,44 @@
-//! A restarted node never serves stale data.
+//! A restarted node never serves stale data, and receives only what it missed.
 
+use quorate_model::LEVEL_MAX;
 use quorate_proto::etcdserverpb as pb;
 
 use crate::cluster::{Cluster, Node, until};
+use crate::kernel_members::chain;
+
+fn await_member_count(node: &Node, count: usize) {
+    until(&format!("node {} serves in a chain of {count}", node.id), || {
+        chain(node).filter(|chain| chain.members.len() == count && chain.joiner.is_none() && chain.own.serving)
+    });
+}
+
+/// The other members make several checkpoints while the node is away, and both restart, as in an upgrade.
+#[tokio::test]
+async fn a_member_that_returns_receives_little_more_than_it_missed() {
+    const VALUE_BYTES: u64 = 100_000;
+    const MISSED_COUNT: u64 = 15;
+    let value = || vec![b'v'; VALUE_BYTES as usize];
+    let mut cluster = Cluster::started("returns", 3, "checkpoint_bytes = 500000").await;
+    for node in &cluster.nodes {
+        until("the level rises", || (node.counter("quorate_feature_level") == u64::from(LEVEL_MAX)).then_some(()));
+    }
+    for number in 0..30 {
+        cluster.nodes[0].put(&format!("before {number}"), value()).await.expect("a put");
+    }
+    await_member_count(&cluster.nodes[2], 3);
+    cluster.nodes[2].kill();
+    for number in 0..MISSED_COUNT {
+        cluster.nodes[0].put(&format!("missed {number}"), value()).await.expect("a put");
+    }
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    let back = &mut cluster.nodes[2];
+    back.serves().await;
+    await_member_count(back, 3);
+    assert_eq!(back.keys().await.len() as u64, 30 + MISSED_COUNT);
+    let received = back.counter("quorate_net_received_bytes_total");
+    assert!(received < 2 * MISSED_COUNT * VALUE_BYTES, "{received} bytes");
+}
 
 /// The node must not present its old data, or an empty store, as current.
 #[tokio::test]

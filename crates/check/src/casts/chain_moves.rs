@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_model::{Context, Event, NodeId, Pid, Process};
+use quorate_model::{Context, Event, LEVEL_MAX, NodeId, Pid, Process};
 use quorate_protocols::chain::{
     Change, Client, ClientBounds, Configuration, LocalMessage, Message, Node, NodeOptions, PeerMessage, Record, Role,
     Timer,
@@ -114,6 +114,8 @@ pub struct Moves {
     pub lease: Option<Lease>,
     /// If machines have their own storage: how many checkpoints each node is told to write, starting with node 1.
     pub stores: Option<Vec<usize>>,
+    /// The feature level of the cluster.
+    pub level: u32,
     /// Changes each node before it starts. Tests use it to break a rule.
     pub alter: fn(Node<Lists>) -> Node<Lists>,
 }
@@ -128,13 +130,19 @@ impl Moves {
         });
         let node_count = founders.iter().copied().chain(joins).max().unwrap_or(0);
         let options = NodeOptions { batching: false, ..NodeOptions::default() };
-        Self { founders, node_count, plan, people, options, lease: None, stores: None, alter: |node| node }
+        Self { founders, node_count, plan, people, options, lease: None, stores: None, level: 0, alter: |node| node }
     }
 
     /// The same, with every node altered.
     #[must_use]
     pub fn altered(self, alter: fn(Node<Lists>) -> Node<Lists>) -> Self {
         Self { alter, ..self }
+    }
+
+    /// The same, at this feature level.
+    #[must_use]
+    pub fn at_level(self, level: u32) -> Self {
+        Self { level, ..self }
     }
 
     /// The same, with nodes that need a read lease.
@@ -213,7 +221,17 @@ pub fn drawn(draw: &mut Draw) -> Moves {
         ..moves.options
     };
     let moves = Moves { options, ..moves }.leased(Lease { retires: draw.per_mille(500), ..LEASE });
-    if draw.per_mille(500) { drawn_storage(moves, draw) } else { moves }
+    let moves = if draw.per_mille(500) { drawn_storage(moves, draw) } else { moves };
+    if draw.per_mille(800) { drawn_retention(moves, draw) } else { moves }
+}
+
+/// The same, with nodes that resume when they return. Members keep none, a few or all of their entries for that.
+#[must_use]
+pub fn drawn_retention(mut moves: Moves, draw: &mut Draw) -> Moves {
+    moves.options.kept_weight_max = *draw.pick(&[0, 200, 1 << 20]);
+    moves.options.absent_weight_max = *draw.pick(&[0, 500, 1 << 20]);
+    moves.options.window_weight_max = *draw.pick(&[1, 20, 1 << 20]);
+    moves.at_level(LEVEL_MAX)
 }
 
 /// The limits of simulated runs. A slow sync that began before the faults ended still has to finish.
@@ -232,7 +250,7 @@ pub fn drawn_storage(moves: Moves, draw: &mut Draw) -> Moves {
 /// A node before its records are replayed.
 fn node(moves: &Moves, node: u32, machine: Lists) -> Node<Lists> {
     let node = Node::new(NodeId(node), moves.founded(), moves.options.clone(), machine);
-    (moves.alter)(node.configured_by(vec![DECIDER]))
+    (moves.alter)(node.configured_by(vec![DECIDER]).at_level(moves.level))
 }
 
 /// Makes machines restart from their storage, and tells them to write checkpoints.

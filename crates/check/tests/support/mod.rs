@@ -5,3 +5,4 @@ pub mod counter;
 pub mod explored;
 pub mod replicas;
 pub mod simulated;
+pub mod timed_chain;

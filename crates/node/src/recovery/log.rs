@@ -65,15 +65,24 @@ pub fn replay(folder: &Path, node: NodeId, processes: &mut Processes) -> anyhow:
 /// The stream of the chain member, and the number of the record at which it began to receive a copy. `None` if there was no copy or the
 /// last one was completed.
 fn copy_began_at(disk: &Folder, node: NodeId) -> anyhow::Result<Option<(u64, u64)>> {
-    let (mut at, mut began) = (0, None);
+    let (mut at, mut began, mut has_mark) = (0, None, false);
     inspect(disk, &mut |row, payload| {
         let (Row::Record { stream, .. }, Some(payload)) = (row, payload) else { return ControlFlow::Continue(()) };
         at += 1;
         let payload = (payload.len() <= SHORT_RECORD_BYTES).then(|| Bytes::copy_from_slice(payload));
         match payload.map(Record::from_bytes) {
             Some(Ok(Record::Chain(chain::Record::Configured(configuration)))) => {
-                let is_joiner = configuration.joiner() == Some(node);
-                began = is_joiner.then(|| began.unwrap_or((stream, at)));
+                // A joiner with a mark keeps its committed entries, unless a later record discards them.
+                if configuration.joiner() != Some(node) {
+                    began = None;
+                } else if !has_mark {
+                    began = began.or(Some((stream, at)));
+                }
+            }
+            Some(Ok(Record::Chain(chain::Record::Committed(_)))) => has_mark = true,
+            Some(Ok(Record::Chain(chain::Record::Discarded))) => {
+                has_mark = false;
+                began = began.or(Some((stream, at)));
             }
             // This record completes the copy: the member starts from it.
             Some(Ok(Record::Chain(chain::Record::Base { index: 1.., .. }))) => began = None,

@@ -101,6 +101,36 @@ pub enum PeerMessage<M: Machine> {
         /// The epochs and the configuration.
         stamp: Stamp,
     },
+    /// From a joiner that has kept entries: which operation do you have at `index`?
+    Identify {
+        /// The index of its mark.
+        index: u64,
+        /// The epochs and the configuration.
+        stamp: Stamp,
+    },
+    /// To the joiner: the operation at `index`.
+    Identified {
+        /// Which entry.
+        index: u64,
+        /// Its operation; `None` if the tail does not hold the entry.
+        operation: Option<OperationId>,
+        /// The epochs and the configuration.
+        stamp: Stamp,
+    },
+    /// To the joiner: has everything arrived that I sent before this?
+    Probe {
+        /// The last entry or page that was sent.
+        sent: Cursor,
+        /// The epochs and the configuration.
+        stamp: Stamp,
+    },
+    /// From the joiner, after a probe: no.
+    Lacks {
+        /// The last entry on its disk, or the page that it needs next.
+        from: Cursor,
+        /// The epochs and the configuration.
+        stamp: Stamp,
+    },
     /// To the predecessor, and from the tail to the joiner: everything up to `index` is on every member's disk, for good.
     Committed {
         /// The last index that this covers.
@@ -140,6 +170,29 @@ pub enum PeerMessage<M: Machine> {
     Relay(Bytes),
 }
 
+/// A place in what the tail sends to the joiner.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Cursor {
+    /// The entry at this index.
+    Log(u64),
+    /// A page.
+    Snapshot {
+        /// Of which snapshot.
+        index: u64,
+        /// Where the page begins.
+        at: Bytes,
+    },
+}
+
+/// A node's note that the entries up to this one are committed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Mark {
+    /// The index of the entry.
+    pub index: u64,
+    /// Its operation.
+    pub operation: OperationId,
+}
+
 /// What follows a page of a snapshot. The sessions come with the last page.
 pub type Next<A> = operation::Next<Sessions<A>>;
 
@@ -177,6 +230,12 @@ pub enum Record<M: Machine> {
         /// The sessions and the machine.
         state: Option<(Sessions<M::Answer>, M::Snapshot)>,
     },
+    /// A mark. If the node begins to join after this, it keeps the entries up to the mark.
+    Committed(Mark),
+    /// At the joiner: the tail has the entry of the newest mark, so the log goes on from there.
+    Resumed,
+    /// The node has dropped its machine, its entries and its marks.
+    Discarded,
 }
 
 impl<M: Machine> PeerMessage<M> {
@@ -192,6 +251,10 @@ impl<M: Machine> PeerMessage<M> {
             | Self::Holds { stamp, .. }
             | Self::Page { stamp, .. }
             | Self::Fetch { stamp, .. }
+            | Self::Identify { stamp, .. }
+            | Self::Identified { stamp, .. }
+            | Self::Probe { stamp, .. }
+            | Self::Lacks { stamp, .. }
             | Self::Committed { stamp, .. }
             | Self::ReadIndex { stamp, .. }
             | Self::ReadIndexReply { stamp, .. } => Some(stamp.configuration),

@@ -35,7 +35,7 @@
 //! 3. A joiner is admitted only after it has caught up and the tail's commits wait for it, so all committed entries are on its disk too.
 //! 4. Only a *read* can be stale, at a node that does not know that it was removed. Leases prevent that.
 //!
-//! See `node/configure`, `node/copy` and `node/lease`. Rejected: admitting a joiner that still lacks committed entries, because the members
+//! See `node/configure`, `node/resume`, `node/copy` and `node/lease`. Rejected: admitting a joiner that still lacks committed entries, because the members
 //! that have them could leave next.
 //!
 //! Source: van Renesse and Schneider, "Chain Replication", OSDI 2004; Terrace and Freedman, "Object Storage on CRAQ", USENIX ATC 2009
@@ -51,7 +51,7 @@ mod wire;
 
 pub use configuration::{Change, ChangeError, Configuration};
 pub use link::Stamp;
-pub use message::{Batch, Entry, Message, Next, OperationId, PeerMessage, Record, Request, Timer};
+pub use message::{Batch, Cursor, Entry, Mark, Message, Next, OperationId, PeerMessage, Record, Request, Timer};
 pub use node::Mutant;
 pub use node::{Fault, Node, NodeOptions, NodeStatus, Place, SILENCE_MAX};
 

@@ -11,6 +11,9 @@
 //! | `backpressure` | accepts no more entries than it has space for                   |
 //! | `configure`    | moves to a longer configuration                                 |
 //! | `copy`         | sends a snapshot to a joiner, or receives one                   |
+//! | `resume`       | keeps its committed entries when it joins again                 |
+//! | `retain`       | keeps entries for a node that may return                        |
+//! | `stream`       | sends to a joiner within a window, and repeats only lost things |
 //! | `lease`        | answers reads only while it holds a lease                       |
 //! | `in_flight`    | answers the operations that were in flight when a node left     |
 //! | `invariants`   | checks its own state after each step                            |
@@ -30,8 +33,11 @@ mod order;
 mod pass;
 mod position;
 mod records;
+mod resume;
+mod retain;
 mod salvage;
 mod status;
+mod stream;
 
 pub use fault::Fault;
 pub use options::{Mutant, NodeOptions, SILENCE_MAX};
@@ -49,6 +55,8 @@ use lease::ReadLease;
 use pass::PART_WEIGHT_MAX;
 use position::Position;
 use records::RecentRecords;
+use resume::Marks;
+use retain::Retention;
 
 use super::configuration::Configuration;
 use super::link::Stamp;
@@ -73,6 +81,8 @@ pub struct Node<M: Machine> {
     /// The length of the prefix under which we are the tail and our commits wait for the joiner.
     caught_up: u64,
     log: Log<M::Command>,
+    marks: Marks,
+    retention: Retention<M::Command>,
 
     // The state after the entries up to `applied`. A restart loses it, and rebuilds it from the last base.
     machine: M,
@@ -86,6 +96,8 @@ pub struct Node<M: Machine> {
     missing: Option<u64>,
 
     // Volatile.
+    /// The feature level of the cluster, as far as the host has told it.
+    level: u32,
     position: Position<M, M::Command, M::Query, M::Answer, M::Snapshot>,
     /// Whether we know that our log is at least as long as our successor's.
     joined: bool,
@@ -136,11 +148,14 @@ impl<M: Machine> Node<M> {
             configuration,
             caught_up: 0,
             log: Log::new(base),
+            marks: Marks::default(),
+            retention: Retention::new(),
             machine,
             sessions,
             applied: base,
             replaced_machine: None,
             missing: None,
+            level: 0,
             position: Position::Outside,
             joined: false,
             fault: None,
@@ -159,6 +174,13 @@ impl<M: Machine> Node<M> {
     #[must_use]
     pub fn observed_by(mut self, observer: Pid) -> Self {
         self.observer = Some((observer, None));
+        self
+    }
+
+    /// Assumes this feature level from the start, for hosts that do not tell it.
+    #[must_use]
+    pub fn at_level(mut self, level: u32) -> Self {
+        self.level = level;
         self
     }
 
@@ -185,9 +207,9 @@ impl<M: Machine> Node<M> {
         self.position.tail().is_some()
     }
 
-    /// Whether we are in the chain and pass entries to nobody: the joiner, or the tail when there is none.
-    fn is_last(&self) -> bool {
-        !matches!(self.position, Position::Outside) && self.position.receiver().is_none()
+    /// Whether we are in the chain and need to ask nobody about our log: the joiner once its mark is confirmed, or the tail without one.
+    fn knows_log_alone(&self) -> bool {
+        !matches!(self.position, Position::Outside) && self.position.receiver().is_none() && !self.marks.is_unconfirmed
     }
 
     fn stamp(&self, peer_epoch: Option<u64>) -> Stamp {
@@ -243,6 +265,7 @@ impl<M: Machine> Node<M> {
             self.tell_swamis(cx);
         }
         self.nudge(cx);
+        self.ask_to_identify(cx);
         self.continue_copy(cx);
         let greets = self.position.receiver().is_some_and(|receiver| !self.joined || receiver.epoch.is_none());
         let is_stuck = self.log.last() > self.committed && self.committed == self.retry.committed;
@@ -295,6 +318,11 @@ impl<M: Machine> Node<M> {
             (_, PeerMessage::Propose { entry, needs_answer, .. }) => self.on_propose(entry, needs_answer, cx),
             (_, PeerMessage::Nudge { stamp }) => self.on_nudge(stamp, cx),
             (_, PeerMessage::Hello { stamp, last, committed }) => self.on_hello(stamp, last, committed, cx),
+            (Position::Joiner(_), PeerMessage::Identified { index, operation, .. }) => {
+                self.on_identified(index, operation, cx);
+            }
+            _ if self.marks.is_unconfirmed => {} // our log may be of another history
+            (_, PeerMessage::Identify { index, .. }) => self.identify(index, cx),
             (_, PeerMessage::Welcome { stamp, last, first, entries }) => {
                 self.on_welcome(stamp, last, first, &entries, cx);
             }
@@ -302,7 +330,8 @@ impl<M: Machine> Node<M> {
                 _,
                 PeerMessage::Forward { stamp, .. }
                 | PeerMessage::Durable { stamp, .. }
-                | PeerMessage::Page { stamp, .. },
+                | PeerMessage::Page { stamp, .. }
+                | PeerMessage::Probe { stamp, .. },
             ) if !self.is_from_predecessor(stamp) => {
                 self.on_other_epoch(stamp, cx);
             }
@@ -311,6 +340,8 @@ impl<M: Machine> Node<M> {
             (Position::Joiner(_), PeerMessage::Page { index, at, page, next, .. }) => {
                 self.on_page(index, &at, page, next, cx);
             }
+            (Position::Joiner(_), PeerMessage::Probe { sent, .. }) => self.on_probe(sent, cx),
+            (_, PeerMessage::Lacks { from, stamp }) => self.on_lacks(stamp, from, cx),
             (_, PeerMessage::Fetch { index, at, stamp }) => self.on_fetch(stamp, index, &at, cx),
             (_, PeerMessage::Holds { index, stamp }) => self.on_holds(from, stamp, index, cx),
             (_, PeerMessage::Committed { index, .. }) => self.commit(index, cx),
@@ -329,6 +360,7 @@ impl<M: Machine> Node<M> {
             LocalMessage::Read { operation, query } => self.on_read(Read { operation, query }, cx),
             LocalMessage::Peek { operation, query } => self.answer_read(Read { operation, query }, cx),
             LocalMessage::Swamis(swamis) => self.on_swamis(swamis, cx),
+            LocalMessage::Level(level) => self.level = self.level.max(level),
             LocalMessage::Checkpoint => self.checkpoint(),
             LocalMessage::Sweep => self.machine.sweep(),
             LocalMessage::NoSpace => self.on_no_space(),
@@ -373,6 +405,7 @@ impl<M: Machine> Process for Node<M> {
             Event::Alarm(Timer::Order) => self.order(cx),
             Event::Alarm(Timer::Renew) => self.renew_lease(cx),
         }
+        self.mark_if_due(cx);
         self.update_alarm(cx);
         self.assert_invariants(before);
     }
@@ -388,7 +421,8 @@ impl<M: Machine> Process for Node<M> {
                 let entries =
                     if self.breaks(Mutant::ReplaysOneOfBatch) && !self.joined { &entries[..1] } else { &entries[..] };
                 let known = self.log.last();
-                self.log.extend(first, entries);
+                self.collect_earlier(first, entries);
+                self.log.extend(first, entries, M::weight);
                 self.unapplied.extend(self.log.after(known.max(self.applied)).map(|entry| entry.operation));
             }
             Record::Base { index, state } => {
@@ -406,6 +440,10 @@ impl<M: Machine> Process for Node<M> {
                 self.committed = self.applied;
                 self.retry.committed = self.applied;
             }
+            Record::Committed(mark) => self.replay_mark(mark),
+            Record::Resumed if self.breaks(Mutant::ForgetsResumed) && matches!(self.position, Position::Outside) => {}
+            Record::Resumed => self.marks.is_unconfirmed = false,
+            Record::Discarded => self.discard(),
         }
     }
 
@@ -414,13 +452,19 @@ impl<M: Machine> Process for Node<M> {
             Some(index) => (index, None),
             None => (self.applied, Some((self.sessions.clone(), self.machine.snapshot()))),
         };
+        // A join that follows a mark is unconfirmed. One that follows none takes its machine from the base.
+        let mark = self.marks.newest.map(|newest| Record::Committed(self.next_mark().unwrap_or(newest)));
+        let is_confirmed = self.configuration.joiner() == Some(self.me) && !self.marks.is_unconfirmed;
+        let (before, after) = if is_confirmed { (None, mark) } else { (mark, None) };
         let base = [
-            Record::Epoch(self.epoch),
-            Record::Configured(self.configuration.clone()),
-            Record::CaughtUp(self.caught_up),
-            Record::Base { index, state },
+            Some(Record::Epoch(self.epoch)),
+            before,
+            Some(Record::Configured(self.configuration.clone())),
+            Some(Record::CaughtUp(self.caught_up)),
+            Some(Record::Base { index, state }),
+            after,
         ];
-        let mut from = index;
+        let mut from = self.rewritten_after(index);
         let batches = core::iter::from_fn(move || {
             let entries = self.log.batch_after(from, self.options.batch_weight_max.min(PART_WEIGHT_MAX), M::weight);
             if entries.is_empty() {
@@ -430,6 +474,6 @@ impl<M: Machine> Process for Node<M> {
             from += entries.len() as u64;
             Some(Record::Entries { first, entries })
         });
-        base.into_iter().chain(batches)
+        base.into_iter().flatten().chain(batches)
     }
 }

@@ -1,9 +1,9 @@
 //! The bytes of messages between nodes and of records. Tags are on disks and on the wire, so no tag is ever used again for something else.
 
-use quorate_model::{Machine, Wire, decode_count, wire_enum};
+use quorate_model::{Machine, Wire, decode_count, wire_enum, wire_struct};
 
 use super::configuration::{Change, ChangeError};
-use super::message::{PeerMessage, Record};
+use super::message::{Cursor, Mark, PeerMessage, Record};
 
 impl<M: Machine<Command: Wire>> Wire for PeerMessage<M> {
     wire_enum! { "chain message",
@@ -23,7 +23,22 @@ impl<M: Machine<Command: Wire>> Wire for PeerMessage<M> {
         14 => Fetch { stamp, index: decode_count, at },
         15 => Applied(answers),
         16 => Refused { operation, executed },
+        17 => Identify { stamp, index: decode_count },
+        18 => Identified { stamp, index: decode_count, operation },
+        19 => Probe { stamp, sent },
+        20 => Lacks { stamp, from },
     }
+}
+
+impl Wire for Cursor {
+    wire_enum! { "place in a log or a snapshot",
+        1 => Log(index: decode_count),
+        2 => Snapshot { index: decode_count, at },
+    }
+}
+
+impl Wire for Mark {
+    wire_struct!(index: decode_count, operation);
 }
 
 impl<M: Machine<Command: Wire, Snapshot: Wire>> Wire for Record<M> {
@@ -33,6 +48,9 @@ impl<M: Machine<Command: Wire, Snapshot: Wire>> Wire for Record<M> {
         3 => Base { index: decode_count, state },
         4 => Configured(configuration),
         5 => CaughtUp(prefix_len: decode_count),
+        6 => Committed(mark),
+        7 => Resumed,
+        8 => Discarded,
     }
 }
 

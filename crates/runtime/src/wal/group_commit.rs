@@ -212,6 +212,12 @@ impl Wal {
         self.shared.log_bytes.load(Ordering::Relaxed)
     }
 
+    /// The size that the log may have, in bytes.
+    #[must_use]
+    pub fn bytes_max(&self) -> u64 {
+        self.options.bytes_max
+    }
+
     /// The bytes of submitted records that are not durable.
     #[must_use]
     pub fn backlog_bytes(&self) -> u64 {

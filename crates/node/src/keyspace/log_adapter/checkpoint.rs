@@ -5,7 +5,10 @@ use quorate_model::Machine as _;
 use quorate_protocols::operation::LocalMessage;
 use quorate_runtime::host::AdapterContext;
 
-use super::{LogAdapter, Role, SMALL_LOG_BYTES};
+use super::{LogAdapter, Member, Role, SMALL_LOG_BYTES};
+
+/// The log is kept for an absent node up to this share of its largest size. That leaves space for the writes until the next checkpoint.
+const KEPT_LOG_SHARE: u64 = 4;
 
 impl LogAdapter {
     /// The index of the store's last checkpoint on disk.
@@ -14,16 +17,26 @@ impl LogAdapter {
     }
 
     /// Whether the log may be cut: a checkpoint that was ordered since the last cut is on disk, or the last checkpoint covers the whole
-    /// log.
+    /// log. But not while the log is kept for an absent node.
     ///
     /// A cut rewrites all entries after the checkpoint, and writes wait for that. After the checkpoint with which a node joined or was
     /// restarted, there may be many such entries. A node without a place in the chain may always cut: no write waits for it, and no node
     /// tells it what is committed.
     pub(super) fn has_new_checkpoint(&self, cx: &AdapterContext<'_, Role>) -> bool {
         let (stored, standing) = (self.stored(cx), self.member(cx).standing());
+        if standing.has_place && self.keeps_log_for_absent(cx) {
+            return false;
+        }
         !standing.has_place
             || standing.last <= stored
             || self.previous_checkpoint.is_some_and(|previous_checkpoint| stored != previous_checkpoint)
+    }
+
+    /// Whether a node that has left the chain may still need the log. A cut would lose those entries at our next restart.
+    fn keeps_log_for_absent(&self, cx: &AdapterContext<'_, Role>) -> bool {
+        let Member::Chain(member) = self.member(cx) else { return false };
+        let bytes_max = member.kept_for_absent().map_or(0, |bytes| bytes as u64);
+        cx.wal().bytes() < bytes_max.min(cx.wal().bytes_max() / KEPT_LOG_SHARE)
     }
 
     /// Orders a checkpoint of the store when the log has grown enough, counted over all epochs of the node.
@@ -35,7 +48,7 @@ impl LogAdapter {
         self.log_bytes_min = self.log_bytes_min.min(log_bytes);
         let is_joining = self.member(cx).standing().is_joining;
         if std::mem::replace(&mut self.was_joining, is_joining) && !is_joining {
-            // The store was replaced by a copy, and a checkpoint of the former store does not allow to cut the log. Without this reset, the
+            // The store may be a copy now, and a checkpoint of the former store does not allow to cut the log. Without this reset, the
             // log of a node that is killed again and again would only grow, and each start would take longer.
             self.log_bytes_min = 0;
             self.previous_checkpoint = None;

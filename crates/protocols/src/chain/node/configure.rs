@@ -14,8 +14,8 @@
 //! move it forgets which entries are durable on the members before it, and they report that again under the new prefix.
 //!
 //! **A member that has joined stays joined after the move.** In this epoch it has every entry that the nodes behind it have, because their
-//! entries come through it. A joiner that this one change put behind it has nothing yet. So the member need not ask its successor first,
-//! and the head goes on ordering at once. A planned change stalls clients only for one record and one `Hello`. A node does ask if it missed
+//! entries come through it. A joiner that this one change put behind it has only committed ones. So the member need not ask its
+//! successor first, and the head goes on ordering at once. A planned change stalls clients only for one record and one `Hello`. A node does ask if it missed
 //! a change, or if a node that was before it is now behind it.
 //!
 //! **The tail treats a joiner like a successor.** It forwards entries to the joiner, and after a restart asks the joiner for the entries
@@ -28,17 +28,16 @@ use quorate_model::{Context, Machine, NodeId, Pid};
 
 use super::super::configuration::Configuration;
 use super::super::link::Stamp;
-use super::super::log::Log;
 use super::super::membership;
-use super::super::message::{PeerMessage, Record};
+use super::super::message::{Cursor, PeerMessage, Record};
 use super::position::Position;
 use super::{Fault, Mutant, Node};
-use crate::operation::{LocalMessage, Sessions};
+use crate::operation::LocalMessage;
 
 /// After a move, the first pause is the usual one divided by this, because nodes that have not moved yet drop our messages.
 const AFTER_MOVE: u32 = 16;
 
-/// Commits start to wait for a joiner once it lacks at most this many entries. They stall while it fetches these.
+/// Commits start to wait for a joiner once it lacks at most this many entries, or comes no closer. They stall while it fetches these.
 const LAG_LEN_MAX: u64 = 1_024;
 
 impl<M: Machine> Node<M> {
@@ -77,36 +76,30 @@ impl<M: Machine> Node<M> {
         if next.prefix_len() > self.configuration.prefix_len() {
             let keeps_place = self.configuration.keeps_before(self.me, &next) || self.breaks(Mutant::KeepsAnyPlace);
             self.joined = self.joined && keeps_place && self.fault.is_none();
+            self.mark(cx);
+            let abandons_copy = self.abandons_copy(&next);
             cx.append(self, Record::Configured(next));
+            if abandons_copy {
+                cx.append(self, Record::Discarded);
+            }
             self.replaced_machine = None; // only a replay needs it
             self.move_to_configuration(cx);
         }
         self.tell_swamis(cx);
     }
 
-    /// Adopts `next`. A joiner discards all that it held as a member: those entries were never committed, or come back with the snapshot.
+    /// Adopts `next`. A node that begins to join keeps at most its committed entries (`resume`).
     pub(super) fn follow(&mut self, next: Configuration) {
         if next.prefix_len() <= self.configuration.prefix_len() {
             return;
         }
-        let begins_to_join = next.joiner() == Some(self.me) && !next.has_same_joiner(&self.configuration);
+        let is_joiner = next.joiner() == Some(self.me);
+        let begins_to_join = is_joiner && !next.has_same_joiner(&self.configuration);
+        self.note_absence(&next);
         self.configuration = next;
-        let holds_something = self.log.last() > 0 || self.applied > 0;
-        if begins_to_join && holds_something && !self.breaks(Mutant::JoinsWithOldLog) {
-            // Derive the blank machine from the replaced one, if there is one, so that its storage survives. It may hold the snapshot that
-            // completed this join.
-            let replaced = self.replaced_machine.as_ref().filter(|_| !self.breaks(Mutant::ForgetsReplacedMachine));
-            let blank = replaced.unwrap_or(&self.machine).blank();
-            let held = core::mem::replace(&mut self.machine, blank);
-            self.replaced_machine.get_or_insert(held);
-            (self.log, self.sessions) = (Log::new(0), Sessions::new(self.me));
-            (self.applied, self.committed, self.retry.committed, self.read_barrier) = (0, 0, 0, 0);
-            self.full_at = self.full_at.map(|_| 0);
-            self.unapplied.clear();
-            self.missing = None;
-            if let Position::Joiner(joiner) = &mut self.position {
-                joiner.snapshot_in = None;
-            }
+        self.marks.is_unconfirmed &= is_joiner;
+        if begins_to_join {
+            self.keep_committed();
         }
     }
 
@@ -119,16 +112,17 @@ impl<M: Machine> Node<M> {
         self.read_barrier = self.log.last();
         self.take_position();
         match self.fault {
-            // These faults end only when we are a joiner, which copies everything again.
+            // These faults end only when we are a joiner, which gets what it lacks.
             Some(Fault::LostOwn { .. } | Fault::CannotCopy) if !matches!(self.position, Position::Joiner(_)) => {
                 self.joined = false;
             }
             _ => {
                 self.fault = None;
-                self.joined = self.joined || self.is_last();
+                self.joined = self.joined || self.knows_log_alone();
             }
         }
         self.nudge(cx);
+        self.ask_to_identify(cx);
         self.send_hello(cx);
         self.order(cx);
         self.report_durable(cx);
@@ -171,7 +165,7 @@ impl<M: Machine> Node<M> {
         let index = self.log.last();
         let Position::Joiner(joiner) = &mut self.position else { return };
         let epoch = joiner.predecessor.epoch;
-        if epoch.is_some() && index > joiner.reported {
+        if epoch.is_some() && index > joiner.reported && self.joined {
             joiner.reported = index;
             if let Some(tail) = self.predecessor(cx) {
                 cx.send(tail, PeerMessage::Holds { index, stamp: self.stamp(epoch) }.into());
@@ -182,11 +176,21 @@ impl<M: Machine> Node<M> {
     /// The joiner reports the last index on its disk to us, the tail.
     pub(super) fn on_holds(&mut self, from: Pid, stamp: Stamp, index: u64, cx: &mut Context<'_, Self>) {
         let is_joiner = self.own_joiner() == Some(from.node);
-        let Some(joiner) = self.position.newcomer_mut().filter(|_| is_joiner) else { return };
+        let Some(joiner) = self.position.newcomer().filter(|_| is_joiner) else { return };
         if joiner.receiver.epoch != Some(stamp.epoch) {
             return; // of an earlier epoch, or before its `Welcome`
         }
+        self.on_progress(index, cx);
+    }
+
+    /// The joiner has everything up to `index` on its disk.
+    pub(super) fn on_progress(&mut self, index: u64, cx: &mut Context<'_, Self>) {
+        let (streams, last) = (self.may_resume(), self.log.last());
+        let Some(joiner) = self.position.newcomer_mut() else { return };
         joiner.progress.has = joiner.progress.has.max(index);
+        if streams {
+            joiner.receiver.sent = joiner.receiver.sent.max(index.min(last));
+        }
         if index <= self.committed {
             self.tell_joiner(cx);
         }
@@ -198,13 +202,19 @@ impl<M: Machine> Node<M> {
     /// Checks the joiner's progress. Once it is close, commits wait for it. Once it has all committed entries, the swamis may admit it.
     pub(super) fn let_joiner_catch_up(&mut self, cx: &mut Context<'_, Self>) {
         let waits = self.commits_wait_for_joiner();
+        let compares_rounds = self.may_resume() && !self.breaks(Mutant::AwaitsFixedLag);
         let Some(joiner) = self.position.newcomer_mut().filter(|joiner| joiner.receiver.epoch.is_some()) else {
             return;
         };
         let progress = &mut joiner.progress;
         if !waits && progress.has >= progress.catches_up_at {
-            if self.committed > progress.has + LAG_LEN_MAX {
+            // A joiner that gets each entry at once still lags by the writes of a round trip and a sync, which may be any number.
+            let lag_len = self.committed.saturating_sub(progress.has);
+            let is_steady =
+                joiner.receiver.sent >= self.committed && progress.lag_len.is_some_and(|it| lag_len > it / 2);
+            if lag_len > LAG_LEN_MAX && !is_steady {
                 progress.catches_up_at = self.committed;
+                progress.lag_len = compares_rounds.then_some(lag_len);
             } else {
                 cx.append(self, Record::CaughtUp(self.configuration.prefix_len()));
                 self.recent_records.clear_times();
@@ -228,15 +238,23 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Sends `Hello` to a joiner that makes no progress, since its report may have been lost. It answers with its last index.
+    /// Asks a joiner that makes no progress for its last index, since a message may have been lost.
     pub(super) fn remind_joiner(&mut self, cx: &mut Context<'_, Self>) {
         let lacks_commits = !self.has_joiner_caught_up();
         let Some(joiner) = self.position.newcomer_mut() else { return };
         let has = joiner.progress.has;
         let stands_still = has == core::mem::replace(&mut joiner.progress.had_at_retry, has);
         let waits = self.joined && joiner.receiver.epoch.is_some();
+        let (sent, epoch) = (joiner.receiver.sent, joiner.receiver.epoch);
         if waits && stands_still && (has < self.log.last() || lacks_commits) {
-            self.send_hello(cx);
+            if self.streams_log() && !self.breaks(Mutant::RepeatsWhenSilent) {
+                self.probe(Cursor::Log(sent), epoch, cx);
+            } else {
+                self.send_hello(cx);
+            }
+        }
+        if waits && self.streams_log() {
+            self.pass(cx); // the window opens with time too, so that long round trips do not slow the start
         }
     }
 

@@ -1,15 +1,15 @@
-//! Copying: a joiner gets a snapshot from the tail, page by page, and then the log after it, while writes go on.
+//! Copying: a joiner that cannot resume gets a snapshot from the tail, page by page, and then the log after it, while writes go on.
 //!
 //! | at | event | does | sends |
 //! |----|-------|------|-------|
 //! | tail | Welcome, with a log that ends before ours begins | takes a snapshot | joiner: its first Page |
 //! | joiner | Page | puts it into a blank machine | tail: Fetch, once its storage keeps up |
-//! | tail | Fetch | nothing | joiner: the next Page |
+//! | tail | Fetch | nothing | joiner: the next Pages (`stream`) |
 //! | joiner | the last Page | makes the snapshot durable, then begins from it | tail: Welcome and Holds |
 //! | joiner | alarm | nothing | tail: Fetch, once more |
 //!
-//! A snapshot blocks no writes, and later writes do not change it. The joiner requests each page, so it receives no more than it can store.
-//! It keeps its old machine until the copy is complete and durable, and only then reports that it has the copy.
+//! A snapshot blocks no writes, and later writes do not change it. The joiner confirms each page, so it receives at most a window more
+//! than it can store. It keeps its old machine until the copy is complete and durable, and only then reports that it has the copy.
 //!
 //! **Writes go first.** While there are many writes, the tail sends only a few pages between two of its alarms, and ignores further
 //! requests. The joiner repeats its request when its own alarm rings. The tail lifts this limit (it *hurries*) when the log after the
@@ -29,6 +29,7 @@ use quorate_model::{Context, Machine, NodeId, Wire};
 use super::super::link::Stamp;
 use super::super::message::{Next, PeerMessage, Record};
 use super::position::Position;
+use super::stream::PageStream;
 use super::{Fault, Mutant, Node};
 use crate::operation;
 use crate::operation::Sessions;
@@ -48,9 +49,9 @@ const FORGOTTEN_LEN: u64 = 4;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct SnapshotOut<A, S> {
     /// The joiner's epoch.
-    epoch: u64,
+    pub epoch: u64,
     /// The last index of the log that is in it.
-    index: u64,
+    pub index: u64,
     snapshot: S,
     sessions: Sessions<A>,
     /// How many pages the joiner has fetched since the alarm last rang.
@@ -59,6 +60,8 @@ pub(super) struct SnapshotOut<A, S> {
     goes_on: bool,
     /// An earlier copy failed because the log after its snapshot exceeded the bound.
     hurries: bool,
+    /// `None` below the feature level of probes, where the joiner fetches one page after the other.
+    pub stream: Option<PageStream>,
 }
 
 /// At the joiner: the part of the snapshot that has arrived.
@@ -81,7 +84,7 @@ impl<M: Machine> Node<M> {
         core::iter::once(&mut self.machine).chain(&mut self.replaced_machine).chain(copied_into)
     }
 
-    fn snapshot_in(&self) -> Option<&SnapshotIn<M, M::Answer>> {
+    pub(super) fn snapshot_in(&self) -> Option<&SnapshotIn<M, M::Answer>> {
         match &self.position {
             Position::Joiner(joiner) => joiner.snapshot_in.as_ref(),
             _ => None,
@@ -90,7 +93,7 @@ impl<M: Machine> Node<M> {
 
     /// Starts to send a snapshot, because the joiner lacks entries that our log has forgotten.
     pub(super) fn send_snapshot(&mut self, stamp: Stamp, cx: &mut Context<'_, Self>) {
-        let (base, node) = (self.log.base(), self.own_joiner());
+        let (base, node, streams) = (self.log.base(), self.own_joiner(), self.may_resume());
         let (Some(joiner), Some(node)) = (self.position.newcomer_mut(), node) else { return };
         let before = joiner.snapshot_out.as_ref().filter(|snapshot| snapshot.epoch == stamp.epoch);
         if before.is_none_or(|snapshot| snapshot.index < base) {
@@ -102,22 +105,29 @@ impl<M: Machine> Node<M> {
                 sessions: self.sessions.on(node),
                 page_count: 0,
                 goes_on: false,
+                stream: streams.then(PageStream::new),
             });
         }
-        if joiner.snapshot_out.as_ref().is_some_and(|snapshot| snapshot.page_count == 0 && !snapshot.goes_on) {
+        let Some(out) = &joiner.snapshot_out else { return };
+        if out.stream.is_some() {
+            self.stream_pages(cx);
+        } else if out.page_count == 0 && !out.goes_on {
             self.send_page(Bytes::new(), cx);
         }
     }
 
-    fn send_page(&self, at: Bytes, cx: &mut Context<'_, Self>) {
+    /// Sends the page that begins at `at`. Returns its size, and where the next page begins.
+    pub(super) fn send_page(&self, at: Bytes, cx: &mut Context<'_, Self>) -> (usize, Option<Bytes>) {
         let snapshot = self.position.newcomer().and_then(|joiner| joiner.snapshot_out.as_ref());
-        let (Some(out), Some(joiner)) = (snapshot, self.receiver(cx)) else { return };
+        let (Some(out), Some(joiner)) = (snapshot, self.receiver(cx)) else { return (0, None) };
         let weight_max = self.options.batch_weight_max;
         let weight_max = if self.hurries(out) { weight_max } else { weight_max.min(PAGE_WEIGHT_MAX) };
         let (page, next) = M::page(&out.snapshot, &at, weight_max);
+        let sent = (page.len(), next.clone());
         let next = next.map_or_else(|| Next::End(out.sessions.clone()), Next::Page);
         let message = PeerMessage::Page { index: out.index, at, page, next, stamp: self.stamp(Some(out.epoch)) };
         cx.send_without(self.records_beyond(out.index), joiner, message.into());
+        sent
     }
 
     /// Whether the copy must run at full speed despite writes, because the log after the snapshot may exceed its bound.
@@ -129,19 +139,32 @@ impl<M: Machine> Node<M> {
 
     /// The joiner asks for the next page.
     pub(super) fn on_fetch(&mut self, stamp: Stamp, index: u64, at: &Bytes, cx: &mut Context<'_, Self>) {
+        let snapshot = self.position.newcomer_mut().and_then(|joiner| joiner.snapshot_out.as_mut());
+        let Some(out) = snapshot.filter(|out| out.epoch == stamp.epoch && out.index == index) else { return };
+        if stamp.peer_epoch != self.epoch {
+            return;
+        }
+        if let Some(stream) = &mut out.stream {
+            stream.confirm(at);
+            self.stream_pages(cx);
+        } else if self.count_page() {
+            self.send_page(at.clone(), cx);
+        }
+    }
+
+    /// Counts a page that is about to be sent. Returns `false` if it must give way to writes instead.
+    pub(super) fn count_page(&mut self) -> bool {
         let is_busy = self.committed.saturating_sub(self.retry.committed) >= WRITES_TO_GIVE_WAY;
         let gives_way = is_busy && !self.breaks(Mutant::CopiesAtFullSpeed);
         let pages_max = PAGES_BESIDE_WRITES * self.options.batch_weight_max.div_ceil(PAGE_WEIGHT_MAX);
         let snapshot = self.position.newcomer().and_then(|joiner| joiner.snapshot_out.as_ref());
-        let Some(out) = snapshot.filter(|out| out.epoch == stamp.epoch && out.index == index) else { return };
-        let waits = gives_way && !self.hurries(out) && out.page_count >= pages_max;
-        if stamp.peer_epoch != self.epoch || waits {
-            return;
+        if snapshot.is_none_or(|out| gives_way && !self.hurries(out) && out.page_count >= pages_max) {
+            return false;
         }
         if let Some(out) = self.position.newcomer_mut().and_then(|joiner| joiner.snapshot_out.as_mut()) {
             out.page_count += 1;
         }
-        self.send_page(at.clone(), cx);
+        true
     }
 
     /// The tail gives us a page.
@@ -191,6 +214,7 @@ impl<M: Machine> Node<M> {
         if let Some(out) = self.position.newcomer_mut().and_then(|joiner| joiner.snapshot_out.as_mut()) {
             (out.goes_on, out.page_count) = (out.page_count > 0, 0);
         }
+        self.continue_pages(cx);
         self.fetch(cx);
         self.begin_from_copy(cx);
     }
@@ -209,7 +233,8 @@ impl<M: Machine> Node<M> {
         let Position::Joiner(joiner) = &mut self.position else { return };
         let snapshot = joiner.snapshot_in.take_if(|snapshot| snapshot.is_whole() && snapshot.is_durable());
         let Some((index, machine, sessions)) = snapshot.and_then(SnapshotIn::into_parts) else { return };
-        self.recent_records.clear(); // all further messages depend on the copy
+        // Further messages depend on the copy. A lease does not, and a slow disk should not cost it.
+        self.recent_records.add_barrier(self.options.lease_term.map(|_| cx.now));
         let state = match machine.stored() {
             None => Some((sessions, machine.snapshot())),
             Some(_) => {
@@ -245,8 +270,9 @@ impl<M: Machine> Node<M> {
         self.forget(stored.min(base + some));
     }
 
-    /// Forgets the entries up to `index`, except those that the joiner does not have yet.
+    /// Forgets the entries up to `index`, except those that the joiner does not have yet, or that a returning node may need.
     pub(super) fn forget(&mut self, index: u64) {
+        let index = self.unretained(index);
         let keeps_nothing = self.breaks(Mutant::KeepsNothingForJoiner);
         let Some(joiner) = self.position.newcomer_mut() else { return self.log.forget(index) };
         let keeps_after = match &joiner.snapshot_out {
@@ -255,9 +281,8 @@ impl<M: Machine> Node<M> {
             None if joiner.receiver.epoch.is_some() => joiner.progress.has,
             None => index,
         };
-        let (base, until) = (self.log.base(), index.min(keeps_after));
-        let entries = self.log.after(base).take(usize::try_from(until.saturating_sub(base)).unwrap_or(usize::MAX));
-        let weight: usize = entries.map(|entry| M::weight(&entry.command)).sum();
+        let until = index.min(keeps_after);
+        let weight = self.log.weight_between(self.log.base(), until);
         joiner.kept_weight = joiner.kept_weight.saturating_sub(weight);
         self.log.forget(until);
     }

@@ -13,10 +13,15 @@ impl<M: Machine> Node<M> {
         self.replaced_machine = None; // only the replay needed it
         let epoch = self.epoch + 1;
         cx.append(self, Record::Epoch(epoch)); // no message of this epoch leaves before its number is on disk
+        self.restore_earlier();
+        if let Some(mark) = self.marks.newest {
+            self.commit(mark.index, cx); // now, and not later while a lease runs
+        }
         self.read_barrier = self.log.last();
         self.take_position();
-        self.joined = self.is_last() || self.breaks(Mutant::OrdersBeforeJoined);
+        self.joined = self.knows_log_alone() || self.breaks(Mutant::OrdersBeforeJoined);
         self.nudge(cx);
+        self.ask_to_identify(cx);
         self.send_hello(cx);
         self.observe(cx);
         self.report_durable(cx);
@@ -98,7 +103,7 @@ impl<M: Machine> Node<M> {
         // The predecessor dropped our `Committed` if it had not moved yet. And if we cannot send `Welcome` yet, the predecessor needs to
         // know that we are alive.
         let is_news = is_member && committed < self.committed && !self.swamis.is_empty();
-        if is_news || (!self.joined && self.options.silence_max.is_some()) {
+        if is_news || (is_member && !self.joined && self.options.silence_max.is_some()) {
             self.repeat_commit(cx);
         }
         self.answer_waiting(cx);
@@ -157,6 +162,12 @@ impl<M: Machine> Node<M> {
         if known.is_some_and(|known| known > stamp.epoch) {
             return; // from an earlier epoch
         }
+        if known == Some(stamp.epoch) && self.streams_log() && !self.breaks(Mutant::RepeatsWhenSilent) {
+            if last > self.committed {
+                self.tell_joiner(cx); // `on_progress` does so in the other case
+            }
+            return self.on_progress(last, cx); // later entries may be on their way: a probe finds out
+        }
         if !self.joined && last > self.log.last() && !self.take_back(last, first, entries, cx) {
             return;
         }
@@ -175,6 +186,9 @@ impl<M: Machine> Node<M> {
             return;
         }
         (self.joined, self.fault) = (true, None);
+        if self.may_resume() && self.position.newcomer().is_some_and(|joiner| joiner.snapshot_out.is_some()) {
+            self.identify(last, cx);
+        }
         self.link_to_receiver(stamp.epoch, last);
         self.tell_joiner(cx);
         self.welcome(cx);
@@ -218,7 +232,7 @@ impl<M: Machine> Node<M> {
             Some(Downstream::Tail(tail)) => {
                 if let Some(joiner) = &mut tail.joiner {
                     // The joiner's `Welcome` left only after its whole log was on disk.
-                    joiner.progress = Progress { has: last, had_at_retry: 0, catches_up_at };
+                    joiner.progress = Progress { has: last, catches_up_at, ..Progress::default() };
                     (joiner.receiver, joiner.snapshot_out) = (receiver, None);
                 }
             }

@@ -20,6 +20,12 @@ pub struct NodeOptions {
     /// Approximate bytes of the committed commands that the tail keeps for a joiner during a copy. If clients write more, the copy starts
     /// over. So this must cover the writes of the time that a copy takes.
     pub copied_weight_max: usize,
+    /// Approximate bytes of the newest entries that a member always keeps, in case another member stops now and returns.
+    pub kept_weight_max: usize,
+    /// The same bound after a node has left. A node that misses more gets a snapshot.
+    pub absent_weight_max: usize,
+    /// Approximate bytes of entries or pages that may be on their way to the joiner's disk.
+    pub window_weight_max: usize,
     /// The term of a read lease. The node renews it three times per term. With `None` reads need no lease, which suits a chain with fixed
     /// members.
     pub lease_term: Option<Duration>,
@@ -41,6 +47,9 @@ impl Default for NodeOptions {
             uncommitted_len_max: 64 << 10,
             uncommitted_weight_max: 32 << 20,
             copied_weight_max: 256 << 20,
+            kept_weight_max: 16 << 20,
+            absent_weight_max: 256 << 20,
+            window_weight_max: 16 << 20,
             lease_term: None,
             silence_max: None,
         }
@@ -98,6 +107,26 @@ pub enum Mutant {
     ForgetsCaughtUp,
     /// Joins with the data of an earlier membership.
     JoinsWithOldLog,
+    /// Keeps the entries after its mark when it joins again.
+    ResumesWithUncommitted,
+    /// Marks the end of its log as committed.
+    MarksUncommitted,
+    /// Keeps its entries although the tail has another operation at its mark.
+    ResumesAnyHistory,
+    /// Forgets in a restart that the tail has confirmed its mark.
+    ForgetsResumed,
+    /// Keeps its machine after it has given up a copy that a restart would find instead.
+    ResumesBesideCopy,
+    /// Keeps no more entries after a node has left than before.
+    KeepsNothingForAbsent,
+    /// Drops in a restart the entries that its checkpoint covers.
+    RestartsFromCheckpoint,
+    /// Sends entries again whenever the joiner has been silent for a while.
+    RepeatsWhenSilent,
+    /// Never asks the joiner whether a message was lost.
+    NeverProbes,
+    /// Lets commits wait only for a joiner that lags by few entries, however far away it is.
+    AwaitsFixedLag,
     /// Resumes its place as a member after its disk was lost.
     TakesLostPlace,
     /// Derives a blank machine from another blank one, which deletes the storage of the replaced machine.

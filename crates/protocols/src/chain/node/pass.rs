@@ -1,5 +1,5 @@
 //! Passing on: entries run from the head to the tail, commits run back, and each node applies the committed entries. A joiner behind the
-//! tail gets entries too. While it catches up, the tail sends each message only after the previous one is on the joiner's disk.
+//! tail gets entries too. The tail sends it only a window of entries beyond those on its disk (`stream`).
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -9,6 +9,7 @@ use quorate_model::{Context, Machine};
 use super::super::link::Receiver;
 use super::super::message::{Batch, PeerMessage};
 use super::position::{Downstream, Position, Upstream};
+use super::stream::BURST_LEN_MAX;
 use super::{Mutant, Node};
 use crate::operation::{LocalMessage, OperationState};
 
@@ -20,6 +21,9 @@ const PARTS_LEN: u64 = 16;
 impl<M: Machine> Node<M> {
     /// Forwards entries to the next node, if we have sent it all earlier ones. Otherwise it gets them after it has reported its last index.
     pub(super) fn send_forward(&mut self, first: u64, entries: &Batch<M::Command>, cx: &mut Context<'_, Self>) {
+        if self.may_resume() && self.is_window_full() {
+            return;
+        }
         let has_all_before = |receiver: &&mut Receiver| receiver.epoch.is_some() && receiver.sent + 1 == first;
         let Some(receiver) = self.position.receiver_mut().filter(has_all_before) else { return };
         receiver.sent = first + entries.len() as u64 - 1;
@@ -37,13 +41,15 @@ impl<M: Machine> Node<M> {
 
     /// Sends the next node all entries that we have not sent yet.
     pub(super) fn pass(&mut self, cx: &mut Context<'_, Self>) {
+        let mut burst_len = 0;
         while let Some(receiver) = self.position.receiver().filter(|receiver| receiver.epoch.is_some())
             && (self.log.base()..self.log.last()).contains(&receiver.sent)
         {
             let sent = receiver.sent;
-            if self.position.newcomer().is_some_and(|joiner| sent > joiner.progress.has) {
-                return; // continue when the joiner has acknowledged the previous message
+            if self.is_window_full() || (burst_len == BURST_LEN_MAX && self.own_joiner().is_some()) {
+                return; // continue when the joiner has acknowledged a message
             }
+            burst_len += 1;
             let entries = self.log.batch_after(sent, self.part_weight_max(sent), M::weight);
             self.send_forward(sent + 1, &entries, cx);
         }
@@ -57,8 +63,7 @@ impl<M: Machine> Node<M> {
             return weight_max;
         }
         let lacked = (self.log.last() - sent) / PARTS_LEN;
-        let next = self.log.after(sent).take(lacked as usize).map(|entry| M::weight(&entry.command));
-        weight_max.min(PART_WEIGHT_MAX.max(next.sum()))
+        weight_max.min(PART_WEIGHT_MAX.max(self.log.weight_between(sent, sent + lacked)))
     }
 
     /// Resends one message of uncommitted entries, because no commit came for a while and a message may have been lost. If commits wait for
@@ -220,8 +225,7 @@ impl<M: Machine> Node<M> {
         if !is_head && joiner.is_none() {
             return;
         }
-        let entries = self.log.after(self.committed).take(len as usize);
-        let weight: usize = entries.map(|entry| M::weight(&entry.command)).sum();
+        let weight = self.log.weight_between(self.committed, self.committed + len);
         if is_head {
             member.proposals.set_uncommitted_weight(member.proposals.uncommitted_weight() - weight);
         }

@@ -105,6 +105,8 @@ pub(super) struct Progress {
     pub had_at_retry: u64,
     /// When it has everything up to here, commits wait for it from then on.
     pub catches_up_at: u64,
+    /// How many committed entries it lacked when `catches_up_at` was last raised.
+    pub lag_len: Option<u64>,
 }
 
 impl<A, S> Newcomer<A, S> {

@@ -11,7 +11,7 @@ use quorate_model::Instant;
 /// A renewal of the lease waits for records that are older than this and still not on disk.
 const DISK_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Records of entries that were appended in this epoch, since the last record of anything else.
+/// Records of entries and marks that were appended in this epoch, since the last record of anything else.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct RecentRecords {
     /// The first index of each record that has entries beyond what is committed.
@@ -31,6 +31,12 @@ impl RecentRecords {
     pub fn clear(&mut self) {
         self.first_indexes.clear();
         self.appended.clear();
+    }
+
+    /// Notes another kind of record, for which all further messages wait except renewals of the lease.
+    pub fn add_barrier(&mut self, now: Option<Instant>) {
+        self.first_indexes.clear();
+        self.appended.extend(now);
     }
 
     /// Another record was appended, for which only renewals of the lease wait.

@@ -11,6 +11,8 @@ use quorate_model::Machine;
 
 use super::super::configuration::Configuration;
 use super::Node;
+use super::resume::Marks;
+use super::retain::Retention;
 use crate::operation::OperationState;
 
 impl<M: Machine> Node<M> {
@@ -34,6 +36,7 @@ impl<M: Machine> Node<M> {
     pub fn begin_alone(&mut self) {
         self.configuration = Configuration::alone(self.me);
         self.caught_up = 0;
+        (self.marks, self.retention) = (Marks::default(), Retention::new());
         self.log.rebase(self.applied);
         self.unapplied.clear();
         self.checkpoint();
