@@ -27,6 +27,9 @@ pub const APPLIED_COST_MAX: usize = 2 * COST_MAX;
 /// What it costs to look at a key: the number of bytes that could be copied in the same time.
 pub const LOOK_COST: usize = 128;
 
+/// How many [`pages`] a step reads or writes at once, where it is free to stop.
+pub(crate) const PAGES_AT_ONCE: u32 = 1_000;
+
 /// The cost that each byte of an answer is worth if a client may only ask for that answer later.
 const WORTH: usize = 4;
 
@@ -34,6 +37,11 @@ const WORTH: usize = 4;
 const KV_BYTES_MIN: usize = 6;
 /// About the longest value that fits one request.
 const VALUE_BYTES_MAX: usize = 3 << 19;
+
+/// How many whole pages of 4 KiB these bytes fill. To move a page takes about as long as to change a key.
+pub(crate) fn pages(bytes: usize) -> u32 {
+    u32::try_from(bytes >> 12).unwrap_or(u32::MAX)
+}
 
 /// What is left to spend on an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -19,6 +19,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::budget::pages;
 use super::command::{Refused, Revision};
 use super::derived::Derived;
 use super::layout::{self, CHANGE_HEAD_BYTES, Place};
@@ -26,9 +27,10 @@ use super::record::Record;
 use super::table::Table;
 use super::view::View;
 
-/// How many changes each command sweeps, besides two for each change that it makes.
-pub(crate) const SWEPT_PER_COMMAND: u32 = 8;
-/// How many changes are swept at once when there is time. That takes a few milliseconds.
+/// How much each command sweeps, besides twice what it writes. Each change and each of its [`pages`] counts as one. Tests use a small
+/// number, so that keys stay unburied for some commands.
+pub(crate) const SWEPT_PER_COMMAND: u32 = if cfg!(test) { 1 } else { 8 };
+/// How much is swept at once when there is time. That takes a few milliseconds.
 pub(crate) const SWEPT_AT_REST: u32 = 1_000;
 
 /// The next change to sweep, among the many changes of one range tombstone, which all have the same place. It is not part of the state: a
@@ -63,24 +65,37 @@ impl<T: Table> View<T> {
         place < self.meta.swept && self.meta.compacted.is_some_and(|compacted| place.revision < compacted)
     }
 
-    /// Sweeps at most `changes_max` changes. Keys that a range tombstone deleted are buried first, since that creates changes to sweep.
-    pub(crate) fn sweep(&mut self, changes_max: u32) {
-        let changes_max = changes_max - self.bury_some(changes_max);
-        let is_due = self.is_sweeping() && self.range_tombstones.is_empty() && changes_max > 0;
+    /// Sweeps until it has passed `work_max` changes and pages. Keys that a range tombstone deleted are buried first, since that creates
+    /// changes to sweep.
+    pub(crate) fn sweep(&mut self, work_max: u32) {
+        let mut left = self.bury_some(work_max);
+        let is_due = self.is_sweeping() && self.range_tombstones.is_empty() && left > 0;
         let Some(compacted) = self.meta.compacted.filter(|_| is_due) else { return };
         let end = Place { revision: Revision(compacted.0 + 1), index: 0 };
         let last = layout::change_head(end);
         let first =
             self.sweeping.0.take().unwrap_or_else(|| Bytes::copy_from_slice(&layout::change_head(self.meta.swept)));
-        let entries = self.table.range(&first, Some(&last));
-        let mut piece: Vec<(Bytes, Bytes)> = entries.take(changes_max as usize + 1).collect();
-        let next = if piece.len() > changes_max as usize { piece.pop() } else { None };
-        for (at, bytes) in piece {
-            let (place, key) = layout::split_change(&at);
+        // One more change is read than can be swept, so that the sweep knows where to go on.
+        let (mut piece, mut read) = (Vec::new(), 0_u32);
+        for (at, bytes) in self.table.range(&first, Some(&last)) {
+            let is_beyond = read >= left;
+            read = read.saturating_add(1 + pages(bytes.len()));
+            piece.push((at, bytes));
+            if is_beyond {
+                break;
+            }
+        }
+        let mut piece = piece.into_iter();
+        while left > 0
+            && let Some((at, bytes)) = piece.next()
+        {
+            let ((place, key), read, before) = (layout::split_change(&at), bytes.len(), self.meta.bytes);
             self.sweep_one(&key, Record::of(bytes), compacted);
             self.meta.swept = place.next();
+            let freed = usize::try_from(before - self.meta.bytes).unwrap_or(usize::MAX);
+            left = left.saturating_sub(1 + pages(read.max(freed)));
         }
-        match next.map(|(at, _)| (layout::place_of(&at), at)) {
+        match piece.next().map(|(at, _)| (layout::place_of(&at), at)) {
             None => self.meta.swept = end,
             Some((place, at)) if place < self.meta.swept => {
                 (self.meta.swept, self.sweeping) = (place, Sweeping(Some(at)).into());

@@ -101,6 +101,7 @@ impl<T: Table> View<T> {
     fn later_changes(&self, see: &mut impl FnMut(HistoryEntry) -> ControlFlow<()>) -> ControlFlow<()> {
         let mut next = Place::default();
         self.visit_changes(Place { revision: self.compacted(), index: 0 }, &[], &mut |place, key, record| {
+            let Some(record) = record else { return ControlFlow::Continue(()) };
             let Place { revision, index } = place.max(next);
             next = Place { revision, index: index + 1 };
             let Event { kind, kv, .. } = event_of(key, record);

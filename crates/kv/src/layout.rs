@@ -15,6 +15,7 @@
 //! | `s`        |                          | which keys of a hashed keyspace this store has    |
 //! | `v`        |                          | the feature level, if it is not 0                 |
 //! | `t`        | revision, place          | a span whose keys are deleted, and not all buried yet |
+//! | `u`        | revision, place          | a lease that has ended, and whose keys are not all buried yet |
 //! | `x`        | run                      | a prepared branch of a transaction over several stores |
 //! | `m`        |                          | the counters, only while a checkpoint is taken    |
 //!
@@ -45,12 +46,13 @@ pub(crate) const NUMBERED: u8 = b'n';
 pub(crate) const SHARE: u8 = b's';
 pub(crate) const LEVEL: &[u8] = b"v";
 pub(crate) const RANGE_TOMBSTONE: u8 = b't';
+pub(crate) const LEASE_TOMBSTONE: u8 = b'u';
 pub(crate) const PREPARED: u8 = b'x';
 pub(crate) const META: &[u8] = b"m";
 
 /// The bytes of a `c` or `d` key before the user key.
 pub(crate) const CURRENT_HEAD_BYTES: usize = 1;
-/// The bytes of an `r` key before the user key, and of a `t` key.
+/// The bytes of an `r` key before the user key, and of a `t` or `u` key.
 pub(crate) const CHANGE_HEAD_BYTES: usize = 1 + 8 + 4;
 /// The bytes of a `k` key before the user key.
 pub(crate) const LEASED_HEAD_BYTES: usize = 1 + 8;
@@ -112,6 +114,10 @@ pub(crate) fn range_tombstone(place: Place) -> [u8; CHANGE_HEAD_BYTES] {
     at_place(RANGE_TOMBSTONE, place)
 }
 
+pub(crate) fn lease_tombstone(place: Place) -> [u8; CHANGE_HEAD_BYTES] {
+    at_place(LEASE_TOMBSTONE, place)
+}
+
 fn at_place(head: u8, place: Place) -> [u8; CHANGE_HEAD_BYTES] {
     let mut key = [head; CHANGE_HEAD_BYTES];
     key[1..9].copy_from_slice(&place.revision.0.to_be_bytes());
@@ -119,7 +125,7 @@ fn at_place(head: u8, place: Place) -> [u8; CHANGE_HEAD_BYTES] {
     key
 }
 
-/// The place in an `r` or `t` key.
+/// The place in an `r`, `t` or `u` key.
 pub(crate) fn place_of(key: &[u8]) -> Place {
     let revision = key[1..9].try_into().expect("eight bytes are eight bytes");
     let index = key[9..CHANGE_HEAD_BYTES].try_into().expect("four bytes are four bytes");
@@ -201,6 +207,13 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
+    /// The `k` entries of a lease, from a user key on.
+    pub fn of_lease(lease: LeaseId, from: &[u8]) -> Self {
+        let head = leased_head(lease);
+        let end = after_prefix(&head).expect("the first byte is not the last there is");
+        Self { from: [&head[..], from].concat(), end }
+    }
+
     pub fn of(head: u8, span: &Span) -> Self {
         let under = |key: &[u8]| {
             let mut bytes = Vec::with_capacity(1 + key.len());

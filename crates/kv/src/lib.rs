@@ -17,6 +17,8 @@
 //! | `share`       | which keys of a hashed keyspace the store has, while the number of shards changes |
 //! | `queue`       | the keys of a span by their age, for locks and elections                     |
 //! | `range_tombstone` | many keys that are deleted at once, and buried later                     |
+//! | `present`     | the keys that are not deleted, and the gaps between them                     |
+//! | `previous`    | the previous versions of many deleted keys, read after the deletion          |
 //! | `ranks`       | how many keys a span has, without looking at each                            |
 //! | `once`        | commands with an id, which are done once, however often they are sent        |
 //! | `prepared`    | branches of transactions over several stores, whose keys (a `span_set`) wait for the outcome |
@@ -52,6 +54,8 @@ mod mounted;
 mod mvcc;
 pub mod once;
 pub mod prepared;
+mod present;
+mod previous;
 mod queue;
 mod quota;
 mod range;
@@ -97,8 +101,8 @@ use derived::Derived;
 use mvcc::Step;
 use view::Meta;
 
-/// The keys that a read will look at. An empty list stands for a read of leases or alarms. A read at a revision that the reader learned
-/// elsewhere must name [`Span::all`], since any write may be the one that reaches that revision.
+/// The keys that a read will look at. An empty list stands for a read of leases or alarms, and [`Span::all`] includes these. A read at a
+/// revision that the reader learned elsewhere must name [`Span::all`], since any write may be the one that reaches that revision.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Query(pub Vec<Span>);
 
@@ -305,7 +309,8 @@ impl<T: Table> Kv<T> {
         if outcome.is_ok() && unversioned {
             self.view.meta.digest = hash::fold_bytes(self.view.meta.digest, &command.to_bytes());
         }
-        self.view.sweep(compact::SWEPT_PER_COMMAND.saturating_add(changes.saturating_mul(2)));
+        let written = changes.saturating_add(budget::pages(weight::weight(command)));
+        self.view.sweep(compact::SWEPT_PER_COMMAND.saturating_add(written.saturating_mul(2)));
         Answer { revision: self.view.revision(), outcome: outcome.map(|(done, _)| done) }
     }
 }
@@ -345,7 +350,7 @@ impl<T: Table> Machine for Kv<T> {
             Command::LeaseGrant { .. }
             | Command::LeaseProlong { .. }
             | Command::AlarmRaise(_)
-            | Command::AlarmLower(_) => query.0.is_empty(),
+            | Command::AlarmLower(_) => reads_leases(query) || query.0.iter().any(Span::is_all),
             Command::Once { command, .. } => Self::touches(command, query),
             Command::Forget(_) | Command::Level(_) | Command::Compare => false, // no read sees a difference
         }

@@ -54,7 +54,11 @@ impl Table for MemoryTable {
         self.entries.get(key).cloned()
     }
 
-    fn range(&self, from: &[u8], end: Option<&[u8]>) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> {
+    fn range<'t>(
+        &'t self,
+        from: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t> {
         self.between(from, end)
     }
 

@@ -21,8 +21,9 @@ use bytes::Bytes;
 use super::budget::Budget;
 use super::command::{Delete, KeyValue, LeaseId, Put, Revision, Span};
 use super::layout::{self, Bounds, Place};
+use super::present::Present;
 use super::range::When;
-use super::range_tombstone::Present;
+use super::ranks::Counted;
 use super::record::{Record, Version};
 use super::table::Table;
 use super::view::View;
@@ -35,28 +36,31 @@ pub(crate) struct Step<'a, T: Table> {
     pub view: &'a mut View<T>,
     /// The revision of the change.
     pub at: Revision,
+    /// The index of the next change. A range tombstone may take many.
     changes: u32,
+    /// How many versions and tombstones of single keys were written.
+    written: u32,
 }
 
 impl<'a, T: Table> Step<'a, T> {
     pub fn begin(view: &'a mut View<T>) -> Self {
         let at = Revision(view.meta.revision.0 + 1);
-        Self { view, at, changes: 0 }
+        Self { view, at, changes: 0, written: 0 }
     }
 
     /// A change whose place another store has chosen. The caller sets the revision instead of finishing the step.
     pub fn at(view: &'a mut View<T>, place: Place) -> Self {
-        Self { view, at: place.revision, changes: place.index }
+        Self { view, at: place.revision, changes: place.index, written: 0 }
     }
 
-    /// Ends the change. From now on readers see it. Returns how many keys it changed.
+    /// Ends the change. From now on readers see it. Returns how many keys it changed one by one.
     pub fn finish(self) -> u32 {
         if self.changes > 0 {
             let follows = self.at.0 == self.view.meta.revision.0 + 1;
             assert!(follows, "each change has the revision right after the one before");
             self.view.meta.revision = self.at;
         }
-        self.changes
+        self.written
     }
 
     /// Whether a change was made.
@@ -111,14 +115,13 @@ impl<'a, T: Table> Step<'a, T> {
         let view = &mut *self.view;
         layout::with_joined(&[layout::CURRENT], key, |at| {
             view.table.insert_at(at, bytes.clone());
-            view.range_tombstones.key_written(at, record.place);
+            view.range_tombstones.key_written(at);
         });
         view.queues.insert(key, old_version.map(|version| version.create), made);
         let before_bytes = old.as_ref().map_or(0, |old| key.len() + old.value_bytes());
         view.queues.resize(key, before_bytes, key.len() + record.value_bytes());
-        if old.is_none() {
-            view.ranks.insert(key, &Present { table: &view.table, tombstones: &view.range_tombstones });
-        }
+        let present = Present { table: &view.table, tombstones: &view.range_tombstones };
+        view.ranks.insert(key, old.as_ref().map(Counted::of), Counted::of(&record), &present);
         self.count_in(key, &record);
         self.view.append(key, &record, bytes);
         if old_lease != lease {
@@ -193,12 +196,8 @@ impl<'a, T: Table> Step<'a, T> {
 
     fn bury(&mut self, key: &Bytes, old_bytes: Bytes) -> Record {
         let place = self.next_place();
-        let old = self.view.bury(key, old_bytes, place);
+        let old = self.view.delete_present(key, old_bytes, place);
         self.count_in(key, &old.clone().tombstone(place));
-        self.view.ranks.remove(key);
-        self.view.queues.remove(key, old.version.as_ref().expect("a buried key had a version").create);
-        self.view.queues.resize(key, key.len() + old.value_bytes(), 0);
-        self.view.meta.keys -= 1;
         old
     }
 
@@ -209,12 +208,23 @@ impl<'a, T: Table> Step<'a, T> {
     }
 
     fn count_in(&mut self, key: &[u8], record: &Record) {
+        self.written += 1;
         let meta = &mut self.view.meta;
         meta.digest = super::hash::fold(meta.digest, super::hash::of_record(key, record));
     }
 }
 
 impl<T: Table> View<T> {
+    /// Deletes a present key and buries it at once. Returns its version.
+    pub(crate) fn delete_present(&mut self, key: &Bytes, old_bytes: Bytes, place: Place) -> Record {
+        let old = self.bury(key, old_bytes, place);
+        self.ranks.remove(key, Counted::of(&old));
+        self.queues.remove(key, old.version.as_ref().expect("a buried key had a version").create);
+        self.queues.resize(key, key.len() + old.value_bytes(), 0);
+        self.meta.keys -= 1;
+        old
+    }
+
     /// Replaces the version that the table has as the present one by a tombstone, and returns it.
     pub(crate) fn bury(&mut self, key: &Bytes, old_bytes: Bytes, place: Place) -> Record {
         let old = Record::of(old_bytes.clone());
@@ -223,12 +233,12 @@ impl<T: Table> View<T> {
         self.supersede(key, &old, old_bytes);
         layout::with_joined(&[layout::CURRENT], key, |at| {
             self.table.remove(at);
-            self.range_tombstones.key_removed(at);
+            self.range_tombstones.gaps.key_removed(at);
         });
         layout::with_joined(&[layout::DEAD], key, |at| self.table.insert_at(at, bytes.clone()));
         self.meta.bytes += bytes.len() as u64; // the key moves from `c` to `d`
         self.append(key, &record, bytes);
-        self.detach(old.version.as_ref().map_or(LeaseId(0), |version| version.lease), key);
+        self.detach(old.lease(), key);
         old
     }
 

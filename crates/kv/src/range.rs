@@ -259,6 +259,7 @@ impl<T: Table> View<T> {
         let share = self.visible_share();
         let mut on_newest = |key: &Bytes, newest: Record| {
             let record = match when {
+                When::Now if newest.version.is_none() => return budget.look_locally(0), // other members may have buried it
                 When::Now => Some(newest),
                 When::At(revision) => self.version_at(key, newest, revision, budget),
             };
@@ -280,8 +281,10 @@ impl<T: Table> View<T> {
             }
             (_, When::Now) => {
                 let bounds = Bounds::of(layout::CURRENT, span);
-                let _ = self.present().visit(&bounds.from, &bounds.end, &mut |key, bytes| {
-                    on_newest(&key.slice(CURRENT_HEAD_BYTES..), Record::of(bytes))
+                let _ = self.present().scan(&bounds.from, &bounds.end, &mut |at, bytes| {
+                    let (key, has_ended) = (at.slice(CURRENT_HEAD_BYTES..), self.range_tombstones.has_ended(&bytes));
+                    let version = Record::of(bytes);
+                    on_newest(&key, if has_ended { self.newest_record(&key, version) } else { version })
                 });
             }
             (_, When::At(_)) => self.visit_newest(span, &mut on_newest),

@@ -13,15 +13,17 @@
 //! So no answer depends on how many keys are buried, and members need not agree on it. For the same reason, all keys of a range tombstone
 //! have the same place. If they were numbered, a key that is written early would get another number than on other members.
 //!
-//! A span with unburied keys is a *gap*. Some of its keys may have been written since the deletion. They are listed beside the table, so
-//! that a read finds them without scanning the gap.
+//! Since feature level 5, the end of a lease with many keys is a range tombstone too. Its range is the lease's list of keys, and it covers
+//! each older version that has the lease. A new lease with the same id is not affected, since its versions are newer.
 //!
-//! Each range tombstone stands for at least [`LATER_KEYS_MIN`] keys, and a command buries more keys than it writes. So the size of the
-//! store bounds their number. Rejected: a fixed bound. Members could not agree on when to refuse a deletion, and making room for it would
-//! mean burying all keys of the oldest range tombstone at once.
+//! Each range tombstone stands for at least [`LATER_KEYS_MIN`] keys or some megabytes, and a command buries more than it writes. So the
+//! size of the store bounds their number. Rejected: a fixed bound. Members could not agree on when to refuse a deletion, and making room
+//! for it would mean burying all keys of the oldest range tombstone at once. Also rejected: deleting the keys of a lease with several
+//! commands, since clients of etcd rely on one revision.
 //!
 //! Source: RocksDB's "DeleteRange", whose range tombstones also end by compaction.
 
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -29,9 +31,10 @@ use core::ops::ControlFlow;
 use bytes::Bytes;
 use quorate_model::Wire as _;
 
-use super::command::{Revision, Span};
-use super::derived::Derived;
-use super::layout::{self, Bounds, CURRENT_HEAD_BYTES, Place};
+use super::budget::{PAGES_AT_ONCE, pages};
+use super::command::{LeaseId, Revision, Span};
+use super::layout::{self, Bounds, CURRENT_HEAD_BYTES, LEASED_HEAD_BYTES, Place};
+use super::present::{Gaps, Present};
 use super::record::Record;
 use super::table::Table;
 use super::view::View;
@@ -45,28 +48,58 @@ const SPANS_MAX: usize = 256;
 /// How many keys are read at once to be buried.
 const PIECE_LEN: u32 = 1_000;
 
+/// The feature level from which the keys of a lease share one place, and any span with many keys or bytes gets a range tombstone.
+pub(crate) const LEASES_LEVEL: u32 = 5;
+/// To read a fresh key of a gap is worth passing the marks of about this many buried keys.
+const BURIED_PER_FRESH: u64 = if cfg!(test) { 1 } else { 64 };
+/// How many gaps are kept when all their keys are buried.
+const GAPS_MAX: usize = 4_096;
+
 /// Keys that were deleted together, of which some are not buried yet.
 #[derive(Clone, Debug)]
 struct RangeTombstone {
     place: Place,
-    /// The part of the table that may have unburied keys begins here, and ends before `end`.
+    /// The lease that has ended; `None` if a span was deleted.
+    lease: Option<LeaseId>,
+    /// The part of the table that may name unburied keys begins here, and ends before `end`: `k` entries for a lease, else `c` entries.
     from: Bytes,
     end: Bytes,
 }
 
 impl RangeTombstone {
-    fn covers(&self, at: &[u8], place: Place) -> bool {
-        place < self.place && self.from <= *at && *at < self.end
+    fn of_span(place: Place, span: &Span) -> Self {
+        let Bounds { from, end } = Bounds::of(layout::CURRENT, span);
+        Self { place, lease: None, from: from.into(), end: end.into() }
     }
 
-    /// Adds its part of the table to `gaps`, and merges the gaps that it touches.
-    fn widen(&self, gaps: &mut Vec<(Bytes, Bytes)>) {
-        let touched = gaps.partition_point(|gap| gap.1 < self.from)..gaps.partition_point(|gap| gap.0 <= self.end);
-        let own = (&self.from, &self.end);
-        let (from, end) =
-            gaps[touched.clone()].iter().fold(own, |(from, end), gap| (from.min(&gap.0), end.max(&gap.1)));
-        let merged = (from.clone(), end.clone());
-        gaps.splice(touched, [merged]);
+    fn of_lease(place: Place, lease: LeaseId) -> Self {
+        let Bounds { from, end } = Bounds::of_lease(lease, &[]);
+        Self { place, lease: Some(lease), from: from.into(), end: end.into() }
+    }
+
+    /// Its own key in the table.
+    fn at(&self) -> [u8; layout::CHANGE_HEAD_BYTES] {
+        if self.lease.is_some() { layout::lease_tombstone(self.place) } else { layout::range_tombstone(self.place) }
+    }
+
+    /// Where a key is in its part of the table.
+    fn entry_of(&self, key: &[u8]) -> Bytes {
+        match self.lease {
+            Some(lease) => layout::concat(&layout::leased_head(lease), key),
+            None => layout::concat(&[layout::CURRENT], key),
+        }
+    }
+
+    /// The keys in its part of the table from a key on, with the versions that the table has. It does not cover all of them.
+    fn held<T: Table>(&self, from: &[u8], table: &T) -> impl Iterator<Item = (Bytes, Bytes)> {
+        table.range(from, Some(&self.end)).map(move |(at, value)| {
+            if self.lease.is_none() {
+                return (at.slice(CURRENT_HEAD_BYTES..), value);
+            }
+            let key = at.slice(LEASED_HEAD_BYTES..);
+            let version = layout::with_joined(&[layout::CURRENT], &key, |at| table.get(at));
+            (key, version.expect("the table has each key of a lease"))
+        })
     }
 }
 
@@ -74,25 +107,40 @@ impl RangeTombstone {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RangeTombstones {
     /// The oldest comes first.
-    all: Arc<Vec<RangeTombstone>>,
-    /// The parts of the table that may have unburied keys, in order and without overlaps. They shrink when a range tombstone ends.
-    gaps: Arc<Vec<(Bytes, Bytes)>>,
-    /// Each key that was written into a gap, as in the table. The values are empty.
-    fresh: super::tree::Tree,
+    all: Arc<VecDeque<RangeTombstone>>,
+    /// Those of leases once more, by lease.
+    ended: Arc<BTreeSet<(LeaseId, Place)>>,
+    /// They include the span of each range tombstone.
+    pub gaps: Gaps,
+    /// How many keys were buried since the gaps were last forgotten.
+    buried: u64,
 }
 
 impl RangeTombstones {
     /// The range tombstones in the table.
     pub fn read<T: Table>(table: &T) -> Self {
+        const VALID: &str = "entries of the table are valid, and those from a disk were verified";
+        let entries = table.range(&[layout::RANGE_TOMBSTONE], Some(&[layout::LEASE_TOMBSTONE + 1]));
+        let mut all: Vec<_> = entries
+            .map(|(at, value)| match at[0] {
+                layout::RANGE_TOMBSTONE => {
+                    RangeTombstone::of_span(layout::place_of(&at), &Span::from_bytes(value).expect(VALID))
+                }
+                _ => RangeTombstone::of_lease(layout::place_of(&at), LeaseId(i64::from_bytes(value).expect(VALID))),
+            })
+            .collect();
+        all.sort_by_key(|tombstone| tombstone.place);
+        let oldest_span = all.iter().find(|tombstone| tombstone.lease.is_none()).map(|tombstone| tombstone.place);
         let mut tombstones = Self::default();
-        for (at, span) in table.range(&[layout::RANGE_TOMBSTONE], Some(&[layout::RANGE_TOMBSTONE + 1])) {
-            let span =
-                Span::from_bytes(span).expect("entries of the table are valid, and those from a disk were verified");
-            tombstones.add(layout::place_of(&at), &span);
-        }
-        for (from, end) in Arc::clone(&tombstones.gaps).iter() {
-            for (at, record) in table.range(from, Some(end)) {
-                tombstones.key_written(&at, Record::place_of(&record));
+        all.into_iter().for_each(|tombstone| tombstones.add(tombstone));
+        let Some(oldest) = oldest_span else { return tombstones };
+        // Nothing is swept while there are range tombstones, so the later changes name all fresh keys.
+        for (change, _) in table.range(&layout::change_head(oldest.next()), Some(&[layout::CHANGE + 1])) {
+            let at = layout::concat(&[layout::CURRENT], &layout::split_change(&change).1);
+            if tombstones.gaps.has(&at)
+                && table.get(&at).is_some_and(|version| tombstones.over(&at, &Record::of(version)).is_none())
+            {
+                tombstones.gaps.key_written(&at);
             }
         }
         tombstones
@@ -105,116 +153,58 @@ impl RangeTombstones {
 
     /// The revision of the newest range tombstone.
     pub fn newest(&self) -> Option<Revision> {
-        self.all.last().map(|tombstone| tombstone.place.revision)
+        self.all.back().map(|tombstone| tombstone.place.revision)
     }
 
-    fn add(&mut self, place: Place, span: &Span) {
-        let Bounds { from, end } = Bounds::of(layout::CURRENT, span);
-        let covered: Vec<_> = self.fresh_in(&from, &end).map(|(at, _)| at).collect();
-        covered.iter().for_each(|at| self.fresh.remove(at));
-        let tombstone = RangeTombstone { place, from: from.into(), end: end.into() };
-        tombstone.widen(Arc::make_mut(&mut self.gaps));
-        Arc::make_mut(&mut self.all).push(tombstone);
+    fn add(&mut self, tombstone: RangeTombstone) {
+        match tombstone.lease {
+            Some(lease) => {
+                Arc::make_mut(&mut self.ended).insert((lease, tombstone.place));
+            }
+            None => self.gaps.add(&tombstone.from, &tombstone.end),
+        }
+        Arc::make_mut(&mut self.all).push_back(tombstone);
     }
 
     /// The place at which the version of a key was deleted that the table still has; `None` if it was not deleted.
-    pub fn over(&self, at: &[u8], version: Place) -> Option<Place> {
-        if !self.is_in_gap(at) {
-            return None;
-        }
-        self.all.iter().find(|tombstone| tombstone.covers(at, version)).map(|tombstone| tombstone.place)
+    pub fn over(&self, at: &[u8], version: &Record) -> Option<Place> {
+        let covers = |it: &&RangeTombstone| version.place < it.place && it.from <= *at && *at < it.end;
+        let by_span = if self.gaps.has(at) { self.all.iter().find(covers).map(|it| it.place) } else { None };
+        by_span.into_iter().chain(self.end_of_lease(version)).min()
+    }
+
+    /// Whether the lease of a version that the table still has has ended.
+    pub fn has_ended(&self, version: &Bytes) -> bool {
+        !self.ended.is_empty() && self.end_of_lease(&Record::of(version.clone())).is_some()
+    }
+
+    fn end_of_lease(&self, version: &Record) -> Option<Place> {
+        let (lease, place) = self.ended.range((version.lease(), version.place)..).next()?;
+        (*lease == version.lease()).then_some(*place)
     }
 
     /// The table has a new version of a key.
-    pub fn key_written(&mut self, at: &[u8], version: Place) {
-        if self.is_in_gap(at) && self.over(at, version).is_none() {
-            self.fresh.insert(at, Bytes::new());
+    pub fn key_written(&mut self, at: &[u8]) {
+        if !self.gaps.is_empty() {
+            self.gaps.key_written(at);
+            self.forget_useless_gaps();
         }
     }
 
-    /// The table has no version of a key any more.
-    pub fn key_removed(&mut self, at: &[u8]) {
-        if !self.is_empty() {
-            self.fresh.remove(at);
+    fn remove_oldest(&mut self) {
+        let oldest = Arc::make_mut(&mut self.all).pop_front();
+        if let Some(RangeTombstone { lease: Some(lease), place, .. }) = oldest {
+            Arc::make_mut(&mut self.ended).remove(&(lease, place));
         }
+        self.forget_useless_gaps();
     }
 
-    fn fresh_in(&self, from: &[u8], end: &[u8]) -> impl Iterator<Item = (Bytes, Bytes)> {
-        self.fresh.ranks(self.fresh.rank(from), self.fresh.rank(end))
-    }
-
-    /// The gaps that end after a key of the table.
-    fn gaps_from(&self, at: &[u8]) -> &[(Bytes, Bytes)] {
-        &self.gaps[self.gaps.partition_point(|(_, end)| *end <= *at)..]
-    }
-
-    fn is_in_gap(&self, at: &[u8]) -> bool {
-        self.gaps_from(at).first().is_some_and(|(from, _)| *from <= *at)
-    }
-
-    /// Removes the oldest range tombstone, and returns its place.
-    fn remove_oldest(&mut self) -> Place {
-        let oldest = Arc::make_mut(&mut self.all).remove(0);
-        let mut gaps = Vec::new();
-        self.all.iter().for_each(|tombstone| tombstone.widen(&mut gaps));
-        self.gaps = Arc::new(gaps);
-        oldest.place
-    }
-}
-
-/// The present versions: those in the table that no range tombstone covers.
-pub(crate) struct Present<'t, T> {
-    pub table: &'t T,
-    pub tombstones: &'t RangeTombstones,
-}
-
-impl<T: Table> Present<'_, T> {
-    /// Calls `see` with each present version from one key of the table to before another, in order.
-    pub fn visit(
-        &self,
-        from: &[u8],
-        end: &[u8],
-        see: &mut impl FnMut(Bytes, Bytes) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
-        let mut from = Bytes::copy_from_slice(from);
-        for (gap, behind) in self.tombstones.gaps_from(&from).iter().take_while(|(gap, _)| *gap < *end).cloned() {
-            if from < gap {
-                self.table.range(&from, Some(&gap)).try_for_each(|(at, record)| see(at, record))?;
-                from = gap;
-            }
-            for (at, _) in self.tombstones.fresh_in(&from, end.min(&behind[..])) {
-                let record = self.table.get(&at).expect("the table has each key that was written into a gap");
-                see(at, record)?;
-            }
-            from = behind;
+    /// When all keys are buried, the gaps are kept only as long as they make reads faster.
+    fn forget_useless_gaps(&mut self) {
+        let are_useful = self.gaps.fresh_len() * BURIED_PER_FRESH < self.buried && self.gaps.len() <= GAPS_MAX;
+        if self.is_empty() && !are_useful {
+            (self.gaps, self.buried) = (Gaps::default(), 0);
         }
-        if from < *end {
-            self.table.range(&from, Some(end)).try_for_each(|(at, record)| see(at, record))?;
-        }
-        ControlFlow::Continue(())
-    }
-
-    /// The first `len_max` present keys from one key of the table to before another.
-    pub fn first(&self, from: &[u8], end: &[u8], len_max: usize) -> Vec<Bytes> {
-        let mut all = Vec::new();
-        let _ = self.visit(from, end, &mut |at, _| {
-            all.push(at);
-            if all.len() < len_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        });
-        all
-    }
-
-    /// How many present keys there are from one key of the table to before another.
-    pub fn count(&self, from: &[u8], end: &[u8]) -> u64 {
-        if self.tombstones.is_empty() {
-            return self.table.count(from, Some(end));
-        }
-        let mut count = 0;
-        let _ = self.visit(from, end, &mut |_, _| {
-            count += 1;
-            ControlFlow::Continue(())
-        });
-        count
     }
 }
 
@@ -226,17 +216,33 @@ impl<T: Table> View<T> {
 
     /// The newest record of a key, given the version that the table has: that version, or the tombstone that it will get.
     pub(crate) fn newest_record(&self, key: &[u8], version: Record) -> Record {
-        let over = layout::with_joined(&[layout::CURRENT], key, |at| self.range_tombstones.over(at, version.place));
+        if version.version.is_none() {
+            return version; // the key was buried before, and no range tombstone deletes it again
+        }
+        let over = layout::with_joined(&[layout::CURRENT], key, |at| self.range_tombstones.over(at, &version));
         over.map_or(version.clone(), |place| version.tombstone(place))
     }
 
     /// How many keys the span has, if they are too many to be buried at once by a step that has made `changes` already.
     pub(crate) fn many(&self, span: &Span, changes: u32) -> Option<u64> {
         // A sweep deletes the keys that belong to other shards.
-        let is_span = !matches!(span, Span::Key(_)) && self.level() >= 1 && self.visible_share().is_none();
-        is_span
-            .then(|| self.count(span))
-            .filter(|count| *count >= LATER_KEYS_MIN && count + u64::from(changes) >= KEYS_MIN)
+        let level_min = if self.visible_share().is_none() { 1 } else { LEASES_LEVEL };
+        if matches!(span, Span::Key(_)) || self.level() < level_min {
+            return None;
+        }
+        let count = self.count_stored(span);
+        let are_many = count >= LATER_KEYS_MIN && count + u64::from(changes) >= KEYS_MIN;
+        (are_many || (self.level() >= LEASES_LEVEL && count > 1 && self.has_large_values(span))).then_some(count)
+    }
+
+    /// Whether the values of the span are too large to be read at once.
+    fn has_large_values(&self, span: &Span) -> bool {
+        let (Bounds { from, end }, mut read) = (Bounds::of(layout::CURRENT, span), 0);
+        let visited = self.present().visit(&from, &end, &mut |_, version| {
+            read += pages(Record::of(version).value_bytes()); // the rest of a record may differ between members
+            if read > PAGES_AT_ONCE { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        visited.is_break()
     }
 
     /// Whether one transaction may delete all these spans. That depends only on the present keys, so all members agree.
@@ -258,39 +264,68 @@ impl<T: Table> View<T> {
         self.ranks.cut(span, &Present { table: &self.table, tombstones: &self.range_tombstones });
         self.queues.forget(span);
         self.table.insert_at(&at, value);
-        self.range_tombstones.add(place, span);
+        self.range_tombstones.add(RangeTombstone::of_span(place, span));
         // A table that counts its keys would also count unburied ones.
         while T::COUNTS && !self.range_tombstones.is_empty() {
             self.bury_some(PIECE_LEN);
         }
     }
 
-    /// Buries some deleted keys. Looks at no more than `keys_max` keys, and returns at how many.
-    pub(crate) fn bury_some(&mut self, keys_max: u32) -> u32 {
-        let Some(oldest) = self.range_tombstones.all.first().cloned() else { return 0 };
-        let piece = self.table.range(&oldest.from, Some(&oldest.end)).take(keys_max as usize);
-        let piece: Vec<(Bytes, Bytes)> = piece.collect();
-        let looked = piece.len() as u32;
-        let last = piece.last().map(|(at, _)| [&at[..], b"\0"].concat().into());
-        for (at, version) in piece {
-            if Record::place_of(&version) < oldest.place {
-                self.bury(&at.slice(CURRENT_HEAD_BYTES..), version, oldest.place);
+    /// Deletes all keys of a lease with a range tombstone, and returns how many. They lie from `first` to before `end`.
+    pub(crate) fn erase_leased(&mut self, place: Place, lease: LeaseId, first: &Bytes, end: &Bytes) -> u64 {
+        let uncounted = self.ranks.uncounted().map_or(0, |from| self.present_lease_keys(lease, from).count() as u64);
+        let (counted, emptied) = self.ranks.cut_lease(lease, first, end);
+        let count = counted + uncounted;
+        if count == 0 {
+            return 0; // earlier range tombstones cover them all
+        }
+        let (at, value) = (layout::lease_tombstone(place), lease.0.to_bytes());
+        self.meta.bytes += (at.len() + value.len()) as u64;
+        self.meta.keys -= count;
+        self.queues.forget(&Span::Range(first.clone(), end.clone()));
+        self.table.insert_at(&at, value);
+        self.range_tombstones.add(RangeTombstone::of_lease(place, lease));
+        emptied.iter().for_each(|(from, end)| self.range_tombstones.gaps.add(from, end));
+        count
+    }
+
+    /// Buries some deleted keys. Each key that it looks at and each of its [`pages`] is one unit of work. Stops as soon as it has done
+    /// `work_max`, and returns how much is left of that.
+    pub(crate) fn bury_some(&mut self, work_max: u32) -> u32 {
+        let mut left = work_max;
+        while left > 0
+            && let Some(oldest) = self.range_tombstones.all.front().cloned()
+        {
+            let mut piece = Vec::new();
+            for (key, version) in oldest.held(&oldest.from, &self.table) {
+                left = left.saturating_sub(1 + pages(version.len()));
+                piece.push((key, version));
+                if left == 0 {
+                    break;
+                }
+            }
+            let next = piece.last().filter(|_| left == 0).map(|(key, _)| oldest.entry_of(&[key, &b"\0"[..]].concat()));
+            for (key, version) in piece {
+                if Record::place_of(&version) < oldest.place {
+                    self.bury(&key, version, oldest.place);
+                    self.range_tombstones.buried += 1;
+                }
+            }
+            match next {
+                Some(next) => Arc::make_mut(&mut self.range_tombstones.all)[0].from = next,
+                None => {
+                    self.forget_range_tombstone(&oldest);
+                    left -= 1;
+                }
             }
         }
-        match last {
-            Some(next) if looked == keys_max => Arc::make_mut(&mut self.range_tombstones.all)[0].from = next,
-            _ => self.forget_range_tombstone(),
-        }
-        looked
+        left
     }
 
     /// Removes the oldest range tombstone, whose keys are all buried.
-    fn forget_range_tombstone(&mut self) {
-        let place = self.range_tombstones.remove_oldest();
-        if self.range_tombstones.is_empty() {
-            self.range_tombstones = Derived::default();
-        }
-        let at = layout::range_tombstone(place);
+    fn forget_range_tombstone(&mut self, oldest: &RangeTombstone) {
+        self.range_tombstones.remove_oldest();
+        let at = oldest.at();
         let value = self.table.get(&at).map_or(0, |value| value.len());
         self.meta.bytes -= (at.len() + value) as u64;
         self.table.remove(&at);
@@ -303,18 +338,19 @@ impl<T: Table> View<T> {
         }
         let at = layout::concat(&[layout::CURRENT], key);
         if let Some(version) = self.table.get(&at)
-            && let Some(place) = self.range_tombstones.over(&at, Record::place_of(&version))
+            && let Some(place) = self.range_tombstones.over(&at, &Record::of(version.clone()))
         {
             self.bury(key, version, place);
         }
     }
 
     /// Calls `see` with all changes in order, from that of a key at a place on: those in the table, and those of unburied keys.
+    /// It also calls `see`, without a record, for each key that it looks at in vain, so that `see` can bound the work.
     pub(crate) fn visit_changes(
         &self,
         from: Place,
         key: &[u8],
-        see: &mut impl FnMut(Place, Bytes, Record) -> ControlFlow<()>,
+        see: &mut impl FnMut(Place, Bytes, Option<Record>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let mut begin = layout::concat(&layout::change_head(from), key);
         for tombstone in self.range_tombstones.all.iter().filter(|it| it.place >= from) {
@@ -333,11 +369,11 @@ impl<T: Table> View<T> {
         &self,
         from: &[u8],
         end: &[u8],
-        see: &mut impl FnMut(Place, Bytes, Record) -> ControlFlow<()>,
+        see: &mut impl FnMut(Place, Bytes, Option<Record>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         self.table.range(from, Some(end)).try_for_each(|(at, record)| {
             let (place, key) = layout::split_change(&at);
-            see(place, key, Record::of(record))
+            see(place, key, Some(Record::of(record)))
         })
     }
 
@@ -346,25 +382,24 @@ impl<T: Table> View<T> {
         &self,
         tombstone: &RangeTombstone,
         key: &[u8],
-        see: &mut impl FnMut(Place, Bytes, Record) -> ControlFlow<()>,
+        see: &mut impl FnMut(Place, Bytes, Option<Record>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let place = tombstone.place;
         let (first, behind) = (layout::concat(&layout::change_head(place), key), layout::change_head(place.next()));
-        let from = layout::concat(&[layout::CURRENT], key).max(tombstone.from.clone());
+        let from = tombstone.entry_of(key).max(tombstone.from.clone());
         let mut written = self
             .table
             .range(&first, Some(&behind))
             .map(|(at, record)| (layout::split_change(&at).1, record))
             .peekable();
-        for (at, version) in self.table.range(&from, Some(&tombstone.end)) {
-            let key = at.slice(CURRENT_HEAD_BYTES..);
+        for (key, version) in tombstone.held(&from, &self.table) {
             while let Some((key, record)) = written.next_if(|(before, _)| *before < key) {
-                see(place, key, Record::of(record))?;
+                see(place, key, Some(Record::of(record)))?;
             }
-            if self.range_tombstones.over(&at, Record::place_of(&version)) == Some(place) {
-                see(place, key, Record::of(version).tombstone(place))?;
-            } // otherwise the key was written since, and its tombstone is in `written`
+            // If it was written since, its tombstone is in `written`.
+            let newest = self.newest_record(&key, Record::of(version));
+            see(place, key, Some(newest).filter(|newest| newest.place == place))?;
         }
-        written.try_for_each(|(key, record)| see(place, key, Record::of(record)))
+        written.try_for_each(|(key, record)| see(place, key, Some(Record::of(record))))
     }
 }

@@ -4,23 +4,30 @@
 //! make the store count all remaining keys for each page. So the store counts its keys in blocks, beside the table: the rank of a key is
 //! the sum of the blocks before it, and a scan of part of one block.
 //!
+//! A block also counts the keys of each lease. So when a lease ends, its keys leave all counts at once, without being read.
+//!
 //! The blocks are a cache: they follow from the table, and do not change any answer. After a restart the store counts some keys whenever
 //! there is time, from the first key on. Until it is done, the uncounted keys are scanned.
 //!
 //! Rejected: counts in the table itself, since each put of a new key would change one more entry, on disk too.
 
+mod block;
+
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::command::Span;
+use super::budget::PAGES_AT_ONCE;
+use super::command::{LeaseId, Span};
 use super::layout::{self, Bounds, CURRENT_HEAD_BYTES};
-use super::range_tombstone::Present;
+use super::present::Present;
+use super::record::Record;
 use super::table::Table;
-use super::tree::{Tree, Weighed};
+use super::tree::Tree;
+pub(crate) use block::Counted;
+use block::{BLOCK_LEN_MAX, Block};
 
-/// A block with more keys is split. Tests use a small number, so that they have blocks.
-const BLOCK_LEN_MAX: u32 = if cfg!(test) { 4 } else { 256 };
 /// How many keys are counted at once when there is time. That takes a few milliseconds.
 pub(crate) const COUNTED_AT_REST: usize = if cfg!(test) { 3 } else { 8_192 };
 
@@ -32,15 +39,8 @@ pub(crate) struct Ranks {
     reach: Reach,
 }
 
-/// How many keys a block has.
-#[derive(Clone, Copy, Debug)]
-struct Block(u32);
-
-impl Weighed for Block {
-    fn weight(&self) -> u64 {
-        self.0.into()
-    }
-}
+/// Parts of the table in which no key is present: from where to before where.
+pub(crate) type Emptied = Vec<(Bytes, Bytes)>;
 
 /// Which keys are in blocks.
 #[derive(Clone, Debug)]
@@ -72,40 +72,53 @@ impl Ranks {
         }
     }
 
-    /// The block of a key: where it begins, and how many keys it has.
-    fn block_of(&self, key: &[u8]) -> (Vec<u8>, u32) {
-        let (start, Block(len)) = self.blocks.floor(key).expect("the first block begins at the empty key");
-        (start, *len)
+    /// The first key that is in no block, if there is one.
+    pub fn uncounted(&self) -> Option<&Bytes> {
+        match &self.reach {
+            Reach::Before(end) => Some(end),
+            Reach::All => None,
+        }
     }
 
-    /// A new key was added to the table.
-    pub fn insert<T: Table>(&mut self, key: &[u8], present: &Present<'_, T>) {
-        if !self.has(key) {
+    /// The block of a key, and where it begins.
+    fn block_of(&self, key: &[u8]) -> (Vec<u8>, Block) {
+        let (start, block) = self.blocks.floor(key).expect("the first block begins at the empty key");
+        (start, block.clone())
+    }
+
+    fn store(&mut self, start: &[u8], block: Block) {
+        if block.len == 0 && !start.is_empty() {
+            self.blocks.remove(start); // the previous block takes the place of an empty one
+        } else {
+            self.blocks.insert(start, block);
+        }
+    }
+
+    /// A key was written to the table. `old` is the version that it had, if any.
+    pub fn insert<T: Table>(&mut self, key: &[u8], old: Option<Counted>, new: Counted, present: &Present<'_, T>) {
+        if old == Some(new) || !self.has(key) {
             return;
         }
-        let (start, len) = self.block_of(key);
-        if len < BLOCK_LEN_MAX {
-            return self.blocks.insert(&start, Block(len + 1));
+        let (start, mut block) = self.block_of(key);
+        if let Some(old) = old {
+            block.remove(old);
         }
-        let half = BLOCK_LEN_MAX / 2;
-        let keys =
-            present.first(&layout::concat(&[layout::CURRENT], &start), &[layout::CURRENT + 1], half as usize + 1);
-        let middle = keys.last().filter(|_| keys.len() > half as usize).expect("a block's count is correct");
-        self.blocks.insert(&start, Block(half));
-        self.blocks.insert(&middle[CURRENT_HEAD_BYTES..], Block(len + 1 - half));
+        block.add(new);
+        if !block.is_too_large() {
+            return self.store(&start, block);
+        }
+        let keys = keys_of(&start, &block, present);
+        let (first, second) = keys.split_at(keys.len() / 2);
+        self.store(&start, Block::of(first.iter().map(|(_, counted)| *counted)));
+        self.store(&second[0].0, Block::of(second.iter().map(|(_, counted)| *counted)));
     }
 
     /// A key was removed from the table.
-    pub fn remove(&mut self, key: &[u8]) {
-        if !self.has(key) {
-            return;
-        }
-        let (start, len) = self.block_of(key);
-        assert!(len > 0, "a key that is removed was counted in its block");
-        match (start, len) {
-            // The previous block takes the place of an empty one.
-            (start, 1) if !start.is_empty() => self.blocks.remove(&start),
-            (start, len) => self.blocks.insert(&start, Block(len - 1)),
+    pub fn remove(&mut self, key: &[u8], old: Counted) {
+        if self.has(key) {
+            let (start, mut block) = self.block_of(key);
+            block.remove(old);
+            self.store(&start, block);
         }
     }
 
@@ -116,24 +129,69 @@ impl Ranks {
         if !self.has(first) {
             return;
         }
-        let (start, _) = self.block_of(first);
-        let before = present.count(&layout::concat(&[layout::CURRENT], &start), &from);
+        let (start, block) = self.block_of(first);
+        let kept = keys_of(&start, &block, present).into_iter().filter(|(key, _)| key < first);
+        let before = Block::of(kept.map(|(_, counted)| counted));
         // The last block of the span may have keys behind the span. They get their own block.
         let after = after.filter(|after| self.has(after)).map(|after| {
-            let (start, len) = self.block_of(after);
-            (after, u64::from(len) - present.count(&layout::concat(&[layout::CURRENT], &start), &end))
+            let (start, block) = self.block_of(after);
+            let kept = keys_of(&start, &block, present).into_iter().filter(|(key, _)| key >= after);
+            (after, Block::of(kept.map(|(_, counted)| counted)))
         });
-        while let Some((last, _)) = after.map_or_else(|| self.blocks.last(), |(after, _)| self.blocks.floor(after))
+        let limit = after.as_ref().map(|(after, _)| *after);
+        while let Some((last, _)) = limit.map_or_else(|| self.blocks.last(), |after| self.blocks.floor(after))
             && last > start
         {
             self.blocks.remove(&last);
         }
-        let mut put = |start: &[u8], len: u64| match len {
-            0 if !start.is_empty() => self.blocks.remove(start), // the previous block takes its place
-            len => self.blocks.insert(start, Block(len as u32)),
-        };
-        put(&start, before);
-        after.into_iter().for_each(|(after, len)| put(after, len));
+        self.store(&start, before);
+        if let Some((after, block)) = after {
+            self.store(after, block);
+        }
+    }
+
+    /// All keys of a lease are about to be removed from the table. They lie from `first` to before `end`. Returns how many of them were in
+    /// blocks, and where no key is left.
+    pub fn cut_lease(&mut self, lease: LeaseId, first: &[u8], end: &[u8]) -> (u64, Emptied) {
+        if !self.has(first) {
+            return (0, Vec::new());
+        }
+        let (mut changed, mut runs) = (Vec::new(), EmptyRuns::default());
+        self.blocks.visit(&self.block_of(first).0, |start, block| {
+            if *start >= *end {
+                return ControlFlow::Break(());
+            }
+            let len = block.len_of(lease);
+            runs.pass(first.max(&start), block.len - len);
+            if len > 0 {
+                changed.push((start, block.clone(), len));
+            }
+            ControlFlow::Continue(())
+        });
+        let emptied = runs.end_at(self.uncounted().map_or(end, |uncounted| end.min(uncounted)));
+        let mut count = 0;
+        for (start, mut block, len) in changed {
+            block.remove_many(lease, len);
+            self.store(&start, block);
+            count += u64::from(len);
+        }
+        (count, emptied)
+    }
+
+    /// The first present key of a lease that is in a block and not below `from`.
+    pub fn next_of_lease<T: Table>(&self, lease: LeaseId, from: &[u8], present: &Present<'_, T>) -> Option<Bytes> {
+        if !self.has(from) {
+            return None;
+        }
+        let mut found = None;
+        self.blocks.visit(&self.block_of(from).0, |start, block| {
+            if block.len_of(lease) > 0 {
+                let mut keys = keys_of(&start, block, present).into_iter();
+                found = keys.find(|(key, counted)| counted.lease == lease && key >= from);
+            }
+            if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        found.map(|(key, _)| key)
     }
 
     /// How many present keys the span has.
@@ -168,20 +226,73 @@ impl Ranks {
         before(last, end) - before(first, from)
     }
 
-    /// Counts some more keys.
-    pub fn count_more<T: Table>(&mut self, present: &Present<'_, T>) {
-        let Reach::Before(from) = &self.reach else { return };
+    /// Counts some more keys. Returns where it found only keys of leases that have ended.
+    pub fn count_more<T: Table>(&mut self, present: &Present<'_, T>) -> Emptied {
+        let Some(from) = self.uncounted().cloned() else { return Vec::new() };
         let bounds = Bounds::of(layout::CURRENT, &Span::From(from.clone()));
-        let piece = present.first(&bounds.from, &bounds.end, COUNTED_AT_REST);
+        let (mut piece, mut pages) = (Vec::new(), 0);
+        let scanned = present.scan(&bounds.from, &bounds.end, &mut |at, version| {
+            let has_ended = present.tombstones.has_ended(&version);
+            let counted = Counted::of(&Record::of(version));
+            pages += counted.pages;
+            piece.push((at.slice(CURRENT_HEAD_BYTES..), Some(counted).filter(|_| !has_ended)));
+            let is_full = piece.len() == COUNTED_AT_REST || pages >= PAGES_AT_ONCE;
+            if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
         if from.is_empty() {
-            self.blocks.insert(&[], Block(0));
+            self.blocks.insert(&[], Block::default());
         }
+        let mut runs = EmptyRuns::default();
         // Blocks are not filled, so that keys can be added without splitting them.
-        for block in piece.chunks(BLOCK_LEN_MAX as usize / 4 * 3) {
-            self.blocks.insert(&block[0][CURRENT_HEAD_BYTES..], Block(block.len() as u32));
+        for (index, keys) in piece.chunks(BLOCK_LEN_MAX as usize / 4 * 3).enumerate() {
+            let block = Block::of(keys.iter().filter_map(|(_, counted)| *counted));
+            runs.pass(if index == 0 { &from } else { &keys[0].0 }, block.len);
+            self.store(&keys[0].0, block);
         }
-        let last = piece.last().filter(|_| piece.len() == COUNTED_AT_REST);
-        self.reach = last.map_or(Reach::All, |last| Reach::Before(layout::concat(&last[CURRENT_HEAD_BYTES..], b"\0")));
+        let end = piece.last().map_or(from, |(last, _)| layout::concat(last, b"\0"));
+        let emptied = runs.end_at(&end);
+        self.reach = if scanned.is_break() { Reach::Before(end) } else { Reach::All };
+        emptied
+    }
+}
+
+/// The keys of the block that begins at `start`.
+fn keys_of<T: Table>(start: &[u8], block: &Block, present: &Present<'_, T>) -> Vec<(Bytes, Counted)> {
+    let mut keys = Vec::new();
+    if block.len > 0 {
+        let _ =
+            present.visit(&layout::concat(&[layout::CURRENT], start), &[layout::CURRENT + 1], &mut |at, version| {
+                keys.push((at.slice(CURRENT_HEAD_BYTES..), Counted::of(&Record::of(version))));
+                if keys.len() < block.len as usize { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            });
+    }
+    assert!(keys.len() == block.len as usize, "a block's count is correct");
+    keys
+}
+
+/// Finds runs of empty blocks, while blocks are passed in order.
+#[derive(Default)]
+struct EmptyRuns {
+    emptied: Emptied,
+    /// Where the present run began in the table.
+    open: Option<Bytes>,
+}
+
+impl EmptyRuns {
+    /// The next block begins at `start`, and has `len` keys.
+    fn pass(&mut self, start: &[u8], len: u32) {
+        let at = || layout::concat(&[layout::CURRENT], start);
+        if len == 0 {
+            self.open.get_or_insert_with(at);
+        } else if let Some(from) = self.open.take() {
+            self.emptied.push((from, at()));
+        }
+    }
+
+    /// The last block ends before `end`.
+    fn end_at(mut self, end: &[u8]) -> Emptied {
+        self.emptied.extend(self.open.map(|from| (from, layout::concat(&[layout::CURRENT], end))));
+        self.emptied
     }
 }
 
@@ -190,6 +301,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
+    use super::super::layout::Place;
     use super::super::memory::MemoryTable;
     use super::super::range_tombstone::RangeTombstones;
     use super::*;
@@ -204,16 +316,17 @@ mod tests {
             let mut chance = ChaCha8Rng::seed_from_u64(seed);
             let (mut table, mut ranks) = (MemoryTable::default(), Ranks::default());
             let none = RangeTombstones::default();
+            let record = Record { place: Place::default(), previous: None, depth: 1, version: None };
             for step in 0..2_000 {
                 let key = some_key(&mut chance);
                 let at = layout::concat(&[layout::CURRENT], &key);
                 let (is_there, grows) = (table.get(&at).is_some(), step / 500 % 2 == 0);
                 if !is_there && chance.random_bool(if grows { 0.9 } else { 0.2 }) {
-                    table.insert(at, Bytes::new());
-                    ranks.insert(&key, &Present { table: &table, tombstones: &none });
+                    table.insert(at, record.to_bytes());
+                    ranks.insert(&key, None, Counted::of(&record), &Present { table: &table, tombstones: &none });
                 } else if is_there && chance.random_bool(if grows { 0.1 } else { 0.9 }) {
                     table.remove(&at);
-                    ranks.remove(&key);
+                    ranks.remove(&key, Counted::of(&record));
                 }
                 let present = Present { table: &table, tombstones: &none };
                 if step > 300 && step % 10 == 0 {

@@ -53,6 +53,11 @@ impl Record {
         self.version.as_ref().map_or(0, |version| version.value.len())
     }
 
+    /// The lease of the version; 0 for a tombstone.
+    pub fn lease(&self) -> LeaseId {
+        self.version.as_ref().map_or(LeaseId(0), |version| version.lease)
+    }
+
     /// The tombstone that replaces this record if the key is deleted at `place`.
     pub fn tombstone(self, place: Place) -> Self {
         Self { place, previous: Some(self.place), depth: self.depth + 1, version: None }

@@ -26,6 +26,7 @@ use quorate_model::hash::{self, KeyHash, Shard};
 
 use super::command::{Done, KeyValue, LeaseId, Put, Refused, Revision, Span};
 use super::layout::{self, CURRENT_HEAD_BYTES, Place};
+use super::lease::KEYS_AT_ONCE;
 use super::mvcc::Step;
 use super::record::Record;
 use super::table::Table;
@@ -361,10 +362,12 @@ impl<T: Table> View<T> {
             return Err(Refused::Compacted);
         }
         let from = layout::change_head(Place { revision: Revision(revision), index });
-        let (mut looked, mut seen, mut last) = (0, BTreeSet::new(), None);
+        let (mut looked, mut seen, mut last, mut sharing) = (0, BTreeSet::new(), None, 0);
         for (at, _) in self.table.range(&from, Some(&[layout::CHANGE + 1])) {
             let (place, key) = layout::split_change(&at);
-            if looked >= bytes_max {
+            // The keys of a lease share a place too. If they are few, the page takes them all.
+            sharing = if last == Some(place) { sharing + 1 } else { 0 };
+            if looked >= bytes_max && !(1..KEYS_AT_ONCE).contains(&sharing) {
                 page.copied.change = (place.revision.0, place.index);
                 return if last == Some(place) { Err(Refused::Compacted) } else { Ok(()) };
             }

@@ -108,6 +108,9 @@ pub(crate) fn check_entry(key: &Bytes, value: &Bytes) -> Result<(), DecodeError>
         Some(&layout::RANGE_TOMBSTONE) => {
             key.len() == layout::CHANGE_HEAD_BYTES && Span::from_bytes(value.clone()).is_ok()
         }
+        Some(&layout::LEASE_TOMBSTONE) => {
+            key.len() == layout::CHANGE_HEAD_BYTES && i64::from_bytes(value.clone()).is_ok()
+        }
         _ if key == layout::LEVEL => u32::from_bytes(value.clone()).is_ok(),
         Some(&layout::ALARM) => key.len() == 10 && matches!(key[1], 1 | 2) && value.is_empty(),
         _ => false,

@@ -16,7 +16,11 @@ pub trait Table: Clone + Debug + Send + Sync + 'static {
     fn get(&self, key: &[u8]) -> Option<Bytes>;
 
     /// All entries from `from` to before `end` (`None`: to the last), in order.
-    fn range(&self, from: &[u8], end: Option<&[u8]>) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)>;
+    fn range<'t>(
+        &'t self,
+        from: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t, Self>;
 
     /// How many entries there are from `from` to before `end` (`None`: to the last).
     fn count(&self, from: &[u8], end: Option<&[u8]>) -> u64 {

@@ -18,6 +18,7 @@ mod entries;
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 
 use arrayvec::ArrayVec;
 use bytes::Bytes;
@@ -142,6 +143,11 @@ impl<V: Weighed> Tree<V> {
         }
     }
 
+    /// Calls `see` with each entry from a key on, in order, until `see` breaks off.
+    pub fn visit(&self, from: &[u8], mut see: impl FnMut(Vec<u8>, &V) -> ControlFlow<()>) {
+        let _ = self.root.visit(from, &mut see);
+    }
+
     /// The last entry whose key is not greater than `key`.
     pub fn floor(&self, key: &[u8]) -> Option<(Vec<u8>, &V)> {
         self.root.floor(key)
@@ -186,6 +192,16 @@ impl Tree {
         Entries::new(self, from, end.max(from))
     }
 
+    /// Removes the entries from one key to before another. Whole nodes are dropped, so only a few entries are searched for.
+    pub fn remove_between(&mut self, from: &[u8], end: &[u8]) {
+        if self.rank(from) >= self.rank(end) {
+            return;
+        }
+        Arc::make_mut(&mut self.root).drop_between(from, end);
+        let rest: Vec<_> = self.ranks(self.rank(from), self.rank(end)).collect();
+        rest.iter().for_each(|(key, _)| self.remove(key));
+    }
+
     /// The leaf with the entry of this rank, and the entry's index in it.
     fn leaf_of(&self, mut rank: u64) -> (&Leaf<Bytes>, usize) {
         let mut node = &*self.root;
@@ -228,6 +244,30 @@ impl<V: Weighed> Node<V> {
                 branch.children[..=branch.child_of(key)].iter().rev().find_map(|child| child.floor(key))
             }
         }
+    }
+
+    fn visit(&self, from: &[u8], see: &mut impl FnMut(Vec<u8>, &V) -> ControlFlow<()>) -> ControlFlow<()> {
+        match self {
+            Self::Leaf(leaf) => {
+                let first = leaf.keys.search(from).unwrap_or_else(|index| index);
+                (first..leaf.values.len()).try_for_each(|index| see(leaf.keys.get(index), &leaf.values[index]))
+            }
+            Self::Branch(branch) => {
+                branch.children[branch.child_of(from)..].iter().try_for_each(|child| child.visit(from, see))
+            }
+        }
+    }
+
+    /// Drops the nodes between the children in which two keys would be. Those children stay, so no node becomes empty.
+    fn drop_between(&mut self, from: &[u8], end: &[u8]) {
+        let Self::Branch(branch) = self else { return };
+        let (first, last) = (branch.child_of(from), branch.child_of(end));
+        for child in core::iter::once(first).chain((last > first).then_some(last)) {
+            let node = Arc::make_mut(&mut branch.children[child]);
+            node.drop_between(from, end);
+            branch.counts[child] = node.count();
+        }
+        (first + 1..last).rev().for_each(|child| branch.take(child));
     }
 
     /// Inserts or replaces an entry.

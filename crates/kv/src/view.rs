@@ -19,9 +19,10 @@ use super::level;
 use super::mounted::{self, Mounted};
 use super::once::{self, Remembered};
 use super::prepared::{self, Prepared};
+use super::present::Present;
 use super::queue::Queues;
 use super::range::When;
-use super::range_tombstone::{Present, RangeTombstones};
+use super::range_tombstone::RangeTombstones;
 use super::ranks::{COUNTED_AT_REST, Ranks};
 use super::record::Record;
 use super::share::{self, Owned};
@@ -148,8 +149,14 @@ impl<T: Table> View<T> {
     /// All leases and their terms in milliseconds, by id.
     #[must_use]
     pub fn leases(&self) -> Vec<(LeaseId, i64)> {
-        let end = [layout::LEASE + 1];
-        let entries = self.table.range(&[layout::LEASE], Some(&end));
+        self.leases_from(LeaseId(i64::MIN), usize::MAX)
+    }
+
+    /// The same, but at most `len_max` leases, from an id on.
+    #[must_use]
+    pub fn leases_from(&self, first: LeaseId, len_max: usize) -> Vec<(LeaseId, i64)> {
+        let (from, end) = (layout::lease(first), [layout::LEASE + 1]);
+        let entries = self.table.range(&from, Some(&end)).take(len_max);
         entries.map(|(key, term)| (layout::split_lease(&key), term_of(term))).collect()
     }
 
@@ -165,25 +172,6 @@ impl<T: Table> View<T> {
         self.table.get(&layout::lease(id)).map(term_of)
     }
 
-    /// The keys that are deleted with a lease, in their order.
-    #[must_use]
-    pub fn lease_keys(&self, id: LeaseId) -> Vec<Bytes> {
-        let from = layout::leased_head(id);
-        let end = layout::after_prefix(&from).expect("the first byte is not the last there is");
-        let keys = self.table.range(&from, Some(&end)).map(|(key, _)| key.slice(layout::LEASED_HEAD_BYTES..));
-        keys.filter(|key| self.range_tombstones.is_empty() || self.current(key).is_some()).collect()
-    }
-
-    /// The first key of a lease that is not below `from`.
-    #[must_use]
-    pub fn next_lease_key(&self, id: LeaseId, from: &[u8]) -> Option<Bytes> {
-        let head = layout::leased_head(id);
-        let end = layout::after_prefix(&head).expect("the first byte is not the last there is");
-        let from = [&head[..], from].concat();
-        let mut keys = self.table.range(&from, Some(&end)).map(|(key, _)| key.slice(layout::LEASED_HEAD_BYTES..));
-        keys.find(|key| self.range_tombstones.is_empty() || self.current(key).is_some())
-    }
-
     /// The raised alarms, by kind and member.
     #[must_use]
     pub fn alarms(&self) -> Vec<Alarm> {
@@ -197,6 +185,11 @@ impl<T: Table> View<T> {
         if self.visible_share().is_some() {
             return self.count_visited(span, When::Now, &mut Budget::unlimited());
         }
+        self.count_stored(span)
+    }
+
+    /// The same, including keys that belong to other shards.
+    pub(crate) fn count_stored(&self, span: &Span) -> u64 {
         if span.is_all() {
             return self.meta.keys;
         }
@@ -207,21 +200,28 @@ impl<T: Table> View<T> {
         self.table.count(&bounds.from, Some(&bounds.end))
     }
 
+    /// Whether the keys are still being counted after a start or a copy. Until then, to delete or count many keys means to read them.
+    #[must_use]
+    pub fn is_counting(&self) -> bool {
+        !T::COUNTS && self.ranks.is_partial()
+    }
+
     /// Whether counting keys may mean looking at many of them.
     pub(crate) fn counts_slowly(&self) -> bool {
-        self.visible_share().is_some() || (!T::COUNTS && self.ranks.is_partial())
+        self.visible_share().is_some() || self.is_counting()
     }
 
     /// Whether [`Machine::sweep`](quorate_model::Machine::sweep) has something to do.
     #[must_use]
     pub fn is_untidy(&self) -> bool {
-        self.is_sweeping() || !self.range_tombstones.is_empty() || (!T::COUNTS && self.ranks.is_partial())
+        self.is_sweeping() || !self.range_tombstones.is_empty() || self.is_counting()
     }
 
     /// Counts some of the keys that [`ranks`](super::ranks) has not counted.
     pub(crate) fn count_more(&mut self) {
         if !T::COUNTS {
-            self.ranks.count_more(&Present { table: &self.table, tombstones: &self.range_tombstones });
+            let emptied = self.ranks.count_more(&Present { table: &self.table, tombstones: &self.range_tombstones });
+            emptied.iter().for_each(|(from, end)| self.range_tombstones.gaps.add(from, end));
         }
     }
 
@@ -239,7 +239,7 @@ impl<T: Table> View<T> {
 
     pub(crate) fn current_bytes(&self, key: &[u8]) -> Option<Bytes> {
         layout::with_joined(&[layout::CURRENT], key, |at| {
-            let is_deleted = |version: &Bytes| self.range_tombstones.over(at, Record::place_of(version)).is_some();
+            let is_deleted = |version: &Bytes| self.range_tombstones.over(at, &Record::of(version.clone())).is_some();
             self.table.get(at).filter(|version| self.range_tombstones.is_empty() || !is_deleted(version))
         })
     }

@@ -53,7 +53,7 @@ pub struct Change {
     pub events: Vec<Event>,
 }
 
-/// Some of the changes of one revision, in their order.
+/// Some of the changes of one revision, in their order. A part that is not the last took long to find, even if it has no events.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Part {
     /// The events, and their revision.
@@ -121,16 +121,15 @@ impl<T: Table> Changes<T> {
         let (from, key) = &self.next;
         let _ = view.visit_changes(*from, key, &mut |place, key, record| {
             let is_same = ahead.back().is_some_and(|part| part.change.revision == place.revision);
+            let event = || record.filter(|_| view.reports(&key)).map(|record| event_of(key.clone(), record));
             match ahead.back_mut() {
-                Some(part) if is_same && read < PART_LEN_MAX => {
-                    part.change.events.extend(view.reports(&key).then(|| event_of(key, record)));
-                }
+                Some(part) if is_same && read < PART_LEN_MAX => part.change.events.extend(event()),
                 Some(part) if is_same || read >= AHEAD_MAX => {
-                    (part.is_last, next) = (!is_same, (place, key));
+                    (part.is_last, next) = (!is_same, (place, key.clone()));
                     return ControlFlow::Break(());
                 }
                 _ => {
-                    let events = view.reports(&key).then(|| event_of(key, record)).into_iter().collect();
+                    let events = event().into_iter().collect();
                     ahead.push_back(Part { change: Change { revision: place.revision, events }, is_last: true });
                 }
             }

@@ -169,7 +169,11 @@ impl Table for DiskTable {
         self.overlay.get(key).cloned().unwrap_or_else(|| self.get_checkpointed(key))
     }
 
-    fn range(&self, from: &[u8], end: Option<&[u8]>) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> {
+    fn range<'t>(
+        &'t self,
+        from: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t> {
         let mut sources: Vec<Box<dyn DoubleEndedIterator<Item = Change> + '_>> = Vec::new();
         if end.is_none_or(|end| from < end) {
             let upper = end.map_or(Bound::Unbounded, Bound::Excluded);

@@ -32,6 +32,18 @@ fn a_deletion_of_many_keys_buries_only_a_few_of_them_at_once() {
 }
 
 #[test]
+fn a_key_that_was_deleted_before_its_span_has_one_tombstone_in_the_hash() {
+    let mut store = filled(100);
+    delete(&mut store, super::key("k/0099"));
+    delete(&mut store, Span::prefix(b("k/")));
+    let unburied = store.view().hash(Revision(0));
+    while store.view().is_untidy() {
+        store.sweep();
+    }
+    assert_eq!(store.view().hash(Revision(0)), unburied);
+}
+
+#[test]
 fn a_put_after_a_large_deletion_keeps_its_index_through_a_compaction() {
     let mut store = filled(100);
     answer(&mut store, Command::Level(3));

@@ -9,6 +9,7 @@ mod prepared;
 mod random;
 mod reference;
 mod semantics;
+mod steps;
 mod transactions;
 mod watching;
 mod wire;

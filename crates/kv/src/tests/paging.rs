@@ -11,24 +11,42 @@ use super::b;
 pub(super) struct Scanned {
     table: MemoryTable,
     pub looks: Arc<AtomicU64>,
+    /// Each entry that is read, written or removed counts as one, and so does each page that is read.
+    pub work: Arc<AtomicU64>,
+}
+
+impl Scanned {
+    fn count_work(&self, read: Option<&Bytes>) {
+        let pages = read.map_or(0, |value| crate::budget::pages(value.len()));
+        self.work.fetch_add(1 + u64::from(pages), Ordering::Relaxed);
+    }
 }
 
 impl Table for Scanned {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
-        self.table.get(key)
+        let value = self.table.get(key);
+        self.count_work(value.as_ref());
+        value
     }
 
-    fn range(&self, from: &[u8], end: Option<&[u8]>) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> {
-        self.table.range(from, end).inspect(|_| {
+    fn range<'t>(
+        &'t self,
+        from: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t> {
+        self.table.range(from, end).inspect(|(_, value)| {
+            self.count_work(Some(value));
             self.looks.fetch_add(1, Ordering::Relaxed);
         })
     }
 
     fn insert(&mut self, key: Bytes, value: Bytes) {
+        self.count_work(None);
         self.table.insert(key, value);
     }
 
     fn remove(&mut self, key: &[u8]) {
+        self.count_work(None);
         self.table.remove(key);
     }
 

@@ -165,10 +165,25 @@ fn some_command(chance: &mut ChaCha8Rng, reference: &Reference) -> Command {
             Command::LeaseProlong { id: LeaseId(chance.random_range(1..4)), term_ms: chance.random_range(1..200) }
         }
         95 => Command::AlarmRaise(alarm),
-        97 => Command::Level(chance.random_range(0..=1)),
+        97 => Command::Level([0, 1, 5][chance.random_range(0..3)]),
         98 => Command::Compare,
         96 => Command::Forget(chance.random_range(0..=reference.newest() + 1)),
         _ => Command::AlarmLower(alarm),
+    }
+}
+
+/// Leases that often have many keys, end, and are granted again.
+fn some_command_about_leases(chance: &mut ChaCha8Rng, reference: &Reference) -> Command {
+    let id = LeaseId(chance.random_range(1..3));
+    match chance.random_range(0..10) {
+        _ if !reference.leases.contains_key(&id.0) => Command::LeaseGrant { id, term_ms: 1 },
+        0..3 => {
+            let keys = KEYS.iter().filter(|_| chance.random_bool(0.7));
+            let puts = keys.map(|key| Op::Put(Put { lease: id, ..Put::new(*key, "v") }));
+            Command::Txn(Txn { success: puts.collect(), ..Txn::default() })
+        }
+        3..5 => Command::LeaseRevoke(id),
+        _ => some_command(chance, reference),
     }
 }
 
@@ -199,6 +214,9 @@ fn compare_all(store: &Store, reference: &Reference, chance: &mut ChaCha8Rng, at
     assert_eq!((view.leases(), view.lease_count()), (leases, reference.leases.len() as u64), "{at}");
     for id in 1..4 {
         assert_eq!(view.lease_keys(LeaseId(id)), reference.lease_keys(id), "{at}");
+        let from = some_key(chance);
+        let next = reference.lease_keys(id).into_iter().find(|key| *key >= from);
+        assert_eq!(view.next_lease_key(LeaseId(id), &from), next, "{at}");
     }
     let mut alarms: Vec<Alarm> = reference.alarms.iter().copied().collect();
     alarms.sort_by_key(|alarm| (alarm.kind, alarm.member));
@@ -251,7 +269,11 @@ fn run(seed: u64) {
     let mut other = Store::default();
     for step in 0..COMMANDS {
         let at = alloc::format!("seed {seed}, step {step}");
-        let command = some_command(&mut chance, &reference);
+        let command = match (seed % 2, step) {
+            (0, _) => some_command(&mut chance, &reference),
+            (_, 0) => Command::Level(5),
+            _ => some_command_about_leases(&mut chance, &reference),
+        };
         let command = Command::from_bytes(command.to_bytes()).expect("what was encoded is decoded");
         assert!(command.to_bytes().len() <= Store::weight(&command), "batches are bounded by weight: {command:?}");
         let asked = [command.clone(), Command::Txn(some_txn(&mut chance.clone(), &reference, 0))];
@@ -263,6 +285,15 @@ fn run(seed: u64) {
         assert_eq!(answer, reference.apply(&command), "{command:?}, {at}");
         assert_eq!(Answer::from_bytes(answer.to_bytes()).as_ref(), Ok(&answer), "{at}");
         assert!(answer.to_bytes().len() <= answer_weight(&answer), "stored answers are bounded by weight: {answer:?}");
+        if let Some(quiet) = command.without_previous() {
+            let mut copy = Store::default();
+            copy.restore(before.clone());
+            let mut later = super::answer(&mut copy, quiet);
+            if let Ok(done) = &mut later.outcome {
+                copy.view().add_previous(&command, later.revision, done).expect("nothing was compacted since");
+            }
+            assert_eq!(later, answer, "previous versions that are read later, {command:?}, {at}");
+        }
         if answer.outcome.is_err() {
             assert_eq!(store.view().digest(), before.digest(), "a refused command was counted, {at}");
         }

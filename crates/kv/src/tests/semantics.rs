@@ -213,7 +213,7 @@ fn later_commands_sweep_what_compaction_forgot() {
         put(&mut store, "a", &alloc::format!("{value}"));
     }
     compact_now(&mut store);
-    for _ in 0..20 {
+    for _ in 0..=100 / compact::SWEPT_PER_COMMAND {
         assert_eq!(delete(&mut store, key("none")), 0);
     }
     assert!(!store.view().is_sweeping());
@@ -428,7 +428,11 @@ impl Table for Kept {
         self.table.get(key)
     }
 
-    fn range(&self, from: &[u8], end: Option<&[u8]>) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> {
+    fn range<'t>(
+        &'t self,
+        from: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t> {
         self.table.range(from, end)
     }
 

@@ -53,6 +53,10 @@ fn run(seed: u64) {
             let value = Bytes::copy_from_slice(&step.to_be_bytes());
             tree.insert(&key, value.clone());
             plain.insert(key, value);
+        } else if step % 300 == 299 {
+            let end = some_key(&mut chance, wide);
+            tree.remove_between(&key, &end);
+            plain.retain(|own, _| *own < key || *own >= end);
         } else {
             let near = plain.range(key.clone()..).next().map_or(key, |(key, _)| key.clone());
             tree.remove(&near);

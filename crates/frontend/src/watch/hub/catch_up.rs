@@ -44,7 +44,7 @@ impl HubState {
         let (mut count, mut bytes, bytes_max) = (0, 0, outbox::bytes_max());
         let mut reached = reading.view.revision();
         while let Some(Part { change, is_last }) = reading.changes.next_part() {
-            count += 1 + change.events.len();
+            count += if is_last { 1 + change.events.len() } else { CATCH_UP_MAX };
             for event in change.events {
                 let mut delivery = Delivery::new(&reading.view, event);
                 reading.behind.each(&delivery.key(), |watch_id| {

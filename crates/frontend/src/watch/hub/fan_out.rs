@@ -48,7 +48,7 @@ impl HubState {
         let (view, mut count) = (self.view.clone(), 0);
         while let Some(Part { change, is_last }) = changes.next_part() {
             let revision = change.revision;
-            count += 1 + change.events.len();
+            count += if is_last { 1 + change.events.len() } else { FAN_OUT_MAX };
             let Self { current, streams, .. } = self;
             for event in change.events {
                 let mut delivery = Delivery::new(&view, event);
