@@ -59,7 +59,7 @@ impl maintenance_server::Maintenance for Maintenance {
         // caught up.
         let (view, mut errors) = match self.0.keyspace.peek().await {
             // A node that is not a member has nothing to catch up with, and is healthy.
-            Err(Refused::Behind | Refused::Empty) if !status.has_part => (None, Vec::new()),
+            Err(Refused::Behind) if !status.has_part => (None, Vec::new()),
             Err(refusal @ Refused::Behind) => (None, vec![format!("quorate: {refusal}")]),
             view => (Some(view.map_err(Error::from).or_status()?), Vec::new()),
         };

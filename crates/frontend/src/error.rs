@@ -290,7 +290,7 @@ impl From<Refusal> for Error {
             Refusal::KeyTooLong => Self::KeyTooLong,
             Refusal::Unknown => Self::TimedOut,
             Refusal::Lost => Self::Corrupt,
-            Refusal::Empty | Refusal::Behind | Refusal::NotMember => Self::NoLeader,
+            Refusal::Behind | Refusal::NotMember => Self::NoLeader,
             Refusal::Removed => Self::Removed,
             Refusal::Unfit => Self::Unhealthy,
             Refusal::Stopped => Self::Stopped,

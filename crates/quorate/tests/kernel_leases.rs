@@ -206,3 +206,54 @@ async fn a_new_lease_can_be_renewed_at_once_at_any_node() {
         }
     }
 }
+
+/// Grants a lease, and at once asks for it in all ways at `asked`. Requests may fail, but none may miss the lease.
+async fn grant_and_ask(granting: &Node, asked: &Node) {
+    let Ok(granted) = granting.lease().lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 0 }).await else { return };
+    let (id, node) = (granted.into_inner().id, asked.id);
+    let renewal = async {
+        let wishes = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
+        let answer = asked.lease().lease_keep_alive(wishes).await.ok()?.into_inner().message().await.ok()??;
+        Some(answer.ttl > 0)
+    };
+    let time = async {
+        let answer = asked.lease().lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: true }).await.ok()?;
+        Some(answer.into_inner().ttl > 0)
+    };
+    let list = async {
+        let answer = asked.lease().lease_leases(pb::LeaseLeasesRequest {}).await.ok()?;
+        Some(answer.into_inner().leases.iter().any(|lease| lease.id == id))
+    };
+    let put = async {
+        let request = pb::PutRequest { key: b"k".to_vec().into(), lease: id, ..Default::default() };
+        Some(asked.kv().await.put(request).await.err()?.code() != Code::NotFound)
+    };
+    let found: [Option<bool>; 4] = tokio::join!(renewal, time, list, put).into();
+    assert!(!found.contains(&Some(false)), "at node {node}, renewal, time, list and put found the lease: {found:?}");
+    let _ = granting.lease().lease_revoke(pb::LeaseRevokeRequest { id }).await; // it keeps the list short
+}
+
+#[tokio::test]
+async fn a_new_lease_is_found_while_the_tail_or_the_head_leaves_and_returns() {
+    let mut cluster = Cluster::started("returning", 3, "").await;
+    for restarted in [2, 0] {
+        let mut node = cluster.nodes.remove(restarted);
+        let is_back = Cell::new(false);
+        let (others, is_over) = (&cluster.nodes, &is_back);
+        let clients = (0..16).map(|client| async move {
+            while !is_over.get() {
+                grant_and_ask(&others[client % 2], &others[client / 2 % 2]).await;
+            }
+        });
+        let restart = async {
+            node.kill();
+            while others[0].put("without", "it").await.is_err() {}
+            node.start();
+            node.serves().await;
+            is_back.set(true);
+        };
+        let all = async { tokio::join!(futures_util::future::join_all(clients), restart) };
+        timeout(2 * PATIENCE, all).await.expect("the node returns");
+        cluster.nodes.insert(restarted, node);
+    }
+}

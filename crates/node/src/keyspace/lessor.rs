@@ -3,18 +3,28 @@
 //! After a restart, the head knows all leases only when it has applied everything that it found in its log. Until then it answers no
 //! question about a lease, and then each lease gets its full term. A head that was suspended for long does the same, because its clients
 //! could not reach it. A refused grant changes nothing. For each lease, at most one command that revokes it is in flight.
+//!
+//! Clients take "not found" as final. So the lessor says it only if the store lacks the lease, the log has no grant of it, and the head's
+//! log has all that any member has. Otherwise the answer is unknown, and the question waits.
+//!
+//! A new head reads the leases from the store in pieces, and a lease that a client asks for at once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_kv::{AlarmKind, Command, Expiry, LeaseId};
 use quorate_model::Instant;
 
-use super::LeaseTime;
 use super::log_adapter::Member;
+use super::peer_rpc::Unconfirmed;
+use super::{LeaseTime, View};
 
 /// How many revocations may be in flight at once, so that writes do not wait behind the end of 100,000 leases.
 const REVOCATIONS_MAX: usize = 500;
+/// No further revocation is ordered while those in flight have this much work, in keys. Members may apply them all in one step.
+const REVOKED_KEYS_MAX: usize = 2_000;
+/// How many leases a new head reads from the store in one step.
+const READ_AT_ONCE: usize = 2_000;
 /// A head that did not look at the leases for this long was suspended.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 
@@ -23,24 +33,27 @@ const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 pub(super) struct Lessor {
     /// `None` while this node is not the head, or does not know all leases.
     expiry: Option<Expiry>,
+    /// The id from which the leases of the store are still to be read.
+    unread: Option<LeaseId>,
     /// The index up to which grants and revocations were read from the log.
     seen: u64,
-    /// The leases that a command in flight revokes.
-    revoking: BTreeSet<LeaseId>,
+    /// The leases that a command in flight revokes, each with the work of that.
+    revoking: BTreeMap<LeaseId, usize>,
     checked_at: Option<Instant>,
+    /// Answers that may leave only if this node is still the head. They are dropped with the lessor when it is not.
+    pub unconfirmed: Unconfirmed,
 }
 
 impl Lessor {
     /// Reads the grants and revocations that were applied since the last call.
     pub fn update(&mut self, member: Member<'_>, now: Instant) {
-        let standing = member.standing();
-        if !standing.is_up_to_date {
-            return;
-        }
-        let view = member.machine().view();
+        let (standing, view) = (member.standing(), member.machine().view());
         let Some(expiry) = &mut self.expiry else {
-            self.expiry = Some(Expiry::began(view.leases(), now));
-            self.seen = standing.applied;
+            if standing.is_up_to_date {
+                (self.expiry, self.unread) = (Some(Expiry::default()), Some(LeaseId(i64::MIN)));
+                self.seen = standing.applied;
+                self.read_more(view, now);
+            }
             return;
         };
         // Leases that exist after a revocation: a prepared transaction held it up, or a grant of the same id follows.
@@ -75,36 +88,62 @@ impl Lessor {
         }
     }
 
+    /// Gives some of the leases that are still unread their full term.
+    fn read_more(&mut self, view: &View, now: Instant) {
+        let (Some(expiry), Some(first)) = (&mut self.expiry, self.unread) else { return };
+        let mut leases = view.leases_from(first, READ_AT_ONCE + 1).into_iter();
+        for (id, term_ms) in leases.by_ref().take(READ_AT_ONCE) {
+            if expiry.granted_ms(id).is_none() {
+                expiry.granted(id, term_ms, now);
+            }
+        }
+        self.unread = leases.next().map(|(id, _)| id);
+    }
+
+    /// The times of the leases, which include `lease` if the store has it. `None` if they are unknown.
+    fn expiry_with(&mut self, lease: LeaseId, member: Member<'_>, now: Instant) -> Option<&mut Expiry> {
+        self.update(member, now); // a command of the same batch may have granted the lease
+        let expiry = self.expiry.as_mut()?;
+        if expiry.granted_ms(lease).is_none()
+            && let Some(term_ms) = member.machine().view().lease(lease)
+        {
+            expiry.granted(lease, term_ms, now);
+        }
+        Some(expiry)
+    }
+
     /// Renews a lease and returns its term in milliseconds: `Some(None)` if the lease does not exist, `None` if that is unknown.
     pub fn renew(&mut self, lease: LeaseId, member: Member<'_>, now: Instant) -> Option<Option<i64>> {
-        self.update(member, now); // a command of the same batch may have granted the lease
-        let renewed = self.expiry.as_mut()?.renewed(lease, now);
-        (renewed.is_some() || !member.is_granting(lease)).then_some(renewed)
+        match self.expiry_with(lease, member, now)?.renewed(lease, now) {
+            Some(_) if self.revoking.contains_key(&lease) => None, // it got a new term, but the revocation may still end it
+            None if may_be_granted(lease, member) => None,
+            renewed => Some(renewed),
+        }
     }
 
     /// How long a lease has left: `Some(None)` if the lease does not exist, `None` if that is unknown.
     pub fn time(&mut self, lease: LeaseId, member: Member<'_>, now: Instant) -> Option<Option<LeaseTime>> {
-        self.update(member, now); // as for a renewal
-        let expiry = self.expiry.as_ref()?;
+        let expiry = self.expiry_with(lease, member, now)?;
         let time = expiry.granted_ms(lease).zip(expiry.remaining(lease, now)).map(|(granted_ms, remaining)| {
             LeaseTime { granted_ms, remaining_ms: i64::try_from(remaining.as_millis()).unwrap_or(i64::MAX) }
         });
-        (time.is_some() || !member.is_granting(lease)).then_some(time)
+        (time.is_some() || !may_be_granted(lease, member)).then_some(time)
     }
 
     /// The leases that have expired and are not being revoked. The caller revokes them.
-    pub fn due(&mut self, now: Instant) -> Vec<LeaseId> {
+    pub fn due(&mut self, view: &View, now: Instant) -> Vec<LeaseId> {
         if self.checked_at.replace(now).is_some_and(|checked_at| now - checked_at > SUSPENDED_AFTER) {
             self.expiry = None; // no client could renew, so all leases get their full term again
         }
+        self.read_more(view, now);
         let Some(expiry) = &mut self.expiry else { return Vec::new() };
-        let due = expiry.due(now, REVOCATIONS_MAX.saturating_sub(self.revoking.len()));
-        due.into_iter().filter(|lease| self.revoking.insert(*lease)).collect()
+        take_due(expiry, &mut self.revoking, now, |lease| view.revocation_work(lease))
     }
 
-    /// When the next lease expires.
+    /// When [`Lessor::due`] has something to do next.
     pub fn next(&self) -> Option<Instant> {
-        self.expiry.as_ref()?.next()
+        let expiry = self.expiry.as_ref()?;
+        if self.unread.is_some() { Some(Instant::default()) } else { expiry.next() }
     }
 
     /// An expired lease continues for at least `left`.
@@ -118,5 +157,49 @@ impl Lessor {
     /// The command that revokes a lease was applied or refused.
     pub fn ended(&mut self, lease: LeaseId) {
         self.revoking.remove(&lease);
+    }
+}
+
+/// Whether a client may know of a grant that the store has not applied.
+fn may_be_granted(lease: LeaseId, member: Member<'_>) -> bool {
+    !member.standing().is_up_to_date || member.is_granting(lease)
+}
+
+/// Adds expired leases to `revoking`, as far as its limits allow, and returns them.
+fn take_due(
+    expiry: &mut Expiry,
+    revoking: &mut BTreeMap<LeaseId, usize>,
+    now: Instant,
+    work_of: impl Fn(LeaseId) -> usize,
+) -> Vec<LeaseId> {
+    let (mut due, mut work) = (Vec::new(), revoking.values().sum::<usize>());
+    for _ in revoking.len()..REVOCATIONS_MAX {
+        if work >= REVOKED_KEYS_MAX || expiry.next().is_none_or(|next| next > now) {
+            break;
+        }
+        if let Some(lease) = expiry.due(now, 1).pop().filter(|lease| !revoking.contains_key(lease)) {
+            work += *revoking.entry(lease).or_insert(work_of(lease));
+            due.push(lease);
+        }
+    }
+    due
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leases_that_end_at_once_are_revoked_in_rounds_of_bounded_work() {
+        for (keys, round_len) in [(1, REVOCATIONS_MAX), (200, REVOKED_KEYS_MAX / 200)] {
+            let mut expiry = Expiry::began((1..=1_000).map(|id| (LeaseId(id), 1)), Instant(0));
+            let (mut revoking, now) = (BTreeMap::new(), Instant(0) + Duration::from_secs(1));
+            for _ in 0..1_000 / round_len {
+                assert_eq!(take_due(&mut expiry, &mut revoking, now, |_| keys).len(), round_len);
+                assert_eq!(take_due(&mut expiry, &mut revoking, now, |_| keys), [], "the round is in flight");
+                std::mem::take(&mut revoking).into_keys().for_each(|lease| expiry.revoked(lease));
+            }
+            assert_eq!(expiry.next(), None);
+        }
     }
 }

@@ -19,7 +19,7 @@ mod tick_timer;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_control::swami;
 use quorate_kv::{Answer, Command, LeaseId, Revision, Span};
@@ -50,9 +50,6 @@ pub const REQUESTS_LEN_MAX: usize = 32_768;
 /// The longest key of a client, in bytes. The store adds up to 64 bytes to it.
 pub const CLIENT_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 64;
 
-/// How long to wait before the head is asked again about a lease whose time it did not know.
-const LEASE_RETRY_DELAY: Duration = Duration::from_millis(20);
-
 /// The table that holds this node's store.
 pub type StoreTable = DiskTable;
 /// The store, as the machine that the log drives.
@@ -82,9 +79,6 @@ pub enum Refusal {
     /// This node's data folder was lost or replaced. Nothing happened; ask another node, and put the folder back.
     #[error("etcdserver: corrupt cluster")]
     Lost,
-    /// The time of the lease is unknown for a moment. Ask again, or another node.
-    #[error("etcdserver: no leader")]
-    Empty,
     /// This node started or returned a moment ago, or is cut off, and does not know how old its data is. Ask again, or another
     /// node.
     #[error("this node is catching up")]
@@ -377,18 +371,12 @@ impl Keyspace {
     /// See [`Refusal`].
     pub async fn keep_alive(&self, lease: LeaseId) -> Result<Option<i64>, Refusal> {
         self.signals.used.note();
-        let until = Instant::now() + self.request_timeout;
-        loop {
-            let (answer, answered) = oneshot::channel();
-            let renewal = async {
-                self.requests.send(KeyspaceRequest::KeepAlive(lease, answer)).await.map_err(|_| Refusal::Stopped)?;
-                answered.await.map_err(|_| Refusal::Unknown)?
-            };
-            let answer = tokio::time::timeout_at(until.into(), renewal).await.unwrap_or(Err(Refusal::Unknown));
-            if !waits_for_retry(&answer, until).await {
-                return answer;
-            }
-        }
+        let (answer, answered) = oneshot::channel();
+        let renewal = async {
+            self.requests.send(KeyspaceRequest::KeepAlive(lease, answer)).await.map_err(|_| Refusal::Stopped)?;
+            answered.await.map_err(|_| Refusal::Unknown)?
+        };
+        tokio::time::timeout(self.request_timeout, renewal).await.unwrap_or(Err(Refusal::Unknown))
     }
 
     /// How long a lease has left; `None` when it does not exist.
@@ -396,14 +384,8 @@ impl Keyspace {
     /// # Errors
     /// See [`Refusal`].
     pub async fn remaining(&self, lease: LeaseId) -> Result<Option<LeaseTime>, Refusal> {
-        let until = Instant::now() + self.request_timeout;
-        loop {
-            let (answer, answered) = oneshot::channel();
-            let answer = self.send(KeyspaceRequest::Remaining(lease, answer), answered).await?;
-            if !waits_for_retry(&answer, until).await {
-                return answer;
-            }
-        }
+        let (answer, answered) = oneshot::channel();
+        self.send(KeyspaceRequest::Remaining(lease, answer), answered).await?
     }
 
     /// Like [`Keyspace::remaining`], but returns the receiver of the answer instead of waiting. `None` if the queue is full.
@@ -484,14 +466,4 @@ impl Keyspace {
             Err(_) => Err(Refusal::Unknown),
         }
     }
-}
-
-/// If the time of a lease is unknown, waits a moment and returns true, until the time is up. The head may have been suspended, or just
-/// replaced.
-async fn waits_for_retry<T>(answer: &Result<T, Refusal>, until: Instant) -> bool {
-    let is_unknown = matches!(answer, Err(Refusal::Empty)) && Instant::now() < until;
-    if is_unknown {
-        tokio::time::sleep(LEASE_RETRY_DELAY).await;
-    }
-    is_unknown
 }

@@ -1,8 +1,16 @@
 //! Remote procedure calls between the adapters of two nodes. They renew leases, which is not replicated, and compare stores. An RPC may be
 //! lost; the sender repeats it then.
 
-use quorate_kv::LeaseId;
+use std::collections::HashMap;
+
+use quorate_kv::{Answer, LeaseId};
 use quorate_model::{DecodeError, Reader, Wire};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use super::Refusal;
+
+/// How many answers may wait for the next confirmation. Further ones are dropped, and their requests are sent again.
+const UNCONFIRMED_MAX: usize = 1 << 16;
 
 /// Identifies a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -35,6 +43,54 @@ pub struct PeerRpc {
     pub id: PeerRpcId,
     /// The content.
     pub body: PeerRpcBody,
+}
+
+/// Answers that wait until a command, which is proposed after them, confirms that this node was the head when it gave them.
+#[derive(Debug, Default)]
+pub(super) struct Unconfirmed {
+    /// Those for which no command is proposed yet.
+    waiting: Answers,
+    /// The outcome of the command in flight, and the answers that it confirms.
+    in_flight: Option<(oneshot::Receiver<Outcome>, Answers)>,
+}
+
+type Answers = HashMap<PeerRpcId, PeerRpcBody>;
+type Outcome = Result<Answer, Refusal>;
+
+impl Unconfirmed {
+    pub fn add(&mut self, answer: PeerRpc) {
+        if self.waiting.len() < UNCONFIRMED_MAX {
+            self.waiting.insert(answer.id, answer.body);
+        }
+    }
+
+    /// Where to send the outcome of a command that the caller proposes now; `None` if no command is needed.
+    pub fn begin(&mut self) -> Option<oneshot::Sender<Outcome>> {
+        if self.waiting.is_empty() || self.in_flight.is_some() {
+            return None;
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.in_flight = Some((receiver, std::mem::take(&mut self.waiting)));
+        Some(sender)
+    }
+
+    /// The answers whose command is applied. If it was refused, they are dropped.
+    pub fn take_confirmed(&mut self) -> Answers {
+        let outcome = self.in_flight.as_mut().map(|(outcome, _)| outcome.try_recv());
+        if matches!(outcome, Some(Err(TryRecvError::Empty))) {
+            return Answers::new();
+        }
+        let answers = self.in_flight.take().filter(|_| matches!(outcome, Some(Ok(Ok(_)))));
+        answers.map(|(_, answers)| answers).unwrap_or_default()
+    }
+
+    /// All answers, since the node knows otherwise that it is the head.
+    pub fn take_all(&mut self) -> Answers {
+        let mut answers = std::mem::take(&mut self.waiting);
+        answers.extend(self.in_flight.iter_mut().flat_map(|(_, answers)| answers.drain()));
+        self.take_confirmed();
+        answers
+    }
 }
 
 impl Wire for PeerRpc {

@@ -1,10 +1,13 @@
-//! Leases of clients. Only the head keeps their time, so the adapters of other nodes ask the head by [`PeerRpc`]. A head whose own lease
-//! has run out may have been replaced, and keeps no time: the new head counts each lease from its full term.
+//! Leases of clients. Only the head keeps their time, so all adapters ask the head by [`PeerRpc`].
+//!
+//! A head whose own lease has run out may have been replaced. It revokes nothing, and holds its answers back until it has its lease again,
+//! or until a command has passed its chain that it proposed after them. Both prove that no other node was the head when it answered, and
+//! a later head counts each lease from its full term.
 
 use std::time::Duration;
 
 use quorate_kv::{Command, LeaseId};
-use quorate_model::{Instant, Pid};
+use quorate_model::{Instant, NodeId, Pid};
 use quorate_protocols::chain::Request;
 use quorate_runtime::host::AdapterContext;
 use tokio::sync::oneshot;
@@ -22,6 +25,8 @@ const DEFERRED_RPCS_MAX: usize = 4_096;
 pub(super) struct PendingRpc {
     body: PeerRpcBody,
     sent_at: Instant,
+    /// The head to which it was sent, if there was one.
+    sent_to: Option<NodeId>,
     caller: PeerRpcCaller,
 }
 
@@ -40,7 +45,7 @@ impl PeerRpcCaller {
 }
 
 impl LogAdapter {
-    /// Whether this node may keep the time of leases: it is certainly the head, because its own lease has not run out.
+    /// Whether this node is certainly the head, because its own lease has not run out.
     pub(super) fn keeps_time(&self, cx: &AdapterContext<'_, Role>) -> bool {
         let is_sure = match self.member(cx) {
             Member::Chain(node) => {
@@ -55,7 +60,7 @@ impl LogAdapter {
     /// Revokes leases that have expired. It runs after a batch, so that renewals in the same batch still count.
     pub(super) fn revoke_expired_leases(&mut self, cx: &mut AdapterContext<'_, Role>) {
         if self.ticked && self.keeps_time(cx) {
-            let due = self.lessor.due(cx.now);
+            let due = self.lessor.due(self.member(cx).machine().view(), cx.now);
             if self.secondary.is_some() {
                 self.request_remaining(due, cx);
                 self.end_shadow_leases(cx);
@@ -66,13 +71,43 @@ impl LogAdapter {
             }
         }
         self.ticked = false;
-        self.timer.set(self.lessor.next());
+        // Until its keys are counted, the store is slow to delete many of them. It counts some with each tick.
+        let is_counting = self.member(cx).machine().view().is_counting();
+        self.timer.set(if is_counting { Some(cx.now) } else { self.lessor.next() });
     }
 
-    /// Tries again to answer the RPCs that named an unknown lease.
+    /// Tries again to answer the RPCs that named an unknown lease, and sends the answers that are confirmed by now.
     pub(super) fn answer_deferred_rpcs(&mut self, cx: &mut AdapterContext<'_, Role>) {
         for (from, rpc) in std::mem::take(&mut self.deferred_rpcs) {
             self.on_peer_rpc(from, rpc, cx);
+        }
+        let is_sure = self.keeps_time(cx);
+        let unconfirmed = &mut self.lessor.unconfirmed;
+        let answers = if is_sure { unconfirmed.take_all() } else { unconfirmed.take_confirmed() };
+        if let Some(sender) = unconfirmed.begin() {
+            // A level never falls, so this command changes nothing. No alarm refuses it.
+            self.request(PendingRequest::Propose(sender), Request::Command(Command::Level(0)), cx);
+        }
+        for (id, body) in answers {
+            self.deliver_rpc(PeerRpc { id, body }, NodeId(id.node), cx);
+        }
+    }
+
+    /// Sends the head's answer, as soon as this node knows that it is the head.
+    fn answer_rpc(&mut self, answer: PeerRpc, cx: &mut AdapterContext<'_, Role>) {
+        if self.keeps_time(cx) {
+            self.deliver_rpc(answer, NodeId(answer.id.node), cx);
+        } else {
+            self.lessor.unconfirmed.add(answer);
+        }
+    }
+
+    /// Hands an RPC to the adapter of a node, which may be this one.
+    fn deliver_rpc(&mut self, rpc: PeerRpc, to: NodeId, cx: &mut AdapterContext<'_, Role>) {
+        if to == self.options.me {
+            self.on_peer_rpc(self.outside(), rpc, cx);
+        } else {
+            self.send_rpc(rpc, to, cx);
         }
     }
 
@@ -87,20 +122,20 @@ impl LogAdapter {
     pub(super) fn on_peer_rpc(&mut self, from: Pid, rpc: PeerRpc, cx: &mut AdapterContext<'_, Role>) {
         let now = cx.now;
         let is_request = matches!(rpc.body, PeerRpcBody::KeepAlive(_) | PeerRpcBody::Remaining(_));
-        if is_request && !self.keeps_time(cx) {
+        if is_request && !self.is_head(cx) {
             return;
         }
         match rpc.body {
             PeerRpcBody::KeepAlive(lease) => {
                 let member = self.member(cx);
                 let Some(term) = self.lessor.renew(lease, member, now) else { return self.defer_rpc(from, rpc) };
-                self.send_rpc(PeerRpc { id: rpc.id, body: PeerRpcBody::KeptAlive(term) }, from.node, cx);
+                self.answer_rpc(PeerRpc { id: rpc.id, body: PeerRpcBody::KeptAlive(term) }, cx);
             }
             PeerRpcBody::Remaining(lease) => {
                 let member = self.member(cx);
                 let Some(time) = self.lessor.time(lease, member, now) else { return self.defer_rpc(from, rpc) };
                 let body = PeerRpcBody::RemainingIs(time.map(|time| (time.granted_ms, time.remaining_ms)));
-                self.send_rpc(PeerRpc { id: rpc.id, body }, from.node, cx);
+                self.answer_rpc(PeerRpc { id: rpc.id, body }, cx);
             }
             PeerRpcBody::Holds(index, hash) => self.comparison.on_hash(from.node, index, hash),
             PeerRpcBody::KeptAlive(term) => {
@@ -124,15 +159,7 @@ impl LogAdapter {
         sender: oneshot::Sender<Result<Option<i64>, Refusal>>,
         cx: &mut AdapterContext<'_, Role>,
     ) {
-        if !self.is_head(cx) {
-            return self.call_head(PeerRpcBody::KeepAlive(lease), PeerRpcCaller::KeepAlive(sender), cx);
-        }
-        if !self.keeps_time(cx) {
-            let _ = sender.send(Err(Refusal::Empty));
-            return;
-        }
-        let member = self.member(cx);
-        let _ = sender.send(self.lessor.renew(lease, member, cx.now).ok_or(Refusal::Empty));
+        self.call_head(PeerRpcBody::KeepAlive(lease), PeerRpcCaller::KeepAlive(sender), cx);
     }
 
     /// Finds out how long a lease has left, here or from the head.
@@ -142,41 +169,33 @@ impl LogAdapter {
         sender: oneshot::Sender<Result<Option<LeaseTime>, Refusal>>,
         cx: &mut AdapterContext<'_, Role>,
     ) {
-        if !self.is_head(cx) {
-            return self.call_head(PeerRpcBody::Remaining(lease), PeerRpcCaller::Remaining(sender), cx);
-        }
-        if !self.keeps_time(cx) {
-            let _ = sender.send(Err(Refusal::Empty));
-            return;
-        }
-        let member = self.member(cx);
-        let time = self.lessor.time(lease, member, cx.now);
-        let _ = sender.send(time.ok_or(Refusal::Empty));
+        self.call_head(PeerRpcBody::Remaining(lease), PeerRpcCaller::Remaining(sender), cx);
     }
 
     fn call_head(&mut self, body: PeerRpcBody, caller: PeerRpcCaller, cx: &mut AdapterContext<'_, Role>) {
         let id = PeerRpcId { node: self.options.me.0, number: self.token_next };
         self.token_next += 1;
-        if let Some(head) = self.head(cx) {
-            self.send_rpc(PeerRpc { id, body }, head, cx);
+        let head = self.head(cx);
+        self.rpcs.insert(id, PendingRpc { body, sent_at: cx.now, sent_to: head, caller });
+        if let Some(head) = head {
+            self.deliver_rpc(PeerRpc { id, body }, head, cx);
         } // else `resend_rpcs` sends it when there is a head
-        self.rpcs.insert(id, PendingRpc { body, sent_at: cx.now, caller });
     }
 
-    /// Sends RPCs again that got no answer in time.
+    /// Sends RPCs again that got no answer in time, or whose head was replaced. A late answer to an earlier attempt still counts.
     pub(super) fn resend_rpcs(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let now = cx.now;
         self.rpcs.retain(|_, rpc| !rpc.caller.is_gone());
+        let Some(head) = self.head(cx) else { return };
         let mut late = Vec::new();
         for (id, rpc) in &mut self.rpcs {
-            if now - rpc.sent_at >= RPC_TIMEOUT {
-                rpc.sent_at = now;
+            if now - rpc.sent_at >= RPC_TIMEOUT || rpc.sent_to != Some(head) {
+                (rpc.sent_at, rpc.sent_to) = (now, Some(head));
                 late.push(PeerRpc { id: *id, body: rpc.body });
             }
         }
-        let Some(head) = self.head(cx) else { return };
         for rpc in late {
-            self.send_rpc(rpc, head, cx);
+            self.deliver_rpc(rpc, head, cx);
         }
     }
 }
