@@ -130,7 +130,7 @@ impl kv_server::Kv for Kv {
 }
 
 /// Builds a response that holds the memory reserved for it until the client has received it.
-fn held<T>(message: T, permit: Option<MemoryPermit>, is_slow_to_encode: bool) -> Response<T> {
+pub(super) fn held<T>(message: T, permit: Option<MemoryPermit>, is_slow_to_encode: bool) -> Response<T> {
     let mut response = Response::new(message);
     if let Some(permit) = permit {
         response.extensions_mut().insert(permit);

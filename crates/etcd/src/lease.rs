@@ -8,10 +8,14 @@ use quorate_kv::{LeaseId, lease};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::convert::header;
+use super::kv::held;
 use super::{call, previous};
 use crate::errors::{self, EtcdError, OrStatus};
 use quorate_frontend::{Answers, Call, Error, Frontend, LeaderRequired};
 use quorate_proto::etcdserverpb::{self as pb, lease_server};
+
+/// Another thread encodes an answer that lists more keys or leases.
+const SHORT_LIST_LEN_MAX: usize = 4_096;
 
 /// How many renewals of one stream run at once.
 const RENEWALS_MAX: usize = 4_096;
@@ -77,7 +81,8 @@ impl lease_server::Lease for Lease {
         let (ttl, granted_ttl) =
             found.time.map_or((-1, 0), |time| (time.remaining_ms / 1_000, in_seconds(time.granted_ms)));
         let header = Some(header(&self.0, found.revision));
-        Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys: found.keys }))
+        let is_long = found.keys.len() > SHORT_LIST_LEN_MAX;
+        Ok(held(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys: found.keys }, None, is_long))
     }
 
     async fn lease_leases(
@@ -86,8 +91,9 @@ impl lease_server::Lease for Lease {
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let (revision, leases) =
             self.0.all_leases(&call::with_caller(&self.0, &request).or_status()?).await.or_status()?;
+        let is_long = leases.len() > SHORT_LIST_LEN_MAX;
         let leases = leases.into_iter().map(|LeaseId(id)| pb::LeaseStatus { id }).collect();
-        Ok(Response::new(pb::LeaseLeasesResponse { header: Some(header(&self.0, revision)), leases }))
+        Ok(held(pb::LeaseLeasesResponse { header: Some(header(&self.0, revision)), leases }, None, is_long))
     }
 }
 

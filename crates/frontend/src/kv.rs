@@ -234,14 +234,14 @@ impl Frontend {
         check::decodable(&command)?;
         let mut taken_by = Cow::Borrowed(self);
         let mut permit = self.admit(&command).await?;
-        let mut answer = self.propose_once(&command).await?;
+        let mut answer = self.propose_and_read(&command).await?;
         let refused_at = Instant::now();
         while answer.outcome == Err(Refused::Elsewhere) && refused_at.elapsed() < REROUTE_WAIT_MAX {
             tokio::time::sleep(REROUTE_INTERVAL).await;
             let Some(store) = self.store_after_move(&spans_of_command(&command))? else { continue };
             drop(permit);
             permit = store.admit(&command).await?;
-            answer = store.propose_once(&command).await?;
+            answer = store.propose_and_read(&command).await?;
             taken_by = store;
         }
         let done = answer.outcome?;
@@ -251,7 +251,7 @@ impl Frontend {
 
     /// Proposes a command to this keyspace. All leases live in the default keyspace. If the command names a lease that
     /// only the default keyspace knows, this first creates a copy (a shadow) of the lease in this keyspace.
-    async fn propose_once(&self, command: &Command) -> Result<Answer, Error> {
+    pub(super) async fn propose_once(&self, command: &Command) -> Result<Answer, Error> {
         let answer = propose_in_turn(&self.keyspace, command, self.keyspace.patience()).await?;
         if self.number == 0 || answer.outcome != Err(Refused::LeaseNotFound) {
             return Ok(answer);

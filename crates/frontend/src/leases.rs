@@ -1,12 +1,14 @@
 //! Leases are granted and revoked through the log. The node that orders the log measures their time.
 
 use bytes::Bytes;
+use quorate_kv::lease::KEYS_AT_ONCE;
 use quorate_kv::{Command, Done, LeaseId, Refused, Revision};
 
 use super::auth::Action;
+use super::reads::read_offloaded;
 use super::two_phase_commit::propose_in_turn;
 use super::{Call, Error, Frontend, Reply, Request};
-use quorate_node::keyspace::{Keyspace, LeaseTime, Refusal};
+use quorate_node::keyspace::{Keyspace, LeaseTime, Refusal, View};
 use quorate_node::mounts::Mount;
 
 /// The shortest term of a lease in milliseconds. Its owner must be able to renew it several times within the term.
@@ -14,6 +16,9 @@ pub const TERM_MS_MIN: i64 = 200;
 
 /// How many random ids may turn out to be taken before a grant fails.
 const NAMES_MAX: usize = 8;
+
+/// How many keys are checked against a user's permissions before other tasks get a turn.
+const AUTHORIZED_AT_ONCE: usize = 8_192;
 
 /// The time of a lease, and its keys if they were requested.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -63,7 +68,11 @@ impl Frontend {
     pub async fn time_to_live(&self, call: &Call, lease: LeaseId, with_keys: bool) -> Result<TimeToLive, Error> {
         match self.answer_or_forward(call, Request::TimeToLive(lease, with_keys)).await? {
             Reply::TimeToLive(revision, time, keys) => {
-                self.authorize(call, Action::ReadKeys(&keys)).await?; // the lease may have got more keys since the check
+                // The lease may have got more keys since the check.
+                for piece in keys.chunks(AUTHORIZED_AT_ONCE) {
+                    self.authorize(call, Action::ReadKeys(piece)).await?;
+                    tokio::task::yield_now().await;
+                }
                 let time = time.map(|(granted_ms, remaining_ms)| LeaseTime { granted_ms, remaining_ms });
                 Ok(TimeToLive { revision, time, keys })
             }
@@ -122,9 +131,9 @@ impl Frontend {
         let view = if with_keys { self.view_of_all().await? } else { self.local_view().await? };
         let mut keys = Vec::new();
         if with_keys && time.is_some() {
-            keys = view.lease_keys(lease);
+            keys = keys_of(&view, lease).await?;
             for keyspace in self.keyspaces_with_shadow(lease).await {
-                keys.extend(keyspace.read(Vec::new()).await?.lease_keys(lease));
+                keys.extend(keys_of(&keyspace.read(Vec::new()).await?, lease).await?);
             }
         }
         Ok(Reply::TimeToLive(view.revision(), time.map(|time| (time.granted_ms, time.remaining_ms)), keys))
@@ -132,7 +141,8 @@ impl Frontend {
 
     pub(super) async fn leases_locally(&self) -> Result<Reply, Error> {
         let view = self.view_of_all().await?;
-        Ok(Reply::Leases(view.revision(), view.leases().into_iter().map(|(id, _)| id).collect()))
+        let leases = read_offloaded(&view, |view| view.leases().into_iter().map(|(id, _)| id).collect()).await?;
+        Ok(Reply::Leases(view.revision(), leases))
     }
 
     /// The other keyspaces that have a shadow of the lease, as far as this node knows.
@@ -149,6 +159,14 @@ impl Frontend {
         }
         shadowing
     }
+}
+
+/// The keys of a lease. If they are many, another thread reads them.
+async fn keys_of(view: &View, lease: LeaseId) -> Result<Vec<Bytes>, Error> {
+    if view.revocation_work(lease) < KEYS_AT_ONCE {
+        return Ok(view.lease_keys(lease));
+    }
+    read_offloaded(view, move |view| view.lease_keys(lease)).await
 }
 
 /// A random positive id.

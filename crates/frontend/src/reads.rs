@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use quorate_kv::budget::{Budget, COST_MAX};
-use quorate_kv::{Command, Done, Found, KeyValue, OpDone, Range, Revision, SortTarget, Span, Txn, TxnDone};
+use quorate_kv::{Answer, Command, Done, Found, KeyValue, OpDone, Range, Revision, SortTarget, Span, Txn, TxnDone};
 use tokio::sync::Semaphore;
 
 use super::kv::{REROUTE_INTERVAL, REROUTE_WAIT_MAX};
@@ -14,6 +14,9 @@ use quorate_node::keyspace::{InUse, Keyspace, Refusal, View};
 
 /// A read of no more than this many bytes takes less than a millisecond.
 const SHORT_READ_BYTES: usize = 256 << 10;
+
+/// A deletion that costs more to answer is proposed without asking for the previous versions, which are read afterwards.
+const DELETED_COST_MAX: usize = 4 * SHORT_READ_BYTES;
 
 /// How much a transaction that writes nothing may read. It may read more than others, because only one node executes
 /// it.
@@ -58,6 +61,29 @@ impl Frontend {
         read_offloaded(&view, move |view| view.answer_bytes(&command, Budget::of(COST_MAX)))
             .await?
             .ok_or(Error::ReadsTooMuch)
+    }
+
+    /// Proposes a command to this keyspace. If it returns many deleted keys, another thread reads them, and not the keyspace's loop.
+    pub(super) async fn propose_and_read(&self, command: &Command) -> Result<Answer, Error> {
+        let may_be_long = command.reading_cost_max(self.keyspace.reading_cost()) > DELETED_COST_MAX;
+        let Some(quiet) = may_be_long.then(|| command.without_previous()).flatten() else {
+            return self.propose_once(command).await;
+        };
+        if self
+            .keyspace
+            .peek()
+            .await
+            .is_ok_and(|view| view.answer_bytes(command, Budget::of(DELETED_COST_MAX)).is_some())
+        {
+            return self.propose_once(command).await;
+        }
+        let Answer { revision, outcome } = self.propose_once(&quiet).await?;
+        let Ok(mut done) = outcome else { return Ok(Answer { revision, outcome }) };
+        // The command is done. If its answer cannot be read, nobody may take it for refused.
+        let (view, command) = (self.keyspace.peek().await.map_err(|_| Refusal::Unknown)?, command.clone());
+        let read = read_offloaded(&view, move |view| view.add_previous(&command, revision, &mut done).map(|()| done));
+        let done = read.await.ok().and_then(Result::ok).ok_or(Refusal::Unknown)?;
+        Ok(Answer { revision, outcome: Ok(done) })
     }
 
     /// The view from which to answer a read of `spans` at `revision` (0 is the newest). If the keys were moved, waits

@@ -182,6 +182,8 @@ fn take_permit(reply: &mut Reply) -> (Option<MemoryPermit>, bool) {
     match reply {
         Reply::Range(RangeReply::Whole(whole)) => (whole.permit.take(), whole.is_slow_to_encode),
         Reply::Read(read) => (read.permit.take(), read.is_slow_to_encode),
+        Reply::TimeToLive(_, _, keys) => (None, !keys.is_empty()),
+        Reply::Leases(..) => (None, true),
         _ => (None, false),
     }
 }
