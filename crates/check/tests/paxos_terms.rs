@@ -182,8 +182,8 @@ fn lost_disk() -> Faults {
 
 #[test]
 fn a_member_honours_a_long_lease_over_a_restart_and_a_lost_disk() {
-    explored("holds", &following(None), crash(), 3, expect!["holds: 23787 states, 60875 transitions, depth 18"]);
-    explored("holds", &following(None), lost_disk(), 3, expect!["holds: 120936 states, 360766 transitions, depth 19"]);
+    explored("holds", &following(None), crash(), 3, expect!["holds: 48732 states, 144012 transitions, depth 18"]);
+    explored("holds", &following(None), lost_disk(), 3, expect!["holds: 146550 states, 458269 transitions, depth 19"]);
 }
 
 #[test]
@@ -191,8 +191,8 @@ fn members_that_do_not_honour_a_long_lease_are_refuted() {
     let refuted = |mutant, faults, expected| explored("refuted", &following(Some(mutant)), faults, 3, expected);
     refuted(Mutant::ForgetsTerm, crash(), expect!["refuted in 10 steps: a member honours its grant"]);
     refuted(Mutant::ForgetsTerm, lost_disk(), expect!["refuted in 11 steps: a member honours its grant"]);
-    refuted(Mutant::GrantsUnsyncedTerm, crash(), expect![]);
-    refuted(Mutant::ShortensGrant, Faults::none(), expect![]);
+    refuted(Mutant::GrantsUnsyncedTerm, crash(), expect!["refuted in 6 steps: a member honours its grant"]);
+    refuted(Mutant::ShortensGrant, Faults::none(), expect!["refuted in 8 steps: a member honours its grant"]);
 }
 
 /// The member leads, and the stub grants two ticks at most.
@@ -211,7 +211,7 @@ fn leading(mutant: Option<Mutant>) -> Cast<Role> {
 
 #[test]
 fn a_leader_counts_only_on_what_was_granted_and_changes_members_only_under_a_short_lease() {
-    explored("holds", &leading(None), Faults::none(), 3, expect!["holds: 10332 states, 26805 transitions, depth 19"]);
+    explored("holds", &leading(None), Faults::none(), 3, expect!["holds: 140212 states, 449681 transitions, depth 25"]);
     let refuted = |mutant, expected| explored("refuted", &leading(Some(mutant)), Faults::none(), 3, expected);
     refuted(Mutant::CountsOnWantedTerm, expect!["refuted in 8 steps: a lease ends before its grant"]);
     refuted(Mutant::ChangesUnderLongLease, expect!["refuted in 14 steps: no long lease outlasts a change of members"]);
@@ -220,5 +220,11 @@ fn a_leader_counts_only_on_what_was_granted_and_changes_members_only_under_a_sho
 /// A copy of the answer to the first round arrives after the change, and is taken for the answer to the first round since.
 #[test]
 fn a_leader_that_counts_its_rounds_anew_after_a_change_of_members_is_refuted() {
-    explored("refuted", &leading(Some(Mutant::CountsRoundsAnew)), Faults::none().copies(1), 2, expect![]);
+    explored(
+        "refuted",
+        &leading(Some(Mutant::CountsRoundsAnew)),
+        Faults::none().copies(1),
+        2,
+        expect!["refuted in 9 steps: a lease ends before its grant"],
+    );
 }
