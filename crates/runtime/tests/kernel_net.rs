@@ -410,6 +410,53 @@ async fn welcome(listener: &TcpListener) -> (Lane, TcpStream, bytes::BytesMut) {
 }
 
 #[test]
+fn a_transfer_that_holds_pings_back_is_not_taken_for_silence() {
+    run(async {
+        let ((first, a), (second, b)) = (listen().await, listen().await);
+        let mut one = Links::start(config(1, &[a, b]), first, Arc::new(Notify::new()));
+        let mut lanes = [welcome(&second).await, welcome(&second).await];
+        let (_, bulk, received) = lanes.iter_mut().find(|(lane, ..)| *lane == Lane::Bulk).expect("one of each");
+        until(|| one.is_up(NodeId(2))).await;
+        one.send(FROM, TO, &Bytes::from(vec![1; 30 << 20]));
+        one.flush();
+
+        let (began, mut piece, mut has_message) = (tokio::time::Instant::now(), vec![0; 64 << 10], false);
+        loop {
+            match take_frame(received, 32 << 20).expect("frames") {
+                Some((6, _)) => has_message = true,
+                Some(_) if has_message => break, // a ping
+                Some(_) => {}
+                None => {
+                    let len = bulk.read(&mut piece).await.expect("it is open");
+                    assert!(len > 0, "it closed");
+                    received.extend_from_slice(&piece[..len]);
+                    if began.elapsed() < quorate_runtime::net::SILENCE_MAX {
+                        tokio::time::sleep(Duration::from_millis(15)).await; // a narrow link
+                    }
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn in_a_crowd_a_tls_handshake_has_time_for_a_long_round_trip() {
+    run(async {
+        let (listener, address) = listen().await;
+        let _one = Links::start(config(1, &[address]), listener, Arc::new(Notify::new()));
+        let began = tokio::time::Instant::now();
+        let mut streams = Vec::new();
+        for _ in 0..50 {
+            streams.push(TcpStream::connect(address).await.expect("it listens"));
+        }
+        streams[0].write_all(&[0x16]).await.expect("it takes the first byte of a handshake");
+        assert!(matches!(streams[1].read(&mut [0]).await, Ok(0) | Err(_)), "a silent connection makes room");
+        let is_open = tokio::time::timeout(Duration::from_millis(50), streams[0].read(&mut [0])).await.is_err();
+        assert!(is_open || began.elapsed() >= Duration::from_secs(1));
+    });
+}
+
+#[test]
 fn a_renewal_passes_a_link_that_is_full_of_entries() {
     run(async {
         let ((first, a), (second, b)) = (listen().await, listen().await);
