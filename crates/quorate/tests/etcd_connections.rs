@@ -1,9 +1,16 @@
 //! How a gateway serves a single client connection.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use prost::Message as _;
+use quorate_frontend::{Call, Cluster, Error, Frontend, Limits, Listener, WatchRequest, WatchSpec, WatchStream};
+use quorate_kv::Span;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
-use crate::support::{Watching, of_key, soon, start};
+use crate::support::{PATIENCE, Watching, of_key, soon, start, store};
 
 /// jetcd opens a stream for each watch.
 #[tokio::test]
@@ -50,4 +57,53 @@ async fn a_long_range_returns_the_same_as_reads_of_single_keys() {
     each.reverse();
     assert!(newest.kvs == each[..50], "{} keys", newest.kvs.len());
     assert_eq!((newest.count, newest.more), (KEYS as i64, true));
+}
+
+/// Go's client sends a DATA frame for each of its leases.
+#[tokio::test]
+async fn each_renewal_of_a_burst_is_answered() {
+    const RENEWALS: usize = 20_000;
+    let server = start().await;
+    let lease = soon(server.lease().lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 1 })).await.expect("a lease");
+    let pb::LeaseGrantResponse { header, id, ttl, .. } = lease.into_inner();
+    let framed = |message: Vec<u8>| [&[0, 0, 0, 0, u8::try_from(message.len()).expect("short")], &message[..]].concat();
+    let renewal = Bytes::from(framed(pb::LeaseKeepAliveRequest { id }.encode_to_vec()));
+    let answer = framed(pb::LeaseKeepAliveResponse { header, id, ttl }.encode_to_vec());
+
+    let socket = tokio::net::TcpStream::connect(server.address).await.expect("it listens");
+    let mut client = h2::client::Builder::new();
+    client.initial_window_size(1 << 30).initial_connection_window_size(1 << 30);
+    let (mut client, connection) = client.handshake(socket).await.expect("HTTP/2");
+    tokio::spawn(connection);
+    let request = http::Request::post("http://node/etcdserverpb.Lease/LeaseKeepAlive");
+    let request = request.header("content-type", "application/grpc").body(()).expect("a request");
+    let (response, mut renewals) = client.send_request(request, false).expect("a stream");
+    let mut answers = soon(response).await.expect("a response").into_body();
+    for count in 1..=RENEWALS {
+        renewals.send_data(renewal.clone(), count == RENEWALS).expect("the stream is open");
+    }
+    let mut received = Vec::new();
+    while let Some(frame) = soon(answers.data()).await {
+        received.extend(frame.expect("the connection stays open"));
+    }
+    assert!(received == answer.repeat(RENEWALS), "{} answers", received.len() / answer.len());
+}
+
+#[tokio::test]
+async fn a_call_with_long_metadata_is_answered() {
+    let server = start().await;
+    let mut request = tonic::Request::new(pb::RangeRequest { key: "a".into(), ..Default::default() });
+    request.metadata_mut().insert("baggage", "b".repeat(40_000).parse().expect("text"));
+    soon(server.kv().range(request)).await.expect("an answer");
+}
+
+/// The server of forwarded requests reads on after an error.
+#[tokio::test]
+async fn a_watch_stream_ends_after_its_error() {
+    let cluster = Cluster { name: "test".to_owned(), keyed: false, id: 9, member_id: 7, members: Vec::new() };
+    let frontend = Frontend::new(store::start(1, PATIENCE), cluster, Limits::default(), Arc::default());
+    let requests = stream::iter([Ok(WatchRequest::Create(WatchSpec::new(Span::all())))]);
+    let of_another_keyspace = Listener { requires_leader: false, forwarded_for: Some(5) };
+    let answers = WatchStream::open(frontend, &Call::of_node(), requests, of_another_keyspace).await.expect("a stream");
+    assert_eq!(soon(answers.collect::<Vec<_>>()).await, [Err(Error::NoLeader)]);
 }

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use tokio::time::timeout;
 
 use crate::cluster::{Cluster, Node, exchange, quorate, until};
-use crate::support::soon;
+use crate::support::{Watching, of_key, soon};
 
 /// Three nodes at a feature level, of which only node 3 has the keys below `far/`.
 async fn cluster_at(level: u32, name: &str) -> Cluster {
@@ -97,4 +97,33 @@ async fn long_answers_and_refusals_are_forwarded_on_either_port() {
             near.kv().await.range(pb::RangeRequest { revision: 99, ..all }).await.expect_err("no such revision");
         assert_eq!(refused.message(), "etcdserver: mvcc: required revision is a future revision");
     }
+}
+
+/// Go's client gives up a watcher for good that was refused.
+#[tokio::test]
+async fn a_new_watcher_waits_for_a_keyspace_that_nobody_serves() {
+    let mut cluster = cluster_at(LEVEL_MAX, "awaited").await;
+    cluster.nodes[0].put("far/a", "1").await.expect("a put");
+    cluster.nodes[2].kill();
+    let mut watching = Watching::over(cluster.nodes[0].channel()).await;
+    watching.create(of_key("far/a", 1)).await;
+    timeout(Duration::from_millis(3_300), watching.next()).await.expect_err("nobody has the key");
+    cluster.nodes[2].start();
+    watching.created().await;
+    assert_eq!(watching.next().await.events.len(), 1);
+}
+
+/// A connection to a distant node takes longer than a request waits for it at first. At level 4, no connection is open before a request.
+#[tokio::test]
+async fn a_request_is_forwarded_over_a_connection_that_opens_slowly() {
+    let cluster = cluster_at(4, "slow-dial").await;
+    let [_, near, far] = &cluster.nodes[..] else { panic!("three nodes") };
+    far.put("far/a", "1").await.expect("a put");
+    until("the keyspace is known", || near.page("/v1/keyspaces").filter(|page| page.contains("far/")));
+    let mut kv = near.kv().await;
+    far.signal(Signal::STOP);
+    let mut read = std::pin::pin!(kv.range(pb::RangeRequest { key: "far/a".into(), ..Default::default() }));
+    timeout(Duration::from_millis(800), &mut read).await.expect_err("the node stands still");
+    far.signal(Signal::CONT);
+    assert_eq!(soon(read).await.expect("an answer").into_inner().count, 1);
 }

@@ -2,6 +2,7 @@
 
 use crate::cluster::{Cluster, Node, Settings, addresses, program, quorate, run, until};
 use quorate_http::v1::{ChainList, ChainRow};
+use quorate_model::LEVEL_MAX;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use rustix::process::Signal;
@@ -181,11 +182,18 @@ async fn a_spare_node_reports_its_status() {
     assert!(!cluster.nodes[0].maintenance().status(pb::StatusRequest {}).await.expect("a status").get_ref().is_learner);
 }
 
-/// Clients such as Patroni abandon a node whose term decreases. Each connection may be served by a different thread of the node.
+/// Clients such as Patroni abandon a node whose term is lower than that of any earlier answer. Each connection may be served by a different
+/// thread of the node.
 #[tokio::test]
-async fn the_term_of_a_node_never_goes_back_while_heads_change() {
+async fn the_term_never_goes_back_and_each_change_of_the_head_counts_once() {
     let cluster = Cluster::started("terms", 3, "gateway_threads = 4").await;
-    let mut terms = [0; 3];
+    const CHANGES: &str = "etcd_server_leader_changes_seen_total";
+    for node in &cluster.nodes {
+        let is_ready = || node.counter("quorate_feature_level") == u64::from(LEVEL_MAX) && node.counter(CHANGES) > 0;
+        until("the level is reached", || is_ready().then_some(()));
+    }
+    let counted: Vec<_> = cluster.nodes.iter().map(|node| node.counter(CHANGES)).collect();
+    let mut before = 0;
     let begin = cluster.nodes[0].maintenance().status(pb::StatusRequest {}).await.expect("a status").into_inner();
     for target_id in [2, 3, 1] {
         let moved = tokio::spawn({
@@ -195,17 +203,21 @@ async fn the_term_of_a_node_never_goes_back_while_heads_change() {
         let mut rounds = 0;
         while !moved.is_finished() || rounds < 100 {
             rounds += 1;
-            for (node, before) in cluster.nodes.iter().zip(&mut terms) {
+            for node in &cluster.nodes {
                 let request = pb::RangeRequest { key: "a".into(), serializable: rounds % 2 == 0, ..Default::default() };
                 let Ok(answer) = node.kv().await.range(request).await else { continue }; // it has just left the chain
                 let term = answer.into_inner().header.expect("a header").raft_term;
-                assert!(term >= *before, "node {} was at {before} and says {term}", node.id);
-                *before = term;
+                assert!(term >= before, "a node said {before}, and then node {} says {term}", node.id);
+                before = term;
             }
         }
         moved.await.expect("no panic").expect("it is moved");
     }
-    assert!(terms.iter().all(|term| *term > begin.raft_term), "{terms:?}");
+    assert!(before > begin.raft_term, "{before}");
+    for (node, counted) in cluster.nodes.iter().zip(counted) {
+        until("the changes are counted", || (node.counter(CHANGES) >= counted + 3).then_some(()));
+        assert_eq!(node.counter(CHANGES), counted + 3, "at node {}", node.id);
+    }
 }
 
 #[tokio::test]
