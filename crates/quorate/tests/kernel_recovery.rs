@@ -1,11 +1,12 @@
 //! A majority of nodes is lost for good, and a new cluster starts from the data of one node. The commands are those of `docs/recovery.md`.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-use crate::cluster::{Cluster, Node, Settings, addresses, quorate, run, until};
+use crate::cluster::{Cluster, Node, Settings, addresses, program, quorate, run, until};
 use crate::kernel_members::members;
 
 /// Runs a `quorate` command that uses a configuration instead of a running node. Returns whether it succeeded, and its output.
@@ -180,4 +181,35 @@ async fn a_new_cluster_starts_from_a_snapshot_and_a_damaged_snapshot_creates_not
     assert_eq!(everything(node).replace("last\n1\n", ""), wanted);
     assert_eq!(node.put("more", "1").await.expect("a put"), revision + 1);
     assert_eq!(quorate(node, &["get", "/other/a"]), "/other/a\n1\n");
+}
+
+/// Gives root the password `new` through the data folder of `node`.
+fn reset_root(node: &Node, timeout: &str) -> (bool, String) {
+    let config = node.config.to_str().expect("a path of letters");
+    let mut command = program(node, &["user", "reset-root", "--config", config, "--timeout", timeout]);
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the program starts");
+    child.stdin.take().expect("a pipe").write_all(b"new\n").expect("it reads");
+    let output = child.wait_with_output().expect("it ends");
+    (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[tokio::test]
+async fn root_gets_a_new_password_on_all_nodes_from_the_folder_of_one() {
+    let mut cluster = Cluster::started("forgotten", 2, "[auth]\nbcrypt_cost = 4").await;
+    let [first, second] = &mut cluster.nodes[..] else { unreachable!("there are two") };
+    until("root is added", || run(first, &["user", "add", "root:forgotten"]).0.then_some(()));
+    quorate(first, &["user", "grant-role", "root", "root"]);
+    quorate(first, &["auth", "enable"]);
+
+    assert_eq!(reset_root(second, "120s"), (true, String::new()));
+    quorate(first, &["user", "list", "--user", "root:new"]);
+    assert!(!run(first, &["user", "list", "--user", "root:forgotten"]).0);
+    let audit = || std::fs::read_to_string(second.settings.data.join("audit.log")).ok();
+    until("it is in the audit log", || audit()?.contains("through the data folder").then_some(()));
+
+    second.stop();
+    let (succeeds, said) = reset_root(second, "50ms");
+    assert!(!succeeds && said.contains("nothing was changed"), "{said}");
+    assert!(!second.settings.data.join("reset-root").exists());
 }

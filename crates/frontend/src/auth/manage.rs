@@ -103,7 +103,7 @@ impl Frontend {
     }
 
     /// Returns a state that has the change.
-    async fn commit(&self, change: Change) -> Result<Arc<State>, Error> {
+    pub(super) async fn commit(&self, change: Change) -> Result<Arc<State>, Error> {
         let level = match &change {
             Change::AddGrant(_, grant) | Change::RemoveGrant(_, grant) => grant.level(),
             _ => LEVEL,

@@ -12,6 +12,7 @@
 //! | `manage` | changes of users and roles |
 //! | `login`, `passwords`, `throttle` | logins; bcrypt on threads of its own; limits on wrong passwords |
 //! | `tokens`, `jwt` | the two kinds of tokens |
+//! | `reset` | a new password for root, through a node's data folder |
 //! | `audit` | the audit log |
 
 mod audit;
@@ -25,6 +26,7 @@ mod needs;
 mod passwords;
 mod policy;
 mod replica;
+mod reset;
 mod streams;
 mod throttle;
 mod tokens;
@@ -43,6 +45,7 @@ pub use leased::LeaseCheck;
 pub use needs::Action;
 use passwords::Passwords;
 use replica::Replica;
+pub use reset::reset_root_password;
 pub(crate) use streams::WatchGuard;
 use throttle::Throttle;
 use tokens::Tokens;

@@ -1,11 +1,15 @@
 //! `quorate user` and `quorate auth`. They use etcd's JSON gateway, and `/v1` for access keys.
 
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_frontend::auth::reset_root_password;
+use quorate_node::config::Config;
+use quorate_node::folder;
 use serde_json::{Value, json};
 
 use super::{Target, print};
@@ -36,7 +40,8 @@ pub enum AuthCommand {
   quorate user add shop < password.txt
   quorate user add api.example --no-password
   quorate user grant-role alice orders
-  quorate user add-key shop")]
+  quorate user add-key shop
+  quorate user reset-root --config /etc/quorate.toml")]
 pub enum UserCommand {
     /// Add a user. The password comes from the terminal, or from the first line of standard input.
     Add {
@@ -55,6 +60,19 @@ pub enum UserCommand {
     Passwd {
         /// The user, or NAME:PASSWORD.
         name: String,
+    },
+    /// Replace a forgotten password of root. Run it on the machine of a running node, as a user who may write in its data folder.
+    #[command(
+        after_help = "The password comes from the terminal, or from the first line of standard input. A majority of the nodes must run.
+
+Examples:
+  sudo quorate user reset-root --config /etc/quorate.toml
+  sudo quorate user reset-root --config /etc/quorate.toml < password.txt"
+    )]
+    ResetRoot {
+        /// The configuration of that node.
+        #[arg(long, value_parser = folder::named)]
+        config: PathBuf,
     },
     /// List all users.
     List,
@@ -123,6 +141,12 @@ pub async fn user(target: &Target, command: UserCommand) -> anyhow::Result<()> {
         UserCommand::Passwd { name } => {
             let (name, password) = with_password(&name)?;
             ("user/changepw", json!({ "name": name, "password": password }), format!("password of {name} changed"))
+        }
+        UserCommand::ResetRoot { config } => {
+            let config = Config::read(&config)?;
+            let (name, password) = with_password("root")?;
+            reset_root_password(&config, &password, target.timeout).await?;
+            return say(target, &json!({ "user": name }), format!("password of {name} changed"));
         }
         UserCommand::GrantRole { name, role } => {
             ("user/grant", json!({ "user": name, "role": role }), format!("role {role} granted to {name}"))
