@@ -1,6 +1,6 @@
 //! Which nodes found a cluster, how they do it, and that they do it only once.
 
-use crate::cluster::{Cluster, Node, addresses, quorate, until};
+use crate::cluster::{Cluster, Node, addresses, quorate, run, until};
 use crate::kernel_members::chain;
 
 /// If such nodes served each other, some of the clusters would answer reads with stale data.
@@ -117,6 +117,7 @@ async fn a_founder_serves_only_after_a_majority_of_its_list_has_agreed() {
     for _ in ["the first start", "a restart"] {
         until("it has removed node 2 from its chain", || is_alone(first));
         assert!(first.put("key", "alone").await.is_err() && first.everything(0, true).await.is_err());
+        assert!(!run(first, &["keyspace", "create", "k", "--prefix", "/k/", "--timeout", "200ms"]).0);
         first.kill();
         first.start();
     }

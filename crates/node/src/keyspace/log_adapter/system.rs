@@ -145,7 +145,8 @@ impl SystemAdapter {
         sender: oneshot::Sender<Result<Outcome<Answer>, Refusal>>,
         cx: &mut AdapterContext<'_, Role>,
     ) {
-        if self.awaits_founders() {
+        // Queries pass, so that the node learns that there are no users, and can tell its status.
+        if self.awaits_founders() && !matches!(request, Request::Query(_)) {
             return drop(sender.send(Err(Refusal::NotMember)));
         }
         // The other nodes do not listen to a removed node, and any of them can answer this request.
