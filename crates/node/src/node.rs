@@ -129,6 +129,8 @@ impl Node {
             operation_ids: config.bounds.idempotency_ttl(),
             compare_every: config.bounds.compare_every(),
             auto_compaction: config.auto_compaction(None),
+            read_rounds: false, // neither log of this loop has the choice
+            failover_min: config.bounds.failover_min(),
             schedule: Schedule::default(),
             store: store.clone(),
         };

@@ -1,8 +1,10 @@
-//! What a node does without being asked: it compacts, forgets operation ids, and counts the runs of its store.
+//! What a node does without being asked: it compacts, forgets operation ids, keeps its quota, and counts the runs of its store.
+//! It follows the settings of the cluster in that, whatever its own file says.
 
 use std::fs;
 
 use crate::cluster::{Cluster, Node, exchange, quorate, run, until};
+use crate::kernel_members::members;
 
 /// A period that is longer than a keyspace stays awake after a request, and the number of wakes within which it must have an effect.
 const PERIOD: &str = "\"12s\"";
@@ -77,4 +79,81 @@ async fn a_metric_counts_the_runs_of_the_store() {
         quorate(node, &["put", "a", &"x".repeat(50_000)]);
         (node.counter("quorate_store_runs") >= 2).then_some(())
     });
+}
+
+fn shows(node: &Node, words: &[&str]) {
+    until(&format!("the settings have {words:?}"), || {
+        let (_, said) = run(node, &["settings", "show"]);
+        said.lines().any(|line| line.split_whitespace().eq(words.iter().copied())).then_some(())
+    });
+}
+
+/// Writes new keys below `prefix` until the quota refuses one, which must be long before 100 are written.
+fn fills_up(node: &Node, prefix: &str) {
+    let (value, mut written) = ("v".repeat(50_000), 0);
+    until(&format!("{prefix} is full"), || {
+        let (succeeds, said) = run(node, &["put", &format!("{prefix}{written}"), &value]);
+        written += usize::from(succeeds);
+        assert!(written < 100, "{prefix} has no quota");
+        said.contains("space exceeded").then_some(())
+    });
+}
+
+#[tokio::test]
+async fn a_joined_node_compacts_and_keeps_the_quota_as_the_head() {
+    let mut cluster = Cluster::new("joined", 2, "quota_bytes = 200000");
+    let [founder, joined] = &mut cluster.nodes[..] else { unreachable!("there are two") };
+    let (client, peer) = founder.settings.members.pop().expect("two members");
+    founder.settings.listen = "auto_compaction_retention = \"200ms\"".to_owned();
+    founder.start();
+    founder.serves().await;
+    shows(founder, &["quota_bytes", "*", "200000", "files"]);
+    let data = joined.settings.data.clone();
+    let folder = data.to_str().expect("a path of letters");
+    quorate(founder, &["node", "join", "--data", folder, "--client", &client, "--peer", &peer]);
+    joined.start_with(&fs::read_to_string(data.join("quorate.toml")).expect("it was written"));
+    quorate(founder, &["chain", "resize", "2"]);
+    members(joined, &[1, 2]);
+    quorate(joined, &["chain", "lead", "2"]);
+    members(joined, &[2, 1]);
+    let first = joined.put("a", "1").await.expect("a put").to_string();
+    joined.put("a", "2").await.expect("a put");
+    until("it compacts", || run(joined, &["get", "a", "--rev", &first]).1.contains("compacted").then_some(()));
+    fills_up(joined, "big");
+    assert_eq!(joined.counter("etcd_server_quota_backend_bytes"), 200_000);
+    assert!(!quorate(joined, &["status"]).contains("warning"), "its file need not repeat anything");
+}
+
+#[tokio::test]
+async fn a_command_changes_the_quota_of_running_keyspaces_and_outlasts_the_file() {
+    let mut cluster = Cluster::started("commanded", 1, "quota_bytes = 90000000").await;
+    let node = &mut cluster.nodes[0];
+    for kind in ["chain", "quorum", "gossip"] {
+        let prefix = format!("/{kind}/");
+        quorate(node, &["keyspace", "create", kind, "--prefix", &prefix, "--replication", kind, "--on", "1"]);
+        quorate(node, &["settings", "set", "quota_bytes", "40000", "--keyspace", kind]);
+        fills_up(node, &prefix);
+        quorate(node, &["settings", "set", "quota_bytes", "0", "--keyspace", kind]);
+        until("there is room again", || run(node, &["put", &format!("{prefix}a"), "1"]).0.then_some(()));
+    }
+    for (wrong, why) in [
+        (&["quota_bytes", "much"][..], "no number of bytes"),
+        (&["quota_bytes", "1", "--keyspace", "absent"], "there is no keyspace absent"),
+        (&["failover_min_ms", "1s", "--keyspace", "chain"], "holds for the whole cluster"),
+    ] {
+        let (succeeds, said) = run(node, &[&["settings", "set"], wrong].concat());
+        assert!(!succeeds && said.contains(why), "{said}");
+    }
+
+    quorate(node, &["settings", "set", "quota_bytes", "70000000"]);
+    let difference = "the file of node 1 differs: `quota_bytes` is 90000000 there, and 70000000 in the cluster";
+    node.says(difference);
+    assert!(quorate(node, &["status"]).contains(difference));
+    assert_eq!(node.counter("quorate_settings_differences"), 1);
+    node.stop();
+    node.settings.bounds = "quota_bytes = 80000000".to_owned();
+    node.start();
+    node.says("is 80000000 there, and 70000000 in the cluster");
+    quorate(node, &["settings", "unset", "quota_bytes"]);
+    shows(node, &["quota_bytes", "*", "80000000", "files"]);
 }

@@ -197,7 +197,7 @@ impl GossipAdapter {
     fn propose(&mut self, command: Command, caller: Caller, cx: &mut AdapterContext<'_, Role>) {
         let (writes, done) = match command {
             Command::Put(_) if cx.is_overloaded() => return drop(caller.send(Err(Refusal::LogFull))),
-            Command::Put(_) if self.store.is_over_quota() => return self.answer(caller, Err(Refused::NoSpace)),
+            Command::Put(_) if self.is_over_quota() => return self.answer(caller, Err(Refused::NoSpace)),
             Command::Put(put) => {
                 let previous = if put.prev_kv { self.store.view().get(&put.key) } else { None };
                 (vec![Request::Write(put.key, Some(put.value))], Done::Put(previous))
@@ -329,12 +329,17 @@ impl GossipAdapter {
         }
     }
 
+    fn is_over_quota(&self) -> bool {
+        let decided = self.reporter.directory().state.quota_bytes(self.keyspace);
+        self.store.view().is_over_quota(decided.unwrap_or(self.store.quota_bytes()))
+    }
+
     /// Forgets old values when they take too many bytes, or when the store exceeds its quota. What was written since the last cut stays, if
     /// possible.
     fn cut_history(&mut self) {
         let revision = self.store.view().revision();
         let (bytes, before) = self.history;
-        let is_over_quota = self.store.is_over_quota() && bytes > 0;
+        let is_over_quota = self.is_over_quota() && bytes > 0;
         if bytes < HISTORY_BYTES && !is_over_quota {
             return;
         }

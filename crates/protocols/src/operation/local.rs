@@ -7,7 +7,7 @@
 //! | client            | member            | Order, OrderMembers, Read, Peek                            |
 //! | member            | client            | Applied, ReadDone; Refused, Moved                          |
 //! | the host, outside | member            | Observe, Checkpoint, Sweep, NoSpace, SpaceAgain, Swamis    |
-//! | the host, outside | member            | Level                                                      |
+//! | the host, outside | member            | Level, Tune                                                |
 //! | member            | itself            | Synced                                                     |
 //! | the swami         | member            | StepAside                                                  |
 //! | member            | observer, outside | Observed, Leads                                            |
@@ -123,6 +123,13 @@ pub enum LocalMessage<C, Q, A> {
     Swamis(Vec<Pid>),
     /// The cluster is at this feature level ([`quorate_model::level`]). A member assumes level 0 from its start until it hears this.
     Level(u32),
+    /// The operator has changed these options of a member of a Paxos log.
+    Tune {
+        /// Whether a leader asks a majority for each read, instead of relying on its lease.
+        read_rounds: bool,
+        /// The shortest time that a member waits for its leader.
+        patience_min: core::time::Duration,
+    },
     /// From a member to itself, behind its records: they are on disk now. This is how a process times its disk.
     Synced {
         /// When the member sent this.

@@ -374,7 +374,7 @@ impl HostAdapter<Role> for LogAdapter {
                     secondary.tick(member, cx);
                     self.advance_move(cx);
                 }
-                self.follow_settings();
+                self.follow_settings(cx);
                 self.resend_rpcs(cx);
                 self.advance_comparison(cx);
                 if self.member(cx).machine().is_untidy() && !cx.is_overloaded() {

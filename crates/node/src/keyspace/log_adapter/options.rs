@@ -1,4 +1,4 @@
-//! The settings of an adapter, which do not change while its loop runs.
+//! The settings of an adapter, which do not change while its loop runs. Those of the cluster count before them: see `settings`.
 
 use std::time::Duration;
 
@@ -24,6 +24,10 @@ pub struct AdapterOptions {
     pub compare_every: Option<Duration>,
     /// When old versions are forgotten without a request.
     pub auto_compaction: AutoCompaction,
+    /// Whether the leader of a log by consensus asks a majority for each read.
+    pub read_rounds: bool,
+    /// The shortest time that a member of a log by consensus waits for its leader.
+    pub failover_min: Duration,
     /// The timers that earlier loops of the keyspace have left.
     pub schedule: Schedule,
     /// The store of the keyspace.

@@ -3,10 +3,14 @@
 
 use std::sync::Arc;
 
+use quorate_control::cluster::SYSTEM_KEYSPACE;
 use quorate_control::settings::{Setting, Value};
-use quorate_control::swami::State;
+use quorate_control::swami::{self, State};
+use quorate_model::Pid;
+use quorate_protocols::operation::LocalMessage;
+use quorate_runtime::host::AdapterContext;
 
-use super::LogAdapter;
+use super::{LogAdapter, Member, Role};
 use crate::config::AutoCompaction;
 
 impl LogAdapter {
@@ -20,12 +24,32 @@ impl LogAdapter {
     }
 
     /// Puts the newest settings into force.
-    pub(super) fn follow_settings(&mut self) {
+    pub(super) fn follow_settings(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let (state, own) = (self.decisions(), &self.options);
         let value = |setting| state.setting(own.keyspace, setting);
         let time = |setting| value(setting).and_then(Value::time);
         self.retention.set_term(time(Setting::IdempotencyTtl).unwrap_or(own.operation_ids));
         self.compactor.set_rule(value(Setting::AutoCompaction).map_or(own.auto_compaction, AutoCompaction::of));
         self.comparison.set_interval(time(Setting::Compare).or(own.compare_every).filter(|every| !every.is_zero()));
+        self.tune_consensus(&state, cx);
+    }
+
+    /// Tells this loop's member of a Paxos log its options, if they have changed. If a message cannot leave, the next tick tries again.
+    fn tune_consensus(&self, state: &State, cx: &mut AdapterContext<'_, Role>) {
+        let own = &self.options;
+        let patience_min = state.settings.failover_min().unwrap_or(own.failover_min);
+        let decided = state.setting(own.keyspace, Setting::ReadRounds);
+        let read_rounds = decided.map_or(own.read_rounds, |value| value == Value::Switch(true));
+        if let Member::Consensus(member) = self.member(cx)
+            && (member.options().read_rounds, member.options().patience_min) != (read_rounds, patience_min)
+        {
+            let _ = self.send_to_member(LocalMessage::Tune { read_rounds, patience_min }, cx);
+        }
+        let system = Pid::consensus(own.me.0, SYSTEM_KEYSPACE);
+        let member = cx.process(system).and_then(Role::system).and_then(swami::Role::log);
+        if self.system.is_some() && member.is_some_and(|member| member.options().patience_min != patience_min) {
+            let tune = LocalMessage::Tune { read_rounds: false, patience_min };
+            let _ = cx.push(self.outside(), system, swami::Message::from(tune));
+        }
     }
 }

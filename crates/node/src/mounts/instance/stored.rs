@@ -65,6 +65,8 @@ impl KeyspaceInstance {
             operation_ids: bounds.idempotency_ttl(),
             compare_every: bounds.compare_every(),
             auto_compaction: config.auto_compaction(Some(self.keyspace.called())),
+            read_rounds: bounds.read_rounds,
+            failover_min: bounds.failover_min(),
             schedule: self.schedule.clone(),
             store: store.clone(),
         };

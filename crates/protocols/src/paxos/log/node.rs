@@ -378,6 +378,9 @@ impl<M: Machine> Node<M> {
             LocalMessage::NoSpace => self.on_no_space(cx),
             LocalMessage::SpaceAgain => self.on_space_again(cx),
             LocalMessage::Level(level) => self.on_level(level),
+            LocalMessage::Tune { read_rounds, patience_min } => {
+                (self.options.read_rounds, self.options.patience_min) = (read_rounds, patience_min);
+            }
             LocalMessage::Synced { sent } => self.on_synced(sent, cx),
             LocalMessage::StepAside => self.step_aside(cx),
             LocalMessage::Observe(query) => {
@@ -388,6 +391,12 @@ impl<M: Machine> Node<M> {
             }
             _ => {} // for a client or a user
         }
+    }
+
+    /// The options that are in force.
+    #[must_use]
+    pub fn options(&self) -> &NodeOptions {
+        &self.options
     }
 
     /// Starts to write the applied state to the machine's own storage, and forgets slots that the previous checkpoint covers.
