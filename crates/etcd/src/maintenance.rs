@@ -84,7 +84,7 @@ impl maintenance_server::Maintenance for Maintenance {
             db_size_in_use: bytes,
             is_learner: !status.has_part,
             storage_version: CLUSTER_VERSION.to_owned(),
-            db_size_quota: convert::wire(self.0.limits.quota_bytes),
+            db_size_quota: convert::wire(self.0.mounts.quota_bytes().unwrap_or(self.0.limits.quota_bytes)),
             downgrade_info: None,
         }))
     }

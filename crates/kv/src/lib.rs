@@ -147,7 +147,7 @@ impl<T: Table + Default> Default for Kv<T> {
 }
 
 impl<T: Table> Kv<T> {
-    /// The store in `table`, new if the table is empty. [`Kv::is_over_quota`] reports when the store exceeds `quota_bytes`; 0 is no quota.
+    /// The store in `table`, new if the table is empty. It keeps `quota_bytes` for its host: see [`View::is_over_quota`].
     #[must_use]
     pub fn new(table: T, quota_bytes: u64) -> Self {
         Self { view: View::new(table), quota_bytes, pasting: None, compared: None }
@@ -183,19 +183,6 @@ impl<T: Table> Kv<T> {
     #[must_use]
     pub fn quota_bytes(&self) -> u64 {
         self.quota_bytes
-    }
-
-    /// Whether the store exceeds its quota. Then its host orders [`Command::AlarmRaise`], and writes are refused once that alarm is in the
-    /// log.
-    #[must_use]
-    pub fn is_over_quota(&self) -> bool {
-        self.quota_bytes > 0 && self.view.bytes_in_use() > self.quota_bytes
-    }
-
-    /// Whether the store is so far below its quota that an alarm can be lowered without being raised again at once.
-    #[must_use]
-    pub fn is_well_below_quota(&self) -> bool {
-        self.view.bytes_in_use() < self.quota_bytes / 10 * 9
     }
 
     /// Applies a command. If reading exceeds the budget, the answer is incomplete.

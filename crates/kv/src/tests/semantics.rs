@@ -316,10 +316,10 @@ fn a_corrupt_store_accepts_nothing_but_alarms() {
 #[test]
 fn the_quota_refuses_nothing_until_its_alarm_is_in_the_log() {
     let mut store = Store::new(MemoryTable::new(), 200);
-    assert!(!store.is_over_quota());
+    assert!(!store.view().is_over_quota(store.quota_bytes()));
     let large = Command::Put(Put::new(b("a"), b(&"v".repeat(300))));
     assert!(answer(&mut store, large).outcome.is_ok());
-    assert!(store.is_over_quota());
+    assert!(store.view().is_over_quota(store.quota_bytes()));
     put(&mut store, "b", "");
 }
 
