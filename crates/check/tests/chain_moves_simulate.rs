@@ -1,5 +1,6 @@
 //! Chains whose members come and go, under every fault that the simulator has. One seed is one history.
 
+mod confirmations;
 mod returns;
 
 use std::ops::Range;

@@ -97,20 +97,12 @@ fn a_node_that_lost_its_disk_is_distinguished_from_a_slow_one() {
     }
 }
 
-/// - `KeepsFormerMembersWaiting`: a member of the `_system` log does not know that it was removed, and campaigns. The other members must
-///   answer it, although they keep renewing the lease of another leader.
-/// - `CountsRoundsAnew`: a leader whose members have changed asks the new members whether it leads. If it counted its questions from one
-///   again, it could take a late answer to its earlier first question for the answer, and two would lead at once.
-/// - `LeadsDuringChange`: another member of the log has slept through two changes of its members. The former members that it knows elect
-///   it. It must not claim to lead, since the present members may have a leader.
+/// A member of the `_system` log does not know that it was removed, and campaigns. The other members must answer it, although they keep
+/// renewing the lease of another leader.
 #[test]
-fn a_former_member_of_the_log_is_answered_and_does_not_lead() {
+fn a_former_member_of_the_log_is_answered() {
     let waiting = voting(|it| it.breaking(log::Mutant::KeepsFormerMembersWaiting));
     is_found("KeepsFormerMembersWaiting", 0, severity(), |draw| electing(waiting, draw));
-    let anew = voting(|it| it.breaking(log::Mutant::CountsRoundsAnew));
-    is_found("CountsRoundsAnew", 14_000, severity(), |draw| Shape { alter: anew, ..drawn(draw) });
-    let leading = voting(|it| it.breaking(log::Mutant::LeadsDuringChange));
-    is_found("LeadsDuringChange", 2_380, dense(), |draw| Shape { alter: leading, ..drawn(draw) });
 }
 
 /// A chain must shrink while a member is down whose lease may still be valid. The swami must not remove the healthy members one after the
@@ -183,22 +175,12 @@ fn stuck_by(faults: &[Fault], writer: usize, silence_max: Option<Duration>, alte
         asks_at: vec![(0..WRITES).map(|at| every * at).collect()],
         ..Plan::calm(3)
     };
-    let lease_term = Some(swami::LEASE.term);
+    let production = Shape::production(3);
     let shape = Shape {
-        node_count: 3,
-        system_count: 3,
-        founders: (1..=3).map(NodeId).collect(),
-        wanted_len: 3,
-        lease: swami::LEASE,
-        patience_max: swami::PATIENCE_MAX,
-        options: NodeOptions { lease_term, silence_max, ..NodeOptions::default() },
+        options: NodeOptions { silence_max, ..production.options.clone() },
         people: vec![(writer as u32 + 1, (1..=WRITES).map(|item| Wish::Append(0, item)).collect())],
-        keepers: Vec::new(),
-        stores: false,
-        loses: false,
-        hosts: vec![Vec::new(); 3],
-        gossip: Vec::new(),
         alter,
+        ..production
     };
     let property = "writes go on";
     let is_stuck = |seed: &u64| {

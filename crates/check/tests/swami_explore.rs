@@ -39,7 +39,7 @@ fn a_lease_ends_with_the_lead_under_which_it_was_granted() {
 
 #[test]
 fn a_late_change_of_an_earlier_swami_does_no_harm() {
-    holds(swami::changed_late, (2, 2), expect!["holds: 98327 states, 516339 transitions, depth 25"]);
+    holds(swami::changed_late, (2, 2), expect!["holds: 113879 states, 596043 transitions, depth 25"]);
 }
 
 /// No smaller instance shows it.

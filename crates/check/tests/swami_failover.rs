@@ -71,10 +71,10 @@ fn note(death: &mut Death, view: &View<'_, SwamiRole>) {
     }
 }
 
-/// Node [`VICTIM`] dies at `at`, with these other faults.
-fn killed(cast: &Cast<SwamiRole>, at: Duration, mut faults: Vec<(Duration, Fault)>, seed: u64) -> Simulation {
+/// Node [`VICTIM`] dies at `at`.
+fn killed(cast: &Cast<SwamiRole>, at: Duration, seed: u64) -> Simulation {
     let down = Duration::from_secs(9);
-    faults.push((at, Fault::Crash { node: VICTIM as usize - 1, down, tears: false }));
+    let faults = vec![(at, Fault::Crash { node: VICTIM as usize - 1, down, tears: false })];
     let plan = Plan { heals_at: at + Duration::from_secs(2), faults, ..Plan::calm(3) };
     run(cast, &plan, &Bounds { check_every: 1, ..swami::bounds() }, seed, false)
 }
@@ -91,7 +91,7 @@ fn death(seed: u64) -> Death {
         true
     });
     let at = BEGINS + Duration::from_millis(seed * 7 % 50);
-    assert_eq!(killed(&cast, at, Vec::new(), seed).failure, None, "seed {seed}");
+    assert_eq!(killed(&cast, at, seed).failure, None, "seed {seed}");
     *death.lock().expect("nobody panics with it")
 }
 
@@ -108,14 +108,18 @@ fn a_dead_member_is_removed_in_time() {
     }
 }
 
-/// Node 1 is paused, and the messages that node 3 sends to it meanwhile are lost. Node 2 dies, so the swami of node 1 may decide next,
-/// without having heard from node 3 for a long time. Returns the number of runs that remove a healthy node.
+/// Node 1 is paused, and the messages that the others send to it meanwhile are lost. The pause is short enough for its lead to last. So its
+/// swami may decide next, without having heard from the others for a long time. Returns the number of runs that remove one of them.
 fn wronged(alter: Alter) -> usize {
-    let cast = cast(alter).always("who is well stays", |view| SURVIVORS.iter().all(|at| is_member(view, *at, 3)));
-    let lasts = Duration::from_millis(600);
-    let wall = Fault::Partition { side: vec![true, false, false], out: false, back: true, lasts };
-    let faults = vec![(BEGINS, Fault::Pause { node: 0, lasts }), (BEGINS, wall)];
-    let runs = (0..DEATHS / 4).map(|seed| killed(&cast, BEGINS, faults.clone(), seed));
+    let stay = |view: &View<'_, SwamiRole>| (1..=3).all(|at| is_member(view, at, 2) && is_member(view, at, 3));
+    let cast = cast(alter).always("who is well stays", stay);
+    let runs = (0..DEATHS).map(|seed| {
+        let (at, lasts) = (BEGINS + Duration::from_millis(seed * 7 % 50), Duration::from_millis(105 + seed % 40));
+        let wall = Fault::Partition { side: vec![true, false, false], out: false, back: true, lasts };
+        let faults = vec![(at, Fault::Pause { node: 0, lasts }), (at, wall)];
+        let plan = Plan { heals_at: at + Duration::from_secs(1), faults, ..Plan::calm(3) };
+        run(&cast, &plan, &Bounds { settles_for: Duration::from_secs(1), ..swami::bounds() }, seed, false)
+    });
     runs.filter(|run| run.failure.as_deref() == Some("who is well stays")).count()
 }
 

@@ -153,6 +153,12 @@ impl Decider {
                 }
             }
             membership::Message::Renew { asked, prefix_len, .. } => self.on_renew(from, asked, prefix_len, cx),
+            membership::Message::RenewAt { asked, prefix_len, .. } => {
+                self.on_renew(from, asked, prefix_len, cx);
+                if self.newest.joiner().is_some() && from.node == self.newest.tail() {
+                    self.tell_one(from.node, membership::Message::Invite { prefix_len: self.newest.prefix_len() }, cx);
+                }
+            }
             membership::Message::Retired { revision } => self.on_retired(from.node, revision, cx),
             _ => {} // meant for a node
         }

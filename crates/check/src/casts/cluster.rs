@@ -12,21 +12,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_control::auth;
 use quorate_control::cluster::{Message, Record, Role, SYSTEM_KEYSPACE};
 use quorate_control::swami::{self, Addresses, Command, Founded, PATIENCE_MAX, Query, Swami, System};
-use quorate_model::{Machine, NodeId, Pid, Process as _, Service};
+use quorate_model::{LEVEL_MAX, Machine, NodeId, Pid, Process as _, Service};
 use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, Node, NodeOptions, SILENCE_MAX};
 use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{self, Lease, Members, Request};
 
 use super::Lists;
 use super::chain::{HOST, Wish, answers as answers_of_chain, request};
-use super::cluster_claims::{always, claims, keeps_users, may_lose_disk};
+use super::cluster_claims::{always, claims, lasting_claims, may_lose_disk};
+pub use super::cluster_drawn::{
+    bounds, drawn, drawn_moving, drawn_production, production_severity, severity, with_users,
+};
 use super::cluster_part::Part;
 use super::with_storage::WithStorage;
 use crate::cast::Cast;
-use crate::simulate::{Bounds, Draw, Drift, Severity};
 
 /// The number of the chain's keyspace.
 pub(super) const CHAIN: u32 = 0;
@@ -42,6 +43,8 @@ pub struct Shape {
     pub founders: Vec<NodeId>,
     /// The wanted length of the chain.
     pub wanted_len: u32,
+    /// The feature level of the cluster.
+    pub level: u32,
     /// The lease of chain members, and of the log's leader.
     pub lease: Lease,
     /// The longest that a swami waits for a slow node whose lease has expired.
@@ -65,6 +68,41 @@ pub struct Shape {
 }
 
 impl Shape {
+    /// A cluster of `node_count` nodes with the settings of production, and without clients. All nodes are in the chain and in the log.
+    #[must_use]
+    pub fn production(node_count: u32) -> Self {
+        let (lease_term, silence_max) = (Some(swami::LEASE.term), Some(SILENCE_MAX));
+        Self {
+            node_count,
+            system_count: node_count,
+            founders: (1..=node_count).map(NodeId).collect(),
+            wanted_len: node_count,
+            level: LEVEL_MAX,
+            lease: swami::LEASE,
+            patience_max: PATIENCE_MAX,
+            options: NodeOptions { lease_term, silence_max, ..NodeOptions::default() },
+            people: Vec::new(),
+            keepers: Vec::new(),
+            stores: false,
+            loses: false,
+            hosts: Vec::new(),
+            gossip: Vec::new(),
+            alter: Alter::default(),
+        }
+    }
+
+    /// The fewest disks that the chain has at its start, or that an operator ever asks for.
+    pub(super) fn length_min(&self) -> u32 {
+        let requests = self.keepers.iter().flat_map(|(_, requests)| requests);
+        let lengths = requests.filter_map(|request| match request {
+            Request::Command(Command::SetLength { len, .. }) => Some(*len),
+            Request::Command(Command::Move { to, .. }) => Some(to.len() as u32),
+            Request::Command(Command::Remove(_)) => Some(1),
+            _ => None,
+        });
+        lengths.fold(self.wanted_len.min(self.founders.len() as u32), u32::min)
+    }
+
     /// How many nodes, from the first on, are members of the `_system` log at some time.
     pub(super) fn voter_count(&self) -> u32 {
         let mut requests = self.keepers.iter().flat_map(|(_, requests)| requests);
@@ -91,172 +129,20 @@ impl Default for Alter {
 
 /// The shard number reserved for the outside pid that plays gossip.
 const GOSSIP: u32 = HOST + 1;
-/// The greatest error of a clock. The fastest clock runs 1.5 times as fast as the slowest.
-const DRIFT_MAX: Drift = Drift(200_000);
-/// The drift that leases allow for: exactly that ratio.
-const DRIFT_PER_MILLION: u32 = 500_000;
-
-/// The greatest wanted length of the chain.
-const LEN_MAX: u32 = 4;
-
 /// A process uses fewer epochs than this on one disk.
-const EPOCHS_PER_DISK_MAX: u64 = 1_000_000;
-
-/// The severity of faults in a run.
-#[must_use]
-pub fn severity() -> Severity {
-    Severity {
-        faulty_max: Duration::from_secs(8),
-        lasts_max: Duration::from_millis(1_500),
-        drift_max: DRIFT_MAX,
-        disk_losses_max: 3,
-        ..Severity::default()
-    }
-}
-
-/// The limits of simulated runs. A slow sync that began before the faults ended still has to finish.
-#[must_use]
-pub fn bounds() -> Bounds {
-    Bounds { settles_for: Duration::from_secs(20), ..Bounds::default() }
-}
-
-/// A random instance.
-#[must_use]
-pub fn drawn(draw: &mut Draw) -> Shape {
-    let node_count = draw.below(3) as u32 + 3;
-    let system_count = if node_count == 5 && draw.per_mille(300) { 5 } else { 3 };
-    let loses = draw.per_mille(500);
-    let len_min = if loses { 2 } else { 1 };
-    let (first, member_count) = (draw.below(node_count.into()) as u32, drawn_len(len_min, draw).min(node_count));
-    let founders = (first..first + member_count).map(|at| NodeId(at % node_count + 1)).collect();
-    let wanted_len = if draw.per_mille(700) { member_count } else { drawn_len(len_min, draw) };
-    let term = draw.between(&(Duration::from_millis(100)..Duration::from_millis(400)));
-    let options = NodeOptions {
-        batching: draw.per_mille(500),
-        batch_weight_max: *draw.pick(&[16, 1 << 20]),
-        copied_weight_max: *draw.pick(&[0, 2, 1 << 20]),
-        lease_term: Some(term),
-        silence_max: Some(SILENCE_MAX),
-        ..NodeOptions::default()
-    };
-    let stores = draw.per_mille(500);
-    Shape {
-        node_count,
-        system_count,
-        founders,
-        wanted_len,
-        lease: Lease { term, drift_per_million: DRIFT_PER_MILLION },
-        patience_max: if draw.per_mille(700) { PATIENCE_MAX } else { Duration::ZERO },
-        options,
-        people: drawn_askers(node_count, draw),
-        keepers: (0..draw.below(3)).map(|_| drawn_operator(node_count, len_min, draw)).collect(),
-        stores,
-        loses,
-        hosts: (0..node_count).map(|_| drawn_host(stores, draw)).collect(),
-        gossip: Vec::new(),
-        alter: Alter::default(),
-    }
-}
-
-/// Like [`drawn`], with an operator at every node that moves the chain several times, regardless of the other operators.
-#[must_use]
-pub fn drawn_moving(draw: &mut Draw) -> Shape {
-    let drawn = drawn(draw);
-    let mut to = |_| {
-        let (first, len) = (draw.below(drawn.node_count.into()) as u32, draw.below(2) as u32 + 2);
-        let to = (first..first + len).map(|at| NodeId(at % drawn.node_count + 1)).collect();
-        Request::Command(Command::Move { name: swami::DEFAULT.to_owned(), to })
-    };
-    let keepers = (1..=drawn.node_count).map(|node| (node, (0..3).map(&mut to).collect())).collect();
-    Shape { keepers, ..drawn }
-}
-
-/// A drawn cluster with one more operator at every node, which raises the feature level and then adds users.
-#[must_use]
-pub fn with_users(draw: &mut Draw) -> Cast<Part> {
-    let mut shape = drawn(draw);
-    for node in 1..=shape.node_count {
-        let users = (0..3).map(|at| Command::Auth(Box::new(auth::Change::AddUser(format!("{node}-{at}"), None))));
-        let commands = [Command::Level(auth::LEVEL)].into_iter().chain(users);
-        shape.keepers.push((node, commands.map(Request::Command).collect()));
-    }
-    keeps_users(cast(&shape))
-}
-
-fn drawn_len(len_min: u32, draw: &mut Draw) -> u32 {
-    len_min + draw.below(u64::from(LEN_MAX - len_min) + 1) as u32
-}
-
-fn drawn_askers(node_count: u32, draw: &mut Draw) -> Vec<(u32, Vec<Wish>)> {
-    let mut item = 0;
-    let people = (0..=draw.below(5)).map(|_| {
-        let node = draw.below(node_count.into()) as u32 + 1;
-        let wishes = (0..=draw.below(16)).map(|_| {
-            item += 1;
-            let key = draw.below(2) as u32;
-            if draw.per_mille(600) { Wish::Append(key, item) } else { Wish::Read(key) }
-        });
-        (node, wishes.collect())
-    });
-    people.collect()
-}
-
-fn drawn_operator(node_count: u32, len_min: u32, draw: &mut Draw) -> (u32, Vec<Request<Command, Query>>) {
-    let at = draw.below(node_count.into()) as u32 + 1;
-    let elects = draw.per_mille(300);
-    let requests = (0..=draw.below(5)).map(|_| {
-        if elects && draw.per_mille(500) {
-            return Request::Members(drawn_members(node_count, draw).into());
-        }
-        let node = NodeId(draw.below(node_count.into()) as u32 + 1);
-        Request::Command(match draw.below(12) {
-            0..3 => Command::SetLength { chain: CHAIN, len: drawn_len(len_min, draw) },
-            3..6 => Command::Drain(node),
-            6..9 => Command::Restore(node),
-            9..11 => Command::Lead { chain: CHAIN, node },
-            _ if len_min > 1 => Command::Drain(node),
-            _ => Command::Remove(node),
-        })
-    });
-    (at, requests.collect())
-}
-
-/// Draws enough members for the `_system` log to survive the loss of a disk.
-fn drawn_members(node_count: u32, draw: &mut Draw) -> Vec<NodeId> {
-    let first = draw.below(node_count.into()) as u32;
-    let len = if node_count == 5 && draw.per_mille(300) { 5 } else { 3 };
-    (first..first + len).map(|at| NodeId(at % node_count + 1)).collect()
-}
-
-/// Draws a host's messages to its member: checkpoints, and sometimes a full disk.
-fn drawn_host(stores: bool, draw: &mut Draw) -> Vec<Local<Lists>> {
-    let checkpoints = if stores { draw.below(5) } else { 0 };
-    let mut tells: Vec<_> = (0..checkpoints).map(|_| LocalMessage::Checkpoint).collect();
-    if draw.per_mille(150) {
-        tells.extend([LocalMessage::NoSpace, LocalMessage::SpaceAgain]);
-    }
-    tells
-}
+pub(super) const EPOCHS_PER_DISK_MAX: u64 = 1_000_000;
 
 /// A tiny instance, to be explored: a cluster of `node_count` nodes, and a client of the first one that appends to a list and reads it.
 #[must_use]
 pub fn tiny(node_count: u32) -> Cast<Part> {
-    let term = Duration::from_millis(150);
+    let term = swami::LEASE.term;
     let shape = Shape {
-        node_count,
-        system_count: node_count,
-        founders: (1..=node_count).map(NodeId).collect(),
-        wanted_len: node_count,
+        level: 0,
         lease: Lease { term, drift_per_million: 0 },
         patience_max: Duration::ZERO,
         options: NodeOptions { batching: false, lease_term: Some(term), ..NodeOptions::default() },
         people: vec![(1, vec![Wish::Append(0, 1), Wish::Read(0)])],
-        keepers: Vec::new(),
-        stores: false,
-        loses: false,
-        hosts: Vec::new(),
-        gossip: Vec::new(),
-        alter: Alter::default(),
+        ..Shape::production(node_count)
     };
     always(cast_without_claims(&shape), &shape)
 }
@@ -264,19 +150,23 @@ pub fn tiny(node_count: u32) -> Cast<Part> {
 /// The cast of an instance.
 #[must_use]
 pub fn cast(shape: &Shape) -> Cast<Part> {
+    claims(with_disks(shape), shape)
+}
+
+/// The cast of an instance whose nodes may stay far away, slow or dead. It claims less about the end: the chain need not be complete.
+#[must_use]
+pub fn lasting_cast(shape: &Shape) -> Cast<Part> {
+    lasting_claims(with_disks(shape), shape)
+}
+
+/// The cast without claims, with disks that survive restarts or are lost.
+fn with_disks(shape: &Shape) -> Cast<Part> {
     let cast = cast_without_claims(shape);
     let (reopened, lost, seen) = (shape.clone(), shape.clone(), shape.clone());
-    let cast = cast
-        .reopens(move |pid, begun, dead, chance| {
-            begun.reopened(dead, chance, |before, found| {
-                member(&reopened, pid.node, before.configuration().clone(), found)
-            })
-        })
-        .disks_may_be_lost(
-            move |pid, nth| after_loss(&lost, pid, nth),
-            move |view, node| may_lose_disk(&seen, view, node),
-        );
-    claims(cast, shape)
+    cast.reopens(move |pid, begun, dead, chance| {
+        begun.reopened(dead, chance, |before, found| member(&reopened, pid.node, before.configuration().clone(), found))
+    })
+    .disks_may_be_lost(move |pid, nth| after_loss(&lost, pid, nth), move |view, node| may_lose_disk(&seen, view, node))
 }
 
 /// The processes of all nodes, and the askers.
@@ -370,7 +260,7 @@ fn chain_process(shape: &Shape, node: NodeId, members: Vec<NodeId>) -> Part {
 fn member(shape: &Shape, node: NodeId, configuration: Configuration, machine: Lists) -> Node<Lists> {
     let swamis = (1..=shape.voter_count()).map(|node| Pid::swami(node, SYSTEM_KEYSPACE));
     let member = Node::new(node, configuration, shape.options.clone(), machine);
-    (shape.alter.node)(member.configured_by(swamis.collect()))
+    (shape.alter.node)(member.configured_by(swamis.collect()).at_level(shape.level))
 }
 
 fn log_member(shape: &Shape, node: NodeId) -> log::Node<System> {
@@ -383,7 +273,7 @@ fn log_member(shape: &Shape, node: NodeId) -> log::Node<System> {
         ..log::NodeOptions::default()
     };
     let member = log::Node::new(node, members, options, system(shape));
-    (shape.alter.log)(member.observed_by(Pid::swami(node.0, SYSTEM_KEYSPACE)))
+    (shape.alter.log)(member.observed_by(Pid::swami(node.0, SYSTEM_KEYSPACE)).at_level(shape.level))
 }
 
 /// A client of the chain or of the `_system` log, or a swami.
@@ -393,8 +283,8 @@ fn client_or_swami(shape: &Shape, pid: Pid) -> Part {
             let swami = Swami::new(Pid::client(pid.node.0, SYSTEM_KEYSPACE), shape.lease);
             Role::System(swami::Role::Swami(Box::new((shape.alter.swami)(swami.patient(shape.patience_max)))))
         }
-        (_, CHAIN) => Role::Chain(chain::Role::Client(Client::new(ClientBounds::default()))),
-        _ => Role::System(swami::Role::Client(log::Client::new(log::ClientBounds::default()))),
+        (_, CHAIN) => Role::Chain(chain::Role::Client(Client::new(ClientBounds::default()).measuring())),
+        _ => Role::System(swami::Role::Client(log::Client::new(log::ClientBounds::default()).measuring())),
     })
 }
 
@@ -405,6 +295,7 @@ fn system(shape: &Shape) -> System {
     let nodes = (1..=shape.node_count).map(|node| (NodeId(node), addresses(node))).collect();
     let mut system = System::default();
     system.apply(0, &Command::Found { nodes, chains: BTreeMap::from([(CHAIN, founded)]) });
+    system.apply(0, &Command::Level(shape.level));
     system
 }
 

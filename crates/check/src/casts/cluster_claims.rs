@@ -6,11 +6,11 @@ use quorate_control::auth;
 use quorate_control::cluster::{Message, SYSTEM_KEYSPACE};
 use quorate_control::swami::{self, Answer, Chain, Command, State, Swami};
 use quorate_model::{Machine as _, NodeId, Pid};
-use quorate_protocols::chain::{Change, Configuration, LocalMessage, Node, Place, Request};
+use quorate_protocols::chain::{Change, Configuration, LocalMessage, Node, Place, Request, membership};
 use quorate_protocols::paxos::log;
 
 use super::chain::{Seat, by_key, logs_agree, replicas_agree, sees_an_append};
-use super::cluster::{CHAIN, Shape};
+use super::cluster::{CHAIN, EPOCHS_PER_DISK_MAX, Shape};
 use super::cluster_part::Part;
 use super::swami::is_as_wanted;
 use super::{Lists, Read};
@@ -19,7 +19,17 @@ use crate::cast::{Cast, Status, View};
 /// Adds the invariants, which hold in every state.
 pub(super) fn always(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
     let node_count = shape.node_count;
+    let least = if shape.level >= membership::LEVEL { shape.length_min().div_ceil(2) as usize } else { 1 };
     let cast = cast
+        .always("a chain with too few members is held", move |view| {
+            newest(view, node_count).is_none_or(|newest| newest.members().len() >= least || newest.is_held())
+        })
+        .always("a held chain commits nothing new", |view| {
+            let is_held = |(_, member): &(NodeId, &Node<Lists>)| member.configuration().is_held();
+            let tails = members(view).filter(is_held).filter(|(node, member)| member.configuration().tail() == *node);
+            tails.map(|(_, tail)| tail.status()).all(|status| status.committed <= status.read_barrier)
+        })
+        .always("what was acknowledged is on a member's disk", move |view| a_member_has_everything(view, node_count))
         .always("members never differ at an index", move |view| logs_agree(view, node_count, newest(view, node_count)))
         .always("members that applied the same are the same", move |view| replicas_agree(view, node_count))
         .always("what is committed is on the disks of all members", move |view| commits_are_durable(view, node_count))
@@ -48,7 +58,7 @@ pub(super) fn claims(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
         .finally("all its members act on it, have everything and serve", |view| {
             state(view).is_some_and(|state| {
                 let configuration = &state.chains[&CHAIN].configuration;
-                configuration.members().iter().all(|node| is_whole(view, *node, configuration))
+                configuration.members().iter().all(|node| is_whole(view, *node, configuration) && serves(view, *node))
             })
         })
         .sometimes("a dead member is put out", |view| {
@@ -58,12 +68,24 @@ pub(super) fn claims(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
                 Change::Leave(node) => {
                     !configuration.is_member(*node) && view.process(Pid::chain(node.0, CHAIN)).is_none()
                 }
-                Change::Join(_) | Change::Admit(_) | Change::Lead(_) => false,
+                Change::Join(_) | Change::Admit(_) | Change::Lead(_) | Change::Vacate(_) | Change::Resume => false,
             })
         })
         .sometimes("a joiner is admitted", |view| {
             let is_admission = |(_, change): &(u64, Change)| matches!(change, Change::Admit(_));
             state(view).is_some_and(|state| state.chains[&CHAIN].changes.iter().any(is_admission))
+        })
+}
+
+/// Adds the properties of runs in which nodes stay far away, slow or dead: the members are up, and commit all that they have.
+pub(super) fn lasting_claims(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
+    let node_count = shape.node_count;
+    always(cast, shape)
+        .finally("what was acknowledged is there", move |view| keeps_what_was_acknowledged(view, node_count))
+        .finally("the chain takes writes", move |view| {
+            newest(view, node_count).is_some_and(|newest| {
+                !newest.is_held() && newest.members().iter().all(|node| is_whole(view, *node, newest))
+            })
         })
 }
 
@@ -98,18 +120,27 @@ fn added_users<'a>(view: &View<'a, Part>) -> impl Iterator<Item = (&'a String, &
     })
 }
 
-/// Whether the cluster must survive the loss of this node's disk now: all members of the `_system` log remember their votes, and another
-/// member of the chain, which has all data, has just been granted a lease.
+/// Whether the cluster must survive the loss of this node's disk now. It must if the disks that are lost and not yet replaced stay a
+/// minority, of the chain and of the `_system` log, whatever else is going on. Beyond that promise, it must while another member of the
+/// chain, which has all data, has just been granted a lease.
 pub(super) fn may_lose_disk(shape: &Shape, view: &View<'_, Part>, node: NodeId) -> bool {
-    let remembers = |node| {
-        let log = view.durable(Pid::consensus(node, SYSTEM_KEYSPACE)).system().and_then(swami::Role::log);
-        log.is_some_and(quorate_protocols::paxos::log::Node::remembers)
+    let Some(newest) = newest(view, shape.node_count).filter(|_| shape.loses) else { return false };
+    let has_forgotten = |node: &u32| {
+        let log = view.durable(Pid::consensus(*node, SYSTEM_KEYSPACE)).system().and_then(swami::Role::log);
+        !log.is_some_and(log::Node::remembers)
     };
-    let Some(newest) = newest(view, shape.node_count) else { return false };
-    shape.loses
-        && (1..=shape.voter_count()).all(remembers)
-        && newest.joiner() != Some(node)
-        && newest.members().iter().any(|other| *other != node && read_lease_left(view, *other) > shape.lease.term / 8)
+    let is_unreplaced = |node: &u32| {
+        let status = view.durable(Pid::chain(*node, CHAIN)).member().expect("a chain pid is a node's").status();
+        status.epoch >= EPOCHS_PER_DISK_MAX && status.place != Place::Member
+    };
+    let stays_minority = |lost: usize, of: u32| 2 * (lost + 1) < of as usize;
+    let is_minority = stays_minority((1..=shape.node_count).filter(is_unreplaced).count(), shape.length_min());
+    let is_covered = newest.joiner() != Some(node)
+        && newest.members().iter().any(|other| *other != node && read_lease_left(view, *other) > shape.lease.term / 8);
+    // Operators may shrink the log to three members.
+    let voter_count = if shape.keepers.is_empty() { shape.system_count } else { 3 };
+    let forgetful_count = (1..=shape.voter_count()).filter(has_forgotten).count();
+    stays_minority(forgetful_count, voter_count) && (is_minority || is_covered)
 }
 
 /// The chain processes that are up, whether or not they are in the configuration.
@@ -150,7 +181,7 @@ fn is_whole(view: &View<'_, Part>, node: NodeId, configuration: &Configuration) 
         let status = member.status();
         let is_linked = status.joined && status.linked && status.fault.is_none();
         let has_everything = status.last == status.committed;
-        member.configuration() == configuration && is_linked && has_everything && serves(view, node)
+        member.configuration() == configuration && is_linked && has_everything
     })
 }
 
@@ -168,17 +199,28 @@ fn commits_are_durable(view: &View<'_, Part>, node_count: u32) -> bool {
     })
 }
 
-/// Everything that was acknowledged is in the lists of every member.
-fn keeps_what_was_acknowledged(view: &View<'_, Part>, node_count: u32) -> bool {
-    let Some(newest) = newest(view, node_count) else { return false };
+/// Some member of the newest configuration has at least as many entries on its disk as writes were acknowledged.
+fn a_member_has_everything(view: &View<'_, Part>, node_count: u32) -> bool {
+    let Some(newest) = newest(view, node_count) else { return true };
+    let durable = newest.members().iter().filter_map(|node| view.durable(Pid::chain(node.0, CHAIN)).member());
+    durable.map(|member| member.status().last).max() >= Some(acknowledged(view).count() as u64)
+}
+
+/// The writes that were acknowledged.
+fn acknowledged<'a>(view: &View<'a, Part>) -> impl Iterator<Item = &'a super::Append> {
     let is_answered = |said| matches!(Part::of_chain(said), Some(LocalMessage::Answered { .. }));
-    let acknowledged = view.asked().filter_map(|asked| match (Part::of_chain(asked.ask), asked.status) {
+    view.asked().filter_map(move |asked| match (Part::of_chain(asked.ask), asked.status) {
         (Some(LocalMessage::Ask { request: Request::Command(append), .. }), Status::Answered(said)) => {
             is_answered(said).then_some(append)
         }
         _ => None,
-    });
-    let acknowledged: Vec<_> = acknowledged.collect();
+    })
+}
+
+/// Everything that was acknowledged is in the lists of every member.
+fn keeps_what_was_acknowledged(view: &View<'_, Part>, node_count: u32) -> bool {
+    let Some(newest) = newest(view, node_count) else { return false };
+    let acknowledged: Vec<_> = acknowledged(view).collect();
     members(view).filter(|(node, _)| newest.is_member(*node)).all(|(_, member)| {
         let has = |append: &&super::Append| member.machine().read(&Read { key: append.key }).contains(&append.item);
         acknowledged.iter().all(has)

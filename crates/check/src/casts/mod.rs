@@ -9,6 +9,7 @@ mod chain_decider;
 pub mod chain_moves;
 pub mod cluster;
 mod cluster_claims;
+mod cluster_drawn;
 pub mod cluster_part;
 pub mod gossip;
 pub mod gossip_crowd;

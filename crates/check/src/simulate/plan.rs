@@ -177,7 +177,7 @@ impl Plan {
         let sync_mean = *draw.pick(&[100, 1_000, 10_000].map(Duration::from_micros));
         // Usually the requests are spread over the time with faults. Sometimes they all come at once.
         let all_at_once = draw.per_mille(200);
-        let asks_at = ask_counts
+        let mut asks_at: Vec<Vec<Duration>> = ask_counts
             .iter()
             .map(|count| {
                 let until = if all_at_once { Duration::from_millis(1) } else { heals_at };
@@ -187,6 +187,12 @@ impl Plan {
             })
             .collect();
         let sites = severity.geography.draw(node_count, draw);
+        if sites.iter().any(|site| *site != Site::default()) {
+            // The last two requests of each asker meet what is left after the faults.
+            for at in asks_at.iter_mut().flat_map(|times| times.iter_mut().rev().take(2)) {
+                *at += heals_at;
+            }
+        }
         Self { heals_at, links, sync_mean, drifts, sites, faults, asks_at }
     }
 }

@@ -1,13 +1,15 @@
 //! The swami process. [`super`] has its message table and its safety argument.
 
+mod renewals;
+
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
-use quorate_model::{Context, Event, Instant, NodeId, Pid, Process};
+use quorate_model::{Context, Event, Instant, NodeId, Pid, Process, Service};
 
-use super::decide::{Decision, decide};
-use super::monitor::{ChainMonitor, PendingChange};
+use super::decide::{Decision, Observed, decide, decide_keeping};
+use super::monitor::{ChainMonitor, PendingChange, Repeated};
 use super::patience::{Patience, removal_timeout};
 use super::refusal::Refusal;
 use super::system::{Answer, Chain, Command, Query, State};
@@ -16,6 +18,12 @@ use quorate_protocols::chain::Change;
 use quorate_protocols::chain::membership;
 use quorate_protocols::operation::{EpochBegan, LocalMessage, Request};
 use quorate_protocols::paxos::log::{self, Lease};
+
+/// The longest pause between two attempts of a request to the log, in terms of a lease.
+const REPEAT_TERMS_MAX: u32 = 16;
+
+/// How often the swami of a slow node asks its member of the log to let another one lead.
+const STEP_ASIDE_EVERY: Duration = Duration::from_secs(1);
 
 /// Decides which nodes are in each chain, and grants their leases. See [`super`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -31,6 +39,8 @@ pub struct Swami {
     suspected: BTreeSet<NodeId>,
     /// Tracks how punctual the nodes are. Without it, the swami removes a node as soon as its lease has expired.
     patience: Option<Patience>,
+    /// When the swami last asked its member of the log to let another one lead.
+    stepped_aside: Option<Instant>,
     phase: Phase,
 }
 
@@ -39,7 +49,7 @@ enum Phase {
     /// This swami does not lead.
     Idle,
     /// This swami leads, and waits for the state that answers its `TakeOver`.
-    TakingOver { until: Instant, token: u64 },
+    TakingOver { until: Instant, request: Repeated },
     /// This swami leads and knows the state.
     Deciding(Box<Deciding>),
 }
@@ -52,8 +62,6 @@ struct Deciding {
     monitors: BTreeMap<u32, ChainMonitor>,
     /// The chains of sleeping keyspaces. The swami does not change them.
     asleep: BTreeSet<u32>,
-    /// The token of the latest request for a newer state.
-    peek_token: u64,
 }
 
 impl Swami {
@@ -69,6 +77,7 @@ impl Swami {
             request_count: 0,
             suspected: BTreeSet::new(),
             patience: None,
+            stepped_aside: None,
             phase: Phase::Idle,
         }
     }
@@ -84,7 +93,7 @@ impl Swami {
     #[must_use]
     pub fn waiting_at_least(mut self, min: Duration) -> Self {
         if let Some(patience) = &mut self.patience {
-            patience.min = min;
+            patience.set_own_min(min);
         }
         self
     }
@@ -122,21 +131,26 @@ impl Swami {
         Lease { drift_per_million, ..self.lease }
     }
 
-    /// The longest term that the swami may grant now: the lease ends, on any clock, before the lead does.
-    fn term(&self, now: Instant) -> Duration {
-        match &self.phase {
-            _ if self.breaks(Mutant::GrantsForTooLong) || self.breaks(Mutant::OutlivesItsRight) => self.lease.term,
-            Phase::Deciding(deciding) => self.lease().within(deciding.until - now),
-            Phase::Idle | Phase::TakingOver { .. } => Duration::ZERO,
-        }
-    }
-
-    /// Sends a request to the log. Returns its token, which is unique across epochs.
-    fn ask(&mut self, request: Request<Command, Query>, cx: &mut Context<'_, Self>) -> u64 {
+    /// Sends a request to the log, under a token that is unique across epochs.
+    fn ask(&mut self, request: Request<Command, Query>, cx: &mut Context<'_, Self>) -> Repeated {
         self.request_count += 1;
         let token = (self.epoch << 32) + self.request_count;
         cx.send(self.log, LocalMessage::Ask { token, request }.into());
-        token
+        Repeated { token, asked: cx.now, pause: self.lease.term }
+    }
+
+    /// Sends a request again, since it may have been lost with the log's client.
+    fn ask_again(
+        &mut self,
+        before: Repeated,
+        request: Request<Command, Query>,
+        cx: &mut Context<'_, Self>,
+    ) -> Repeated {
+        if self.breaks(Mutant::AsksAnew) {
+            return self.ask(request, cx);
+        }
+        cx.send(self.log, LocalMessage::Ask { token: before.token, request }.into());
+        Repeated { asked: cx.now, pause: (before.pause * 2).min(self.lease.term * REPEAT_TERMS_MAX), ..before }
     }
 
     /// Steps down if the lead has ended. Runs before every event, so the swami acts only while it leads.
@@ -177,15 +191,19 @@ impl Swami {
         }
     }
 
+    /// Asks the log to take over, for the first time in this lead or once more.
     fn take_over(&mut self, until: Instant, cx: &mut Context<'_, Self>) {
         let request = if self.breaks(Mutant::TakesNothingOver) {
             Request::Query(Query::Since(u64::MAX))
         } else {
             Request::Command(Command::TakeOver)
         };
-        let token = self.ask(request, cx);
-        self.phase = Phase::TakingOver { until, token };
-        cx.set(Timer::Look, self.lease.term..self.lease.term * 2);
+        let request = match self.phase {
+            Phase::TakingOver { request: before, .. } => self.ask_again(before, request, cx),
+            Phase::Idle | Phase::Deciding(_) => self.ask(request, cx),
+        };
+        self.phase = Phase::TakingOver { until, request };
+        cx.set(Timer::Look, request.pause..request.pause * 2);
     }
 
     /// Starts to decide on the state that the takeover returned.
@@ -200,29 +218,30 @@ impl Swami {
             });
         }
         let asleep = asleep(&state);
-        self.phase = Phase::Deciding(Box::new(Deciding { until, state, monitors, asleep, peek_token: 0 }));
+        self.phase = Phase::Deciding(Box::new(Deciding { until, state, monitors, asleep }));
         self.on_look(cx);
     }
 
     fn on_answered(&mut self, token: u64, answer: Answer, cx: &mut Context<'_, Self>) {
         match (&mut self.phase, answer) {
-            (Phase::TakingOver { until, token: asked }, Answer::Everything(state)) if *asked == token => {
+            (Phase::TakingOver { until, request }, Answer::Everything(state)) if request.token == token => {
                 let until = *until;
                 self.start_deciding(until, *state, cx);
             }
-            (Phase::Deciding(deciding), Answer::Everything(state)) if deciding.peek_token == token => {
+            (Phase::Deciding(deciding), Answer::Everything(state)) => {
                 for woken in deciding.learn_all(*state, cx.now) {
                     self.patience.iter_mut().for_each(|patience| patience.forget_chain(woken));
                 }
             }
             (Phase::Deciding(deciding), answer) => {
-                let is_asked = |monitor: &ChainMonitor| monitor.pending.is_some_and(|pending| pending.token == token);
+                let is_asked =
+                    |monitor: &ChainMonitor| monitor.pending.is_some_and(|pending| pending.request.token == token);
                 let found = deciding.monitors.iter_mut().find(|(_, monitor)| is_asked(monitor));
                 let Some((number, monitor)) = found else { return }; // no news, or a stale answer
                 let number = *number;
                 let asked = monitor.pending.take();
                 if let Answer::Changed(chain) | Answer::Refused(Refusal::Moved(chain)) = answer {
-                    if let Some(PendingChange { change: Change::Leave(node), .. }) = asked {
+                    if let Some(node) = asked.and_then(|asked| asked.change.removed()) {
                         // Tell the removed node at once, because the links to it may be closed soon.
                         send(node, number, membership::Message::Configure(chain.configuration.clone()), cx);
                     }
@@ -239,10 +258,13 @@ impl Swami {
     fn on_look(&mut self, cx: &mut Context<'_, Self>) {
         let Phase::Deciding(deciding) = &mut self.phase else {
             if let Phase::TakingOver { until, .. } = self.phase {
-                self.take_over(until, cx); // the request was lost with the log's client
+                self.take_over(until, cx);
             }
             return;
         };
+        if let Some(patience) = &mut self.patience {
+            patience.follow(&deciding.state);
+        }
         let since = deciding.state.revision;
         let numbers = deciding.state.chains.keys().copied().filter(|number| !deciding.asleep.contains(number));
         for number in numbers.collect::<alloc::vec::Vec<_>>() {
@@ -250,10 +272,7 @@ impl Swami {
             self.retry_change(number, cx);
             self.decide_one(number, cx);
         }
-        let token = self.ask(Request::Peek(Query::Since(since)), cx);
-        if let Phase::Deciding(deciding) = &mut self.phase {
-            deciding.peek_token = token;
-        }
+        self.ask(Request::Peek(Query::Since(since)), cx);
         self.schedule_look(cx);
     }
 
@@ -285,48 +304,70 @@ impl Swami {
     fn retry_change(&mut self, number: u32, cx: &mut Context<'_, Self>) {
         let Phase::Deciding(deciding) = &self.phase else { return };
         let Some(pending) = deciding.monitors.get(&number).and_then(|monitor| monitor.pending) else { return };
-        if cx.now - pending.asked >= self.lease.term {
-            self.change(number, pending.change, pending.expected, cx);
+        let PendingChange { request, change, expected } = pending;
+        if cx.now - request.asked >= request.pause {
+            let command = Command::Change { chain: number, change, expected };
+            let request = self.ask_again(request, Request::Command(command), cx);
+            self.set_pending(number, PendingChange { request, ..pending });
         }
     }
 
     fn change(&mut self, number: u32, change: Change, expected: u64, cx: &mut Context<'_, Self>) {
-        let token = self.ask(Request::Command(Command::Change { chain: number, change, expected }), cx);
+        let request = self.ask(Request::Command(Command::Change { chain: number, change, expected }), cx);
+        self.set_pending(number, PendingChange { request, change, expected });
+    }
+
+    fn set_pending(&mut self, number: u32, pending: PendingChange) {
         if let Phase::Deciding(deciding) = &mut self.phase {
-            let pending = PendingChange { token, asked: cx.now, change, expected };
             deciding.monitors.entry(number).or_default().pending = Some(pending);
         }
     }
 
-    /// Decides what to do about one chain, unless a change is pending.
-    fn decide_one(&mut self, number: u32, cx: &mut Context<'_, Self>) {
-        let (bound, admits_early) = (self.lease().bound(), self.breaks(Mutant::AdmitsEarly));
-        let trusts_the_silent = self.breaks(Mutant::TrustsTheSilent);
-        let waits_for_nobody = self.breaks(Mutant::WaitsForNobody);
-        let Phase::Deciding(deciding) = &mut self.phase else { return };
-        if deciding.asleep.contains(&number) {
-            return; // its nodes are silent on purpose
+    /// What the swami has observed of one chain. `None` if there is nothing to decide: the chain sleeps, or a change is pending.
+    fn observed(&self, number: u32, now: Instant) -> Option<Observed> {
+        let Phase::Deciding(deciding) = &self.phase else { return None };
+        let monitor = deciding.monitors.get(&number).filter(|monitor| monitor.pending.is_none())?;
+        let chain = deciding.state.chains.get(&number).filter(|_| !deciding.asleep.contains(&number))?;
+        let bound = removal_timeout(self.lease().bound(), self.patience.as_ref(), number, chain.configuration.joiner());
+        // A live member renews once or twice in two thirds of a term. So a responsive member renewed later than an expired one.
+        let mut observed = monitor.observed(bound, self.lease.term * 2 / 3, now, &self.suspected);
+        if let Some(patience) = &self.patience {
+            observed.slow = patience.paces.slow(number, now);
         }
-        let Some(monitor) = deciding.monitors.get_mut(&number).filter(|monitor| monitor.pending.is_none()) else {
+        match self.mutant {
+            Some(Mutant::AdmitsEarly) => observed.caught_up = true,
+            Some(Mutant::TrustsTheSilent) => observed.there = observed.may_serve.clone(),
+            Some(Mutant::WaitsForNobody) => observed.may_serve.clear(),
+            Some(Mutant::IgnoresSlowness) => observed.slow.clear(),
+            _ => {} // it observes as it should
+        }
+        Some(observed)
+    }
+
+    /// Decides what to do about one chain, and does it.
+    fn decide_one(&mut self, number: u32, cx: &mut Context<'_, Self>) {
+        let Some(observed) = self.observed(number, cx.now) else { return };
+        if observed.slow.contains(&cx.me.node) {
+            self.step_aside(cx);
+        }
+        let Phase::Deciding(deciding) = &mut self.phase else { return };
+        let state = &deciding.state;
+        let (Some(chain), Some(monitor)) = (state.chains.get(&number), deciding.monitors.get_mut(&number)) else {
             return;
         };
-        let chain = deciding.state.chains.get(&number);
-        let joiner = chain.and_then(|chain| chain.configuration.joiner());
-        let bound = removal_timeout(bound, self.patience.as_ref(), number, joiner);
-        // A live member renews once or twice in two thirds of a term. So a responsive member renewed later than an expired one.
-        let mut observed = monitor.observed(bound, self.lease.term * 2 / 3, cx.now, &self.suspected);
-        observed.caught_up |= admits_early;
-        if trusts_the_silent {
-            observed.there = observed.may_serve.clone();
-        }
-        if waits_for_nobody {
-            observed.may_serve.clear();
-        }
-        let revision = chain.map_or(0, |chain| chain.revision);
-        match decide(&deciding.state, number, &observed) {
-            Some(Decision::Change(change)) => {
-                if let Change::Leave(node) = change
-                    && joiner != Some(node)
+        let (revision, configuration) = (chain.revision, &chain.configuration);
+        let decision = match self.mutant {
+            Some(Mutant::IgnoresLeastCopies) => decide_keeping(1, state, number, &observed),
+            _ => decide(state, number, &observed),
+        };
+        match (decision, self.mutant) {
+            (Some(Decision::Change(Change::Lead(_))), Some(Mutant::KeepsDeadTail)) => {}
+            (Some(Decision::Change(Change::Vacate(node))), Some(Mutant::VacatesWithoutHolding)) => {
+                self.change(number, Change::Leave(node), revision, cx);
+            }
+            (Some(Decision::Change(change)), _) => {
+                if let Some(node) = change.removed()
+                    && configuration.is_member(node)
                     && observed.retired != Some(node)
                 {
                     assert!(
@@ -339,64 +380,23 @@ impl Swami {
                 }
                 self.change(number, change, revision, cx);
             }
-            Some(Decision::Retire(node)) => {
+            (Some(Decision::Retire(node)), _) => {
                 monitor.retire(node, revision);
                 send(node, number, membership::Message::Retire { revision }, cx);
             }
-            None => {} // nothing to do yet
+            (Some(Decision::Invite), _) if state.level >= membership::LEVEL => {
+                let prefix_len = configuration.prefix_len();
+                send(configuration.tail(), number, membership::Message::Invite { prefix_len }, cx);
+            }
+            _ => {} // nothing to do yet; below the level, a tail needs no invitation
         }
     }
 
-    /// Handles a message from a node of a chain.
-    fn on_membership(&mut self, from: Pid, message: &membership::Message, cx: &mut Context<'_, Self>) {
-        if let (membership::Message::Renew { asked, prefix_len, .. }, Some(patience)) = (message, &mut self.patience) {
-            patience.on_renew(from.shard, from.node, asked.epoch, *prefix_len > 0, cx.now);
-        }
-        let grants_to_leaving = self.breaks(Mutant::GrantsToLeaving);
-        let grants_to_old = self.breaks(Mutant::GrantsToOld);
-        let detects_deaf = self.patience.is_some() && !self.breaks(Mutant::GrantsToDeaf);
-        let term = self.term(cx.now);
-        let Phase::Deciding(deciding) = &mut self.phase else { return }; // the deciding swami gets it too
-        let (number, node) = (from.shard, from.node);
-        let (Some(chain), Some(monitor)) = (deciding.state.chains.get(&number), deciding.monitors.get_mut(&number))
-        else {
-            return; // a chain that we do not know yet
-        };
-        let configuration = &chain.configuration;
-        match *message {
-            membership::Message::Renew { prefix_len, .. }
-                if !monitor.knows_its_position(node, if grants_to_old { u64::MAX } else { prefix_len }) =>
-            {
-                send(node, number, membership::Message::Configure(configuration.clone()), cx); // it is behind
-            }
-            membership::Message::Renew { asked, is_answered, .. }
-                if detects_deaf && monitor.is_deaf(node, is_answered) =>
-            {
-                // An empty lease. If the node receives it, its next renewal says so.
-                send(node, number, membership::Message::Granted { asked, term: Duration::ZERO }, cx);
-            }
-            membership::Message::Renew { asked, .. } if !monitor.is_leaving(node) || grants_to_leaving => {
-                assert!(
-                    self.mutant.is_some() || cx.now + Lease { term, ..self.lease }.bound() <= deciding.until,
-                    "a swami must not grant a lease that outlives its own lead: the next swami would not wait for it"
-                );
-                monitor.grant(node, cx.now);
-                send(node, number, membership::Message::Granted { asked, term }, cx);
-            }
-            membership::Message::ActsOn { prefix_len, caught_up, .. } => {
-                monitor.on_acts_on(node, prefix_len, cx.now);
-                if prefix_len < configuration.prefix_len() {
-                    send(node, number, membership::Message::Configure(configuration.clone()), cx);
-                } else if caught_up && prefix_len == configuration.prefix_len() && node == configuration.tail() {
-                    monitor.mark_caught_up(prefix_len);
-                    self.decide_one(number, cx);
-                }
-            }
-            membership::Message::Retired { revision } => {
-                monitor.on_retired(node, revision);
-                self.decide_one(number, cx);
-            }
-            _ => {} // the node is about to leave, or the message is meant for a node
+    /// Asks our member of the log to let another one lead, because our own node is slow and every decision waits for its disk.
+    fn step_aside(&mut self, cx: &mut Context<'_, Self>) {
+        if self.stepped_aside.is_none_or(|at| cx.now - at >= STEP_ASIDE_EVERY) {
+            self.stepped_aside = Some(cx.now);
+            cx.send(Pid { service: Service::Consensus, ..cx.me }, LocalMessage::StepAside.into());
         }
     }
 }

@@ -58,6 +58,7 @@ mod monitor;
 mod moves;
 mod mutant;
 mod nodes;
+mod paces;
 mod patience;
 mod refusal;
 mod rest;

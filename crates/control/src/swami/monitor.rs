@@ -34,6 +34,10 @@ pub(super) struct ChainMonitor {
 struct ReplicaStatus {
     /// The start of the node's lease and timeout, usually the last grant. `None` if the swami need not wait for the node.
     since: Option<Instant>,
+    /// Until when a lease may be valid whose term was longer than the usual one.
+    long_lease_ends: Option<Instant>,
+    /// Whether the node has said, under the current configuration, that it has lost its data.
+    is_empty: bool,
     /// When the node last asked for a lease, as a member or the joiner.
     asked: Option<Instant>,
     /// The greatest prefix length that the node has reported since it entered the chain.
@@ -42,13 +46,28 @@ struct ReplicaStatus {
     unanswered_count: u32,
 }
 
-/// A change that the swami has proposed to the log.
+impl ReplicaStatus {
+    /// When the node's lease and its timeout, which lasts for `bound`, are over.
+    fn ends(&self, bound: Duration) -> Option<Instant> {
+        self.since.map(|since| since + bound).max(self.long_lease_ends)
+    }
+}
+
+/// A request to the log that the swami repeats until it is answered. All attempts have one token, so that any answer counts, however long
+/// it took. The pause doubles, so that a slow log is not flooded.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct PendingChange {
-    /// The token of the request.
+pub(super) struct Repeated {
     pub token: u64,
     /// When the swami last sent the request.
     pub asked: Instant,
+    /// How long the swami waits before it sends the request again.
+    pub pause: Duration,
+}
+
+/// A change that the swami has proposed to the log.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct PendingChange {
+    pub request: Repeated,
     pub change: Change,
     pub expected: u64,
 }
@@ -56,13 +75,16 @@ pub(super) struct PendingChange {
 impl ChainMonitor {
     /// Adopts the chain's current state. For each new node, `known` returns the start of its timeout and the time of its last renewal.
     pub fn learn(&mut self, chain: &Chain, known: impl Fn(NodeId) -> (Option<Instant>, Option<Instant>)) {
+        if self.prefix_len != chain.configuration.prefix_len() {
+            self.replicas.values_mut().for_each(|replica| replica.is_empty = false);
+        }
         self.prefix_len = chain.configuration.prefix_len();
         let replicas: BTreeSet<_> = chain.configuration.replicas().collect();
         self.replicas.retain(|node, _| replicas.contains(node));
         for node in replicas {
             self.replicas.entry(node).or_insert_with(|| {
                 let (since, asked) = known(node);
-                ReplicaStatus { since, asked, acts_on: 0, unanswered_count: 0 }
+                ReplicaStatus { since, long_lease_ends: None, is_empty: false, asked, acts_on: 0, unanswered_count: 0 }
             });
         }
         self.caught_up = self.caught_up.filter(|prefix_len| *prefix_len == chain.configuration.prefix_len());
@@ -88,22 +110,37 @@ impl ChainMonitor {
         replica.unanswered_count > UNANSWERED_COUNT_MAX
     }
 
-    /// Records a grant to a node that knows its position.
-    pub fn grant(&mut self, node: NodeId, now: Instant) {
+    /// Records a grant to a node that knows its position. `long_lease_ends` is its end, if its term is longer than the usual one.
+    pub fn grant(&mut self, node: NodeId, long_lease_ends: Option<Instant>, now: Instant) {
         if let Some(replica) = self.replicas.get_mut(&node) {
             (replica.since, replica.asked) = (Some(now), Some(now));
+            replica.long_lease_ends = replica.long_lease_ends.max(long_lease_ends);
+        }
+    }
+
+    /// Restarts the timeout of a node that is alive, and has yet to hear of the current configuration.
+    pub fn wait_for(&mut self, node: NodeId, now: Instant) {
+        if let Some(replica) = self.replicas.get_mut(&node) {
+            replica.since = Some(now);
+        }
+    }
+
+    /// Records that a node has lost its data. A report for another prefix may be from before the node joined again.
+    pub fn on_empty(&mut self, node: NodeId, prefix_len: u64) {
+        if let Some(replica) = self.replicas.get_mut(&node).filter(|_| prefix_len == self.prefix_len) {
+            replica.is_empty = true;
         }
     }
 
     /// Whether the node's last lease may still be valid, if a lease ends at most `bound` after it was granted.
     pub fn may_hold_lease(&self, node: NodeId, bound: Duration, now: Instant) -> bool {
-        self.replicas.get(&node).and_then(|replica| replica.since).is_some_and(|since| now < since + bound)
+        self.replicas.get(&node).and_then(|replica| replica.ends(bound)).is_some_and(|ends| now < ends)
     }
 
     /// Whether the node is about to leave. It may already be removed or have given up its lease, so it gets no new lease.
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.retiring.is_some_and(|(retiring, ..)| retiring == node)
-            || self.pending.is_some_and(|pending| pending.change == Change::Leave(node))
+            || self.pending.is_some_and(|pending| pending.change.removed() == Some(node))
     }
 
     /// Records which configuration a node acts on.
@@ -153,10 +190,7 @@ impl ChainMonitor {
         now: Instant,
         suspected: &BTreeSet<NodeId>,
     ) -> Observed {
-        let lives = |(node, replica): &(&NodeId, &ReplicaStatus)| {
-            replica.since.is_some_and(|since| now < since + bound(**node))
-        };
-        let may_serve = self.replicas.iter().filter(lives).map(|(node, _)| *node);
+        let may_serve = self.replicas.keys().copied().filter(|node| self.may_hold_lease(*node, bound(*node), now));
         let is_there = |replica: &ReplicaStatus| replica.asked.is_some_and(|asked| now <= asked + lately);
         Observed {
             may_serve: may_serve.collect(),
@@ -170,12 +204,14 @@ impl ChainMonitor {
             suspected: suspected.clone(),
             caught_up: self.caught_up.is_some(),
             retired: self.retiring.filter(|(.., retired)| *retired).map(|(node, ..)| node),
+            empty: self.replicas.iter().filter(|(_, replica)| replica.is_empty).map(|(node, _)| *node).collect(),
+            slow: BTreeSet::new(),
         }
     }
 
     /// The time until the next node times out.
     pub fn next_timeout(&self, bound: impl Fn(NodeId) -> Duration, now: Instant) -> Option<Duration> {
-        let ends = self.replicas.iter().filter_map(|(node, replica)| Some(replica.since? + bound(*node)));
+        let ends = self.replicas.iter().filter_map(|(node, replica)| replica.ends(bound(*node)));
         ends.filter(|end| now < *end).min().map(|end| end - now)
     }
 }

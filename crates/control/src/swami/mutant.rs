@@ -25,4 +25,14 @@ pub enum Mutant {
     GrantsToDeaf,
     /// Removes a member whose lease may still be valid.
     WaitsForNobody,
+    /// Removes members although fewer than the least copies remain.
+    IgnoresLeastCopies,
+    /// Keeps a dead tail in its place, where no joiner can copy from it.
+    KeepsDeadTail,
+    /// Removes a member that has lost its data without holding the chain.
+    VacatesWithoutHolding,
+    /// Accepts only the answer to its latest attempt, however long answers take.
+    AsksAnew,
+    /// Keeps slow members in the chain, and admits slow joiners.
+    IgnoresSlowness,
 }

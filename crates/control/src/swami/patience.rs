@@ -1,7 +1,7 @@
 //! Patience: how long a swami waits for a silent node after its lease has expired.
 //!
 //! A lease is short, so that the swami notices a dead node soon. But a busy machine sometimes pauses for just as long, and removing its
-//! node only adds load: the node joins again and copies all data. So every swami, deciding or not, records when each node last renewed its
+//! node only adds load: the node has to join again. So every swami, deciding or not, records when each node last renewed its
 //! lease and how punctual it is ([`Punctuality`]). The deciding swami removes a node only when it has been silent for much longer than at
 //! any recent time, and a swami that takes over already knows which nodes are gone. Safety does not depend on this: a node may be removed
 //! at any time after its lease has expired ([`quorate_protocols::chain::membership`], rule 4).
@@ -21,10 +21,11 @@ use core::time::Duration;
 use quorate_model::time::Punctuality;
 use quorate_model::{Instant, NodeId};
 
-use super::system::{CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX};
+use super::paces::Paces;
+use super::system::{CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, State};
 
 /// The most members whose punctuality is tracked: as many as all chains can have.
-const MEMBER_COUNT_MAX: usize = CHAIN_COUNT_MAX * CHAIN_LENGTH_MAX as usize;
+pub(super) const MEMBER_COUNT_MAX: usize = CHAIN_COUNT_MAX * CHAIN_LENGTH_MAX as usize;
 
 /// How long all timeouts stay raised after the swami removed a member that was only slow.
 const MISTAKE_REMEMBERED_FOR: Duration = Duration::from_secs(300);
@@ -36,9 +37,13 @@ const MISTAKE_FACTOR: u32 = 3;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Patience {
     /// The shortest timeout that the operator allows.
-    pub min: Duration,
+    min: Duration,
+    /// That timeout by the node's own file, which counts while the cluster has no setting.
+    own_min: Duration,
     /// The longest timeout.
     max: Duration,
+    /// What the nodes have measured.
+    pub paces: Paces,
     /// After the removal of a member that was only slow: the shortest timeout, and until when it applies.
     raised_min: Option<(Duration, Instant)>,
     /// The nodes that renewed recently, by chain and node.
@@ -67,7 +72,27 @@ impl Patience {
     /// Timeouts of at most `max`, for a swami that normally takes a step at least every `pause_max`.
     pub fn new(max: Duration, pause_max: Duration) -> Self {
         let (renewals, running_since) = (BTreeMap::new(), Instant::default());
-        Self { min: Duration::ZERO, max, raised_min: None, renewals, pause_max, last_step: None, running_since }
+        Self {
+            min: Duration::ZERO,
+            own_min: Duration::ZERO,
+            max,
+            paces: Paces::default(),
+            raised_min: None,
+            renewals,
+            pause_max,
+            last_step: None,
+            running_since,
+        }
+    }
+
+    /// Sets the shortest timeout of the node's own file.
+    pub fn set_own_min(&mut self, min: Duration) {
+        (self.min, self.own_min) = (min, min);
+    }
+
+    /// Follows the cluster's setting for the shortest timeout, if it has one.
+    pub fn follow(&mut self, state: &State) {
+        self.min = state.settings.failover_min().unwrap_or(self.own_min);
     }
 
     /// Records a step of the swami. Returns whether the swami was paused before it.
@@ -139,6 +164,13 @@ impl Patience {
             .map_or(self.max, |known| known.punctuality.patience().max(least).max(self.min).min(self.max))
     }
 
+    /// The term of a node's lease, where `usual` is that of a near node. The node counts from its request and renews every third of the
+    /// usual term, so a longer round trip needs a longer term. The operator's minimum holds too: the swami waits that long anyway.
+    pub fn term(&self, chain: u32, node: NodeId, usual: Duration) -> Duration {
+        let round_trip = self.paces.round_trip(chain, node).min(self.max);
+        (usual * 2 / 3 + round_trip * 2).max(self.min).min(self.max).max(usual)
+    }
+
     /// How long a joiner may be silent. It is busy copying, and no request waits for it.
     pub fn joiner_timeout(&self) -> Duration {
         self.max
@@ -154,7 +186,7 @@ pub(super) fn removal_timeout(
 ) -> impl Fn(NodeId) -> Duration {
     move |node| match patience {
         Some(patience) if joiner == Some(node) => lease.max(patience.joiner_timeout()),
-        Some(patience) => lease.max(patience.timeout(chain, node)),
+        Some(patience) => patience.term(chain, node, lease).max(patience.timeout(chain, node)),
         None => lease,
     }
 }
@@ -227,7 +259,7 @@ mod tests {
             "each life is known"
         );
         assert_eq!(patience.last_renewal(8, node), None, "it never spoke of this one");
-        patience.min = millis(900);
+        patience.set_own_min(millis(900));
         assert_eq!(patience.timeout(0, node), millis(900), "the operator's minimum holds for a punctual node");
     }
 }

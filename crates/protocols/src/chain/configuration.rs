@@ -6,9 +6,11 @@
 //! | `Admit(node)` | it is the joiner                                   | it is the tail                                       |
 //! | `Leave(node)` | it is the joiner, or a member and not the only one | it is not in the chain                               |
 //! | `Lead(node)`  | it is a member and not the head                    | it is the head, and the others follow in their order |
+//! | `Vacate(node)`| it is a member and not the only one                | it is not in the chain, and the chain is *held*      |
+//! | `Resume`      | always                                             | the chain is not held                                |
 //!
-//! The swami follows further rules that this module cannot check: see [`super::membership`]. A node that left can come back only with an
-//! empty folder.
+//! The tail of a held chain commits nothing. That lets a member that has lost its data leave and join again, while no write is
+//! acknowledged on the few disks that remain. The swami follows further rules that this module cannot check: see [`super::membership`].
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -26,6 +28,21 @@ pub enum Change {
     Leave(NodeId),
     /// The member is the head from now on.
     Lead(NodeId),
+    /// The member, which has lost its data, leaves the chain, and nothing is committed until `Resume`. From feature level 5 on.
+    Vacate(NodeId),
+    /// The tail commits again. From feature level 5 on.
+    Resume,
+}
+
+impl Change {
+    /// The node that this change takes out of the chain.
+    #[must_use]
+    pub fn removed(self) -> Option<NodeId> {
+        match self {
+            Self::Leave(node) | Self::Vacate(node) => Some(node),
+            Self::Join(_) | Self::Admit(_) | Self::Lead(_) | Self::Resume => None,
+        }
+    }
 }
 
 /// Why a change is not allowed. The configuration is unchanged.
@@ -71,6 +88,7 @@ pub struct Configuration {
     prefix_len: u64,
     members: Vec<NodeId>,
     joiner: Option<Joiner>,
+    is_held: bool,
 }
 
 // Short, since traces and diagrams are full of them: the length of the prefix, the members, the joiner.
@@ -79,6 +97,9 @@ impl fmt::Debug for Configuration {
         write!(f, "{}:", self.prefix_len)?;
         for member in &self.members {
             write!(f, " {}", member.0)?;
+        }
+        if self.is_held {
+            write!(f, " held")?;
         }
         self.joiner.map_or(Ok(()), |joiner| write!(f, " +{}", joiner.node.0))
     }
@@ -93,7 +114,7 @@ impl Configuration {
     pub fn new(prefix_len: u64, members: Vec<NodeId>) -> Self {
         assert!(!members.is_empty(), "a chain has at least one member");
         assert!(all_differ(&members), "a node is a member of a chain once");
-        Self { prefix_len, members, joiner: None }
+        Self { prefix_len, members, joiner: None, is_held: false }
     }
 
     /// The configuration of a chain that starts over with only the data of `node`. Its prefix is longer than that of a founding
@@ -133,7 +154,9 @@ impl Configuration {
                 Some(at) => next.members[..=at].rotate_right(1),
                 None => return Err(ChangeError::Absent(node)),
             },
-            (Change::Leave(node), _) => {
+            (Change::Resume, _) => next.is_held = false,
+            (Change::Leave(node) | Change::Vacate(node), _) => {
+                next.is_held |= change == Change::Vacate(node);
                 if !self.is_member(node) {
                     return Err(ChangeError::Absent(node));
                 }
@@ -169,6 +192,13 @@ impl Configuration {
     pub fn joiner(&self) -> Option<NodeId> {
         self.joiner.map(|joiner| joiner.node)
     }
+
+    /// Whether the tail commits nothing, because too few members are left.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.is_held
+    }
+
     /// Whether both configurations have the same join of the same node.
     pub(super) fn has_same_joiner(&self, other: &Self) -> bool {
         self.joiner == other.joiner
@@ -217,17 +247,26 @@ fn all_differ(nodes: &[NodeId]) -> bool {
     nodes.iter().enumerate().all(|(at, node)| !nodes[..at].contains(node))
 }
 
+/// Marks a held configuration. No prefix is this long, and releases that cannot hold a chain never receive the mark.
+const HELD: u64 = u64::MAX;
+
 impl Wire for Configuration {
     fn encode(&self, out: &mut Vec<u8>) {
+        if self.is_held {
+            HELD.encode(out);
+        }
         self.prefix_len.encode(out);
         self.members.encode(out);
         self.joiner.map(|joiner| (joiner.node, joiner.since)).encode(out);
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (prefix_len, members) = (u64::decode(input)?, Vec::<NodeId>::decode(input)?);
+        let first = u64::decode(input)?;
+        let is_held = first == HELD;
+        let prefix_len = if is_held { u64::decode(input)? } else { first };
+        let members = Vec::<NodeId>::decode(input)?;
         let joiner = Option::<(NodeId, u64)>::decode(input)?.map(|(node, since)| Joiner { node, since });
-        let configuration = Self { prefix_len, members, joiner };
+        let configuration = Self { prefix_len, members, joiner, is_held };
         let replicas: Vec<_> = configuration.replicas().collect();
         if configuration.members.is_empty() || !all_differ(&replicas) {
             return Err(DecodeError::Malformed("chain configuration: its members"));
@@ -268,6 +307,21 @@ mod tests {
         let left = led.after(Change::Leave(ONE)).expect("it is a member");
         assert_eq!([TWO, THREE].map(|node| led.keeps_before(node, &left)), [true, true]);
         assert!(!three.keeps_before(TWO, &left), "it missed a change");
+    }
+
+    #[test]
+    fn a_chain_is_held_from_a_vacated_place_until_it_resumes() {
+        let mut chain = two();
+        for (change, is_held) in [
+            (Change::Vacate(TWO), true),
+            (Change::Join(TWO), true),
+            (Change::Admit(TWO), true),
+            (Change::Resume, false),
+        ] {
+            chain = chain.after(change).expect("it can follow");
+            assert_eq!(chain.is_held(), is_held, "{change:?}");
+            assert_eq!(Configuration::from_bytes(chain.to_bytes()).as_ref(), Ok(&chain));
+        }
     }
 
     #[test]

@@ -9,6 +9,14 @@
 //! | node  | Retire    | you are about to be removed: give up your read lease              |
 //! | swami | Retired   | we have no lease, and ignore grants for our earlier requests      |
 //!
+//! From feature level 5 on:
+//!
+//! | to    | message   | meaning                                                           |
+//! |-------|-----------|-------------------------------------------------------------------|
+//! | swami | RenewAt   | `Renew`, with the node's measurements                             |
+//! | tail  | Invite    | the joiner is wanted as a member: let commits wait for it         |
+//! | swami | Empty     | we are listed as a member, but have lost our data                 |
+//!
 //! The chain is correct only if the swami follows four rules.
 //! 1. Configurations are decided one after the other, each from the one directly before ([`Configuration::after`]).
 //! 2. The swami admits a joiner only when the tail of the newest configuration reports `caught_up` for exactly this configuration.
@@ -37,6 +45,22 @@ pub struct Asked {
     pub at: Instant,
 }
 
+/// What a node has measured.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Pace {
+    /// The round trip to the deciding swami.
+    pub round_trip: Duration,
+    /// How long a sync takes at present.
+    pub sync: Duration,
+    /// If syncs have been slow for long: the quickest of them.
+    pub sync_sustained: Option<Duration>,
+}
+
+impl Pace {
+    /// A sync that takes less than this is never called slow.
+    pub const SYNC_QUICK: Duration = Duration::from_millis(20);
+}
+
 /// A message.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Message {
@@ -60,6 +84,29 @@ pub enum Message {
         prefix_len: u64,
         /// Whether the node received a grant recently. A node that never does may be able to send but not to receive.
         is_answered: bool,
+    },
+    /// From a node: `Renew`, with what the node has measured.
+    RenewAt {
+        /// When it asks.
+        asked: Asked,
+        /// As in `Renew`.
+        prefix_len: u64,
+        /// As in `Renew`.
+        is_answered: bool,
+        /// Its measurements.
+        pace: Pace,
+        /// Whether its successor has not answered for long. If the successor is alive, the node wants to be removed.
+        makes_way: bool,
+    },
+    /// To the tail: the joiner is wanted as a member.
+    Invite {
+        /// The length of the prefix under which that holds.
+        prefix_len: u64,
+    },
+    /// From a node that has lost its data.
+    Empty {
+        /// The length of a prefix that lists the node as a member.
+        prefix_len: u64,
     },
     /// The answer: yes.
     Granted {
@@ -88,7 +135,14 @@ impl Wire for Message {
         4 => Granted { asked, term },
         5 => Retire { revision },
         6 => Retired { revision },
+        7 => RenewAt { asked, prefix_len, is_answered, pace, makes_way },
+        8 => Invite { prefix_len },
+        9 => Empty { prefix_len },
     }
+}
+
+impl Wire for Pace {
+    wire_struct!(round_trip, sync, sync_sustained);
 }
 
 impl Wire for Asked {

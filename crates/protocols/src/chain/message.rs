@@ -154,6 +154,22 @@ pub enum PeerMessage<M: Machine> {
         /// The epochs and the configuration.
         stamp: Stamp,
     },
+    /// From a member without a lease: do you still act on this configuration?
+    Confirm {
+        /// Which request of this epoch.
+        nonce: u64,
+        /// The epochs and the configuration.
+        stamp: Stamp,
+    },
+    /// The answer: yes.
+    Confirmed {
+        /// Which request.
+        nonce: u64,
+        /// From the tail: the joiner cannot become a member yet, so its answer is not needed.
+        for_joiner: bool,
+        /// The epochs and the configuration.
+        stamp: Stamp,
+    },
 
     /// To a client of another node: these operations were applied, with these answers.
     Applied(Vec<(OperationId, M::Answer)>),
@@ -256,6 +272,8 @@ impl<M: Machine> PeerMessage<M> {
             | Self::Probe { stamp, .. }
             | Self::Lacks { stamp, .. }
             | Self::Committed { stamp, .. }
+            | Self::Confirm { stamp, .. }
+            | Self::Confirmed { stamp, .. }
             | Self::ReadIndex { stamp, .. }
             | Self::ReadIndexReply { stamp, .. } => Some(stamp.configuration),
             Self::Applied(_) | Self::Refused { .. } | Self::Membership(_) | Self::Relay(_) => None,

@@ -14,14 +14,18 @@
 //! | `resume`       | keeps its committed entries when it joins again                 |
 //! | `retain`       | keeps entries for a node that may return                        |
 //! | `stream`       | sends to a joiner within a window, and repeats only lost things |
-//! | `lease`        | answers reads only while it holds a lease                       |
+//! | `lease`        | asks for leases, under which it answers reads alone             |
+//! | `confirm`      | answers reads without a lease                                   |
+//! | `pace`         | measures its round trips and its disk                           |
 //! | `in_flight`    | answers the operations that were in flight when a node left     |
+//! | `retry`        | repeats unanswered messages                                     |
 //! | `invariants`   | checks its own state after each step                            |
 //! | `salvage`      | starts over alone, when the others are gone for good            |
 
 mod answer;
 mod backpressure;
 mod configure;
+mod confirm;
 mod copy;
 mod fault;
 mod in_flight;
@@ -30,11 +34,13 @@ mod join;
 mod lease;
 mod options;
 mod order;
+mod pace;
 mod pass;
 mod position;
 mod records;
 mod resume;
 mod retain;
+mod retry;
 mod salvage;
 mod status;
 mod stream;
@@ -45,18 +51,20 @@ pub use status::{NodeStatus, Place};
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use quorate_model::{Context, Event, Machine, NodeId, Pid, Process, Service};
 
+use confirm::Unconfirmed;
 use copy::stored_in;
 use in_flight::InFlight;
 use lease::ReadLease;
+use pace::{RoundTrips, Syncs};
 use pass::PART_WEIGHT_MAX;
 use position::Position;
 use records::RecentRecords;
 use resume::Marks;
 use retain::Retention;
+use retry::Retry;
 
 use super::configuration::Configuration;
 use super::link::Stamp;
@@ -108,24 +116,18 @@ pub struct Node<M: Machine> {
     /// The length of the longest configuration prefix that we have heard of.
     heard_len: u64,
     in_flight: InFlight<M::Answer>,
+    /// The length of the prefix under which a swami wants the joiner as a member.
+    invited: u64,
     read_lease: ReadLease,
+    unconfirmed: Unconfirmed<M::Query>,
+    round_trips: RoundTrips,
+    syncs: Syncs,
     recent_records: RecentRecords,
     /// While the disk or the log is full: the last index at the time when the host reported it.
     full_at: Option<u64>,
     /// The operations of the log beyond `applied`.
     unapplied: BTreeSet<OperationId>,
     retry: Retry,
-}
-
-/// When to repeat unanswered messages.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Retry {
-    /// The pause before that.
-    pause: Duration,
-    /// The pause that the alarm is set with, while it is set.
-    set_with: Option<Duration>,
-    /// The commit index when the alarm last rang.
-    committed: u64,
 }
 
 impl<M: Machine> Node<M> {
@@ -163,7 +165,11 @@ impl<M: Machine> Node<M> {
             committed: base,
             heard_len: 0,
             in_flight: InFlight::new(me),
+            invited: 0,
             read_lease: ReadLease::default(),
+            unconfirmed: Unconfirmed::new(),
+            round_trips: RoundTrips::default(),
+            syncs: Syncs::default(),
             recent_records: RecentRecords::default(),
             full_at: None,
             unapplied: BTreeSet::new(),
@@ -237,59 +243,6 @@ impl<M: Machine> Node<M> {
         Pid { service: Service::Client, ..cx.me }
     }
 
-    /// Keeps the alarm set exactly while something is unanswered, so that an idle chain is silent.
-    fn update_alarm(&mut self, cx: &mut Context<'_, Self>) {
-        let wanted = (self.awaits_neighbours() || self.is_behind()).then_some(self.retry.pause);
-        if let Some(pause) = wanted.filter(|_| wanted != self.retry.set_with) {
-            cx.set(Timer::Retry, pause..pause * 2);
-        } else if wanted.is_none() && self.retry.set_with.is_some() {
-            cx.stop(Timer::Retry);
-        }
-        self.retry.set_with = wanted;
-    }
-
-    /// Whether this node waits for an answer from another node of the chain.
-    fn awaits_neighbours(&self) -> bool {
-        let awaits_more = match &self.position {
-            Position::Outside => return false,
-            Position::Joiner(joiner) => joiner.snapshot_in.is_some(),
-            Position::Member(member) => member.reads.open_request().is_some() || self.own_joiner().is_some(),
-        };
-        awaits_more || !self.is_linked() || !self.joined || self.log.last() > self.committed
-    }
-
-    /// Repeats unanswered messages.
-    fn on_retry(&mut self, cx: &mut Context<'_, Self>) {
-        self.retry.set_with = None;
-        if self.is_behind() || self.own_joiner().is_some() {
-            self.tell_swamis(cx);
-        }
-        self.nudge(cx);
-        self.ask_to_identify(cx);
-        self.continue_copy(cx);
-        let greets = self.position.receiver().is_some_and(|receiver| !self.joined || receiver.epoch.is_none());
-        let is_stuck = self.log.last() > self.committed && self.committed == self.retry.committed;
-        if greets {
-            self.send_hello(cx);
-        }
-        if is_stuck && !matches!(self.position, Position::Outside) && (self.is_tail() || !greets) {
-            self.pass_again(cx);
-            self.ask_what_is_durable(cx);
-            // Back off, so that retries do not burden a chain that is stuck, for example behind a full disk.
-            self.retry.pause = (self.retry.pause * 2).min(self.options.retry_after_max);
-        }
-        if self.options.silence_max.is_some()
-            && (greets || is_stuck)
-            && let Some(successor) = self.position.successor_mut()
-        {
-            successor.silent_since.get_or_insert(cx.now);
-        }
-        self.remind_joiner(cx);
-        self.ask_tail_again(cx);
-        self.retry.pause = self.retry.pause.max(self.options.retry_after); // it is shorter after a move
-        self.retry.committed = self.committed;
-    }
-
     /// Handles a message of another node, if it was sent under our configuration or does not depend on one.
     fn on_message(&mut self, from: Pid, message: PeerMessage<M>, cx: &mut Context<'_, Self>) {
         let own_len = self.configuration.prefix_len();
@@ -315,6 +268,10 @@ impl<M: Machine> Node<M> {
         match (&self.position, message) {
             (_, PeerMessage::Membership(message)) => self.on_membership(from, message, cx),
             (Position::Outside, _) => {} // our log may differ from the chain's, so its indexes mean nothing here
+            (_, PeerMessage::Confirm { stamp, nonce }) => self.on_confirm(from, stamp, nonce, cx),
+            (_, PeerMessage::Confirmed { stamp, nonce, for_joiner }) if self.answers_us(stamp) => {
+                self.on_confirmed(from, nonce, for_joiner, cx);
+            }
             (_, PeerMessage::Propose { entry, needs_answer, .. }) => self.on_propose(entry, needs_answer, cx),
             (_, PeerMessage::Nudge { stamp }) => self.on_nudge(stamp, cx),
             (_, PeerMessage::Hello { stamp, last, committed }) => self.on_hello(stamp, last, committed, cx),
@@ -362,6 +319,7 @@ impl<M: Machine> Node<M> {
             LocalMessage::Swamis(swamis) => self.on_swamis(swamis, cx),
             LocalMessage::Level(level) => self.level = self.level.max(level),
             LocalMessage::Checkpoint => self.checkpoint(),
+            LocalMessage::Synced { sent } => self.on_synced(sent, cx),
             LocalMessage::Sweep => self.machine.sweep(),
             LocalMessage::NoSpace => self.on_no_space(),
             LocalMessage::SpaceAgain => self.on_space_again(cx),
@@ -406,6 +364,9 @@ impl<M: Machine> Process for Node<M> {
             Event::Alarm(Timer::Renew) => self.renew_lease(cx),
         }
         self.mark_if_due(cx);
+        if self.watermarks().has_grown_since(before) {
+            self.time_records(cx);
+        }
         self.update_alarm(cx);
         self.assert_invariants(before);
     }

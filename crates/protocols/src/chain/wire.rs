@@ -27,6 +27,8 @@ impl<M: Machine<Command: Wire>> Wire for PeerMessage<M> {
         18 => Identified { stamp, index: decode_count, operation },
         19 => Probe { stamp, sent },
         20 => Lacks { stamp, from },
+        21 => Confirm { stamp, nonce },
+        22 => Confirmed { stamp, nonce, for_joiner },
     }
 }
 
@@ -60,6 +62,8 @@ impl Wire for Change {
         2 => Admit(node),
         3 => Leave(node),
         4 => Lead(node),
+        5 => Vacate(node),
+        6 => Resume,
     }
 }
 

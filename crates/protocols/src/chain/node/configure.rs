@@ -3,12 +3,12 @@
 //! | at | event | does | sends |
 //! |----|-------|------|-------|
 //! | node | Configure | if it is longer: appends it, resets its links, sends `Hello` again | swamis: ActsOn |
-//! | node outside the chain | Configure, by which it is a member | nothing: its disk was lost | |
+//! | node outside the chain | Configure, by which it is a member | nothing: its disk was lost | swamis: Empty |
 //! | node | a message with a longer prefix | nothing | swamis, once: ActsOn, with that prefix |
 //! | node | a message with a shorter prefix, except Propose | nothing | |
 //! | node that is not a member | Order, Read | nothing, unless it accepted it as a member (`in_flight`) | own client: Refused |
 //! | joiner | Forward | appends it | tail, once it is on disk: Holds |
-//! | tail | Holds, from a joiner that has caught up | appends CaughtUp: commits wait for the joiner | swamis: ActsOn |
+//! | tail | Holds, from an invited joiner that has caught up | appends CaughtUp: commits wait for the joiner | swamis: ActsOn |
 //!
 //! A node writes a configuration to disk before it sends anything under it, so a restart never takes it back to a shorter prefix. In the
 //! move it forgets which entries are durable on the members before it, and they report that again under the new prefix.
@@ -61,6 +61,10 @@ impl<M: Machine> Node<M> {
             membership::Message::Configure(configuration) => self.on_configure(configuration, cx),
             membership::Message::Granted { asked, term } => self.on_granted(asked, term, cx),
             membership::Message::Retire { revision } => self.on_retire(from, revision, cx),
+            membership::Message::Invite { prefix_len } => {
+                self.invited = self.invited.max(prefix_len);
+                self.let_joiner_catch_up(cx);
+            }
             _ => {} // for a swami
         }
     }
@@ -70,7 +74,13 @@ impl<M: Machine> Node<M> {
         let is_outside = matches!(self.position, Position::Outside);
         if next.is_member(self.me) && is_outside && !self.breaks(Mutant::TakesLostPlace) {
             // We are listed as a member but have no record of joining, so our disk was lost. We get no lease, so the swami removes us, and
-            // then we join again.
+            // then we join again. A swami that has no copy to spare needs our word that we have nothing.
+            if self.level >= membership::LEVEL {
+                let empty = membership::Message::Empty { prefix_len: next.prefix_len() };
+                for swami in &self.swamis {
+                    cx.send(*swami, PeerMessage::Membership(empty.clone()).into());
+                }
+            }
             return;
         }
         if next.prefix_len() > self.configuration.prefix_len() {
@@ -107,6 +117,7 @@ impl<M: Machine> Node<M> {
     fn move_to_configuration(&mut self, cx: &mut Context<'_, Self>) {
         // All further messages depend on the configuration, and so on all records before it.
         self.recent_records.clear();
+        self.unconfirmed.clear();
         self.retry.pause = self.options.retry_after / AFTER_MOVE;
         // Our log has all entries that the previous tail committed. Other entries are not committed, and may never be.
         self.read_barrier = self.log.last();
@@ -202,12 +213,13 @@ impl<M: Machine> Node<M> {
     /// Checks the joiner's progress. Once it is close, commits wait for it. Once it has all committed entries, the swamis may admit it.
     pub(super) fn let_joiner_catch_up(&mut self, cx: &mut Context<'_, Self>) {
         let waits = self.commits_wait_for_joiner();
+        let is_invited = self.is_joiner_invited();
         let compares_rounds = self.may_resume() && !self.breaks(Mutant::AwaitsFixedLag);
         let Some(joiner) = self.position.newcomer_mut().filter(|joiner| joiner.receiver.epoch.is_some()) else {
             return;
         };
         let progress = &mut joiner.progress;
-        if !waits && progress.has >= progress.catches_up_at {
+        if is_invited && !waits && progress.has >= progress.catches_up_at {
             // A joiner that gets each entry at once still lags by the writes of a round trip and a sync, which may be any number.
             let lag_len = self.committed.saturating_sub(progress.has);
             let is_steady =
@@ -217,7 +229,6 @@ impl<M: Machine> Node<M> {
                 progress.lag_len = compares_rounds.then_some(lag_len);
             } else {
                 cx.append(self, Record::CaughtUp(self.configuration.prefix_len()));
-                self.recent_records.clear_times();
             }
         }
         let has_caught_up = self.has_joiner_caught_up();
@@ -263,11 +274,28 @@ impl<M: Machine> Node<M> {
         self.caught_up == self.configuration.prefix_len()
     }
 
+    /// Whether a swami wants the joiner as a member. A slow joiner is not invited, and only follows.
+    fn is_joiner_invited(&self) -> bool {
+        let reports_pace = self.level >= membership::LEVEL && self.wanted_term().is_some();
+        !reports_pace || self.invited == self.configuration.prefix_len()
+    }
+
+    /// An index beyond which nothing is committed, as far as we, the tail, know one.
+    fn commit_bound(&self) -> Option<u64> {
+        if self.level < membership::LEVEL {
+            return self.knows_commits().then_some(self.committed);
+        }
+        // A joiner may have to replace a dead member, without which we cannot find out what is committed. But earlier tails and our own
+        // earlier epochs committed only what was in our log.
+        let earlier = if self.breaks(Mutant::AdmitsBelowBarrier) { 0 } else { self.read_barrier };
+        (self.joined && self.fault.is_none()).then_some(self.committed.max(earlier))
+    }
+
     /// Whether the joiner has all committed entries, and all further commits under this prefix wait for it.
     fn has_joiner_caught_up(&self) -> bool {
         match self.position.newcomer() {
             Some(joiner) if joiner.receiver.epoch.is_some() => {
-                self.commits_wait_for_joiner() && self.knows_commits() && joiner.progress.has >= self.committed
+                self.commits_wait_for_joiner() && self.commit_bound().is_some_and(|bound| joiner.progress.has >= bound)
             }
             Some(joiner) => joiner.snapshot_out.is_some() && self.breaks(Mutant::AdmitsEarly),
             None => false,

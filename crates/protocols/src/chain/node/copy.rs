@@ -234,7 +234,7 @@ impl<M: Machine> Node<M> {
         let snapshot = joiner.snapshot_in.take_if(|snapshot| snapshot.is_whole() && snapshot.is_durable());
         let Some((index, machine, sessions)) = snapshot.and_then(SnapshotIn::into_parts) else { return };
         // Further messages depend on the copy. A lease does not, and a slow disk should not cost it.
-        self.recent_records.add_barrier(self.options.lease_term.map(|_| cx.now));
+        self.recent_records.clear();
         let state = match machine.stored() {
             None => Some((sessions, machine.snapshot())),
             Some(_) => {

@@ -16,6 +16,13 @@ pub(super) struct Watermarks {
     is_unconfirmed: bool,
 }
 
+impl Watermarks {
+    /// Whether the node has appended entries or a configuration since `before`.
+    pub fn has_grown_since(self, before: Self) -> bool {
+        self.prefix_len > before.prefix_len || self.last > before.last
+    }
+}
+
 impl<M: Machine> Node<M> {
     pub(super) fn watermarks(&self) -> Watermarks {
         let (prefix_len, is_unconfirmed) = (self.configuration.prefix_len(), self.marks.is_unconfirmed);

@@ -17,6 +17,7 @@ impl<M: Machine> Node<M> {
         if let Some(mark) = self.marks.newest {
             self.commit(mark.index, cx); // now, and not later while a lease runs
         }
+        self.time_records(cx);
         self.read_barrier = self.log.last();
         self.take_position();
         self.joined = self.knows_log_alone() || self.breaks(Mutant::OrdersBeforeJoined);

@@ -4,7 +4,7 @@
 //! |----|-------|------|-------|
 //! | node | start, alarm, a new configuration | nothing | each swami: Renew, with a reading of its own clock |
 //! | node | Granted | may read for the term, counted from when it asked | |
-//! | node | a read, and has no lease | drops it: its client asks again | |
+//! | node | a read, and has no lease | asks the other nodes (`confirm`); below feature level 5 it drops the read, and its client asks again | |
 //! | node | Retire | gives up its lease, and all grants that may still be in flight | that swami: Retired |
 //!
 //! A swami stops granting leases to a node that it wants to remove. It removes the node when the node has given up its leases, or when the
@@ -31,7 +31,7 @@ use crate::operation::Read;
 /// How often per term a node renews its lease. Two requests may be lost.
 const RENEWALS_PER_TERM: u32 = 3;
 
-/// For this long after its request, a grant proves that we receive messages. It is longer than any round trip.
+/// For this long after its arrival, a grant proves that we receive messages.
 const ANSWERED_FOR: Duration = Duration::from_secs(1);
 
 /// The leases that the node asked for in this epoch.
@@ -41,9 +41,15 @@ pub(super) struct ReadLease {
     granted: Option<(Instant, Duration)>,
     /// Leases that we asked for up to here are given up.
     given_up: Option<Instant>,
+    /// When the newest grant arrived.
+    answered: Option<Instant>,
 }
 
 impl ReadLease {
+    fn is_answered(&self, now: Instant) -> bool {
+        self.answered.is_some_and(|answered| now - answered < ANSWERED_FOR)
+    }
+
     /// Whether we hold a lease that we have told a swami we gave up.
     pub fn is_held_after_retiring(&self) -> bool {
         self.granted.zip(self.given_up).is_some_and(|((asked, _), given_up)| asked <= given_up)
@@ -51,37 +57,56 @@ impl ReadLease {
 }
 
 impl<M: Machine> Node<M> {
+    /// The term of the leases that we ask for, if we ask for any.
+    pub(super) fn wanted_term(&self) -> Option<Duration> {
+        self.options.lease_term.filter(|term| !term.is_zero())
+    }
+
     /// Requests a lease, and sets the alarm for the next request.
     pub(super) fn renew_lease(&mut self, cx: &mut Context<'_, Self>) {
-        let Some(term) = self.options.lease_term else { return };
-        let is_broken = matches!(self.fault, Some(Fault::LostOwn { .. } | Fault::CannotCopy));
-        // A member that blocks the chain lets its lease run out. The swami then removes it, and it may join again.
-        if (self.is_member() && is_broken) || self.makes_way(cx.now) {
-            return cx.set(Timer::Renew, term..term);
-        }
-        // A node outside the chain asks too, so that the swami knows that it is available. Its disk may have been lost, so it claims no
-        // configuration.
-        let is_outside = matches!(self.position, Position::Outside);
-        let prefix_len = if is_outside { 0 } else { self.configuration.prefix_len() };
-        let asked = Asked { epoch: self.epoch, at: cx.now };
-        let is_answered = self.read_lease.granted.is_some_and(|(asked, _)| cx.now - asked < ANSWERED_FOR);
-        let without = self.recent_records.len_within_patience(cx.now);
+        let Some(term) = self.wanted_term() else { return };
+        self.probe_disk(cx);
+        let Some(request) = self.lease_request(cx.now) else { return cx.set(Timer::Renew, term..term) };
+        // A lease depends on no entry, so a slow disk does not delay the request.
         for swami in &self.swamis {
-            let renew = membership::Message::Renew { asked, prefix_len, is_answered };
-            cx.send_without(without, *swami, PeerMessage::Membership(renew).into());
+            cx.send_without(self.syncs.records_after_epoch(), *swami, PeerMessage::Membership(request.clone()).into());
         }
         cx.set(Timer::Renew, term / RENEWALS_PER_TERM..term / RENEWALS_PER_TERM);
     }
 
-    /// Whether we should let the swami remove us, because the link to our successor is broken and that blocks the chain. The successor is
-    /// alive, or the swami would have removed it.
+    /// What to send to the swamis. A member that blocks the chain asks for no lease: the swami then removes it, and it may join again.
+    fn lease_request(&mut self, now: Instant) -> Option<membership::Message> {
+        let has_level = self.level >= membership::LEVEL;
+        // A node outside the chain asks too, so that the swami knows that it is available. Its disk may have been lost, so it claims no
+        // configuration.
+        let is_outside = matches!(self.position, Position::Outside);
+        let prefix_len = if is_outside { 0 } else { self.configuration.prefix_len() };
+        if self.is_member() && matches!(self.fault, Some(Fault::LostOwn { .. } | Fault::CannotCopy)) {
+            return has_level.then_some(membership::Message::Empty { prefix_len });
+        }
+        if self.syncs.hangs(now) {
+            return None;
+        }
+        let asked = Asked { epoch: self.epoch, at: now };
+        let is_answered = self.read_lease.is_answered(now);
+        match self.makes_way(now) {
+            makes_way if has_level => {
+                Some(membership::Message::RenewAt { asked, prefix_len, is_answered, pace: self.pace(now), makes_way })
+            }
+            true => None,
+            false => Some(membership::Message::Renew { asked, prefix_len, is_answered }),
+        }
+    }
+
+    /// Whether we should let the swami remove us, because the link to our successor is broken and that blocks the chain. A dead successor stays
+    /// where the chain has no copy to spare, so the swami heeds us only while it hears the successor.
     ///
-    /// 1. Silence counts only while we get leases. Without a working swami, a dead successor would not have been removed.
+    /// 1. Silence counts only while a swami answers us. Without a working swami, a dead successor would not have been removed.
     /// 2. The member nearer to the tail makes way first. If the middle one of three members is cut off from both others, only one has to
     ///    go.
     /// 3. A member makes way for a limited time. Then it requests leases again, since some member has to come back.
     fn makes_way(&mut self, now: Instant) -> bool {
-        let (has_lease, silence_max) = (!self.read_lease_left(now).is_zero(), self.options.silence_max);
+        let (is_answered, silence_max) = (self.read_lease.is_answered(now), self.options.silence_max);
         let members_behind = self.configuration.members().iter().rev().take_while(|node| **node != self.me).count();
         let is_stuck = !self.joined || self.log.last() > self.committed;
         let Some(successor) = self.position.successor_mut() else { return false };
@@ -97,7 +122,7 @@ impl<M: Machine> Node<M> {
             }
             return goes_on;
         }
-        if !has_lease {
+        if !is_answered {
             successor.silent_since = Some(now);
             return false;
         }
@@ -123,22 +148,28 @@ impl<M: Machine> Node<M> {
     }
 
     /// A lease that we asked for was granted.
-    pub(super) fn on_granted(&mut self, asked: Asked, term: Duration, cx: &Context<'_, Self>) {
+    pub(super) fn on_granted(&mut self, asked: Asked, term: Duration, cx: &mut Context<'_, Self>) {
         let is_given_up = self.read_lease.given_up.is_some_and(|up_to| asked.at <= up_to);
         if asked.epoch != self.epoch || (is_given_up && !self.breaks(Mutant::TakesRetiredLease)) {
             return; // asked for by an earlier epoch, or before we gave it up
         }
+        self.round_trips.add(cx.now - asked.at, cx.now);
+        self.read_lease.answered = Some(cx.now);
         let asked = if self.breaks(Mutant::CountsFromGrant) { cx.now } else { asked.at };
         // An older grant that arrives late changes nothing.
         if self.read_lease.granted.is_none_or(|(known, _)| known <= asked) {
             self.read_lease.granted = Some((asked, term));
         }
+        if self.unconfirmed.waits() && self.may_read(cx.now) {
+            self.confirm_by_lease(cx);
+        }
     }
 
     /// Gives up all leases, because the swami is about to remove us.
     pub(super) fn on_retire(&mut self, swami: Pid, revision: u64, cx: &mut Context<'_, Self>) {
-        self.read_lease = ReadLease { granted: None, given_up: Some(cx.now) };
-        cx.send(swami, PeerMessage::Membership(membership::Message::Retired { revision }).into());
+        self.read_lease = ReadLease { granted: None, given_up: Some(cx.now), ..self.read_lease };
+        let retired = PeerMessage::Membership(membership::Message::Retired { revision });
+        cx.send_without(self.syncs.records_after_epoch(), swami, retired.into());
     }
 
     /// How much is left of the lease; zero if there is none.
@@ -152,10 +183,12 @@ impl<M: Machine> Node<M> {
         self.is_member() && (has_lease || self.breaks(Mutant::ReadsAfterLease))
     }
 
-    /// Answers a read, if we may. Otherwise its client asks again.
-    pub(super) fn serve(&self, read: Read<M::Query>, cx: &mut Context<'_, Self>) {
+    /// Answers a read: at once under a lease, and else when the other nodes have confirmed that we are a member.
+    pub(super) fn serve(&mut self, read: Read<M::Query>, cx: &mut Context<'_, Self>) {
         if self.may_read(cx.now) {
             self.answer_read(read, cx);
+        } else if self.level >= membership::LEVEL && !self.breaks(Mutant::NeedsLease) {
+            self.confirm(read, cx);
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct NodeOptions {
     /// Approximate bytes of entries or pages that may be on their way to the joiner's disk.
     pub window_weight_max: usize,
     /// The term of a read lease. The node renews it three times per term. With `None` reads need no lease, which suits a chain with fixed
-    /// members.
+    /// members. With zero the node asks for none, and has each read confirmed.
     pub lease_term: Option<Duration>,
     /// How long a member keeps renewing its lease while its successor does not answer. `None` means for ever.
     pub silence_max: Option<Duration>,
@@ -145,4 +145,16 @@ pub enum Mutant {
     CountsFromGrant,
     /// Accepts a lease that it requested before it gave up all leases.
     TakesRetiredLease,
+    /// Answers no read without a lease.
+    NeedsLease,
+    /// Answers a read without a lease once the tail has confirmed the configuration.
+    ConfirmsWithTailAlone,
+    /// Confirms for a joiner that the swami may admit already.
+    ConfirmsWithoutJoiner,
+    /// Takes the answer to an earlier `Confirm` for one to the open request.
+    TakesEarlierConfirmation,
+    /// Commits although the chain is held.
+    CommitsWhileHeld,
+    /// Reports that the joiner has caught up when it has only the entries that the tail knows to be committed.
+    AdmitsBelowBarrier,
 }

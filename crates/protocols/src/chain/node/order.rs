@@ -171,6 +171,6 @@ impl<M: Machine> Node<M> {
     pub(super) fn write(&mut self, first: u64, entries: Batch<M::Command>, cx: &mut Context<'_, Self>) {
         self.mark_beside_entries(cx);
         cx.append(self, Record::Entries { first, entries });
-        self.recent_records.add(first, self.options.lease_term.map(|_| cx.now));
+        self.recent_records.add(first);
     }
 }

@@ -151,6 +151,9 @@ impl<M: Machine> Node<M> {
     /// The last index that is on the disks of all members from the head to us, once our pending records are written. A message that reports
     /// it waits for these records.
     fn durable_up_to(&self) -> u64 {
+        if self.configuration.is_held() && self.is_tail() && !self.breaks(Mutant::CommitsWhileHeld) {
+            return self.committed; // the members are too few to acknowledge anything
+        }
         let last = self.log.last();
         let durable = match self.position.predecessor() {
             Some(predecessor) if !self.breaks(Mutant::CommitsAtTailAlone) => {

@@ -98,7 +98,7 @@ impl<M: Machine> Node<M> {
     /// Appends a record on which no message about the present entries depends, and no renewal of the lease.
     fn append_aside(&mut self, record: Record<M>, cx: &mut Context<'_, Self>) {
         cx.append(self, record);
-        self.recent_records.add(self.log.last() + 1, self.options.lease_term.map(|_| cx.now));
+        self.recent_records.add(self.log.last() + 1);
     }
 
     pub(super) fn replay_mark(&mut self, mark: Mark) {

@@ -1,5 +1,7 @@
 //! The status of a node, for its host and for tests.
 
+use core::time::Duration;
+
 use quorate_model::Machine;
 
 use super::super::configuration::Configuration;
@@ -42,6 +44,10 @@ pub struct NodeStatus {
     pub full_at: Option<u64>,
     /// Whether the head drops all commands until the next commit, because too much was uncommitted.
     pub backpressure: bool,
+    /// The round trip to the deciding swami.
+    pub round_trip: Duration,
+    /// How long its last syncs took.
+    pub sync: Duration,
 }
 
 impl<M: Machine> Node<M> {
@@ -67,6 +73,8 @@ impl<M: Machine> Node<M> {
             committed: self.committed,
             full_at: self.full_at,
             backpressure: matches!(upstream, Some(Upstream::Head { backpressure: true })),
+            round_trip: self.round_trips.shortest(),
+            sync: self.syncs.recent(),
         }
     }
 

@@ -1,0 +1,189 @@
+//! Random instances of a whole cluster, and the faults that they meet.
+
+use std::time::Duration;
+
+use quorate_control::auth;
+use quorate_control::swami::{self, Command, PATIENCE_MAX, Query};
+use quorate_model::time;
+use quorate_model::{LEVEL_MAX, NodeId};
+use quorate_protocols::chain::{NodeOptions, SILENCE_MAX, membership};
+use quorate_protocols::operation::{Local, LocalMessage};
+use quorate_protocols::paxos::log::{Lease, Request};
+
+use super::Lists;
+use super::chain::Wish;
+use super::cluster::{Alter, CHAIN, Shape, cast};
+use super::cluster_claims::keeps_users;
+use super::cluster_part::Part;
+use crate::cast::Cast;
+use crate::simulate::{Bounds, Draw, Drift, Severity};
+
+/// The greatest error of a clock. The fastest clock runs 1.5 times as fast as the slowest.
+const DRIFT_MAX: Drift = Drift(200_000);
+/// The drift that leases allow for: exactly that ratio.
+const DRIFT_PER_MILLION: u32 = 500_000;
+
+/// The greatest wanted length of the chain.
+const LEN_MAX: u32 = 4;
+
+/// The severity of faults in a run.
+#[must_use]
+pub fn severity() -> Severity {
+    Severity {
+        faulty_max: Duration::from_secs(8),
+        lasts_max: Duration::from_millis(1_500),
+        drift_max: DRIFT_MAX,
+        disk_losses_max: 3,
+        ..Severity::default()
+    }
+}
+
+/// Like [`severity`], with clocks that differ no more than the leases of production allow for.
+#[must_use]
+pub fn production_severity() -> Severity {
+    Severity { drift_max: Drift(time::DRIFT_PER_MILLION.cast_signed() * 2 / 5), ..severity() }
+}
+
+/// The limits of simulated runs. A slow sync that began before the faults ended still has to finish.
+#[must_use]
+pub fn bounds() -> Bounds {
+    Bounds { settles_for: Duration::from_secs(20), ..Bounds::default() }
+}
+
+/// A random instance.
+#[must_use]
+pub fn drawn(draw: &mut Draw) -> Shape {
+    let node_count = draw.below(3) as u32 + 3;
+    let system_count = if node_count == 5 && draw.per_mille(300) { 5 } else { 3 };
+    let loses = draw.per_mille(500);
+    let len_min = if loses { 2 } else { 1 };
+    let (first, member_count) = (draw.below(node_count.into()) as u32, drawn_len(len_min, draw).min(node_count));
+    let founders = (first..first + member_count).map(|at| NodeId(at % node_count + 1)).collect();
+    let wanted_len = if draw.per_mille(700) { member_count } else { drawn_len(len_min, draw) };
+    let term = draw.between(&(Duration::from_millis(100)..Duration::from_millis(400)));
+    let options = NodeOptions {
+        batching: draw.per_mille(500),
+        batch_weight_max: *draw.pick(&[16, 1 << 20]),
+        copied_weight_max: *draw.pick(&[0, 2, 1 << 20]),
+        lease_term: Some(term),
+        silence_max: Some(SILENCE_MAX),
+        ..NodeOptions::default()
+    };
+    let stores = draw.per_mille(500);
+    Shape {
+        node_count,
+        system_count,
+        founders,
+        wanted_len,
+        level: if draw.per_mille(800) { LEVEL_MAX } else { membership::LEVEL - 1 },
+        lease: Lease { term, drift_per_million: DRIFT_PER_MILLION },
+        patience_max: if draw.per_mille(700) { PATIENCE_MAX } else { Duration::ZERO },
+        options,
+        people: drawn_askers(node_count, draw),
+        keepers: (0..draw.below(3)).map(|_| drawn_operator(node_count, len_min, draw)).collect(),
+        stores,
+        loses,
+        hosts: (0..node_count).map(|_| drawn_host(stores, draw)).collect(),
+        gossip: Vec::new(),
+        alter: Alter::default(),
+    }
+}
+
+/// A [production](Shape::production) cluster with a client at every node, whose last requests are a write and a read.
+#[must_use]
+pub fn drawn_production(node_count: u32, draw: &mut Draw) -> Shape {
+    let mut items = 1..;
+    let mut append = |key| Wish::Append(key, items.next().expect("there are numbers enough"));
+    let people = (1..=node_count).map(|node| {
+        let keys: Vec<_> = (0..draw.below(5)).map(|_| draw.below(2) as u32).collect();
+        let mut wishes: Vec<_> =
+            keys.into_iter().map(|key| if draw.per_mille(600) { append(key) } else { Wish::Read(key) }).collect();
+        wishes.extend([append(0), Wish::Read(0)]);
+        (node, wishes)
+    });
+    let people = people.collect();
+    let stores = draw.per_mille(500);
+    let hosts = (0..node_count).map(|_| drawn_host(stores, draw)).collect();
+    Shape { people, stores, hosts, ..Shape::production(node_count) }
+}
+
+/// Like [`drawn`], with an operator at every node that moves the chain several times, regardless of the other operators.
+#[must_use]
+pub fn drawn_moving(draw: &mut Draw) -> Shape {
+    let drawn = drawn(draw);
+    let mut to = |_| {
+        let (first, len) = (draw.below(drawn.node_count.into()) as u32, draw.below(2) as u32 + 2);
+        let to = (first..first + len).map(|at| NodeId(at % drawn.node_count + 1)).collect();
+        Request::Command(Command::Move { name: swami::DEFAULT.to_owned(), to })
+    };
+    let keepers = (1..=drawn.node_count).map(|node| (node, (0..3).map(&mut to).collect())).collect();
+    Shape { keepers, ..drawn }
+}
+
+/// A drawn cluster with one more operator at every node, which raises the feature level and then adds users.
+#[must_use]
+pub fn with_users(draw: &mut Draw) -> Cast<Part> {
+    let mut shape = Shape { level: 0, ..drawn(draw) };
+    for node in 1..=shape.node_count {
+        let users = (0..3).map(|at| Command::Auth(Box::new(auth::Change::AddUser(format!("{node}-{at}"), None))));
+        let commands = [Command::Level(auth::LEVEL)].into_iter().chain(users);
+        shape.keepers.push((node, commands.map(Request::Command).collect()));
+    }
+    keeps_users(cast(&shape))
+}
+
+fn drawn_len(len_min: u32, draw: &mut Draw) -> u32 {
+    len_min + draw.below(u64::from(LEN_MAX - len_min) + 1) as u32
+}
+
+fn drawn_askers(node_count: u32, draw: &mut Draw) -> Vec<(u32, Vec<Wish>)> {
+    let mut item = 0;
+    let people = (0..=draw.below(5)).map(|_| {
+        let node = draw.below(node_count.into()) as u32 + 1;
+        let wishes = (0..=draw.below(16)).map(|_| {
+            item += 1;
+            let key = draw.below(2) as u32;
+            if draw.per_mille(600) { Wish::Append(key, item) } else { Wish::Read(key) }
+        });
+        (node, wishes.collect())
+    });
+    people.collect()
+}
+
+fn drawn_operator(node_count: u32, len_min: u32, draw: &mut Draw) -> (u32, Vec<Request<Command, Query>>) {
+    let at = draw.below(node_count.into()) as u32 + 1;
+    let elects = draw.per_mille(300);
+    let requests = (0..=draw.below(5)).map(|_| {
+        if elects && draw.per_mille(500) {
+            return Request::Members(drawn_members(node_count, draw).into());
+        }
+        let node = NodeId(draw.below(node_count.into()) as u32 + 1);
+        Request::Command(match draw.below(13) {
+            0..3 => Command::SetLength { chain: CHAIN, len: drawn_len(len_min, draw) },
+            3..6 => Command::Drain(node),
+            6..9 => Command::Restore(node),
+            9..11 => Command::Lead { chain: CHAIN, node },
+            11 => Command::SetLeastCopies { chain: CHAIN, copies: Some(draw.below(2) as u32 + 2) },
+            _ if len_min > 1 => Command::Drain(node),
+            _ => Command::Remove(node),
+        })
+    });
+    (at, requests.collect())
+}
+
+/// Draws enough members for the `_system` log to survive the loss of a disk.
+fn drawn_members(node_count: u32, draw: &mut Draw) -> Vec<NodeId> {
+    let first = draw.below(node_count.into()) as u32;
+    let len = if node_count == 5 && draw.per_mille(300) { 5 } else { 3 };
+    (first..first + len).map(|at| NodeId(at % node_count + 1)).collect()
+}
+
+/// Draws a host's messages to its member: checkpoints, and sometimes a full disk.
+fn drawn_host(stores: bool, draw: &mut Draw) -> Vec<Local<Lists>> {
+    let checkpoints = if stores { draw.below(5) } else { 0 };
+    let mut tells: Vec<_> = (0..checkpoints).map(|_| LocalMessage::Checkpoint).collect();
+    if draw.per_mille(150) {
+        tells.extend([LocalMessage::NoSpace, LocalMessage::SpaceAgain]);
+    }
+    tells
+}

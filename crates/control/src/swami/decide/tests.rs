@@ -1,0 +1,221 @@
+//! Each row of the table of decisions.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::super::moves::{Move, Stage};
+use super::super::system::Addresses;
+use super::*;
+use quorate_protocols::chain::Configuration;
+use quorate_protocols::chain::membership::LEVEL;
+
+const CHAIN: u32 = 7;
+
+fn nodes(numbers: &[u32]) -> Vec<NodeId> {
+    numbers.iter().copied().map(NodeId).collect()
+}
+
+/// Nodes 1 to 5, all in service except `drained`, and a chain.
+fn state(members: &[u32], joiner: Option<u32>, wanted_len: u32, drained: &[u32]) -> State {
+    let registered = |node: u32| Registered {
+        addresses: Addresses { peer: format!("{node}"), client: format!("{node}") },
+        added: 1,
+        wanted: if drained.contains(&node) { Wanted::Draining } else { Wanted::InService },
+    };
+    let mut configuration = Configuration::new(1, nodes(members));
+    if let Some(joiner) = joiner {
+        configuration = configuration.after(Change::Join(NodeId(joiner))).expect("it is no member");
+    }
+    let chain = Chain { revision: 1, wanted_len, configuration, changes: VecDeque::new() };
+    State {
+        revision: 1,
+        last_node_number: 5,
+        nodes: (1..=5).map(|node| (NodeId(node), registered(node))).collect(),
+        chains: BTreeMap::from([(CHAIN, chain)]),
+        ..State::default()
+    }
+}
+
+fn observed(may_serve: &[u32]) -> Observed {
+    let heard = (1..=5).map(NodeId).collect();
+    let may_serve: BTreeSet<_> = nodes(may_serve).into_iter().collect();
+    Observed { there: may_serve.clone(), may_serve, heard, ..Observed::default() }
+}
+
+/// Like `observed`, but only the nodes in `there` are responsive.
+fn only(there: &[u32], observed: Observed) -> Observed {
+    Observed { there: nodes(there).into_iter().collect(), ..observed }
+}
+
+fn retired(may_serve: &[u32], retired: u32) -> Observed {
+    Observed { retired: Some(NodeId(retired)), ..observed(may_serve) }
+}
+
+fn change(change: fn(NodeId) -> Change, node: u32) -> Option<Decision> {
+    Some(Decision::Change(change(NodeId(node))))
+}
+
+#[test]
+fn each_row_of_the_table_decides_as_it_says() {
+    let retire = |node| Some(Decision::Retire(NodeId(node)));
+    let caught_up = Observed { caught_up: true, ..observed(&[1, 2, 3]) };
+    let suspecting = |nodes: &[u32]| Observed { suspected: observed(nodes).may_serve, ..observed(&[1, 2]) };
+    let hearing = |nodes: &[u32]| Observed { heard: observed(nodes).may_serve, ..observed(&[1, 2]) };
+    let mut removed = state(&[1, 2], None, 2, &[3, 4, 5]);
+    removed.nodes.remove(&NodeId(2));
+    let mut alone = state(&[2], None, 1, &[1, 3, 4, 5]);
+    alone.nodes.remove(&NodeId(2));
+    let moving = |members: &[u32], joiner, to: &[u32]| {
+        let mut state = state(members, joiner, to.len() as u32, &[]);
+        state.moves.insert(CHAIN, Move { to: nodes(to), at: 1, stage: Stage::Joining });
+        state
+    };
+    for (row, state, observed, expected) in [
+        ("11: removed, and nobody instead", removed, observed(&[1, 2]), retire(2)),
+        ("12: removed, and alone", alone, observed(&[2]), None),
+        ("2", state(&[1, 2, 3], None, 3, &[]), observed(&[1, 3]), change(Change::Leave, 2)),
+        ("2: one after the other", state(&[1, 2, 3], None, 3, &[]), observed(&[3]), change(Change::Leave, 1)),
+        ("2: before the joiner", state(&[1, 2], Some(3), 3, &[]), observed(&[2]), change(Change::Leave, 1)),
+        ("1", state(&[1, 2], None, 2, &[]), observed(&[]), None),
+        ("1: nobody is there", state(&[1, 2], None, 2, &[]), only(&[], observed(&[1])), None),
+        ("1: the joiner's is no member's", state(&[1, 2], Some(3), 3, &[]), observed(&[3]), None),
+        ("6: dead", state(&[1, 2], Some(3), 3, &[]), observed(&[1, 2]), change(Change::Leave, 3)),
+        ("6: drained", state(&[1, 2], Some(3), 3, &[3]), observed(&[1, 2, 3]), change(Change::Leave, 3)),
+        ("7", state(&[1, 2], Some(3), 3, &[]), caught_up, change(Change::Admit, 3)),
+        ("8", state(&[1, 2], Some(3), 3, &[]), observed(&[1, 2, 3]), Some(Decision::Invite)),
+        ("9", state(&[1, 2], None, 3, &[]), observed(&[1, 2]), change(Change::Join, 3)),
+        ("9: not the suspected", state(&[1, 2], None, 3, &[]), suspecting(&[3, 4]), change(Change::Join, 5)),
+        ("9: not the drained", state(&[1, 2], None, 3, &[3]), observed(&[1, 2]), change(Change::Join, 4)),
+        ("9: before a drained one goes", state(&[1, 2], None, 2, &[1]), observed(&[1, 2]), change(Change::Join, 3)),
+        ("9: not who is silent", state(&[1, 2], None, 3, &[]), hearing(&[4]), change(Change::Join, 4)),
+        ("not 9: nobody is there", state(&[1, 2], None, 3, &[]), suspecting(&[3, 4, 5]), None),
+        ("10: drained", state(&[1, 2, 3], None, 2, &[1]), retired(&[1, 2, 3], 1), change(Change::Leave, 1)),
+        ("10: too long", state(&[1, 2, 3], None, 2, &[]), retired(&[1, 2, 3], 3), change(Change::Leave, 3)),
+        ("11: drained", state(&[1, 2, 3], None, 2, &[1]), observed(&[1, 2, 3]), retire(1)),
+        ("11: too long", state(&[1, 2, 3], None, 2, &[]), observed(&[1, 2, 3]), retire(3)),
+        ("11: another has retired", state(&[1, 2, 3], None, 2, &[1]), retired(&[1, 2, 3], 2), retire(1)),
+        ("11: two drained, one too many", state(&[1, 2, 3], None, 2, &[1, 2]), observed(&[1, 2, 3]), retire(1)),
+        ("6: moves elsewhere", moving(&[1, 2], Some(3), &[2, 4]), observed(&[1, 2, 3]), change(Change::Leave, 3)),
+        ("9: moves", moving(&[1, 2], None, &[2, 5]), observed(&[1, 2]), change(Change::Join, 5)),
+        ("11: moves, and one has come", moving(&[1, 2, 5], None, &[5, 4]), observed(&[1, 2, 5]), retire(1)),
+        ("12: moves, and who shall come is silent", moving(&[1, 2], None, &[2, 5]), hearing(&[3, 4]), None),
+        ("12: nobody else is there", state(&[1, 2], None, 1, &[]), only(&[2], observed(&[1, 2])), None),
+        ("12: nor now", state(&[1, 2], None, 1, &[]), only(&[2], retired(&[1, 2], 2)), None),
+        ("12: all is well", state(&[1, 2, 3], None, 3, &[]), observed(&[1, 2, 3]), None),
+        ("12: drained, and nobody instead", state(&[1, 2], None, 2, &[1, 3, 4, 5]), observed(&[1, 2]), None),
+    ] {
+        assert_eq!(decide(&state, CHAIN, &observed), expected, "row {row}");
+    }
+}
+
+/// The same state at the feature level that knows least copies.
+fn keeping(state: State) -> State {
+    State { level: LEVEL, ..state }
+}
+
+fn slow(slow: &[u32], observed: Observed) -> Observed {
+    Observed { slow: nodes(slow).into_iter().collect(), ..observed }
+}
+
+fn hearing(heard: &[u32], observed: Observed) -> Observed {
+    Observed { heard: nodes(heard).into_iter().collect(), ..observed }
+}
+
+#[test]
+fn a_chain_with_its_least_copies_replaces_a_dead_member_before_it_removes_it() {
+    let two = |joiner| keeping(state(&[1, 2], joiner, 3, &[]));
+    let held = |members: &[u32], joiner| {
+        let mut state = keeping(state(&[members, &[5]].concat(), joiner, 3, &[]));
+        let configuration = &mut state.chains.get_mut(&CHAIN).expect("it was put there").configuration;
+        *configuration = configuration.after(Change::Vacate(NodeId(5))).expect("it is a member");
+        state
+    };
+    let emptied = |may_serve| Observed { empty: [NodeId(2)].into(), ..observed(may_serve) };
+    let mut all_three = keeping(state(&[1, 2, 3], None, 3, &[]));
+    all_three.least_copies.insert(CHAIN, 3);
+    for (row, state, observed, expected) in [
+        ("2", keeping(state(&[1, 2, 3], None, 3, &[])), observed(&[1, 2]), change(Change::Leave, 3)),
+        ("2: a hot standby", keeping(state(&[1, 2], None, 2, &[])), observed(&[1]), change(Change::Leave, 2)),
+        ("2: the empty one first", keeping(state(&[1, 2, 3], None, 3, &[])), emptied(&[3]), change(Change::Leave, 2)),
+        ("3", two(None), emptied(&[1]), change(Change::Vacate, 2)),
+        ("4: for a spare", two(None), observed(&[1]), change(Change::Lead, 2)),
+        ("4: for the joiner", two(Some(3)), hearing(&[], observed(&[1, 3])), change(Change::Lead, 2)),
+        ("5", held(&[1, 2], None), observed(&[1, 2]), Some(Decision::Change(Change::Resume))),
+        ("8: the head is dead", two(Some(3)), slow(&[3], observed(&[2, 3])), Some(Decision::Invite)),
+        ("8: held", held(&[1], Some(3)), slow(&[3], observed(&[1, 3])), Some(Decision::Invite)),
+        ("9: the head is dead", two(None), observed(&[2]), change(Change::Join, 3)),
+        ("9: all are needed", all_three, observed(&[1, 3]), change(Change::Join, 4)),
+        ("12: writes wait", two(None), hearing(&[], observed(&[1])), None),
+    ] {
+        assert_eq!(decide(&state, CHAIN, &observed), expected, "row {row}");
+    }
+}
+
+#[test]
+fn a_slow_member_leaves_and_follows_until_it_is_quick_or_needed() {
+    let chain = |members, joiner, wanted_len| keeping(state(members, joiner, wanted_len, &[]));
+    let three = |slow_nodes| slow(slow_nodes, hearing(&[], observed(&[1, 2, 3])));
+    for (row, state, observed, expected) in [
+        ("11", chain(&[1, 2, 3], None, 3), three(&[1]), Some(Decision::Retire(NodeId(1)))),
+        ("10", chain(&[1, 2, 3], None, 3), slow(&[1], retired(&[1, 2, 3], 1)), change(Change::Leave, 1)),
+        ("12: no copy to spare", chain(&[1, 2], None, 3), three(&[1]), None),
+        ("9", chain(&[1, 2], None, 3), hearing(&[3], three(&[3])), change(Change::Join, 3)),
+        ("9: a quick one first", chain(&[1, 2], None, 3), hearing(&[3, 4], three(&[3])), change(Change::Join, 4)),
+        ("12: it follows", chain(&[1, 2], Some(3), 3), three(&[3]), None),
+        ("6: a quick spare", chain(&[1, 2], Some(3), 3), hearing(&[4], three(&[3])), change(Change::Leave, 3)),
+        ("6: not needed", chain(&[1, 2], Some(3), 2), three(&[3]), change(Change::Leave, 3)),
+        ("8: recovered", chain(&[1, 2], Some(3), 3), three(&[]), Some(Decision::Invite)),
+    ] {
+        assert_eq!(decide(&state, CHAIN, &observed), expected, "row {row}");
+    }
+}
+
+/// A spare that never left the chain comes first, then the one that left longest ago.
+#[test]
+fn the_spare_that_failed_last_is_the_last_to_be_tried_again() {
+    let mut state = state(&[1, 2], None, 3, &[]);
+    let chain = state.chains.get_mut(&CHAIN).expect("it was put there");
+    chain.changes = [(4, Change::Leave(NodeId(3))), (6, Change::Leave(NodeId(4)))].into();
+    assert_eq!(decide(&state, CHAIN, &observed(&[1, 2])), change(Change::Join, 5));
+    state.nodes.remove(&NodeId(5));
+    assert_eq!(decide(&state, CHAIN, &observed(&[1, 2])), change(Change::Join, 3));
+}
+
+/// Tries every state of a small chain with every observation. Each decision is a valid change, keeps a member that may hold a lease,
+/// admits no joiner without the tail's report, and removes no member that may hold a lease unless it has retired.
+#[test]
+fn every_decision_is_valid_and_safe_for_every_observation() {
+    let subsets = |bits: u32| (1..=4).filter(move |node| bits >> (node - 1) & 1 == 1).collect::<Vec<u32>>();
+    let mut decisions = 0;
+    for members in [&[1][..], &[1, 2], &[2, 1, 3]] {
+        let joiners = (1..=4).filter(|node| !members.contains(node)).map(Some).chain([None]);
+        for joiner in joiners {
+            for bits in 0..1_u32 << 11 {
+                let (drained, may_serve) = (subsets(bits & 15), subsets(bits >> 4 & 15));
+                let (caught_up, wanted_len) = (bits >> 8 & 1 == 1, (bits >> 9 & 3) + 1);
+                let state = keeping(state(members, joiner, wanted_len, &drained));
+                for gone in core::iter::once(None).chain(members.iter().map(|node| Some(NodeId(*node)))) {
+                    let observed = Observed { caught_up, retired: gone, ..observed(&may_serve) };
+                    let decision = decide(&state, CHAIN, &observed);
+                    decisions += 1;
+                    let configuration = &state.chains[&CHAIN].configuration;
+                    let Some(Decision::Change(change)) = decision else { continue };
+                    let next = configuration.after(change).expect("what is decided can follow");
+                    assert!(!next.members().is_empty());
+                    match change {
+                        Change::Admit(_) => assert!(caught_up),
+                        Change::Leave(node) if configuration.is_member(node) => {
+                            assert!(!observed.may_serve.contains(&node) || gone == Some(node));
+                            let stays = next.members().iter().any(|node| observed.may_serve.contains(node));
+                            assert!(stays, "someone who may serve stays");
+                            assert!(next.members().len() >= wanted_len.div_ceil(2) as usize, "the least copies stay");
+                        }
+                        _ => {}
+                    }
+                }
+            }
+        }
+    }
+    assert!(decisions > 50_000);
+}

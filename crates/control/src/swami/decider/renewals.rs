@@ -1,0 +1,129 @@
+//! How a swami answers the nodes of chains: their requests for leases, and their reports.
+
+use core::time::Duration;
+
+use quorate_model::{Context, Instant, NodeId, Pid};
+
+use super::super::Mutant;
+use super::super::patience::removal_timeout;
+use super::{Phase, Swami, send};
+use quorate_protocols::chain::membership::{self, Asked};
+use quorate_protocols::paxos::log::Lease;
+
+/// A request for a lease, of any feature level.
+#[derive(Clone, Copy)]
+struct Renewal {
+    asked: Asked,
+    prefix_len: u64,
+    is_answered: bool,
+    makes_way: bool,
+}
+
+impl Swami {
+    /// Handles a message from a node of a chain.
+    pub(super) fn on_membership(&mut self, from: Pid, message: &membership::Message, cx: &mut Context<'_, Self>) {
+        let (number, node) = (from.shard, from.node);
+        match *message {
+            membership::Message::Renew { asked, prefix_len, is_answered } => {
+                self.on_renew(number, node, Renewal { asked, prefix_len, is_answered, makes_way: false }, cx);
+            }
+            membership::Message::RenewAt { asked, prefix_len, is_answered, pace, makes_way } => {
+                if let Some(patience) = &mut self.patience {
+                    patience.paces.on_pace(number, node, pace, prefix_len > 0, cx.now);
+                }
+                self.on_renew(number, node, Renewal { asked, prefix_len, is_answered, makes_way }, cx);
+            }
+            _ => self.on_report(number, node, message, cx),
+        }
+    }
+
+    fn on_renew(&mut self, number: u32, node: NodeId, renewal: Renewal, cx: &mut Context<'_, Self>) {
+        let Renewal { asked, prefix_len, is_answered, makes_way } = renewal;
+        if makes_way && self.hears_successor(number, node, cx.now) {
+            return; // the link between the two is broken, and the node lets its lease run out
+        }
+        if let Some(patience) = &mut self.patience {
+            patience.on_renew(number, node, asked.epoch, prefix_len > 0, cx.now);
+        }
+        let grants_to_leaving = self.breaks(Mutant::GrantsToLeaving);
+        let claimed_len = if self.breaks(Mutant::GrantsToOld) { u64::MAX } else { prefix_len };
+        let is_patient = self.patience.is_some();
+        let detects_deaf = is_patient && !self.breaks(Mutant::GrantsToDeaf);
+        let term = self.term(number, node, cx.now);
+        let lease_ends = cx.now + Lease { term, ..self.lease }.bound();
+        let Phase::Deciding(deciding) = &mut self.phase else { return }; // the deciding swami gets it too
+        let (Some(chain), Some(monitor)) = (deciding.state.chains.get(&number), deciding.monitors.get_mut(&number))
+        else {
+            return; // a chain that we do not know yet
+        };
+        let is_deaf = detects_deaf && prefix_len > 0 && monitor.is_deaf(node, is_answered);
+        if !monitor.knows_its_position(node, claimed_len) {
+            // A distant node hears of a change a round trip later, and is not silent meanwhile.
+            if is_patient && prefix_len > 0 && !is_deaf && !monitor.is_leaving(node) {
+                monitor.wait_for(node, cx.now);
+            }
+            send(node, number, membership::Message::Configure(chain.configuration.clone()), cx);
+        } else if is_deaf {
+            // An empty lease. If the node receives it, its next renewal says so.
+            send(node, number, membership::Message::Granted { asked, term: Duration::ZERO }, cx);
+        } else if !monitor.is_leaving(node) || grants_to_leaving {
+            assert!(
+                self.mutant.is_some() || lease_ends <= deciding.until,
+                "a swami must not grant a lease that outlives its own lead: the next swami would not wait for it"
+            );
+            monitor.grant(node, (term > self.lease.term).then_some(lease_ends), cx.now);
+            send(node, number, membership::Message::Granted { asked, term }, cx);
+        }
+    }
+
+    /// The longest term that the swami may grant a node now: the lease ends, on any clock, before the lead does.
+    fn term(&self, number: u32, node: NodeId, now: Instant) -> Duration {
+        let usual = self.lease.term;
+        let wanted = self.patience.as_ref().map_or(usual, |patience| patience.term(number, node, usual));
+        match &self.phase {
+            _ if self.breaks(Mutant::GrantsForTooLong) || self.breaks(Mutant::OutlivesItsRight) => wanted,
+            Phase::Deciding(deciding) => Lease { term: wanted, ..self.lease() }.within(deciding.until - now),
+            Phase::Idle | Phase::TakingOver { .. } => Duration::ZERO,
+        }
+    }
+
+    /// Whether this swami decides, and the successor of `node` is alive.
+    fn hears_successor(&self, number: u32, node: NodeId, now: Instant) -> bool {
+        let Phase::Deciding(deciding) = &self.phase else { return false };
+        let successor = deciding.state.chains.get(&number).and_then(|chain| chain.configuration.successor(node));
+        let (Some(successor), Some(monitor)) = (successor, deciding.monitors.get(&number)) else { return false };
+        let timeout = removal_timeout(self.lease().bound(), self.patience.as_ref(), number, None);
+        monitor.may_hold_lease(successor, timeout(successor), now)
+    }
+
+    fn on_report(&mut self, number: u32, node: NodeId, report: &membership::Message, cx: &mut Context<'_, Self>) {
+        let Phase::Deciding(deciding) = &mut self.phase else { return }; // the deciding swami gets it too
+        let (Some(chain), Some(monitor)) = (deciding.state.chains.get(&number), deciding.monitors.get_mut(&number))
+        else {
+            return; // a chain that we do not know yet
+        };
+        let configuration = &chain.configuration;
+        match *report {
+            membership::Message::ActsOn { prefix_len, caught_up, .. } => {
+                monitor.on_acts_on(node, prefix_len, cx.now);
+                if prefix_len < configuration.prefix_len() {
+                    send(node, number, membership::Message::Configure(configuration.clone()), cx);
+                } else if caught_up && prefix_len == configuration.prefix_len() && node == configuration.tail() {
+                    monitor.mark_caught_up(prefix_len);
+                    self.decide_one(number, cx);
+                }
+            }
+            membership::Message::Retired { revision } => {
+                monitor.on_retired(node, revision);
+                self.decide_one(number, cx);
+            }
+            membership::Message::Empty { prefix_len } => {
+                monitor.on_empty(node, prefix_len);
+                if prefix_len < configuration.prefix_len() {
+                    send(node, number, membership::Message::Configure(configuration.clone()), cx);
+                }
+            }
+            _ => {} // meant for a node
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The pace of a node: how far away the swami is, and how long its own disk takes. The node reports both with each request for a lease.
+//!
+//! A process cannot see its disk. But a message leaves only when the records before it are durable, so the node sends `Synced` to itself
+//! behind its records, one at a time, and times that.
+//!
+//! Only liveness depends on these measurements.
+
+use alloc::collections::VecDeque;
+use core::time::Duration;
+
+use quorate_model::{Context, Instant, Machine};
+
+use super::super::membership::{self, Pace};
+use super::super::message::Record;
+use super::Node;
+use crate::operation::LocalMessage;
+
+/// The round trip is the shortest one in the last one to two such windows: a longer one says that a node was busy, not that it is far.
+const ROUND_TRIP_WINDOW: Duration = Duration::from_secs(1);
+
+/// A disk is slow *for long* when slow syncs in a row have taken this long together, and there were two at least.
+const SUSTAINED_FOR: Duration = Duration::from_millis(1_500);
+
+/// A member that has written nothing for this long does not call its disk slow, since it cannot know.
+const SUSTAINED_REMEMBERED_FOR: Duration = Duration::from_secs(5);
+
+/// How often a node with a slow disk that is not a member writes a record, only to see whether the disk has recovered.
+const PROBE_EVERY: Duration = Duration::from_millis(500);
+
+/// A disk hangs when a sync takes this long, and this many times as long as the ones before.
+const HANGS_AFTER: Duration = Duration::from_secs(2);
+const HANGS_FACTOR: u32 = 4;
+
+/// The round trips to the deciding swami.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct RoundTrips {
+    /// The shortest one in the previous window, and in the present one.
+    shortest: [Option<Duration>; 2],
+    window_ends: Instant,
+}
+
+impl RoundTrips {
+    /// Notes a round trip that has just ended.
+    pub fn add(&mut self, took: Duration, now: Instant) {
+        if now >= self.window_ends {
+            self.shortest = [self.shortest[1], None];
+            self.window_ends = now + ROUND_TRIP_WINDOW;
+        }
+        self.shortest[1] = Some(self.shortest[1].map_or(took, |shortest| shortest.min(took)));
+    }
+
+    pub fn shortest(&self) -> Duration {
+        self.shortest.into_iter().flatten().min().unwrap_or_default()
+    }
+}
+
+/// The recent syncs of this epoch.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct Syncs {
+    /// When we sent the `Synced` that has not come back yet.
+    waiting_since: Option<Instant>,
+    /// When we last sent it.
+    sent: Instant,
+    /// Whether we have appended records since then.
+    has_untimed: bool,
+    /// When the last `Synced` came back.
+    ended: Option<Instant>,
+    /// How long the last two took. One of two may have found its records durable already.
+    last_two: [Duration; 2],
+    /// The slow syncs in a row, as many as make up [`SUSTAINED_FOR`].
+    slow: VecDeque<Duration>,
+}
+
+impl Syncs {
+    fn add(&mut self, took: Duration, now: Instant) {
+        self.ended = Some(now);
+        self.last_two = [self.last_two[1], took];
+        if took >= Pace::SYNC_QUICK {
+            self.slow.push_back(took);
+            while self.slow.len() > 2 && self.slow.iter().skip(1).sum::<Duration>() >= SUSTAINED_FOR {
+                self.slow.pop_front();
+            }
+        } else if self.recent() < Pace::SYNC_QUICK {
+            self.slow.clear();
+        }
+    }
+
+    pub fn recent(&self) -> Duration {
+        self.last_two[0].max(self.last_two[1])
+    }
+
+    fn waited(&self, now: Instant) -> Duration {
+        self.waiting_since.map_or(Duration::ZERO, |since| now - since)
+    }
+
+    fn is_idle_for(&self, time: Duration, now: Instant) -> bool {
+        self.waiting_since.is_none() && self.ended.is_some_and(|ended| now - ended >= time)
+    }
+
+    /// The quickest sync of a disk that is slow for long.
+    fn sustained(&self, now: Instant) -> Option<Duration> {
+        let is_long = self.slow.len() >= 2 && self.slow.iter().sum::<Duration>() >= SUSTAINED_FOR;
+        let is_known = !self.is_idle_for(SUSTAINED_REMEMBERED_FOR, now);
+        self.slow.iter().min().copied().filter(|_| is_long && is_known)
+    }
+
+    /// Whether the disk hangs. Its node then asks for no lease, so that the swami removes it.
+    pub fn hangs(&self, now: Instant) -> bool {
+        self.waited(now) >= HANGS_AFTER.max(self.recent() * HANGS_FACTOR)
+    }
+
+    /// How many records a message need not wait for, if it depends only on the record of the epoch.
+    pub fn records_after_epoch(&self) -> usize {
+        if self.ended.is_some() { usize::MAX } else { 0 }
+    }
+}
+
+impl<M: Machine> Node<M> {
+    /// Times the records that this step has appended. Only the swami is interested, so a chain without leases times nothing.
+    pub(super) fn time_records(&mut self, cx: &mut Context<'_, Self>) {
+        if self.wanted_term().is_none() {
+            return;
+        }
+        self.syncs.has_untimed = self.syncs.waiting_since.is_some();
+        if !self.syncs.has_untimed {
+            (self.syncs.waiting_since, self.syncs.sent) = (Some(cx.now), cx.now);
+            cx.send(cx.me, LocalMessage::Synced { sent: cx.now }.into());
+        }
+    }
+
+    /// The records that we had appended at `sent` are on disk.
+    pub(super) fn on_synced(&mut self, sent: Instant, cx: &mut Context<'_, Self>) {
+        if self.syncs.waiting_since.take_if(|since| *since == sent).is_none() {
+            return; // a repeated one, or of an earlier epoch
+        }
+        self.syncs.add(cx.now - sent, cx.now);
+        if self.syncs.has_untimed {
+            self.time_records(cx);
+        }
+    }
+
+    /// Repeats `Synced`, which a host under overload may drop. Writes a record that changes nothing, if the swami may be keeping us out for
+    /// a slow disk and nothing else would show its recovery.
+    pub(super) fn probe_disk(&mut self, cx: &mut Context<'_, Self>) {
+        if let Some(sent) = self.syncs.waiting_since.filter(|_| cx.now - self.syncs.sent >= PROBE_EVERY) {
+            self.syncs.sent = cx.now;
+            cx.send(cx.me, LocalMessage::Synced { sent }.into());
+        }
+        let was_slow = !self.syncs.slow.is_empty() && self.level >= membership::LEVEL;
+        if was_slow && !self.is_member() && self.syncs.is_idle_for(PROBE_EVERY, cx.now) {
+            cx.append(self, Record::Epoch(self.epoch));
+            self.time_records(cx);
+        }
+    }
+
+    /// What this node has measured.
+    pub(super) fn pace(&self, now: Instant) -> Pace {
+        Pace {
+            round_trip: self.round_trips.shortest(),
+            sync: self.syncs.recent().max(self.syncs.waited(now)),
+            sync_sustained: self.syncs.sustained(now),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sustained(millis: &[u64]) -> Option<u128> {
+        let mut syncs = Syncs::default();
+        for took in millis {
+            syncs.add(Duration::from_millis(*took), Instant(0));
+        }
+        syncs.sustained(Instant(0)).map(|sync| sync.as_millis())
+    }
+
+    #[test]
+    fn a_disk_is_slow_for_long_after_several_slow_syncs_and_until_two_are_quick() {
+        assert_eq!(sustained(&[1, 9_000, 0]), None, "one stall");
+        assert_eq!(sustained(&[200; 7]), None);
+        assert_eq!(sustained(&[200; 8]), Some(200));
+        assert_eq!(sustained(&[1_000, 0, 1_000, 0]), Some(1_000), "a sync may cover the records of two messages");
+        assert_eq!(sustained(&[30, 30, 1_000, 1_000]), Some(1_000));
+        assert_eq!(sustained(&[1_000, 1_000, 1, 1]), None);
+    }
+}
