@@ -15,11 +15,16 @@ tests:
       - { series: 'etcd_mvcc_db_total_size_in_bytes{job="quorate", instance="bad"}', values: 90+0x60 }
       - { series: 'etcd_server_quota_backend_bytes{job="quorate", instance="good"}', values: 100+0x60 }
       - { series: 'etcd_server_quota_backend_bytes{job="quorate", instance="bad"}', values: 100+0x60 }
+      - { series: 'quorate_chain_members{job="quorate", instance="good", keyspace="default"}', values: 2+0x60 }
+      - { series: 'quorate_chain_members{job="quorate", instance="bad", keyspace="default"}', values: 1+0x60 }
+      - { series: 'quorate_chain_least_copies{job="quorate", instance="good", keyspace="default"}', values: 2+0x60 }
+      - { series: 'quorate_chain_least_copies{job="quorate", instance="bad", keyspace="default"}', values: 2+0x60 }
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 1h
         exp_samples:
           - { labels: '{alertname="QuorateCertificateExpiresSoon", instance="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateChainBelowLeastCopies", instance="bad"}', value: 1 }
           - { labels: '{alertname="QuorateLoginsFailing", instance="bad"}', value: 1 }
           - { labels: '{alertname="QuorateBackupOverdue", instance="bad"}', value: 1 }
           - { labels: '{alertname="QuorateQuotaNearlyUsed", instance="bad"}', value: 1 }

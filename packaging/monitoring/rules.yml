@@ -20,6 +20,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} considers another node dead. Start that node, or remove it."
+      - alert: QuorateChainShort
+        expr: max by (job, keyspace) (quorate_chain_members_missing{job=~"quorate.*"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The chain of {{ $labels.keyspace }} lacks a member, so the next failure may stop its writes. Run quorate chain show."
+      - alert: QuorateChainBelowLeastCopies
+        expr: quorate_chain_members{job=~"quorate.*"} < quorate_chain_least_copies{job=~"quorate.*"}
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The chain of {{ $labels.keyspace }} is on fewer disks than it must be. Run quorate chain show, and start or add a node."
       - alert: QuorateNotServing
         expr: quorate_chain_trouble{job=~"quorate.*"} == 1 or quorate_keyspace_trouble{job=~"quorate.*"} == 1
         for: 2m
@@ -43,7 +55,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Syncs on {{ $labels.instance }} take more than 0.5 s, and each write waits for them. Drain the node."
+          summary: "Syncs on {{ $labels.instance }} take more than 0.5 s. Writes wait for them where a chain cannot do without it. Replace the disk."
       - alert: QuorateRequestsFailing
         expr: rate(etcd_server_proposals_failed_total{job=~"quorate.*"}[5m]) > 1
         for: 10m

@@ -16,6 +16,7 @@ mod http_versions;
 mod kernel_api;
 mod kernel_bad_input;
 mod kernel_connections;
+mod kernel_copies;
 mod kernel_dev;
 mod kernel_forwarding;
 mod kernel_founding;

@@ -7,9 +7,12 @@
 //! | `POST /v1/nodes/N/restore` | returns the node to service |
 //! | `DELETE /v1/nodes/N` | drains the node, and forgets it when it is in no keyspace; with `?lost=1` the cluster does not wait for data that only this node had |
 //! | `POST /v1/chains/K/length` `{"length": n}` | sets the number of members of the chain |
+//! | `POST /v1/chains/K/copies` `{"least": n}` | sets how many members the chain keeps at least; `null` returns to the default |
 //! | `POST /v1/chains/K/head` `{"node": n}` | makes the member the head of the chain |
 //!
 //! Requests to `/v1/keyspaces` are in `keyspaces`.
+
+use std::time::Duration;
 
 use http::StatusCode;
 use http::request::Parts;
@@ -18,6 +21,7 @@ use quorate_model::NodeId;
 use quorate_protocols::paxos::log::Request as SystemRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 use tonic::body::Body;
 
 use super::error::Refused;
@@ -28,12 +32,24 @@ use quorate_node::registration::{Newcomer, Registrar, RegistrationError};
 /// The longest request, in bytes.
 const BODY_BYTES_MAX: usize = 16 << 10;
 
+/// How long a change waits for a cluster that was just founded or upgraded to reach its feature level.
+const LEVEL_WAIT_MAX: Duration = Duration::from_secs(7);
+
 /// How many members a chain should have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Length {
     /// How many.
     pub length: u32,
+}
+
+/// On how many disks a write to a chain must be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Copies {
+    /// How many at least; `None` for the default.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub least: Option<u32>,
 }
 
 /// Which member should be the head of a chain.
@@ -55,6 +71,18 @@ pub(super) async fn execute(frontend: &Frontend, command: Command) -> Result<Str
         Answer::Done { revision } => Ok(serde_json::json!({ "revision": revision }).to_string()),
         _ => Ok("{}".to_owned()),
     }
+}
+
+/// Waits until the cluster has reached `level`, from which on `feature` holds. Below it, the command must not enter the log: nodes of the
+/// previous release cannot read it.
+pub(super) async fn reach_level(frontend: &Frontend, level: u32, feature: &str) -> Result<(), Refused> {
+    let mut directory = frontend.mounts.directory();
+    let reached = timeout(LEVEL_WAIT_MAX, directory.wait_for(|directory| directory.state.level >= level));
+    if reached.await.is_ok_and(|reached| reached.is_ok()) {
+        return Ok(());
+    }
+    let advice = "upgrade all nodes, and take `feature_level_max` out of their files";
+    Err(Refused(StatusCode::CONFLICT, format!("{feature} from feature level {level} on: {advice}")))
 }
 
 /// Removes a node.
@@ -98,7 +126,9 @@ pub(super) async fn submit(
 fn refused(refusal: &Refusal) -> Refused {
     let status = match refusal {
         Refusal::UnknownNode(_) | Refusal::UnknownChain(_) | Refusal::UnknownKeyspace(_) => StatusCode::NOT_FOUND,
-        Refusal::Address | Refusal::Length | Refusal::Name | Refusal::Places(_) => StatusCode::BAD_REQUEST,
+        Refusal::Address | Refusal::Length | Refusal::Name | Refusal::Places(_) | Refusal::Copies(_) => {
+            StatusCode::BAD_REQUEST
+        }
         _ => StatusCode::CONFLICT,
     };
     Refused(status, refusal.to_string())

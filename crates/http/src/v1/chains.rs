@@ -2,7 +2,7 @@
 
 use quorate_control::swami::Wanted;
 use quorate_model::NodeId;
-use quorate_protocols::chain::{Configuration, Place};
+use quorate_protocols::chain::{Configuration, Place, membership};
 use serde::{Deserialize, Serialize};
 
 use std::collections::BTreeMap;
@@ -52,6 +52,12 @@ pub struct ChainRow {
     pub keyspace: u32,
     /// How many members it should have.
     pub wanted: u32,
+    /// How many members it keeps at least: writes wait rather than go to fewer disks. 0 from earlier releases, which keep one.
+    #[serde(default)]
+    pub least_copies: u32,
+    /// Whether writes wait because a member has lost its data, and too few are left.
+    #[serde(default)]
+    pub held: bool,
     /// How many joins and leaves led to its present members.
     pub prefix_len: u64,
     /// Its members, head first.
@@ -78,7 +84,7 @@ pub struct OwnRow {
     pub acts_on: u64,
     /// Its place: `member`, `joiner` or `none`.
     pub standing: String,
-    /// Whether it knows its place and its neighbours, and may read under a lease.
+    /// Whether it knows its place and its neighbours, and may read: under a lease, or by asking them.
     pub serving: bool,
     /// The time that is left of its lease, in milliseconds.
     pub lease_ms: u64,
@@ -86,6 +92,12 @@ pub struct OwnRow {
     pub last: u64,
     /// The last index that it knows to be committed.
     pub committed: u64,
+    /// The round trip to the node that decides on the members, in milliseconds.
+    #[serde(default)]
+    pub round_trip_ms: u64,
+    /// How long a sync of its disk takes at present, in milliseconds.
+    #[serde(default)]
+    pub sync_ms: u64,
     /// What keeps it from its place, if anything does.
     pub trouble: Option<String>,
 }
@@ -119,11 +131,13 @@ impl ChainList {
         let chains = cluster.state.chains.iter().map(|(keyspace, chain)| ChainRow {
             keyspace: *keyspace,
             wanted: chain.wanted_len,
+            least_copies: cluster.state.least_copies(*keyspace),
+            held: chain.configuration.is_held(),
             prefix_len: chain.configuration.prefix_len(),
             members: members(&chain.configuration),
             joiner: chain.configuration.joiner().map(|node| node.0),
             swami: cluster.swami.map(|node| node.0),
-            own: own(if *keyspace == 0 { Some(&cluster.own) } else { owns.get(keyspace) }),
+            own: own(if *keyspace == 0 { Some(&cluster.own) } else { owns.get(keyspace) }, cluster.state.level),
         });
         Self {
             asked: asked.0,
@@ -148,7 +162,7 @@ pub(super) fn wanted(wanted: Wanted) -> &'static str {
     }
 }
 
-fn own(own: Option<&Own>) -> OwnRow {
+fn own(own: Option<&Own>, level: u32) -> OwnRow {
     let Some(Own { status, read_lease_left, acts_on }) = own else {
         return OwnRow { standing: "none".to_owned(), ..OwnRow::default() }; // the keyspace's loop has not started
     };
@@ -158,7 +172,7 @@ fn own(own: Option<&Own>) -> OwnRow {
         Place::None => "none",
     };
     let is_linked = status.joined && status.linked && status.fault.is_none();
-    let may_read = read_lease_left.is_none_or(|left| !left.is_zero());
+    let may_read = level >= membership::LEVEL || read_lease_left.is_none_or(|left| !left.is_zero());
     OwnRow {
         acts_on: acts_on.prefix_len(),
         standing: standing.to_owned(),
@@ -166,6 +180,8 @@ fn own(own: Option<&Own>) -> OwnRow {
         lease_ms: read_lease_left.map_or(0, |left| left.as_millis() as u64),
         last: status.last,
         committed: status.committed,
+        round_trip_ms: status.round_trip.as_millis() as u64,
+        sync_ms: status.sync.as_millis() as u64,
         trouble: status.fault.map(|trouble| trouble.to_string()),
     }
 }

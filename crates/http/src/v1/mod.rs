@@ -42,11 +42,12 @@ use hyper::body::Incoming;
 use quorate_control::swami::Command;
 use quorate_frontend::auth::Action;
 use quorate_model::NodeId;
+use quorate_protocols::chain::membership;
 use tonic::body::Body;
 
 use super::pages::{JSON, response};
 use super::service::Services;
-pub use admin::{Head, Length};
+pub use admin::{Copies, Head, Length};
 pub use chains::{ChainList, ChainRow, MemberRow, OwnRow, PATH as CHAINS_PATH, RegisteredRow};
 pub(super) use error::Refused;
 use fence::FENCE;
@@ -101,6 +102,7 @@ routes! {
     RotateCa: POST "/v1/ca/rotate";
     ListChains: GET "/v1/chains";
     Lengthen: POST "/v1/chains/{keyspace}/length";
+    SetCopies: POST "/v1/chains/{keyspace}/copies";
     Lead: POST "/v1/chains/{keyspace}/head";
     ListKeyspaces: GET "/v1/keyspaces";
     Create: POST "/v1/keyspaces";
@@ -216,6 +218,11 @@ async fn answer(
         Route::Lengthen => {
             let Length { length: len } = admin::read(body).await?;
             admin::execute(frontend, Command::SetLength { chain: number()?, len }).await?
+        }
+        Route::SetCopies => {
+            let Copies { least: copies } = admin::read(body).await?;
+            admin::reach_level(frontend, membership::LEVEL, "a chain has least copies").await?;
+            admin::execute(frontend, Command::SetLeastCopies { chain: number()?, copies }).await?
         }
         Route::Lead => {
             let Head { node } = admin::read(body).await?;

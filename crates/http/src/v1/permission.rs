@@ -63,7 +63,7 @@ pub(super) async fn check(
         Route::AddTicket => Action::Administer("make a ticket"),
         Route::RotateCa => Action::Administer("rotate the CA"),
         Route::Drain | Route::Restore | Route::Remove => Action::On(Verb::Change, Resource::Node, &node),
-        Route::Lengthen | Route::Lead => Action::On(Verb::Change, Resource::Keyspace, &keyspace),
+        Route::Lengthen | Route::SetCopies | Route::Lead => Action::On(Verb::Change, Resource::Keyspace, &keyspace),
         Route::SetSetting | Route::UnsetSetting => Action::Administer("change settings"), // nobody lifts their own quota
         Route::ListKeyspaces | Route::ShowSettings => Action::List(Resource::Keyspace),
         Route::ShowKeyspace => Action::On(Verb::See, Resource::Keyspace, called(parameter)),

@@ -27,8 +27,6 @@ pub const PATH: &str = "/v1/settings";
 
 /// How long a read waits for a majority. Then the node answers with what it knows.
 const NEWEST_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How long a change waits for a cluster that was just founded or upgraded to reach the feature level.
-const LEVEL_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// The new value of a setting.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -67,15 +65,6 @@ fn key(name: &str, head: &Parts) -> Result<Key, Refused> {
 }
 
 async fn change(frontend: &Frontend, change: Change) -> Result<String, Refused> {
-    // Below the level, the command must not enter the log: nodes of the previous release cannot read it.
-    let mut directory = frontend.mounts.directory();
-    let reached = timeout(LEVEL_WAIT_MAX, directory.wait_for(|directory| directory.state.level >= LEVEL));
-    if !reached.await.is_ok_and(|reached| reached.is_ok()) {
-        let why = format!(
-            "the cluster holds settings from feature level {LEVEL} on: upgrade all nodes, and take `feature_level_max` out of their files. \
-             Until then, change the files"
-        );
-        return Err(Refused(http::StatusCode::CONFLICT, why));
-    }
+    admin::reach_level(frontend, LEVEL, "the cluster holds settings, instead of the nodes' files,").await?;
     admin::execute(frontend, Command::Settings(change)).await
 }

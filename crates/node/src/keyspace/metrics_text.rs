@@ -5,10 +5,12 @@
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use quorate_control::swami::DEFAULT;
 use quorate_model::Machine;
 use quorate_runtime::metrics::HistogramSnapshot;
 use quorate_runtime::wal::Wal;
 
+use super::Directory;
 use super::log_adapter::Member;
 
 /// The text. Clones share it.
@@ -60,6 +62,33 @@ impl MetricsText {
             put(&mut page, format_args!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n"));
         }
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = page;
+    }
+}
+
+impl Directory {
+    /// Appends to `page` how long each chain is, and how long it should be.
+    pub fn put_metrics(&self, page: &mut String) {
+        let state = &self.state;
+        let counts = state.chains.iter().map(|(number, chain)| {
+            let name = state.keyspaces.get(number).map_or(DEFAULT, |keyspace| keyspace.name.as_str());
+            let members = chain.configuration.members().len() as u32;
+            (name, [members, chain.wanted_len.saturating_sub(members), state.least_copies(*number)])
+        });
+        let counts: Vec<_> = counts.collect();
+        let families = [
+            ("quorate_chain_members", "How many members a chain has. Each has every acknowledged write."),
+            ("quorate_chain_members_missing", "How many members a chain lacks for its wanted length."),
+            (
+                "quorate_chain_least_copies",
+                "How many members a chain keeps at least. Writes wait rather than go below it.",
+            ),
+        ];
+        for (at, (family, help)) in families.into_iter().enumerate() {
+            put(page, format_args!("# HELP {family} {help}\n# TYPE {family} gauge\n"));
+            for (name, counts) in &counts {
+                put(page, format_args!("{family}{{keyspace=\"{name}\"}} {}\n", counts[at]));
+            }
+        }
     }
 }
 

@@ -167,6 +167,8 @@ async fn serve(config: Config, args: &ServeArgs) -> anyhow::Result<()> {
     let loop_metrics = node.metrics();
     metrics.also(move |out| loop_metrics.read(out));
     metrics.also(node.store_metrics());
+    let directory = node.directory();
+    metrics.also(move |out| directory.borrow().put_metrics(out));
     let net = node.net_metrics();
     metrics.also(move |metrics| put_net_metrics(&net, metrics));
     let known = membership.clone();

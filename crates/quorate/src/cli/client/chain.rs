@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::Context;
 use http::Method;
 use quorate_model::NodeId;
+use quorate_protocols::chain::membership::Pace;
 use serde::Serialize;
 
 use super::{Target, emit};
 use crate::cli::endpoints::Endpoints;
 use crate::cli::{Output, place, say};
-use quorate_http::v1::{CHAINS_PATH, ChainList, ChainRow, Head, KEYSPACES_PATH, KeyspaceList, Length, OwnRow};
+use quorate_http::v1::{CHAINS_PATH, ChainList, ChainRow, Copies, Head, KEYSPACES_PATH, KeyspaceList, Length, OwnRow};
 
 /// Looks at chains, and changes how long they are.
 #[derive(clap::Subcommand, Debug)]
@@ -22,7 +23,8 @@ pub enum ChainCommand {
   quorate chain show --output json | jq '.chains[0].members'
 
 `prefix` counts the joins and leaves that led to the members; each member moves to a longer one at its own pace. `lag` is
-how many entries a member has not committed that another has. A member serves while its lease lives.")]
+how many entries a member has not committed that another has. A member without a `lease` asks the others before it
+answers a read. `distance` is the round trip to the node that decides on members, and `sync` the time that its disk takes.")]
     Show,
     /// Set the number of members of a chain. Nodes join one at a time, or leave, while writes go on.
     #[command(after_help = "Examples:
@@ -31,6 +33,22 @@ how many entries a member has not committed that another has. A member serves wh
     Resize {
         /// How many members.
         length: u32,
+        /// The name of the chain's keyspace, or its number; 0 is the default one.
+        #[arg(long, default_value = "0")]
+        keyspace: String,
+    },
+    /// Set on how many disks a write must be. The chain keeps that many members, and writes wait rather than go to fewer.
+    #[command(after_help = "Examples:
+  quorate chain copies 3                       # no write is acknowledged on fewer than three disks
+  quorate chain copies 1 --keyspace cache      # a single member goes on alone
+  quorate chain copies --default               # half of the wanted members, rounded up: 2 of 3, 3 of 5, 1 of 2")]
+    Copies {
+        /// How many at least.
+        #[arg(required_unless_present = "default", conflicts_with = "default")]
+        least: Option<u32>,
+        /// Return to the default: half of the wanted members, rounded up.
+        #[arg(long)]
+        default: bool,
         /// The name of the chain's keyspace, or its number; 0 is the default one.
         #[arg(long, default_value = "0")]
         keyspace: String,
@@ -55,6 +73,8 @@ how many entries a member has not committed that another has. A member serves wh
 struct ChainReport {
     keyspace: u32,
     wanted: u32,
+    least_copies: u32,
+    held: bool,
     prefix_len: u64,
     swami: Option<u32>,
     members: Vec<Member>,
@@ -81,30 +101,39 @@ pub async fn chain(target: &Target, command: ChainCommand) -> anyhow::Result<()>
     match command {
         ChainCommand::Show => show(target).await,
         ChainCommand::Resize { length, keyspace } => {
-            let number = number_of(target, &keyspace).await?;
-            let path = format!("{CHAINS_PATH}/{number}/length");
-            let done: serde_json::Value = target.http(Method::POST, &path, Some(&Length { length })).await?;
-            match target.output {
-                Output::Json => emit(&[done.to_string().into()]),
-                Output::Text => {
-                    say!(
-                        "the chain of keyspace {keyspace} shall have {length} members; `quorate chain show` shows how far it is"
-                    );
-                    Ok(())
-                }
-            }
+            let done = format!(
+                "the chain of keyspace {keyspace} shall have {length} members; `quorate chain show` shows how far it is"
+            );
+            change(target, &keyspace, "length", &Length { length }, &done).await
+        }
+        ChainCommand::Copies { least, keyspace, .. } => {
+            let count = least.map_or_else(|| "half".to_owned(), |least| least.to_string());
+            let done = format!("the chain of keyspace {keyspace} keeps at least {count} of its members");
+            change(target, &keyspace, "copies", &Copies { least }, &done).await
         }
         ChainCommand::Lead { node, keyspace } => {
-            let number = number_of(target, &keyspace).await?;
-            let path = format!("{CHAINS_PATH}/{number}/head");
-            let done: serde_json::Value = target.http(Method::POST, &path, Some(&Head { node: node.0 })).await?;
-            match target.output {
-                Output::Json => emit(&[done.to_string().into()]),
-                Output::Text => {
-                    say!("node {} is the head of the chain of keyspace {keyspace}", node.0);
-                    Ok(())
-                }
-            }
+            let done = format!("node {} is the head of the chain of keyspace {keyspace}", node.0);
+            change(target, &keyspace, "head", &Head { node: node.0 }, &done).await
+        }
+    }
+}
+
+/// Sets one `property` of the chain of `keyspace`, and says that it is `done`.
+async fn change(
+    target: &Target,
+    keyspace: &str,
+    property: &str,
+    body: &impl Serialize,
+    done: &str,
+) -> anyhow::Result<()> {
+    let number = number_of(target, keyspace).await?;
+    let path = format!("{CHAINS_PATH}/{number}/{property}");
+    let answer: serde_json::Value = target.http(Method::POST, &path, Some(body)).await?;
+    match target.output {
+        Output::Json => emit(&[answer.to_string().into()]),
+        Output::Text => {
+            say!("{done}");
+            Ok(())
         }
     }
 }
@@ -185,18 +214,23 @@ fn report(list: &ChainList, row: &ChainRow, own_lists: &BTreeMap<u32, ChainList>
     for member in &mut members {
         member.lag = member.own.as_ref().map(|own| committed - own.committed);
     }
-    ChainReport { keyspace: row.keyspace, wanted: row.wanted, prefix_len: row.prefix_len, swami: row.swami, members }
+    let ChainRow { keyspace, wanted, least_copies, held, prefix_len, swami, .. } = *row;
+    ChainReport { keyspace, wanted, least_copies: least_copies.max(1), held, prefix_len, swami, members }
 }
 
 fn print(chain: &ChainReport) -> anyhow::Result<()> {
     let swami = chain.swami.map_or_else(|| "nobody".to_owned(), |node| format!("node {node}"));
     let count = chain.members.iter().filter(|member| member.place != "joiner").count();
     say!(
-        "chain of keyspace {}: {count} of {} members, prefix {}; {swami} decides on members",
+        "chain of keyspace {}: {count} of {} members, prefix {}; {swami} decides on members; least copies: {}",
         chain.keyspace,
         chain.wanted,
-        chain.prefix_len
+        chain.prefix_len,
+        chain.least_copies
     );
+    if let Some(warning) = shortage(chain) {
+        say!("{warning}");
+    }
     let lacking = (chain.wanted as usize).saturating_sub(chain.members.len());
     if lacking > 0 {
         say!(
@@ -204,14 +238,16 @@ fn print(chain: &ChainReport) -> anyhow::Result<()> {
         );
     }
     say!(
-        "{:>4} {:<7} {:<22} {:>6} {:>10} {:>6} {:>9} serving",
+        "{:>4} {:<7} {:<22} {:>6} {:>10} {:>6} {:>9} {:>9} {:>9} serving",
         "node",
         "place",
         "clients",
         "prefix",
         "committed",
         "lag",
-        "lease"
+        "lease",
+        "distance",
+        "sync"
     );
     for member in &chain.members {
         let head = format!("{:>4} {:<7} {:<22}", member.node, member.place, member.client);
@@ -221,7 +257,15 @@ fn print(chain: &ChainReport) -> anyhow::Result<()> {
         };
         let serving = if own.serving { "yes" } else { "no" };
         let lag = member.lag.unwrap_or(0);
-        say!("{head} {:>6} {:>10} {lag:>6} {:>6} ms {serving}", own.acts_on, own.committed, own.lease_ms);
+        let OwnRow { acts_on, committed, lease_ms, round_trip_ms, sync_ms, .. } = own;
+        say!(
+            "{head} {acts_on:>6} {committed:>10} {lag:>6} {lease_ms:>6} ms {round_trip_ms:>6} ms {sync_ms:>6} ms {serving}"
+        );
+        if member.place == "joiner" && Duration::from_millis(*sync_ms) >= Pace::SYNC_QUICK {
+            say!(
+                "     while its disk is far slower than those of the members, it only follows them, and no write waits for it"
+            );
+        }
         if let Some(trouble) = &own.trouble {
             say!("     {trouble}");
         }
@@ -233,6 +277,28 @@ fn print(chain: &ChainReport) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// What it means for writes if the chain has fewer members than it wants, or fewer that answer than it needs.
+fn shortage(chain: &ChainReport) -> Option<&'static str> {
+    let members = || chain.members.iter().filter(|member| member.place != "joiner");
+    let (count, answering) = (members().count() as u32, members().filter(|member| member.own.is_some()).count() as u32);
+    if chain.held {
+        Some("The chain is short, and writes wait: a member has lost its data. They go on when it has joined again")
+    } else if answering < count && answering < chain.least_copies {
+        Some(
+            "The chain is short, and writes wait: too few members answer. Start them, add a node with `quorate node join`, or accept \
+             fewer disks with `quorate chain copies`",
+        )
+    } else if count < chain.least_copies {
+        Some("The chain is short: it still grows, and writes are on fewer disks than its least copies")
+    } else if count == chain.least_copies && count < chain.wanted {
+        Some(
+            "The chain is short, and has no copy to spare: if another member fails, writes wait until it is back or replaced",
+        )
+    } else {
+        None
+    }
 }
 
 /// Parses the number of a node.

@@ -1,0 +1,78 @@
+//! A chain acknowledges no write on fewer disks than its least copies.
+
+use quorate_model::LEVEL_MAX;
+use rustix::process::Signal;
+
+use crate::cluster::{Cluster, Node, quorate, run, until};
+use crate::kernel_members::{chain, members};
+
+/// A complete chain of three nodes that keeps two copies.
+async fn three(name: &str) -> Cluster {
+    let cluster = Cluster::started(name, 3, "").await;
+    for node in &cluster.nodes {
+        members(node, &[1, 2, 3]);
+        until("the level is reached", || (node.counter("quorate_feature_level") == u64::from(LEVEL_MAX)).then_some(()));
+    }
+    cluster
+}
+
+/// The sets of members that the chain has at each look, until it has these.
+fn members_until(node: &Node, wanted: &[u32]) -> Vec<Vec<u32>> {
+    let mut seen = Vec::new();
+    until(&format!("the members are {wanted:?}"), || {
+        let now: Vec<_> = chain(node)?.members.iter().map(|member| member.node).collect();
+        let is_reached = now == wanted;
+        seen.push(now);
+        is_reached.then_some(())
+    });
+    seen
+}
+
+#[tokio::test]
+async fn a_dead_tail_is_replaced_before_it_leaves_and_then_any_disk_may_be_lost() {
+    let mut cluster = three("replaced").await;
+    cluster.nodes[2].kill();
+    members(&cluster.nodes[0], &[1, 2]);
+    cluster.nodes[0].put("on two", "1").await.expect("two disks are enough");
+    let shown = quorate(&cluster.nodes[0], &["chain", "show"]);
+    assert!(shown.contains("2 of 3 members") && shown.contains("no copy to spare"), "{shown}");
+    until("a metric says that the chain is short", || {
+        (cluster.nodes[0].counter("quorate_chain_members_missing{keyspace=\"default\"}") == 1).then_some(())
+    });
+
+    cluster.nodes[1].signal(Signal::STOP);
+    cluster.nodes[2].start();
+    let seen = members_until(&cluster.nodes[0], &[1, 3]);
+    assert!(seen.iter().all(|members| members.len() >= 2), "{seen:?}");
+    cluster.nodes[0].put("precious", "1").await.expect("nodes 1 and 3 have it");
+
+    cluster.nodes[0].kill();
+    std::fs::remove_dir_all(&cluster.nodes[0].settings.data).expect("it has a folder");
+    cluster.nodes[1].signal(Signal::CONT);
+    members(&cluster.nodes[1], &[3, 2]);
+    assert_eq!(cluster.nodes[1].keys().await, ["on two", "precious"]);
+}
+
+#[tokio::test]
+async fn writes_wait_for_the_chosen_copies_and_a_member_without_data_joins_again() {
+    let mut cluster = three("chosen").await;
+    let (succeeds, said) = run(&cluster.nodes[0], &["chain", "copies", "4"]);
+    assert!(!succeeds && said.contains("1 to 3 least copies"), "{said}");
+    quorate(&cluster.nodes[0], &["chain", "copies", "3"]);
+    cluster.nodes[0].put("on three", "1").await.expect("a put");
+
+    cluster.nodes[2].kill();
+    let (is_acknowledged, said) = run(&cluster.nodes[0], &["put", "on two", "1", "--timeout", "2s"]);
+    assert!(!is_acknowledged && !said.contains("unexpected argument"), "{said}");
+    assert_eq!(chain(&cluster.nodes[0]).map(|chain| (chain.members.len(), chain.least_copies)), Some((3, 3)));
+
+    std::fs::remove_dir_all(&cluster.nodes[2].settings.data).expect("it has a folder");
+    cluster.nodes[2].start();
+    members(&cluster.nodes[2], &[1, 2, 3]);
+    until("the chain resumes", || chain(&cluster.nodes[2]).filter(|chain| !chain.held));
+    assert!(cluster.nodes[2].keys().await.contains(&"on three".to_owned()));
+
+    quorate(&cluster.nodes[0], &["chain", "copies", "--default"]);
+    cluster.nodes[2].kill();
+    cluster.nodes[0].put("on two again", "1").await.expect("two disks are enough by default");
+}
