@@ -206,6 +206,20 @@ fn a_leader_with_a_slow_disk_hands_over_once() {
 }
 
 #[test]
+fn a_slow_leader_hands_over_although_a_follower_was_slow_before() {
+    let sites = [NEAR; 3];
+    let slow = |node, from, lasts| (from, Fault::SlowDisk { node, factor: 1_000, lasts });
+    let moves = |seed: &u64| {
+        let shape = Shape::new(3, vec![(1, (0..40).map(|item| Wish::Append(0, item)).collect())]).paced();
+        let faults = vec![slow(2, SECOND / 8, SECOND * 5), slow(0, STEADY_AT, ENDS_AT)];
+        let asks_at = [every(SECOND / 4, Duration::ZERO, 20), vec![STEADY_AT; 20]].concat();
+        watched(paxos_log::cast(&shape), &sites, faults, vec![asks_at], *seed).0.leaders().len() == 2
+    };
+    // A sync takes a second only on average, so six seconds are not always enough.
+    assert!((0..9).filter(moves).count() >= 5);
+}
+
+#[test]
 fn a_slow_follower_neither_moves_the_lead_nor_slows_the_others() {
     let (lead, simulation) = slowed(&[2], |member| member, 0);
     assert_eq!(lead.leaders(), [1]);

@@ -63,6 +63,8 @@ pub(super) struct Pace {
 pub(super) struct Follower {
     /// From ordering a slot until the node holds it.
     votes: Latency,
+    /// The longer of the two newest samples of `votes`.
+    newest_votes: Duration,
     /// The slot that is being timed, and since when.
     timed: Option<(u64, Instant)>,
     /// When it last answered a round, even an old one.
@@ -89,10 +91,10 @@ pub(super) struct Candidate {
 }
 
 impl Follower {
-    /// How long its votes take, by the worst of all that we know.
+    /// How long its votes take now. Older samples do not count: under a slow leader, it would take long to push them out.
     pub fn vote_time(&self, now: Instant) -> Duration {
         let waited = self.timed.map_or(Duration::ZERO, |(_, since)| now - since);
-        self.votes.usual().max(self.votes.last()).max(waited)
+        self.newest_votes.max(waited)
     }
 }
 
@@ -118,6 +120,7 @@ impl<M: Machine> Node<M> {
             for (node, peer) in &leading.peers {
                 let follower = pace.followers.entry(*node).or_default();
                 if let Some((_, since)) = follower.timed.take_if(|(slot, _)| *slot <= peer.held) {
+                    follower.newest_votes = follower.votes.last().max(cx.now - since);
                     follower.votes.note(cx.now - since);
                 }
                 if peer.held < leading.last {
