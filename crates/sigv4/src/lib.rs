@@ -3,8 +3,10 @@
 //! A client calls [`Authorization::sign`]. A server calls [`Authorization::parse`], finds the secret of the access key, and calls
 //! [`Authorization::verify`]. The server itself must check that [`signed_at`] is recent, and must hash the body that it received.
 //!
-//! Signatures in the query (presigned addresses) and signed chunks are not supported. Paths are not normalized, since `a//b` and
-//! `a/b` are different keys.
+//! Signatures in the query (presigned addresses) and signed chunks are not supported.
+//!
+//! For every service but S3, AWS's SDKs sign the path without empty segments, `.` and `..`, and send it as it is. curl, and the SDK for Go,
+//! sign it as it is. A server accepts both, so a signature for `a/b` is also one for `a//b`, although these are different keys.
 
 use std::fmt;
 
@@ -63,8 +65,8 @@ impl Authorization {
         let day = request.header(DATE_HEADER)?.get(..8)?.to_owned();
         let (access_key_id, region, service) = (access_key_id.to_owned(), region.to_owned(), service.to_owned());
         let mut signed = Self { access_key_id, region, service, signed_headers, day, signature: Vec::new() };
-        signed.signature =
-            hmac::sign(&signed.key(secret), signed.string_to_sign(request)?.as_bytes()).as_ref().to_vec();
+        let text = signed.string_to_sign(request, &signed.canonical_path(request.uri.path()))?;
+        signed.signature = hmac::sign(&signed.key(secret), text.as_bytes()).as_ref().to_vec();
         Some(signed)
     }
 
@@ -96,7 +98,15 @@ impl Authorization {
     #[must_use]
     pub fn verify(&self, request: &Request<'_>, secret: &str) -> bool {
         let fits = |text: String| hmac::verify(&self.key(secret), text.as_bytes(), &self.signature).is_ok();
-        self.string_to_sign(request).is_some_and(fits)
+        let path = request.uri.path();
+        let literal = (self.service != "s3").then(|| encode_path(path));
+        let mut paths = std::iter::once(self.canonical_path(path)).chain(literal);
+        paths.any(|path| self.string_to_sign(request, &path).is_some_and(fits))
+    }
+
+    /// Every service but S3 normalizes the encoded path, and encodes it once more.
+    fn canonical_path(&self, path: &str) -> String {
+        if self.service == "s3" { path.to_owned() } else { encode_path(&normalized(path)) }
     }
 
     fn scope(&self) -> [&str; 4] {
@@ -109,10 +119,8 @@ impl Authorization {
         self.scope().iter().fold(first, |last, part| key(hmac::sign(&last, part.as_bytes()).as_ref()))
     }
 
-    fn string_to_sign(&self, request: &Request<'_>) -> Option<String> {
+    fn string_to_sign(&self, request: &Request<'_>, path: &str) -> Option<String> {
         let time = request.header(DATE_HEADER).filter(|time| time.get(..8) == Some(self.day.as_str()))?;
-        // Every service but S3 encodes the encoded path once more.
-        let path = if self.service == "s3" { request.uri.path().to_owned() } else { encode_path(request.uri.path()) };
         let lines = self.signed_headers.iter().map(|name| Some(format!("{name}:{}\n", request.header(name)?)));
         let (headers, names) = (lines.collect::<Option<String>>()?, self.signed_headers.join(";"));
         let query = canonical_query(request.uri.query().unwrap_or_default());
@@ -138,6 +146,20 @@ impl Request<'_> {
         let values = values.map(|value| Some(value.to_str().ok()?.split_whitespace().collect::<Vec<_>>().join(" ")));
         Some(values.collect::<Option<Vec<_>>>()?.join(","))
     }
+}
+
+/// The path without empty segments, `.` and `..`, as botocore's `remove_dot_segments` has it.
+fn normalized(path: &str) -> String {
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            _ => segments.push(segment),
+        }
+    }
+    let end = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
+    format!("/{}{end}", segments.join("/"))
 }
 
 fn canonical_query(query: &str) -> String {
@@ -213,6 +235,32 @@ mod tests {
             assert!(parsed.verify(&request, "secret") && !parsed.verify(&request, "guess"));
             assert!(!parsed.verify(&Request { payload_hash: &sha256_hex(b""), ..request }, "secret"));
             assert_eq!(Authorization::parse(&header.replace("host;", "")), None);
+        }
+    }
+
+    #[test]
+    fn a_path_may_be_signed_as_botocore_normalizes_it_or_as_it_is_except_for_s3() {
+        let headers =
+            HeaderMap::from_iter([(DATE_HEADER.parse().expect("a name"), timestamp(0).parse().expect("a time"))]);
+        for (path, normal) in [
+            ("/v1/kv//orders/1", "/v1/kv/orders/1"),
+            ("/v1/kv//orders//", "/v1/kv/orders/"),
+            ("/a/./b/../c", "/a/c"),
+            ("/a/b/..", "/a"),
+            ("/../a%2F/%2E", "/a%2F/%2E"),
+            ("//", "/"),
+        ] {
+            assert_eq!(normalized(path), normal);
+            let uri: Uri = format!("http://node{path}").parse().expect("an address");
+            let request = Request { method: &Method::GET, uri: &uri, headers: &headers, payload_hash: "" };
+            let accepts = |service, signed_path: &str| {
+                let mut signed = Authorization::sign(&request, "id", "secret", "here", service).expect("signed");
+                let text = signed.string_to_sign(&request, &encode_path(signed_path)).expect("complete");
+                signed.signature = hmac::sign(&signed.key("secret"), text.as_bytes()).as_ref().to_vec();
+                signed.verify(&request, "secret")
+            };
+            assert!(accepts("quorate", normal) && accepts("quorate", path), "{path}");
+            assert!(!accepts("quorate", "/other") && !accepts("s3", normal), "{path}");
         }
     }
 }
