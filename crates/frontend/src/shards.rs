@@ -1,5 +1,5 @@
 //! Requests for many keys of a hashed keyspace: each shard gets the request for its own keys, and the answers are
-//! merged in the requested order.
+//! merged in the requested order. A read of keys in several keyspaces is cut at their prefixes, and merged in the same way.
 //!
 //! | in the shards' answers | in the merged answer |
 //! |--------------------|---------|
@@ -13,11 +13,13 @@
 //! over several shards are not supported: a client that resumes a watch needs one revision to continue from.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_kv::{Delete, Found, KeyValue, Range, Revision, SortOrder, SortTarget, Span};
 
 use super::kv::{Deleted, REROUTE_INTERVAL, REROUTE_WAIT_MAX};
@@ -26,6 +28,8 @@ use quorate_node::keyspace::View;
 
 /// How many keys are deleted concurrently.
 const DELETIONS_MAX: usize = 256;
+/// How many pieces of a range over several keyspaces are read concurrently.
+const PIECES_MAX: usize = 16;
 
 impl Shard {
     /// Whether this view has exactly the keys that its shard should have if there are `count` shards.
@@ -39,11 +43,18 @@ fn is_worth_repeating<T>(done: &Result<T, Error>, asked_at: Instant) -> bool {
     asked_at.elapsed() < REROUTE_WAIT_MAX && matches!(done, Err(Error::KeysMoved))
 }
 
-/// Reads many keys of one keyspace, from all of its shards if it is hashed.
+/// Reads many keys, from all keyspaces and shards that have some of them.
 pub(super) async fn range(frontend: &Frontend, call: &Call, request: RangeRequest) -> Result<RangeReply, Error> {
     let asked_at = Instant::now();
     loop {
-        let done = range_once(frontend, call, &request).await;
+        // A revision belongs to one keyspace, so a read of several at a revision is left whole, and is refused.
+        let pieces =
+            if request.range.revision == Revision(0) { pieces(frontend, &request.range.span) } else { Vec::new() };
+        let done = if pieces.len() > 1 {
+            Box::pin(range_in_pieces(frontend, call, &request, pieces)).await
+        } else {
+            range_once(frontend, call, &request).await
+        };
         if !is_worth_repeating(&done, asked_at) {
             return done;
         }
@@ -51,6 +62,44 @@ pub(super) async fn range(frontend: &Frontend, call: &Call, request: RangeReques
     }
 }
 
+/// Cuts a span wherever the keys of a keyspace begin or end, so that each piece is in one keyspace. Nothing is asked for the keys that a
+/// keyspace hides in the one around it.
+fn pieces(frontend: &Frontend, span: &Span) -> Vec<Span> {
+    let mut cuts = BTreeSet::new();
+    for mount in frontend.mounts.all().iter().filter(|mount| mount.is_open && !mount.is_internal()) {
+        let keys = Span::prefix(mount.prefix.clone());
+        let borders = [Some(keys.start()), end_of(&keys)].into_iter().flatten();
+        cuts.extend(borders.filter(|border| *border > span.start() && span.contains(border)).cloned());
+    }
+    let starts = [span.start()].into_iter().chain(&cuts).cloned();
+    let ends = cuts.iter().map(Some).chain([end_of(span)]);
+    let piece = |(start, end): (Bytes, Option<&Bytes>)| match end {
+        Some(end) => Span::Range(start, end.clone()),
+        None => Span::From(start),
+    };
+    starts.zip(ends).map(piece).collect()
+}
+
+fn end_of(span: &Span) -> Option<&Bytes> {
+    if let Span::Range(_, end) = span { Some(end) } else { None }
+}
+
+async fn range_in_pieces(
+    frontend: &Frontend,
+    call: &Call,
+    request: &RangeRequest,
+    pieces: Vec<Span>,
+) -> Result<RangeReply, Error> {
+    let read = |span| {
+        let range = Range { span, ..request_to_shard(&request.range) };
+        let piece = RangeRequest { range, accepts_stream: false, ..request.clone() };
+        async move { whole(range_once(frontend, call, &piece).await?).await }
+    };
+    let reads: Vec<_> = pieces.into_iter().map(read).collect();
+    merged(&request.range, stream::iter(reads).buffered(PIECES_MAX).try_collect().await?).await
+}
+
+/// Reads many keys of one keyspace, from all of its shards if it is hashed.
 async fn range_once(frontend: &Frontend, call: &Call, request: &RangeRequest) -> Result<RangeReply, Error> {
     let shards = frontend.mounts.shards(&request.range.span);
     if shards.is_empty() {
@@ -62,19 +111,26 @@ async fn range_once(frontend: &Frontend, call: &Call, request: &RangeRequest) ->
     let count = shards.len() as u32;
     let part = RangeRequest { range: request_to_shard(&request.range), accepts_stream: false, ..request.clone() };
     let one = |number| RangeRequest { shard: Some(Shard { number, count }), ..part.clone() };
-    let asked = shards.into_iter().map(async |number| match frontend.range_or_forward(call, one(number)).await? {
+    let asked = shards.into_iter().map(async |number| whole(frontend.range_or_forward(call, one(number)).await?).await);
+    merged(&request.range, try_join_all(asked).await?).await
+}
+
+async fn whole(reply: RangeReply) -> Result<WholeRange, Error> {
+    match reply {
         RangeReply::Whole(whole) => Ok(whole),
         RangeReply::Streamed(streamed_range) => streamed_range.whole().await,
-    });
-    let wholes = try_join_all(asked).await?;
+    }
+}
+
+async fn merged(range: &Range, wholes: Vec<WholeRange>) -> Result<RangeReply, Error> {
     let permit = MemoryPermit::sum(wholes.iter().filter_map(|whole| whole.permit.as_ref()));
     let is_slow_to_encode = wholes.iter().any(|whole| whole.is_slow_to_encode);
     let answers = wholes.into_iter().map(|whole| whole.found).collect();
     let found = if is_slow_to_encode {
-        let range = request.range.clone();
+        let range = range.clone();
         offload(move || merge(&range, answers)).await?
     } else {
-        merge(&request.range, answers)
+        merge(range, answers)
     };
     Ok(RangeReply::Whole(WholeRange { revision: Revision(0), found, permit, is_slow_to_encode }))
 }
@@ -101,10 +157,7 @@ async fn delete_once(frontend: &Frontend, call: &Call, delete: &Delete) -> Resul
     }
     // If the client asks for the values, the listing reserves their memory before anything is deleted.
     let all = RangeRequest::new(Range { keys_only: !delete.prev_kv, ..Range::of(delete.span.clone()) });
-    let WholeRange { found, permit, .. } = match range_once(frontend, call, &all).await? {
-        RangeReply::Whole(whole) => whole,
-        RangeReply::Streamed(streamed_range) => streamed_range.whole().await?,
-    };
+    let WholeRange { found, permit, .. } = whole(range_once(frontend, call, &all).await?).await?;
     let (mut deleted, mut prev_kvs) = (0, Vec::new());
     for keys in found.kvs.chunks(DELETIONS_MAX) {
         let one = |key: &Bytes| Delete { span: Span::Key(key.clone()), prev_kv: delete.prev_kv };

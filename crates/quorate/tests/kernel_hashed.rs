@@ -63,7 +63,7 @@ async fn the_keys_of_a_hashed_keyspace_are_in_all_shards_and_read_in_order_at_an
     let node = &cluster.nodes[0];
     refused(node, &["watch", "--prefix", "/logs/"], "keyspace logs is hashed");
     refused(node, &["get", "--prefix", "/logs/", "--rev", "2"], "without a revision");
-    refused(node, &["get", "--prefix", "/"], "in several keyspaces, default and logs");
+    refused(node, &["get", "--prefix", "/", "--rev", "2"], "in several keyspaces, default and logs");
     refused(node, &["keyspace", "compact", "logs", "2"], "name logs:0 or logs:1");
     refused(node, &["keyspace", "create", "in", "--prefix", "/logs/in/"], "cannot give some away");
     refused(node, &["keyspace", "create", "no", "--prefix", "/no/", "--shards", "2"], "layout `hashed`");

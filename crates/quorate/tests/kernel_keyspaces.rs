@@ -63,7 +63,7 @@ async fn a_keyspace_owns_its_keys_and_survives_crashes_and_restarts() {
     let (succeeds, said) = run(&cluster.nodes[0], &["chain", "resize", "3", "--keyspace", "order"]);
     assert!(!succeeds && said.contains("no keyspace order is a chain"), "{said}");
 
-    let (succeeds, said) = run(&cluster.nodes[0], &["get", "--prefix", "/"]);
+    let (succeeds, said) = run(&cluster.nodes[0], &["del", "--prefix", "/"]);
     assert!(!succeeds && said.contains("in several keyspaces, default and orders"), "{said}");
     let both = pb::TxnRequest { success: [put("/orders/3"), put("other")].into(), ..Default::default() };
     let done = cluster.nodes[0].kv().await.txn(both).await.expect("it commits in both").into_inner();
@@ -167,6 +167,40 @@ async fn a_local_keyspace_is_on_one_node_and_goes_on_alone() {
     });
 }
 
+#[tokio::test]
+async fn a_read_over_keyspaces_of_all_kinds_is_merged_and_shows_no_hidden_key() {
+    let cluster = Cluster::started("listed", 1, "").await;
+    let node = &cluster.nodes[0];
+    quorate(node, &["put", "/c/hidden", "x"]);
+    for (name, prefix, more) in [
+        ("chain", "/c/", ["--replication", "chain"]),
+        ("nested", "/c/n/", ["--replication", "consensus"]),
+        ("gossip", "/g/", ["--replication", "gossip"]),
+        ("hashed", "/h/", ["--layout", "hashed"]),
+        ("quorum", "/q/", ["--replication", "quorum"]),
+    ] {
+        quorate(node, &[&["keyspace", "create", name, "--prefix", prefix, "--hide-existing"], &more[..]].concat());
+    }
+    let keys = ["!", "/c/", "/c/n/1", "/c/n0", "/c0", "/g/1", "/h/1", "/h/2", "/h/3", "/q/1", "z"];
+    for key in keys {
+        until("the keyspace takes a write", || run(node, &["put", key, "x"]).0.then_some(()));
+    }
+    let mut kv = node.kv().await;
+    for (key, end, limit, expected, count) in [
+        ("\0", "\0", 0, &keys[..], keys.len()),
+        ("\0", "\0", 3, &keys[..3], keys.len()),
+        ("/c/n/1", "/h/3", 0, &keys[2..8], 6),
+        ("/h/2", "\0", 3, &keys[7..10], 4),
+    ] {
+        let request = pb::RangeRequest { key: key.into(), range_end: end.into(), limit, ..Default::default() };
+        let found = kv.range(request).await.expect("it is answered").into_inner();
+        assert_eq!(found.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key)).collect::<Vec<_>>(), expected);
+        assert_eq!((usize::try_from(found.count), found.more), (Ok(count), expected.len() < count));
+        assert_eq!(found.header.map(|header| header.revision), Some(0), "they have no revision in common");
+    }
+    assert!(quorate(node, &["get", "--prefix", ""]).split_whitespace().step_by(2).eq(keys));
+}
+
 /// The enclosing keyspace keeps the boundary of a nested keyspace. When the enclosing keyspace is deleted, the next outer one takes over.
 #[tokio::test]
 async fn a_nested_keyspace_keeps_its_keys_when_the_outer_one_is_deleted() {
@@ -193,8 +227,8 @@ async fn a_nested_keyspace_keeps_its_keys_when_the_outer_one_is_deleted() {
     cluster.nodes.iter_mut().for_each(Node::start);
     for node in &cluster.nodes {
         assert_eq!((value(node, "/a/x"), value(node, "/a/b/x")), ("default".to_owned(), "inner".to_owned()));
-        let (succeeds, said) = run(node, &["get", "--prefix", "/a/"]);
-        assert!(!succeeds && said.contains("in several keyspaces, default and inner"), "{said}");
+        let said = quorate(node, &["get", "--prefix", "/a/"]);
+        assert!(said.split_whitespace().eq(["/a/b/x", "inner", "/a/x", "default"]), "{said}");
     }
 }
 
