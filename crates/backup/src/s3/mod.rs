@@ -2,34 +2,37 @@
 //!
 //! An object's key is `PREFIX/a9/NAME`, with the first digits of the name's hash. Names end with the time, and without the hash all new
 //! objects would go to one partition of the bucket. Endpoint and credentials come from the configuration or the environment, and from
-//! nowhere else. Redirects are not followed.
+//! nowhere else. Redirects are not followed. `call` repeats single requests.
+//!
+//! Rejected: the crate `object_store`. With its feature `aws` it brings 41 crates that nothing else here needs, among them a second HTTP
+//! client and a second library for cryptography, in C. Its credentials of roles are what this client lacks.
+
+mod call;
+mod stall;
+#[cfg(test)]
+mod tests;
 
 use std::fmt::{self, Display};
 use std::fs::File;
 use std::io::{self, Read as _, Write};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, ETAG, HOST};
-use http::{HeaderMap, Method, Request, Uri};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
+use http::header::{CONTENT_LENGTH, ETAG};
+use http::{HeaderMap, Method, Uri};
 use quorate_model::hash::{hashed, plain};
-use quorate_runtime::clock;
-use quorate_sigv4::{self as sigv4, Authorization, encode};
-use quorate_tls::{ClientOptions, Connector, Stream};
+use quorate_sigv4::{self as sigv4, encode};
+use quorate_tls::{ClientOptions, Connector};
 use serde::{Deserialize, Serialize};
+
+use call::{Call, Patience};
 
 const HASH_DIGITS: usize = 2;
 /// Larger files are uploaded in parts of this size, or in [`PARTS_MAX`] larger ones.
 const PART_BYTES: u64 = 8 << 20;
 const PARTS_MAX: u64 = 10_000;
-/// The longest answer that is not a backup, and the most pages of a listing.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// The most pages of a listing.
 const PAGES_MAX: usize = 1_000;
-/// How long connecting, sending one part, or waiting for more of an answer may take.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The table `[backup.s3]` of the configuration. Each setting has a variable of the environment as its default.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +69,7 @@ pub struct Bucket {
     access_key_id: String,
     secret: String,
     session_token: Option<String>,
+    patience: Patience,
 }
 
 impl fmt::Debug for Bucket {
@@ -105,6 +109,7 @@ impl Bucket {
             access_key_id: required(&config.access_key_id, "access_key_id", "AWS_ACCESS_KEY_ID")?,
             secret: required(&config.secret_access_key, "secret_access_key", "AWS_SECRET_ACCESS_KEY")?,
             session_token: variable("AWS_SESSION_TOKEN").filter(|_| config.access_key_id.is_none()),
+            patience: Patience::default(),
         })
     }
 
@@ -113,7 +118,7 @@ impl Bucket {
         let first = format!("/{}?list-type=2&prefix={}", self.name, encode(self.prefix.as_bytes()));
         let mut target = first.clone();
         for _ in 0..PAGES_MAX {
-            let (_, page) = self.call(Method::GET, &target, Vec::new(), None)?;
+            let (_, page) = self.call(Method::GET, &target, "")?;
             if !page.contains("<ListBucketResult") {
                 return Err(self.error("its answer is no list of objects: is this an S3 server?"));
             }
@@ -137,97 +142,57 @@ impl Bucket {
     pub fn upload(&self, name: &str, file: &File) -> io::Result<()> {
         let (path, length) = (self.path(name), file.metadata()?.len());
         if length <= PART_BYTES {
-            return self.call(Method::PUT, &path, read_part(file, length)?, None).map(drop);
+            return self.call(Method::PUT, &path, read_part(file, length)?).map(drop);
         }
-        let (_, begun) = self.call(Method::POST, &format!("{path}?uploads="), Vec::new(), None)?;
+        let (_, begun) = self.call(Method::POST, &format!("{path}?uploads="), "")?;
         let id = element(&begun, "UploadId").ok_or_else(|| self.error("it began no upload"))?;
         let upload = format!("{path}?uploadId={}", encode(id.as_bytes()));
-        self.upload_parts(&upload, file, length).inspect_err(|_| {
-            let _ = self.call(Method::DELETE, &upload, Vec::new(), None); // the first error is the one to report
+        let uploaded = self.upload_parts(&upload, file, length).and_then(|parts| {
+            // If the answer to the last call was lost, its repetition finds the upload gone, and the object there.
+            self.complete(&upload, &parts).or_else(|error| self.has_object(&path, length).then_some(()).ok_or(error))
+        });
+        uploaded.inspect_err(|_| {
+            let _ = self.call(Method::DELETE, &upload, ""); // the first error is the one to report
         })
     }
 
-    fn upload_parts(&self, upload: &str, file: &File, length: u64) -> io::Result<()> {
+    /// Returns the list of the parts, in XML.
+    fn upload_parts(&self, upload: &str, file: &File, length: u64) -> io::Result<String> {
         let (part_bytes, mut parts) = (PART_BYTES.max(length.div_ceil(PARTS_MAX)), String::new());
         for number in 1..=length.div_ceil(part_bytes) {
             let (headers, _) =
-                self.call(Method::PUT, &format!("{upload}&partNumber={number}"), read_part(file, part_bytes)?, None)?;
+                self.call(Method::PUT, &format!("{upload}&partNumber={number}"), read_part(file, part_bytes)?)?;
             let tag = headers.get(ETAG).and_then(|tag| tag.to_str().ok()).unwrap_or_default();
             parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>");
         }
+        Ok(parts)
+    }
+
+    fn complete(&self, upload: &str, parts: &str) -> io::Result<()> {
         let list = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
-        // This call can fail after it has sent the status 200.
-        let (_, answer) = self.call(Method::POST, upload, list.into(), None)?;
-        if answer.contains("<CompleteMultipartUploadResult") { Ok(()) } else { Err(self.error(reason(&answer))) }
+        let (_, answer) = self.call(Method::POST, upload, list)?;
+        if answer.contains("<CompleteMultipartUploadResult") { Ok(()) } else { Err(self.error("it ended no upload")) }
+    }
+
+    fn has_object(&self, path: &str, length: u64) -> bool {
+        let found = self.call(Method::HEAD, path, "");
+        found.is_ok_and(|(headers, _)| headers.get(CONTENT_LENGTH) == Some(&length.into()))
     }
 
     pub fn download(&self, name: &str, out: &mut dyn Write) -> io::Result<()> {
-        self.call(Method::GET, &self.path(name), Vec::new(), Some(out)).map(drop)
+        Call::download(&self.path(name), out).send(self).map(drop)
     }
 
     pub fn remove(&self, name: &str) -> io::Result<()> {
-        self.call(Method::DELETE, &self.path(name), Vec::new(), None).map(drop)
+        self.call(Method::DELETE, &self.path(name), "").map(drop)
     }
 
     fn path(&self, name: &str) -> String {
         format!("/{}/{}{}", self.name, self.prefix, String::from_utf8_lossy(&hashed(name.as_bytes(), HASH_DIGITS)))
     }
 
-    /// Sends one request. The body of a good answer goes to `out`, or is returned.
-    fn call(
-        &self,
-        method: Method,
-        target: &str,
-        body: Vec<u8>,
-        out: Option<&mut dyn Write>,
-    ) -> io::Result<(HeaderMap, String)> {
-        let request =
-            self.signed(method, target, body).ok_or_else(|| self.error("credentials and region must be ASCII"))?;
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            let stream = self.in_time(Stream::connect(&self.address, self.connector.as_ref())).await?;
-            let (mut sender, connection) =
-                self.in_time(hyper::client::conn::http1::handshake(TokioIo::new(stream))).await?;
-            tokio::spawn(connection); // ends with the runtime
-            let (head, mut body) = self.in_time(sender.send_request(request)).await?.into_parts();
-            if let Some(out) = out.filter(|_| head.status.is_success()) {
-                while let Some(frame) = self.in_time(async { body.frame().await.transpose() }).await? {
-                    out.write_all(&frame.into_data().unwrap_or_default())?;
-                }
-                return Ok((head.headers, String::new()));
-            }
-            let text = self.in_time(Limited::new(body, ANSWER_BYTES_MAX).collect()).await?.to_bytes();
-            let text = String::from_utf8_lossy(&text).into_owned();
-            if head.status.is_success() {
-                Ok((head.headers, text))
-            } else {
-                Err(self.error(format!("{}: {}", head.status, reason(&text))))
-            }
-        })
-    }
-
-    fn signed(&self, method: Method, target: &str, body: Vec<u8>) -> Option<Request<Full<Bytes>>> {
-        let (payload_hash, length) = (&sigv4::sha256_hex(&body), body.len());
-        let mut request = Request::builder()
-            .method(method)
-            .uri(target)
-            .header(HOST, &self.host)
-            .header(sigv4::DATE_HEADER, sigv4::timestamp(clock::wall_ms() / 1_000))
-            .header("x-amz-content-sha256", payload_hash);
-        if let Some(token) = &self.session_token {
-            request = request.header("x-amz-security-token", token);
-        }
-        let mut request = request.body(Full::from(body)).ok()?;
-        let covered =
-            sigv4::Request { method: request.method(), uri: request.uri(), headers: request.headers(), payload_hash };
-        let signature = Authorization::sign(&covered, &self.access_key_id, &self.secret, &self.region, "s3")?;
-        request.headers_mut().insert(AUTHORIZATION, signature.to_string().parse().ok()?);
-        request.headers_mut().insert(CONTENT_LENGTH, length.into());
-        Some(request)
-    }
-
-    async fn in_time<T, E: Display>(&self, work: impl Future<Output = Result<T, E>>) -> io::Result<T> {
-        let done = tokio::time::timeout(TIMEOUT, work).await.map_err(|_| self.error("it does not answer"))?;
-        done.map_err(|error| self.error(error))
+    fn call(&self, method: Method, target: &str, body: impl Into<Bytes>) -> io::Result<(HeaderMap, String)> {
+        Call::new(method, target, body).send(self)
     }
 
     fn error(&self, why: impl Display) -> io::Error {
@@ -244,9 +209,4 @@ fn read_part(file: &File, bytes: u64) -> io::Result<Vec<u8>> {
 /// The text of the first XML element of this name. The keys of backups have nothing that XML escapes.
 fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {
     Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
-}
-
-fn reason(xml: &str) -> String {
-    let [code, message] = ["Code", "Message"].map(|name| element(xml, name).unwrap_or_default());
-    format!("{code:.100} {message:.300} (check the bucket, the settings in [backup.s3], and this machine's clock)")
 }
