@@ -8,7 +8,7 @@ from __future__ import annotations
 import shutil
 import signal
 
-from rig import DENIED, LOGIN, OK, Nodes, b64, check, main, run, until
+from rig import DENIED, LOGIN, OK, Nodes, b64, check, main, password, run, until
 
 READ = ("POST /v3/kv/range", {"key": b64("own/a"), "serializable": True})
 
@@ -69,6 +69,28 @@ def a_node_that_missed_a_change_refuses(nodes: Nodes) -> None:
     check("the token works after all nodes restarted", nodes.ask(*READ, "root"), OK)
 
 
+def an_operator_sees_the_nodes_without_a_majority(nodes: Nodes) -> None:
+    def look(command: str, *user: str) -> str:
+        return run(nodes.binary, *command.split(), "--endpoints", nodes.endpoint(0), *user)
+
+    check("members without a login", nodes.ask("POST /v3/cluster/member/list", {}, "anybody"), "user name is empty")
+    check("the log names the flag", nodes.log(0).read_text(), "--public-member-list")
+    root = f"--user=root:{password('root')}"
+    for node in (1, 2, 3):
+        nodes.kill(node)
+    until("the lease on the users has ended", lambda: "no leader" in nodes.once(*READ, "root"))
+    for when in ("cut off", "restarted alone"):
+        check(f"status, {when}", look("status --output=json", root), '"status":')
+        check(f"nodes, {when}", look("node list", root), nodes.endpoint(1))
+        check(f"nodes without a user, {when}", look("node list"), "user name is empty")
+        if when == "cut off":
+            leave_alone(nodes)
+    check("nodes without the grant", nodes.once("GET /v1/nodes", None, "app"), "no leader")
+    check("a wrong password", nodes.once("POST /v3/auth/authenticate", {"name": "root", "password": "guess"}), "no leader")
+    check("keys", nodes.once(*READ, "root"), "no leader")
+    nodes.up()
+
+
 def a_new_folder_is_not_taken_for_off(nodes: Nodes) -> None:
     nodes.kill(2)
     shutil.rmtree(nodes.data(2))
@@ -91,5 +113,6 @@ def recovery_keeps_users(nodes: Nodes) -> None:
 
 main("auth-failures", 12010, 4, [
     without_authentication_a_node_needs_no_other, enabling_needs_every_node, an_answered_change_holds_everywhere,
-    a_node_that_missed_a_change_refuses, a_new_folder_is_not_taken_for_off, recovery_keeps_users,
+    a_node_that_missed_a_change_refuses, an_operator_sees_the_nodes_without_a_majority, a_new_folder_is_not_taken_for_off,
+    recovery_keeps_users,
 ], founded=3)

@@ -47,15 +47,25 @@ impl Frontend {
         if matches!(action, Action::ListMembers) && self.auth.is_member_list_public {
             return Ok(None);
         }
-        if matches!(action, Action::Status | Action::ListMembers | Action::List(Resource::Node))
-            && self.knows_no_cluster()
-        {
-            return Ok(None); // an operator must be able to see why a cluster is not founded
-        }
         let (auth, caller, needs) = (&self.auth, &call.caller, needs(action));
+        if matches!(action, Action::Status | Action::ListMembers | Action::List(Resource::Node)) {
+            if self.knows_no_cluster() {
+                return Ok(None); // an operator must be able to see why a cluster is not founded
+            }
+            if let Some(policy) = self.last_known_policy().await {
+                match auth.subject(&policy, caller) {
+                    Ok(subject) if needs.iter().all(|need| subject.has(need)) => return Ok(None),
+                    Err(error @ Error::NoCredentials) => return Err(auth.refuse(caller, "", &Need::User, error)),
+                    _ => {} // the present table may allow it
+                }
+            }
+        }
         let policy = auth.replica.current().await?;
         if !policy.table.is_enabled() || (needs.is_empty() && matches!(caller.credentials, Credentials::None)) {
             return Ok(call.operation_id.clone());
+        }
+        if matches!((action, &caller.credentials), (Action::ListMembers, Credentials::None)) {
+            auth.advise_on_member_list();
         }
         let subject = auth.identify(&policy, caller, needs.first().unwrap_or(&Need::User))?;
         let (mut leases_checked, began) = (Vec::new(), clock::now());
@@ -107,6 +117,16 @@ impl Auth {
             (Credentials::Certificate(name), _) => self.refuse(caller, name, need, error),
             _ => self.refuse(caller, "", need, error),
         })
+    }
+
+    /// The client hears only "user name is empty", although its user has named one. So the log explains it, once.
+    fn advise_on_member_list(&self) {
+        if !self.has_advised_on_member_list.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "a client asked for the list of members without logging in, and was refused. `etcdctl --cluster` and Patroni 3 do so even \
+                 when they are given a user: start the nodes with --public-member-list for them"
+            );
+        }
     }
 
     /// Records a refusal, and returns its error.

@@ -27,11 +27,27 @@ impl Frontend {
     /// # Errors
     /// [`Error::AuthNotEnabled`], [`Error::AuthFailed`], [`Error::TooManyLogins`]; see [`Error`].
     pub async fn log_in(&self, caller: &Caller, name: &str, password: &[u8]) -> Result<String, Error> {
+        if let Some(policy) = self.last_known_policy().await {
+            match self.log_in_under(&policy, caller, name, password).await {
+                Err(Error::AuthFailed | Error::NoPassword) => {} // the present table may have this password
+                outcome => return outcome,
+            }
+        }
         let policy = self.auth.replica.current().await?;
         if !policy.table.is_enabled() {
             return Err(Error::AuthNotEnabled);
         }
-        let token = tokio::time::timeout(LOGIN_WAIT_MAX, self.token_for(&policy, caller, name, password)).await;
+        self.log_in_under(&policy, caller, name, password).await
+    }
+
+    async fn log_in_under(
+        &self,
+        policy: &Policy,
+        caller: &Caller,
+        name: &str,
+        password: &[u8],
+    ) -> Result<String, Error> {
+        let token = tokio::time::timeout(LOGIN_WAIT_MAX, self.token_for(policy, caller, name, password)).await;
         let token = token.unwrap_or(Err(Error::TooManyLogins));
         let counter = if token.is_ok() { &self.auth.logins } else { &self.auth.login_failures };
         counter.fetch_add(1, Ordering::Relaxed);

@@ -9,6 +9,7 @@
 //! | `check`, `leased` | the check of one request; the keys of its leases |
 //! | `streams` | the repeated check of watches |
 //! | `replica` | how every node learns of a change in time |
+//! | `last_known` | what an operator may see while there is no majority |
 //! | `manage` | changes of users and roles |
 //! | `login`, `passwords`, `throttle` | logins; bcrypt on threads of its own; limits on wrong passwords |
 //! | `tokens`, `jwt` | the two kinds of tokens |
@@ -19,6 +20,7 @@ mod audit;
 mod caller;
 mod check;
 mod jwt;
+mod last_known;
 mod leased;
 mod login;
 mod manage;
@@ -33,7 +35,7 @@ mod tokens;
 
 use std::fmt::Write as _;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_node::config::AuthConfig;
@@ -41,6 +43,7 @@ use quorate_node::config::AuthConfig;
 use crate::Error;
 use audit::{Audit, Event};
 pub use caller::Caller;
+use last_known::LastKnown;
 pub use leased::LeaseCheck;
 pub use needs::Action;
 use passwords::Passwords;
@@ -54,11 +57,14 @@ use tokens::Tokens;
 #[derive(Default)]
 pub struct Auth {
     replica: Replica,
+    last_known: LastKnown,
     tokens: Tokens,
     passwords: Passwords,
     throttle: Throttle,
     audit: Audit,
     is_member_list_public: bool,
+    /// Whether the log has said how to make that list public.
+    has_advised_on_member_list: AtomicBool,
     logins: AtomicU64,
     login_failures: AtomicU64,
     refusals: AtomicU64,
@@ -72,6 +78,7 @@ impl Auth {
     pub fn new(config: &AuthConfig, data: &Path) -> anyhow::Result<Self> {
         Ok(Self {
             replica: Replica::new(data),
+            last_known: LastKnown::read(data),
             tokens: Tokens::new(config)?,
             passwords: Passwords::new(config.bcrypt_cost)?,
             audit: Audit::new(config.audit_log.as_deref(), data)?,

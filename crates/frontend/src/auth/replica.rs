@@ -157,6 +157,7 @@ impl Frontend {
     /// Keeps this node's copy of the users and roles valid. One gateway of each node runs this, for as long as the node runs.
     pub async fn follow_users(self) {
         let replica = &self.auth.replica;
+        self.auth.last_known.follow(replica.changes());
         let (mut changes, mut marked_at) = (replica.changes(), 0);
         loop {
             changes.mark_unchanged();
