@@ -46,6 +46,14 @@ async fn a_founder_that_starts_late_is_let_in_and_one_whose_folder_was_lost_is_n
     cluster.nodes[2].start(); // without `--found`
     cluster.nodes[2].serves().await;
     assert_eq!(cluster.nodes[2].keys().await, ["key"]);
+
+    // Once the node is removed, a start is not enough. Its log says what is.
+    cluster.nodes[2].kill();
+    quorate(&cluster.nodes[0], &["node", "remove", "3", "--lost"]);
+    until("it is removed", || quorate(&cluster.nodes[0], &["node", "list"]).contains("removed").then_some(()));
+    std::fs::remove_dir_all(&cluster.nodes[2].settings.data).expect("it is there");
+    cluster.nodes[2].start();
+    cluster.nodes[2].says("if this node was removed, empty its folder and run `quorate node join`");
 }
 
 #[tokio::test]

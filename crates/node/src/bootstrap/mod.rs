@@ -133,7 +133,9 @@ impl Bootstrap {
                 if config.system().contains(&config.node_id()) {
                     tracing::warn!(
                         "the data folder holds nothing of what this node decided: it asks all other members, and decides nothing \
-                         before they have answered. If most nodes have lost their folders, run `quorate recover` on one that has not. \
+                         before they have answered. Look at `quorate node list` on another node: if this node was removed, empty its folder and \
+                         run `quorate node join`; if the other nodes of its configuration were, list today's nodes there. \
+                         If most nodes have lost their folders, run `quorate recover` on one that has not. \
                          Only if this cluster has never held data: empty the folders of its nodes, and start them with --found"
                     );
                 }
