@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 P256 = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256")
+P384, P521 = ((*P256[:-1], f"ec_paramgen_curve:{curve}") for curve in ("P-384", "P-521"))
 RSA = ("-newkey", "rsa:2048")
 LOOPBACK = "DNS:localhost,IP:127.0.0.1"
 SETTINGS = """
@@ -54,10 +55,15 @@ class Authority:
         start, end = (time.strftime("%y%m%d%H%M%SZ", time.gmtime(time.time() + day * 86400)) for day in days)
         self._ca("-batch", "-notext", "-in", "request.csr", "-out", f"{name}.crt", "-startdate", start, "-enddate", end)
 
-    def sign_with(self, issuer: str, name: str, constraints: str = "CA:FALSE") -> None:
-        """Makes a certificate that the certificate `issuer` signs, whether or not that is a CA."""
+    def sign_with(self, issuer: str, name: str, constraints: str = "CA:FALSE", *options: str) -> None:
+        """Makes a certificate that the certificate `issuer` signs, whether or not that is a CA. `options` are those of `openssl req`."""
         signer = ["-CA", f"{issuer}.crt", "-CAkey", f"{issuer}.key"]
-        self._request(name, name, "-x509", *signer, "-addext", f"basicConstraints={constraints}", "-out", f"{name}.crt")
+        self._request(name, name, "-x509", *signer, "-addext", f"basicConstraints={constraints}", *options, "-out", f"{name}.crt")
+
+    def issue_without_extensions(self, name: str) -> None:
+        """Makes a certificate as many guides do. Before OpenSSL 3.2, that is one of X.509 v1."""
+        self._request(name, name, "-out", "request.csr")
+        self._openssl("x509", "-req", "-in", "request.csr", "-CA", "ca.crt", "-CAkey", "ca.key", "-out", f"{name}.crt")
 
     def self_sign(self, name: str) -> None:
         """Makes a certificate that this CA has not signed."""

@@ -20,6 +20,7 @@ import traceback
 from pathlib import Path
 
 from node import WAIT_S, Authority, Node, run, until
+from pki import LOOPBACK, P256, P384, P521
 
 FIRST_PORT = 11000
 HANDSHAKES_MAX = 1024
@@ -189,6 +190,73 @@ def test_a_trusted_leaf_or_a_revoked_ca_admits_nobody_else(node: Node) -> None:
     ca.revoke("intermediate")
     until("the revocation counts", lambda: is_refused(node, ca.client_context("of-intermediate")))
     node.serves()
+
+
+def test_certificates_that_etcd_accepts_are_accepted(node: Node) -> None:
+    named = ("-addext", f"subjectAltName={LOOPBACK}")
+    for number, key_kind in enumerate([P256, P384, P521]):
+        ca = node.ca = Authority(node.folder / f"ca-{number}", "CA", key_kind)
+        for digest in ("sha256", "sha384", "sha512"):
+            ca.sign_with("ca", digest, "CA:FALSE", f"-{digest}", *named)
+        ca.sign_with("ca", "marked-as-ca", "CA:TRUE", *named)
+        ca.sign_with("ca", "policy", "CA:FALSE", "-addext", "certificatePolicies=critical,1.2.3.4")
+        ca.issue("any-usage", usages="anyExtendedKeyUsage")
+        ca.issue_without_extensions("v1")
+        ca.sign_with("ca", "intermediate", "CA:TRUE", "-addext", "extendedKeyUsage=anyExtendedKeyUsage")
+        ca.sign_with("intermediate", "chained")
+        ca.cert("chained").write_text(ca.cert("chained").read_text() + ca.cert("intermediate").read_text())
+        server = ["any-usage", "marked-as-ca", "sha512"][number]
+        flags = [*ca.server_flags(server), *ca.server_flags(server, "--peer-")]
+        run([*node.serve, *flags, "--check"], "is valid")
+        node.start(*flags)
+        for client in ("sha256", "sha384", "sha512", "marked-as-ca", "policy", "any-usage", "v1", "chained"):
+            node.serves(client)
+            run(["etcdctl", f"--endpoints=https://{node.address}", *ca.client_flags(client), "put", "a", "1"], "OK")
+        if server != "any-usage":  # which OpenSSL does not take for a server
+            context = ca.client_context("v1")
+            context.maximum_version = ssl.TLSVersion.TLSv1_2
+            assert is_served(node.handshake(context))
+        node.stop()
+
+
+def test_lenience_with_the_form_of_a_certificate_admits_no_forgery(node: Node) -> None:
+    ca, twin = node.ca, Authority(node.folder / "twin", "our CA")
+    node.start(*ca.server_flags("server"))
+    twin.issue_without_extensions("v1")
+    twin.sign_with("ca", "marked-as-ca", "CA:TRUE", "-sha512")
+    twin.issue("any-usage", usages="anyExtendedKeyUsage")
+    for forged in ("v1", "marked-as-ca", "any-usage"):
+        node.cli("get a", f"--cacert={ca.cert()}", *twin.client_flags(forged)[1:], fails="does not trust the CA")
+    ca.issue_without_extensions("v1")
+    ca.sign_with("v1", "of-v1", "CA:FALSE", "-addext", "subjectKeyIdentifier=hash", "-config", "ca.cnf")
+    ca.cert("of-v1").write_text(ca.cert("of-v1").read_text() + ca.cert("v1").read_text())
+    ca.issue("for-servers", usages="serverAuth")
+    ca.sign_with("ca", "unknown-demand", "CA:TRUE", "-addext", "1.2.3.4=critical,DER:0500")
+    for client in ("of-v1", "for-servers", "unknown-demand"):
+        assert is_refused(node, ca.client_context(client)), client
+
+
+def test_the_check_refuses_what_a_handshake_would_refuse(node: Node) -> None:
+    ca, other, weak = node.ca, Authority(node.folder / "other", "other"), Authority(node.folder / "weak", "weak", ("-newkey", "rsa:1024"))
+    ca.issue("for-clients", usages="clientAuth")
+    ca.issue("for-servers", usages="serverAuth")
+    ca.issue("elsewhere", hosts="DNS:elsewhere")
+    ca.sign_with("ca", "sha1", "CA:FALSE", "-sha1", "-addext", f"subjectAltName={LOOPBACK}")
+    only_rsa = ["--tls-max-version=TLS1.2", "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"]
+    for flags, why in [
+        (ca.server_flags("for-clients"), "is made for another purpose"),
+        (ca.server_flags("sha1"), "has a signature that is not supported"),
+        ([*ca.server_flags("server"), *only_rsa], "no TLS version or cipher suite in common"),
+        ([*ca.server_flags("server")[:2], f"--trusted-ca-file={weak.cert()}"], "has a key that is not supported"),
+        (ca.server_flags("for-clients", "--peer-"), "as a server: its certificate is made for another purpose"),
+        (ca.server_flags("for-servers", "--peer-"), "as a client: its certificate is made for another purpose"),
+        (ca.server_flags("sha1", "--peer-"), "unsupported signature"),
+        (ca.server_flags("elsewhere", "--peer-"), "the subjectAltName 127.0.0.1"),
+        ([*ca.server_flags("server", "--peer-")[:2], f"--peer-trusted-ca-file={other.cert()}"], "a CA that is not trusted"),
+    ]:
+        run([*node.serve, *flags, "--check"], fails=why)
+    node.start(*ca.server_flags("for-clients"))
+    node.logs("TLS for clients will fail")
 
 
 def test_handshakes_that_never_finish_lock_nobody_out(node: Node) -> None:

@@ -5,11 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::client::verify_server_name;
-use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::NoClientAuth;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoClientAuth, ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, HandshakeKind, ServerConfig, SignatureScheme,
 };
@@ -17,9 +15,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
+use webpki::KeyUsage;
 
+use crate::chain::{self, Chain};
+use crate::ecdsa::ALGORITHMS;
 use crate::error::{advice, explain};
-use crate::policy::provider;
 use crate::sni::ByName;
 use crate::{Certificate, Error, Identity, Policy, Stream, Trust};
 
@@ -46,7 +46,7 @@ pub enum Clients {
 /// Accepts TLS connections. Sessions can be resumed only with the acceptor that began them, so a new acceptor verifies everybody again.
 #[derive(Clone, Debug)]
 pub struct Acceptor {
-    config: Arc<ServerConfig>,
+    pub(crate) config: Arc<ServerConfig>,
     verifier: Arc<dyn ClientCertVerifier>,
 }
 
@@ -130,9 +130,8 @@ pub async fn starts_with_tls(socket: &TcpStream) -> io::Result<bool> {
 #[derive(Debug)]
 struct Verifier {
     trust: Trust,
-    /// `None` if only single certificates are trusted, and no CA.
-    webpki: Option<Arc<dyn ClientCertVerifier>>,
-    algorithms: WebPkiSupportedAlgorithms,
+    /// The CAs that clients are told of.
+    hints: Vec<DistinguishedName>,
     /// If there are any, the certificate must be valid for one of them.
     names: Vec<ServerName<'static>>,
     is_mandatory: bool,
@@ -140,20 +139,14 @@ struct Verifier {
 
 impl Verifier {
     fn new(trust: Trust, names: &[String]) -> Result<Self, Error> {
-        let webpki =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&trust.roots), Arc::new(provider())).build();
-        let (webpki, algorithms) = (webpki.ok(), provider().signature_verification_algorithms);
+        // Some clients send a certificate only if its issuer is listed, or if the list is empty.
+        let has_only_cas = trust.certificates().iter().all(|trusted| trusted.is_ca);
+        let hints = if has_only_cas { trust.roots.subjects() } else { Vec::new() };
         let parse = |name: &String| {
             ServerName::try_from(name.clone())
                 .map_err(|_| Error::Invalid(format!("`{name}` cannot be allowed: use a host name or an IP address")))
         };
-        Ok(Self {
-            trust,
-            webpki,
-            algorithms,
-            names: names.iter().map(parse).collect::<Result<_, _>>()?,
-            is_mandatory: true,
-        })
+        Ok(Self { trust, hints, names: names.iter().map(parse).collect::<Result<_, _>>()?, is_mandatory: true })
     }
 }
 
@@ -163,13 +156,7 @@ impl ClientCertVerifier for Verifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // Some clients send a certificate only if its issuer is listed, or if the list is empty.
-        match &self.webpki {
-            Some(webpki) if self.trust.certificates().iter().all(|trusted| trusted.is_ca) => {
-                webpki.root_hint_subjects()
-            }
-            _ => &[],
-        }
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -178,13 +165,8 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let verify_chain = || match &self.webpki {
-            Some(webpki) => webpki.verify_client_cert(leaf, intermediates, now).map(drop),
-            None => Err(CertificateError::UnknownIssuer.into()),
-        };
-        self.trust.verify(leaf, intermediates, now, verify_chain)?;
-        let parsed = ParsedCertificate::try_from(leaf)?;
-        if self.names.is_empty() || self.names.iter().any(|name| verify_server_name(&parsed, name).is_ok()) {
+        self.trust.verify(Chain { leaf, intermediates }, KeyUsage::client_auth(), now)?;
+        if self.names.is_empty() || self.names.iter().any(|name| chain::verify_name(leaf, name).is_ok()) {
             Ok(ClientCertVerified::assertion())
         } else {
             Err(CertificateError::NotValidForName.into())
@@ -197,7 +179,7 @@ impl ClientCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        chain::verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -206,10 +188,10 @@ impl ClientCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        chain::verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        ALGORITHMS.supported_schemes()
     }
 }

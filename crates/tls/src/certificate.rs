@@ -8,13 +8,21 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use x509_parser::asn1_rs::FromDer as _;
 use x509_parser::extensions::GeneralName;
-use x509_parser::x509::{X509Name, X509Version};
+use x509_parser::public_key::PublicKey;
+use x509_parser::x509::{SubjectPublicKeyInfo, X509Name, X509Version};
 
 use crate::Error;
+use crate::chain::verify_name;
+use crate::ecdsa::ALGORITHMS;
+use crate::error::{KEY_KINDS, SIGNATURE_KINDS};
 use crate::file::plain_pem;
+use crate::restated::{Restated, Role, content, elements};
 
 const SECONDS_PER_DAY: f64 = 86_400.0;
+/// The keys of RSA whose signatures ring verifies.
+const RSA_BITS: std::ops::RangeInclusive<usize> = 2_048..=8_192;
 
 /// What a certificate says. Parsing it verifies nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,18 +102,41 @@ impl Certificate {
 
     /// Checks that a handshake can use it as the first certificate of a chain.
     pub(crate) fn check_supported(&self) -> Result<(), Error> {
-        let der = CertificateDer::from(&self.der[..]);
-        ParsedCertificate::try_from(&der).map(drop).map_err(|error| Error::Invalid(crate::error::advice(&error)))
+        let leaf = Restated::new(&self.der, Role::Leaf);
+        ParsedCertificate::try_from(&leaf.der).map(drop).map_err(|error| Error::Invalid(crate::error::advice(&error)))
+    }
+
+    /// Checks that the signatures of its key can be verified.
+    ///
+    /// # Errors
+    /// When the key is too short, or of a kind that is not supported.
+    pub fn check_key_kind(&self) -> Result<(), Error> {
+        let id = elements(&self.public_key).and_then(|parts| content(parts.first()?));
+        let is_known = ALGORITHMS.all.iter().any(|algorithm| Some(&algorithm.public_key_alg_id()[..]) == id);
+        let key = SubjectPublicKeyInfo::from_der(&self.public_key);
+        let has_fitting_size = key.is_ok_and(|(_, key)| match key.parsed() {
+            Ok(PublicKey::RSA(rsa)) => RSA_BITS.contains(&rsa.key_size()),
+            _ => true, // the curve decides
+        });
+        if is_known && has_fitting_size { Ok(()) } else { Err(self.unsupported("has a key", KEY_KINDS)) }
+    }
+
+    /// Checks that its issuer's signature is of a kind that can be verified.
+    pub(crate) fn check_signature_kind(&self) -> Result<(), Error> {
+        let id = elements(&self.der).and_then(|parts| content(parts.get(1)?));
+        let is_known = ALGORITHMS.all.iter().any(|algorithm| Some(&algorithm.signature_alg_id()[..]) == id);
+        if is_known { Ok(()) } else { Err(self.unsupported("has a signature", SIGNATURE_KINDS)) }
+    }
+
+    fn unsupported(&self, flaw: &str, remedy: &str) -> Error {
+        let name = self.common_name.as_deref().unwrap_or_default();
+        Error::Invalid(format!("the certificate `{name}` {flaw} that is not supported: issue it with {remedy}"))
     }
 
     /// Whether it names this host or IP address, perhaps by a wildcard.
     #[must_use]
     pub fn is_valid_for(&self, host: &str) -> bool {
-        let der = CertificateDer::from(&self.der[..]);
-        let (Ok(parsed), Ok(name)) = (ParsedCertificate::try_from(&der), ServerName::try_from(host)) else {
-            return false;
-        };
-        rustls::client::verify_server_name(&parsed, &name).is_ok()
+        ServerName::try_from(host).is_ok_and(|name| verify_name(&self.der, &name).is_ok())
     }
 
     /// The SHA-256 of its public key.

@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use webpki::KeyUsage;
 
+use crate::chain::{self, Chain};
+use crate::ecdsa::ALGORITHMS;
 use crate::error::explain;
 use crate::policy::provider;
 use crate::{Certificate, Error, HANDSHAKE_TIMEOUT, Identity, Stream, Trust};
@@ -66,19 +66,17 @@ impl ClientOptions {
 
 /// Opens TLS connections.
 #[derive(Clone, Debug)]
-pub struct Connector(Arc<ClientConfig>);
+pub struct Connector(pub(crate) Arc<ClientConfig>);
 
 impl Connector {
     /// A connector that shows `identity` to servers that ask for one. It offers no protocol in ALPN, which HTTP servers take as HTTP/1.1.
     #[must_use]
     pub fn new(servers: Servers, identity: Option<&Identity>) -> Self {
-        let provider = provider();
-        let verifier = Verifier { servers, algorithms: provider.signature_verification_algorithms };
-        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
             .with_safe_default_protocol_versions()
             .expect("ring has suites for TLS 1.2 and 1.3")
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+            .with_custom_certificate_verifier(Arc::new(Verifier { servers }));
         Self(Arc::new(match identity {
             Some(identity) => builder.with_client_cert_resolver(identity.resolver()),
             None => builder.with_no_client_auth(),
@@ -117,7 +115,6 @@ pub fn host_of(address: &str) -> &str {
 #[derive(Debug)]
 struct Verifier {
     servers: Servers,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -129,20 +126,9 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let parsed = ParsedCertificate::try_from(leaf)?;
-        let verify = |trust: &Trust| {
-            trust.verify(leaf, intermediates, now, || {
-                verify_server_cert_signed_by_trust_anchor(
-                    &parsed,
-                    &trust.roots,
-                    intermediates,
-                    now,
-                    self.algorithms.all,
-                )
-            })
-        };
+        let verify = |trust: &Trust| trust.verify(Chain { leaf, intermediates }, KeyUsage::server_auth(), now);
         match &self.servers {
-            Servers::Named(trust) => verify(trust).and_then(|()| verify_server_name(&parsed, name))?,
+            Servers::Named(trust) => verify(trust).and_then(|()| chain::verify_name(leaf, name))?,
             Servers::Trusted(trust) => verify(trust)?,
             Servers::Pinned(fingerprint) => {
                 let sent = intermediates.iter().filter_map(|der| Certificate::from_der(der).ok());
@@ -160,7 +146,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        chain::verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -169,10 +155,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        chain::verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        ALGORITHMS.supported_schemes()
     }
 }

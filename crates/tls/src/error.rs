@@ -79,15 +79,13 @@ fn flaw(error: &CertificateError) -> String {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "is made for another purpose: issue it with the usage clientAuth for a client, and serverAuth for a server".into()
         }
-        other => format!(
-            "cannot be used ({other}): issue an X.509 v3 certificate (`openssl x509 -req` needs -extfile for that) that is no CA, with \
-             {KEY_KINDS}"
-        ),
+        other => format!("cannot be used ({other}): issue it with {KEY_KINDS}, and with {SIGNATURE_KINDS}"),
     }
 }
 
-/// The keys that ring supports.
-pub(crate) const KEY_KINDS: &str = "a key of RSA (2048 to 4096 bits), P-256, P-384 or Ed25519";
+/// The keys and the signatures that are supported.
+pub(crate) const KEY_KINDS: &str = "a key of RSA (2048 to 4096 bits), P-256, P-384, P-521 or Ed25519";
+pub(crate) const SIGNATURE_KINDS: &str = "a signature that uses SHA-256, SHA-384, SHA-512 or Ed25519";
 
 fn complaint(alert: AlertDescription) -> &'static str {
     match alert {

@@ -10,6 +10,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use crate::error::KEY_KINDS;
 use crate::file::{self, plain_pem};
 use crate::policy::provider;
+use crate::restated::{Restated, Role};
 use crate::{Certificate, Error};
 
 /// A chain of certificates with the key that matches it.
@@ -45,8 +46,9 @@ impl Identity {
             )
         })?;
         let leaf = Arc::new(chain[0].clone());
-        let chain = chain.into_iter().map(|certificate| certificate.der.into()).collect();
-        let key = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
+        // rustls parses the leaf to compare the keys. The other side gets the chain as it was issued.
+        let restated = Restated::new(&leaf.der, Role::Leaf).der.into_owned();
+        let mut key = CertifiedKey::from_der(vec![restated], key, &provider()).map_err(|error| {
             Error::Invalid(match error {
                 rustls::Error::InconsistentKeys(_) => {
                     "the key does not match the certificate: name the key that the certificate was issued for".into()
@@ -55,6 +57,7 @@ impl Identity {
                 _ => format!("this kind of key is not supported: use {KEY_KINDS}"),
             })
         })?;
+        key.cert = chain.into_iter().map(|certificate| certificate.der.into()).collect();
         Ok(Self { key: Arc::new(key), leaf })
     }
 

@@ -8,19 +8,24 @@
 //! | [`Policy`]      | the allowed versions and cipher suites                  |
 //! | [`Acceptor`]    | the server's side of a handshake                        |
 //! | [`Connector`]   | the client's side of a handshake                        |
+//! | [`Rehearsal`]   | a handshake in memory, which checks settings            |
 //! | [`Stream`]      | a connection with or without TLS                        |
 //! | [`Authority`]   | a CA that issues certificates                           |
 //! | [`Reloading`]   | a value that is built again when its files change       |
 
 mod acceptor;
 mod certificate;
+mod chain;
 mod connector;
+mod ecdsa;
 mod error;
 pub mod file;
 mod identity;
 mod issue;
 mod policy;
+mod rehearsal;
 mod reload;
+mod restated;
 mod sni;
 mod stream;
 mod trust;
@@ -32,6 +37,7 @@ pub use error::Error;
 pub use identity::Identity;
 pub use issue::{Authority, Key, Subject};
 pub use policy::{Policy, Version};
+pub use rehearsal::Rehearsal;
 pub use reload::Reloading;
 pub use stream::Stream;
 pub use trust::Trust;

@@ -9,6 +9,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ConfigBuilder, ServerConfig, SupportedCipherSuite, WantsVerifier};
 
 use crate::Error;
+use crate::ecdsa::{ALGORITHMS, Keys};
 
 /// A version of TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,9 +86,13 @@ fn is_named(suite: &SupportedCipherSuite, text: &str) -> bool {
     name == text.trim() || name.replace("POLY1305_SHA256", "POLY1305") == text.trim()
 }
 
-/// The algorithms of ring. A client offers its key for the first key exchange, which is the fastest.
-#[expect(deprecated, reason = "ring has no post-quantum key exchange, but there is no other way to its provider")]
+/// The algorithms of ring, and those of `ecdsa`. A client offers its key for the first key exchange, which is the fastest.
 pub(crate) fn provider() -> CryptoProvider {
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
-    CryptoProvider { kx_groups, ..rustls::crypto::ring::default_provider() }
+    CryptoProvider { kx_groups, signature_verification_algorithms: *ALGORITHMS, key_provider: &Keys, ..ring() }
+}
+
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but there is no other way to its provider")]
+pub(crate) fn ring() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }

@@ -1,7 +1,6 @@
-//! Whose certificates are accepted. webpki verifies chains. Two rules are added, so that the files of an etcd cluster work:
+//! Whose certificates are accepted. `chain` verifies chains. Two rules are added, so that the files of an etcd cluster work:
 //!
-//! - A leaf that is itself among the trusted certificates passes while it is in date. `openssl req -x509` makes such certificates, and
-//!   webpki refuses them because they are marked as a CA.
+//! - A leaf that is itself among the trusted certificates passes while it is in date, whoever issued it.
 //! - A revocation list counts whatever its version, date and signature. The operator has named the file, and it can only refuse.
 
 use std::collections::BTreeSet;
@@ -9,10 +8,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use rustls::pki_types::{CertificateRevocationListDer, UnixTime};
 use rustls::{CertificateError, RootCertStore};
+use webpki::KeyUsage;
 
 use crate::certificate::common_name;
+use crate::chain::Chain;
 use crate::file::{self, plain_pem};
 use crate::{Certificate, Error};
 
@@ -81,14 +82,9 @@ impl Trust {
         &self.certificates
     }
 
-    /// Applies the rules of this file around `verify_chain`, which asks webpki.
-    pub(crate) fn verify(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-        verify_chain: impl FnOnce() -> Result<(), rustls::Error>,
-    ) -> Result<(), rustls::Error> {
+    /// Verifies a chain, with the rules of this file.
+    pub(crate) fn verify(&self, chain: Chain<'_>, usage: KeyUsage, now: UnixTime) -> Result<(), rustls::Error> {
+        let Chain { leaf, intermediates } = chain;
         let parse = |der: &[u8]| Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding);
         if !self.revoked.is_empty() {
             for der in intermediates.iter().map(|der| &der[..]).chain([&leaf[..]]) {
@@ -101,7 +97,7 @@ impl Trust {
         if let Some(trusted) = self.certificates.iter().find(|trusted| trusted.der[..] == leaf[..]) {
             return trusted.check_dates_at(now);
         }
-        match verify_chain() {
+        match chain.verify(&self.roots.roots, usage, now) {
             Err(_) if parse(leaf)?.is_self_signed => Err(CertificateError::UnknownIssuer.into()),
             verified => verified,
         }

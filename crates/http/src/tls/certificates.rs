@@ -34,6 +34,15 @@ impl Certificates {
         Self::new(config, &Identity::from_pem(certificate, key.pem())?)
     }
 
+    /// Checks that clients could complete a handshake.
+    ///
+    /// # Errors
+    /// When clients would refuse the node's chain, or the node could verify no certificate of one of the CAs.
+    pub fn rehearse(&self) -> Result<(), Error> {
+        self.acceptor.rehearse_with_any_client()?;
+        self.authorities.iter().try_for_each(Certificate::check_key_kind)
+    }
+
     pub(super) fn read(config: &Config) -> Result<Self, Error> {
         let [cert_file, key_file] = identity_files(config);
         let identity = Identity::read(&cert_file, &key_file)?;

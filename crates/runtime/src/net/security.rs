@@ -87,6 +87,21 @@ pub struct Tls {
     pub has_own_ca: bool,
 }
 
+impl Tls {
+    /// Checks that a node with the same CA file would take this one for `node` at `address`, whichever of the two dials.
+    ///
+    /// # Errors
+    /// When it would refuse a certificate.
+    pub fn rehearse(&self, cluster: &str, node: NodeId, address: &str) -> Result<(), HelloError> {
+        let shown = self.acceptor.rehearse(&self.connector).map_err(|error| HelloError::Tls(error.to_string()))?;
+        let claim = Claim { cluster, node, address };
+        claim.check(&shown.server, &Names::default())?;
+        // The allowed names are those of the other nodes, and need not include this one's.
+        let names = Names { ignores_address: self.names.ignores_address, ..Names::default() };
+        claim.check(&shown.client.ok_or(HelloError::NoCertificate)?, &names)
+    }
+}
+
 /// The current TLS settings, which all threads of a node share. The default is plain TCP.
 #[derive(Clone, Debug, Default)]
 pub struct Security(watch::Sender<Option<Arc<Tls>>>);

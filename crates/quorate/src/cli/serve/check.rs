@@ -1,11 +1,14 @@
 //! Checks a configuration with its files, and explains it. `quorate serve --check` prints the result, and each start logs the warnings.
 //! Nothing is written and no port is opened, so this works beside a running node.
+//!
+//! Certificates that a handshake would refuse fail `--check`. A start only warns of them: the check assumes what the other side trusts, and
+//! a node that has served so far must come back.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use quorate_frontend::auth::Auth;
 use quorate_http::Certificates;
 use quorate_integration::Workflows;
@@ -25,6 +28,9 @@ const EXPIRY_WARNING_DAYS: f64 = 14.0;
 pub(super) struct Report {
     settings: Vec<Setting>,
     pub warnings: Vec<String>,
+    /// The warnings that say why handshakes will fail.
+    #[serde(skip)]
+    refusals: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -36,7 +42,7 @@ struct Setting {
 impl Report {
     /// Fails if the node would refuse to start with this configuration, which was read from `path`.
     pub fn of(config: &Config, path: &Path) -> anyhow::Result<Self> {
-        let mut report = Self { settings: Vec::new(), warnings: exposure::check(config)? };
+        let mut report = Self { settings: Vec::new(), warnings: exposure::check(config)?, refusals: Vec::new() };
         report.add("node", format!("{} of cluster {}", config.node, config.cluster));
         let members: Vec<_> = config.members.iter().map(|member| format!("{} at {}", member.id, member.peer)).collect();
         report.add("members", members.join(", "));
@@ -45,6 +51,11 @@ impl Report {
         let tls = |is_required| if is_required { "only with TLS" } else { "TLS is not required" };
         report.add("nodes", format!("{}, {}", config.peer_address(), tls(config.peer_tls.is_required())));
         if let Some(tls) = quorate_node::peer_tls::check(config).context("TLS between nodes cannot start")? {
+            if !config.peer_tls.has_own_ca()
+                && let Err(why) = tls.rehearse(&config.cluster, config.node_id(), &config.me().peer)
+            {
+                report.add_refusal(format!("TLS between nodes will fail: {why}"));
+            }
             let expiry = format!("valid until {}", tls.certificate.expiry());
             report.add(
                 "identity",
@@ -85,6 +96,11 @@ impl Report {
         self.settings.push(Setting { name, value });
     }
 
+    fn add_refusal(&mut self, why: String) {
+        self.warnings.push(why.clone());
+        self.refusals.push(why);
+    }
+
     fn warn_of_readable_secrets(&mut self, config: &Config, path: &Path) {
         let Config { client_tls, peer_tls, auth, .. } = config;
         let options = auth.token.iter().flat_map(|token| token.split(','));
@@ -111,7 +127,11 @@ impl Report {
 
     fn add_client_tls(&mut self, config: &Config) -> anyhow::Result<()> {
         let settings = &config.client_tls;
-        let Certificates { server, authorities, .. } = Certificates::check(config)?;
+        let certificates = Certificates::check(config)?;
+        if let Err(why) = certificates.rehearse() {
+            self.add_refusal(format!("TLS for clients will fail: {why}"));
+        }
+        let Certificates { server, authorities, .. } = certificates;
         self.add("certificate", format!("for {}, valid until {}", server.hosts.join(", "), server.expiry()));
         let names: Vec<_> =
             authorities.iter().map(|ca| ca.common_name.as_deref().unwrap_or("a CA without a name")).collect();
@@ -141,6 +161,9 @@ impl Report {
     }
 
     pub fn print(&self, output: Output) -> anyhow::Result<()> {
+        if !self.refusals.is_empty() {
+            bail!("{}", self.refusals.join("\n"));
+        }
         if output == Output::Json {
             say!("{}", serde_json::to_string(self)?);
             return Ok(());
