@@ -81,7 +81,7 @@ def an_operator_sees_the_nodes_without_a_majority(nodes: Nodes) -> None:
     until("the lease on the users has ended", lambda: "no leader" in nodes.once(*READ, "root"))
     for when in ("cut off", "restarted alone"):
         check(f"status, {when}", look("status --output=json", root), '"status":')
-        check(f"nodes, {when}", look("node list", root), nodes.endpoint(1))
+        check(f"nodes, {when}", look("node list", root), "node2")
         check(f"nodes without a user, {when}", look("node list"), "user name is empty")
         if when == "cut off":
             leave_alone(nodes)
