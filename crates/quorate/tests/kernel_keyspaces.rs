@@ -179,7 +179,10 @@ async fn a_read_over_keyspaces_of_all_kinds_is_merged_and_shows_no_hidden_key() 
         ("hashed", "/h/", ["--layout", "hashed"]),
         ("quorum", "/q/", ["--replication", "quorum"]),
     ] {
-        quorate(node, &[&["keyspace", "create", name, "--prefix", prefix, "--hide-existing"], &more[..]].concat());
+        quorate(
+            node,
+            &[&["keyspace", "create", name, "--prefix", prefix, "--hide-existing", "--on", "1"], &more[..]].concat(),
+        );
     }
     let keys = ["!", "/c/", "/c/n/1", "/c/n0", "/c0", "/g/1", "/h/1", "/h/2", "/h/3", "/q/1", "z"];
     for key in keys {
