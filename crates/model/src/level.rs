@@ -12,8 +12,8 @@
 //! | 2     | requests on the port for nodes                          |
 //! | 3     | users and roles; tickets and certificates of nodes; etcd's indexes after a range tombstone |
 //! | 4     | two-phase commit among keyspaces; internal keyspaces, and grants on workflows |
-//! | 5     | least copies of a chain; leases that follow round trips; reads without a lease; settings in the cluster |
-//! |       | range tombstones for leases and for large values        |
+//! | 5     | least copies of a chain; leases that follow round trips; reads without a lease; joiners that keep their entries; |
+//! |       | settings in the cluster; announcements of the term; range tombstones for leases and for large values |
 
 /// The highest level that this build supports. It supports all below, too.
 pub const LEVEL_MAX: u32 = 5;
