@@ -76,3 +76,21 @@ async fn writes_wait_for_the_chosen_copies_and_a_member_without_data_joins_again
     cluster.nodes[2].kill();
     cluster.nodes[0].put("on two again", "1").await.expect("two disks are enough by default");
 }
+
+/// Without a majority of the `_system` log, no swami grants a lease.
+#[tokio::test]
+async fn a_head_without_a_lease_answers_reads_and_ends_the_leases_of_clients() {
+    let mut cluster = three("leaseless").await;
+    quorate(&cluster.nodes[0], &["chain", "resize", "1"]);
+    members(&cluster.nodes[0], &[1]);
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    let head = &cluster.nodes[0];
+    until("its lease has run out", || chain(head).filter(|chain| chain.own.lease_ms == 0));
+
+    let granted = quorate(head, &["lease", "grant", "2s"]);
+    let lease = granted.split(' ').nth(1).expect("the id follows the first word");
+    quorate(head, &["put", "leased", "1", "--lease", lease]);
+    head.put("stays", "1").await.expect("a put");
+    let keys = || quorate(head, &["get", "--prefix", "", "--keys-only"]);
+    until("the lease ends", || Some(keys()).filter(|keys| keys.contains("stays") && !keys.contains("leased")));
+}

@@ -25,7 +25,7 @@ const REVOCATIONS_MAX: usize = 500;
 const REVOKED_KEYS_MAX: usize = 2_000;
 /// How many leases a new head reads from the store in one step.
 const READ_AT_ONCE: usize = 2_000;
-/// A head that did not look at the leases for this long was suspended.
+/// A head that had no proof of its place for this long, beyond the time that a proof takes, was suspended or cut off.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 
 /// See the module.
@@ -39,6 +39,7 @@ pub(super) struct Lessor {
     seen: u64,
     /// The leases that a command in flight revokes, each with the work of that.
     revoking: BTreeMap<LeaseId, usize>,
+    /// The last moment at which this node was certainly the head, and looked at the leases.
     checked_at: Option<Instant>,
     /// Answers that may leave only if this node is still the head. They are dropped with the lessor when it is not.
     pub unconfirmed: Unconfirmed,
@@ -130,14 +131,21 @@ impl Lessor {
         (time.is_some() || !may_be_granted(lease, member)).then_some(time)
     }
 
-    /// The leases that have expired and are not being revoked. The caller revokes them.
-    pub fn due(&mut self, view: &View, now: Instant) -> Vec<LeaseId> {
-        if self.checked_at.replace(now).is_some_and(|checked_at| now - checked_at > SUSPENDED_AFTER) {
+    /// The leases that had expired at `proven_at`, when this node was certainly the head, and are not being revoked. The caller revokes them.
+    pub fn due(&mut self, view: &View, proven_at: Instant, now: Instant) -> Vec<LeaseId> {
+        let before = self.checked_at.unwrap_or(proven_at);
+        self.checked_at = Some(proven_at.max(before));
+        if proven_at.since(before) > SUSPENDED_AFTER + self.unconfirmed.usual_time() * 2 {
             self.expiry = None; // no client could renew, so all leases get their full term again
         }
         self.read_more(view, now);
         let Some(expiry) = &mut self.expiry else { return Vec::new() };
-        take_due(expiry, &mut self.revoking, now, |lease| view.revocation_work(lease))
+        take_due(expiry, &mut self.revoking, proven_at, |lease| view.revocation_work(lease))
+    }
+
+    /// If there are leases to end some time: since when the lessor has not looked at them.
+    pub fn unchecked_since(&self) -> Option<Instant> {
+        self.next().map(|_| self.checked_at.unwrap_or_default())
     }
 
     /// When [`Lessor::due`] has something to do next.

@@ -2,15 +2,19 @@
 //! lost; the sender repeats it then.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use quorate_kv::{Answer, LeaseId};
-use quorate_model::{DecodeError, Reader, Wire};
+use quorate_model::{DecodeError, Instant, Reader, Wire};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::Refusal;
 
 /// How many answers may wait for the next confirmation. Further ones are dropped, and their requests are sent again.
 const UNCONFIRMED_MAX: usize = 1 << 16;
+
+/// How often a head without a lease has its place confirmed, so that the leases of clients end although nobody asks about them.
+const CONFIRM_EVERY: Duration = Duration::from_millis(250);
 
 /// Identifies a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -52,6 +56,12 @@ pub(super) struct Unconfirmed {
     waiting: Answers,
     /// The outcome of the command in flight, and the answers that it confirms.
     in_flight: Option<(oneshot::Receiver<Outcome>, Answers)>,
+    /// When the last command was proposed.
+    began: Instant,
+    /// When this node was certainly the head, by the last command that was applied, until the lessor takes that.
+    pub proven_at: Option<Instant>,
+    /// How long the last two commands took.
+    took: [Duration; 2],
 }
 
 type Answers = HashMap<PeerRpcId, PeerRpcBody>;
@@ -64,31 +74,42 @@ impl Unconfirmed {
         }
     }
 
-    /// Where to send the outcome of a command that the caller proposes now; `None` if no command is needed.
-    pub fn begin(&mut self) -> Option<oneshot::Sender<Outcome>> {
-        if self.waiting.is_empty() || self.in_flight.is_some() {
+    /// Where to send the outcome of a command that the caller proposes now; `None` if no command is needed. If the caller has been
+    /// `unsure_since` some time whether it may end leases, one is needed now and then although no answer waits.
+    pub fn begin(&mut self, unsure_since: Option<Instant>, now: Instant) -> Option<oneshot::Sender<Outcome>> {
+        let is_due = unsure_since.is_some_and(|since| now - since.max(self.began) >= CONFIRM_EVERY);
+        if (self.waiting.is_empty() && !is_due) || self.in_flight.is_some() {
             return None;
         }
+        self.began = now;
         let (sender, receiver) = oneshot::channel();
         self.in_flight = Some((receiver, std::mem::take(&mut self.waiting)));
         Some(sender)
     }
 
     /// The answers whose command is applied. If it was refused, they are dropped.
-    pub fn take_confirmed(&mut self) -> Answers {
+    pub fn take_confirmed(&mut self, now: Instant) -> Answers {
         let outcome = self.in_flight.as_mut().map(|(outcome, _)| outcome.try_recv());
         if matches!(outcome, Some(Err(TryRecvError::Empty))) {
             return Answers::new();
         }
         let answers = self.in_flight.take().filter(|_| matches!(outcome, Some(Ok(Ok(_)))));
-        answers.map(|(_, answers)| answers).unwrap_or_default()
+        let Some((_, answers)) = answers else { return Answers::new() };
+        self.proven_at = Some(self.began);
+        self.took = [self.took[1], now - self.began];
+        answers
+    }
+
+    /// How long a confirmation usually takes; a single stall does not count.
+    pub fn usual_time(&self) -> Duration {
+        self.took[0].min(self.took[1])
     }
 
     /// All answers, since the node knows otherwise that it is the head.
-    pub fn take_all(&mut self) -> Answers {
+    pub fn take_all(&mut self, now: Instant) -> Answers {
         let mut answers = std::mem::take(&mut self.waiting);
         answers.extend(self.in_flight.iter_mut().flat_map(|(_, answers)| answers.drain()));
-        self.take_confirmed();
+        self.take_confirmed(now);
         answers
     }
 }

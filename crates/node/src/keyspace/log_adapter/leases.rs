@@ -1,8 +1,8 @@
 //! Leases of clients. Only the head keeps their time, so all adapters ask the head by [`PeerRpc`].
 //!
-//! A head whose own lease has run out may have been replaced. It revokes nothing, and holds its answers back until it has its lease again,
-//! or until a command has passed its chain that it proposed after them. Both prove that no other node was the head when it answered, and
-//! a later head counts each lease from its full term.
+//! A head whose own lease has run out may have been replaced. It holds its answers and revocations back until it has its lease again, or
+//! until a command has passed its chain that it proposed after them. Both prove that no other node was the head at that time, and a later
+//! head counts each lease from its full term.
 
 use std::time::Duration;
 
@@ -59,8 +59,10 @@ impl LogAdapter {
 
     /// Revokes leases that have expired. It runs after a batch, so that renewals in the same batch still count.
     pub(super) fn revoke_expired_leases(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        if self.ticked && self.keeps_time(cx) {
-            let due = self.lessor.due(self.member(cx).machine().view(), cx.now);
+        let confirmed = self.lessor.unconfirmed.proven_at.take();
+        let proven_at = if self.keeps_time(cx) { self.ticked.then_some(cx.now) } else { confirmed };
+        if let Some(proven_at) = proven_at {
+            let due = self.lessor.due(self.member(cx).machine().view(), proven_at, cx.now);
             if self.secondary.is_some() {
                 self.request_remaining(due, cx);
                 self.end_shadow_leases(cx);
@@ -82,9 +84,10 @@ impl LogAdapter {
             self.on_peer_rpc(from, rpc, cx);
         }
         let is_sure = self.keeps_time(cx);
+        let unsure_since = self.lessor.unchecked_since().filter(|_| !is_sure);
         let unconfirmed = &mut self.lessor.unconfirmed;
-        let answers = if is_sure { unconfirmed.take_all() } else { unconfirmed.take_confirmed() };
-        if let Some(sender) = unconfirmed.begin() {
+        let answers = if is_sure { unconfirmed.take_all(cx.now) } else { unconfirmed.take_confirmed(cx.now) };
+        if let Some(sender) = unconfirmed.begin(unsure_since, cx.now) {
             // A level never falls, so this command changes nothing. No alarm refuses it.
             self.request(PendingRequest::Propose(sender), Request::Command(Command::Level(0)), cx);
         }
