@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use quorate_check::casts::paxos_log::{LogRole, RoleWithStorage, Shape, Wish};
 use quorate_check::casts::{Lists, paxos_log, paxos_register, paxos_store};
-use quorate_check::simulate::{Draw, Drift, Report, Severity};
+use quorate_check::simulate::{Draw, Drift, Fault, Plan, Report, Severity, run};
 use quorate_check::{Cast, Seeds, simulate};
+use quorate_model::{LEVEL_MAX, Pid};
 use quorate_protocols::paxos::log::{Lease, Mutant, Node};
 
 use crate::support::simulated::{self, MUTANT_SEEDS_MAX, first, found, holds};
@@ -53,6 +54,27 @@ fn stored(shape: &Shape) -> Cast<RoleWithStorage> {
 #[test]
 fn lists_with_storage_of_their_own_on_a_consensus_log_hold_under_every_fault() {
     holds(&simulate(|draw: &mut Draw| stored(&paxos_log::drawn_stored(draw)), &seeds(first(2_000))));
+}
+
+/// Node 3 is cut off while 200 commands are chosen, ten times as many as members keep otherwise.
+#[test]
+fn a_leader_keeps_what_an_absent_member_misses_up_to_a_bound() {
+    let failure = |absent_weight_max| {
+        let wishes = (0..200).map(|item| Wish::Append(item, item)).collect();
+        let mut shape = Shape::new(3, vec![(1, wishes)]).keeping(20).altered(|node| node.at_level(LEVEL_MAX));
+        shape.options.absent_weight_max = absent_weight_max;
+        let cast = paxos_log::cast(&shape).always("no member needs a copy", |view| {
+            let status = |node| view.process(Pid::consensus(node, 0)).and_then(LogRole::node).map(Node::status);
+            status(1).zip(status(3)).is_none_or(|(leader, absent)| leader.base <= absent.applied)
+        });
+        let (begins, lasts) = (Duration::from_millis(200), Duration::from_secs(3));
+        let wall = Fault::Partition { side: vec![false, false, true], out: true, back: true, lasts };
+        let (faults, asks_at) = (vec![(begins + Duration::from_millis(20), wall)], vec![vec![begins]]);
+        let plan = Plan { heals_at: lasts, faults, asks_at, ..Plan::calm(3) };
+        run(&cast, &plan, &paxos_log::bounds(), 0, false).failure
+    };
+    assert_eq!(failure(1 << 20), None);
+    assert!(failure(5_000).is_some_and(|claim| claim.contains("no member needs a copy")));
 }
 
 /// Members are back before the messages that they sent before their crash have arrived.

@@ -86,6 +86,10 @@ fn messages_and_records_of_chains() {
             Message::Fetch { index: 4, at, stamp },
             Message::Applied(vec![(operation(6), Answer::Unchanged)]),
             Message::Refused { operation: operation(6), executed: true },
+            Message::Identify { index: 4, stamp },
+            Message::Identified { index: 4, operation: Some(operation(6)), stamp },
+            Message::Probe { sent: chain::Cursor::Log(4), stamp },
+            Message::Lacks { from: chain::Cursor::Snapshot { index: 4, at: Bytes::from_static(b"at") }, stamp },
         ],
         &[
             "0109ac02020605140101",
@@ -105,6 +109,10 @@ fn messages_and_records_of_chains() {
             "0eac02020304026174",
             "0f01ac02020605",
             "10ac02020601",
+            "11ac02020304",
+            "12ac0202030401ac020206",
+            "13ac0202030104",
+            "14ac0202030204026174",
         ],
     );
     type Record = chain::Record<System>;
@@ -116,6 +124,9 @@ fn messages_and_records_of_chains() {
             Record::Base { index: 9, state: Some((sessions(Answer::Unchanged), State::default())) },
             Record::Configured(configuration()),
             Record::CaughtUp(300),
+            Record::Committed(chain::Mark { index: 9, operation: operation(6) }),
+            Record::Resumed,
+            Record::Discarded,
         ],
         &[
             "01ac02",
@@ -124,6 +135,9 @@ fn messages_and_records_of_chains() {
             "030901ac02020102080109ac02020501060106050000000000000000",
             "04050201ac02010705",
             "05ac02",
+            "0609ac020206",
+            "07",
+            "08",
         ],
     );
     let asked = Asked { epoch: 300, at: Instant(301) };

@@ -113,6 +113,8 @@ pub(super) struct Peer {
     pub in_flight: VecDeque<u64>,
     /// It acknowledged more slots since the alarm rang, and more are in flight.
     pub moves: bool,
+    /// It fell so far behind that we keep no slots for it, and it has not reported since.
+    pub is_given_up: bool,
 }
 
 /// Commands that wait to be ordered, and those that are ordered and not applied.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use quorate_model::{Context, Machine};
 
 use super::super::leader::Phase;
-use super::super::message::Outcome;
+use super::super::message::{Outcome, Vote};
 use super::{Mutant, Node};
 use crate::operation::{ANSWER_BYTES_MAX, LocalMessage};
 
@@ -82,18 +82,38 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Forgets the oldest applied items while they exceed their bound, unless a restart needs them.
+    /// Forgets the oldest applied items while they exceed their bound, unless a restart or an absent member needs them.
     pub(super) fn forget(&mut self) {
         let needed = self.replica.machine.stored().unwrap_or(self.replica.applied);
         while self.acceptor.base() < needed {
             // A node that copies our snapshot needs all slots after it.
             let is_awaited = self.snapshot_out.as_ref().is_some_and(|out| out.is_followed_from(self.acceptor.base()));
             let copied = if is_awaited { self.options.copied_weight_max } else { 0 };
-            if self.kept_weight <= self.options.kept_weight_max.max(copied) {
+            if self.kept_weight <= self.options.kept_weight_max.max(copied) || self.keeps_for_absent() {
                 return;
             }
             let Some(vote) = self.acceptor.forget_first() else { return };
             self.kept_weight = self.kept_weight.saturating_sub(Self::weight(&vote.item));
         }
+    }
+
+    /// Whether we lead, and keep all slots for a member that lacks more than half of those that we hold.
+    /// Followers cannot do the same, because they do not know who lags.
+    fn keeps_for_absent(&mut self) -> bool {
+        let (base, applied) = (self.acceptor.base(), self.replica.applied);
+        let Phase::Leading(leading) = &mut self.phase else { return false };
+        if !self.terms.are_known {
+            return false;
+        }
+        let held_len = usize::try_from(applied - base).unwrap_or(usize::MAX);
+        let bytes = held_len.saturating_mul(size_of::<Vote<M::Command>>()).saturating_add(self.kept_weight);
+        let mut keeps = false;
+        for (node, peer) in &mut leading.peers {
+            if self.replica.members.contains(*node) && peer.applied < base.midpoint(applied) {
+                peer.is_given_up |= bytes > self.options.absent_weight_max;
+                keeps |= !peer.is_given_up;
+            }
+        }
+        keeps
     }
 }

@@ -229,6 +229,7 @@ impl<M: Machine> Node<M> {
         }
         peer.moves |= held > peer.held && !peer.in_flight.is_empty();
         peer.held = held;
+        peer.is_given_up = false;
         peer.applied = peer.applied.max(applied);
         peer.told = peer.told.max(applied);
         peer.sent.get_or_insert(index.min(last));

@@ -18,6 +18,8 @@ pub struct NodeOptions {
     pub waiting_weight_max: usize,
     /// Approximate bytes of the applied items that are kept for lagging members. A member that lags further gets a snapshot.
     pub kept_weight_max: usize,
+    /// The same bound at the leader while a member lags, including the memory that votes take beside their items.
+    pub absent_weight_max: usize,
     /// The same bound while a node copies a snapshot, since it needs the slots that are chosen meanwhile. Beyond the bound the copy starts
     /// over, so this must cover the writes of the time that a copy takes.
     pub copied_weight_max: usize,
@@ -51,6 +53,7 @@ impl Default for NodeOptions {
             waiting_len_max: 64 << 10,
             waiting_weight_max: 32 << 20,
             kept_weight_max: 16 << 20,
+            absent_weight_max: 256 << 20,
             copied_weight_max: 256 << 20,
             told_weight_max: 32 << 20,
             retry_after: Duration::from_millis(50),

@@ -58,7 +58,7 @@ pub(super) struct Terms {
     /// When the last lease ends that our observer was told of, in any ballot of this epoch.
     pub told_until: Instant,
     /// Whether the cluster has reached [`TERM_LEVEL`].
-    are_known: bool,
+    pub are_known: bool,
 }
 
 impl<M: Machine> Node<M> {
