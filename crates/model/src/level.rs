@@ -13,6 +13,7 @@
 //! | 3     | users and roles; tickets and certificates of nodes; etcd's indexes after a range tombstone |
 //! | 4     | two-phase commit among keyspaces; internal keyspaces, and grants on workflows |
 //! | 5     | least copies of a chain; leases that follow round trips; reads without a lease; joiners that keep their entries; |
+//! |       | marks of commits, resuming from them, and probes of a joiner |
 //! |       | settings in the cluster; announcements of the term; range tombstones for leases and for large values |
 
 /// The highest level that this build supports. It supports all below, too.
