@@ -69,7 +69,7 @@ async fn writes_wait_for_the_chosen_copies_and_a_member_without_data_joins_again
     std::fs::remove_dir_all(&cluster.nodes[2].settings.data).expect("it has a folder");
     cluster.nodes[2].start();
     members(&cluster.nodes[2], &[1, 2, 3]);
-    until("the chain resumes", || chain(&cluster.nodes[2]).filter(|chain| !chain.held));
+    until("the chain reopens", || chain(&cluster.nodes[2]).filter(|chain| !chain.held));
     assert!(cluster.nodes[2].keys().await.contains(&"on three".to_owned()));
 
     quorate(&cluster.nodes[0], &["chain", "copies", "--default"]);

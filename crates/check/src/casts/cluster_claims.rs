@@ -68,7 +68,7 @@ pub(super) fn claims(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
                 Change::Leave(node) => {
                     !configuration.is_member(*node) && view.process(Pid::chain(node.0, CHAIN)).is_none()
                 }
-                Change::Join(_) | Change::Admit(_) | Change::Lead(_) | Change::Vacate(_) | Change::Resume => false,
+                Change::Join(_) | Change::Admit(_) | Change::Lead(_) | Change::Vacate(_) | Change::Reopen => false,
             })
         })
         .sometimes("a joiner is admitted", |view| {

@@ -6,7 +6,7 @@
 //! | 2 | has a dead member | more members than its least copies | the dead member leaves |
 //! | 3 | has a dead member | that member has lost its data | it leaves, and the chain is held |
 //! | 4 | has a dead tail | a joiner or a spare | the dead tail becomes the head |
-//! | 5 | is held | has its least copies | it resumes |
+//! | 5 | is held | has its least copies | it reopens |
 //! | 6 | has a joiner | it is dead or not wanted; or it is slow, and not needed or a quick spare answers | the joiner leaves |
 //! | 7 | has a joiner | the tail reports that it has caught up | the joiner is admitted |
 //! | 8 | has a joiner | it is quick, or the chain cannot do without it | invite it: the tail lets commits wait for it |
@@ -127,7 +127,7 @@ impl Case<'_> {
 
     /// Row 5.
     fn on_hold(&self) -> Option<Change> {
-        (self.chain.configuration.is_held() && self.len() >= self.least).then_some(Change::Resume)
+        (self.chain.configuration.is_held() && self.len() >= self.least).then_some(Change::Reopen)
     }
 
     /// Rows 6 to 8.

@@ -7,7 +7,7 @@
 //! | `Leave(node)` | it is the joiner, or a member and not the only one | it is not in the chain                               |
 //! | `Lead(node)`  | it is a member and not the head                    | it is the head, and the others follow in their order |
 //! | `Vacate(node)`| it is a member and not the only one                | it is not in the chain, and the chain is *held*      |
-//! | `Resume`      | always                                             | the chain is not held                                |
+//! | `Reopen`      | always                                             | the chain is not held                                |
 //!
 //! The tail of a held chain commits nothing. That lets a member that has lost its data leave and join again, while no write is
 //! acknowledged on the few disks that remain. The swami follows further rules that this module cannot check: see [`super::membership`].
@@ -28,10 +28,10 @@ pub enum Change {
     Leave(NodeId),
     /// The member is the head from now on.
     Lead(NodeId),
-    /// The member, which has lost its data, leaves the chain, and nothing is committed until `Resume`. From feature level 5 on.
+    /// The member, which has lost its data, leaves the chain, and nothing is committed until `Reopen`. From feature level 5 on.
     Vacate(NodeId),
     /// The tail commits again. From feature level 5 on.
-    Resume,
+    Reopen,
 }
 
 impl Change {
@@ -40,7 +40,7 @@ impl Change {
     pub fn removed(self) -> Option<NodeId> {
         match self {
             Self::Leave(node) | Self::Vacate(node) => Some(node),
-            Self::Join(_) | Self::Admit(_) | Self::Lead(_) | Self::Resume => None,
+            Self::Join(_) | Self::Admit(_) | Self::Lead(_) | Self::Reopen => None,
         }
     }
 }
@@ -154,7 +154,7 @@ impl Configuration {
                 Some(at) => next.members[..=at].rotate_right(1),
                 None => return Err(ChangeError::Absent(node)),
             },
-            (Change::Resume, _) => next.is_held = false,
+            (Change::Reopen, _) => next.is_held = false,
             (Change::Leave(node) | Change::Vacate(node), _) => {
                 next.is_held |= change == Change::Vacate(node);
                 if !self.is_member(node) {
@@ -310,13 +310,13 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_is_held_from_a_vacated_place_until_it_resumes() {
+    fn a_chain_is_held_from_a_vacated_place_until_it_reopens() {
         let mut chain = two();
         for (change, is_held) in [
             (Change::Vacate(TWO), true),
             (Change::Join(TWO), true),
             (Change::Admit(TWO), true),
-            (Change::Resume, false),
+            (Change::Reopen, false),
         ] {
             chain = chain.after(change).expect("it can follow");
             assert_eq!(chain.is_held(), is_held, "{change:?}");

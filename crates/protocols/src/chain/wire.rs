@@ -63,7 +63,7 @@ impl Wire for Change {
         3 => Leave(node),
         4 => Lead(node),
         5 => Vacate(node),
-        6 => Resume,
+        6 => Reopen,
     }
 }
 

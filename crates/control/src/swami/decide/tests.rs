@@ -141,7 +141,7 @@ fn a_chain_with_its_least_copies_replaces_a_dead_member_before_it_removes_it() {
         ("3", two(None), emptied(&[1]), change(Change::Vacate, 2)),
         ("4: for a spare", two(None), observed(&[1]), change(Change::Lead, 2)),
         ("4: for the joiner", two(Some(3)), hearing(&[], observed(&[1, 3])), change(Change::Lead, 2)),
-        ("5", held(&[1, 2], None), observed(&[1, 2]), Some(Decision::Change(Change::Resume))),
+        ("5", held(&[1, 2], None), observed(&[1, 2]), Some(Decision::Change(Change::Reopen))),
         ("8: the head is dead", two(Some(3)), slow(&[3], observed(&[2, 3])), Some(Decision::Invite)),
         ("8: held", held(&[1], Some(3)), slow(&[3], observed(&[1, 3])), Some(Decision::Invite)),
         ("9: the head is dead", two(None), observed(&[2]), change(Change::Join, 3)),

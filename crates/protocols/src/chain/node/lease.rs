@@ -65,7 +65,7 @@ impl<M: Machine> Node<M> {
     /// Requests a lease, and sets the alarm for the next request.
     pub(super) fn renew_lease(&mut self, cx: &mut Context<'_, Self>) {
         let Some(term) = self.wanted_term() else { return };
-        self.probe_disk(cx);
+        self.keep_timing(cx);
         let Some(request) = self.lease_request(cx.now) else { return cx.set(Timer::Renew, term..term) };
         // A lease depends on no entry, so a slow disk does not delay the request.
         for swami in &self.swamis {

@@ -25,7 +25,7 @@ const SUSTAINED_FOR: Duration = Duration::from_millis(1_500);
 const SUSTAINED_REMEMBERED_FOR: Duration = Duration::from_secs(5);
 
 /// How often a node with a slow disk that is not a member writes a record, only to see whether the disk has recovered.
-const PROBE_EVERY: Duration = Duration::from_millis(500);
+const TIMED_EVERY: Duration = Duration::from_millis(500);
 
 /// A disk hangs when a sync takes this long, and this many times as long as the ones before.
 const HANGS_AFTER: Duration = Duration::from_secs(2);
@@ -141,13 +141,13 @@ impl<M: Machine> Node<M> {
 
     /// Repeats `Synced`, which a host under overload may drop. Writes a record that changes nothing, if the swami may be keeping us out for
     /// a slow disk and nothing else would show its recovery.
-    pub(super) fn probe_disk(&mut self, cx: &mut Context<'_, Self>) {
-        if let Some(sent) = self.syncs.waiting_since.filter(|_| cx.now - self.syncs.sent >= PROBE_EVERY) {
+    pub(super) fn keep_timing(&mut self, cx: &mut Context<'_, Self>) {
+        if let Some(sent) = self.syncs.waiting_since.filter(|_| cx.now - self.syncs.sent >= TIMED_EVERY) {
             self.syncs.sent = cx.now;
             cx.send(cx.me, LocalMessage::Synced { sent }.into());
         }
         let was_slow = !self.syncs.slow.is_empty() && self.level >= membership::LEVEL;
-        if was_slow && !self.is_member() && self.syncs.is_idle_for(PROBE_EVERY, cx.now) {
+        if was_slow && !self.is_member() && self.syncs.is_idle_for(TIMED_EVERY, cx.now) {
             cx.append(self, Record::Epoch(self.epoch));
             self.time_records(cx);
         }
