@@ -28,10 +28,10 @@ groups:
           summary: "The chain of {{ $labels.keyspace }} lacks a member, so the next failure may stop its writes. Run quorate chain show."
       - alert: QuorateChainBelowLeastCopies
         expr: quorate_chain_members{job=~"quorate.*"} < quorate_chain_least_copies{job=~"quorate.*"}
-        for: 5m
+        for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The chain of {{ $labels.keyspace }} is on fewer disks than it must be. Run quorate chain show, and start or add a node."
+          summary: "The chain of {{ $labels.keyspace }} has fewer live members than its least copies, so writes may wait. Run quorate chain show, and start or add a node."
       - alert: QuorateNotServing
         expr: quorate_chain_trouble{job=~"quorate.*"} == 1 or quorate_keyspace_trouble{job=~"quorate.*"} == 1
         for: 2m

@@ -65,6 +65,8 @@ async fn writes_wait_for_the_chosen_copies_and_a_member_without_data_joins_again
     let (is_acknowledged, said) = run(&cluster.nodes[0], &["put", "on two", "1", "--timeout", "2s"]);
     assert!(!is_acknowledged && !said.contains("unexpected argument"), "{said}");
     assert_eq!(chain(&cluster.nodes[0]).map(|chain| (chain.members.len(), chain.least_copies)), Some((3, 3)));
+    let live_count = || cluster.nodes[0].counter("quorate_chain_members{keyspace=\"default\"}");
+    until("a metric says that too few members live", || (live_count() == 2).then_some(()));
 
     std::fs::remove_dir_all(&cluster.nodes[2].settings.data).expect("it has a folder");
     cluster.nodes[2].start();
@@ -93,4 +95,11 @@ async fn a_head_without_a_lease_answers_reads_and_ends_the_leases_of_clients() {
     head.put("stays", "1").await.expect("a put");
     let keys = || quorate(head, &["get", "--prefix", "", "--keys-only"]);
     until("the lease ends", || Some(keys()).filter(|keys| keys.contains("stays") && !keys.contains("leased")));
+}
+
+#[tokio::test]
+async fn a_new_cluster_keeps_its_least_copies_although_a_founder_never_starts() {
+    let mut cluster = Cluster::new("absent", 3, "");
+    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    until("the chain keeps two copies", || chain(&cluster.nodes[0]).filter(|chain| chain.least_copies == 2));
 }

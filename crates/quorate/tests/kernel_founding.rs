@@ -116,11 +116,20 @@ async fn a_node_that_moved_says_where_it_is_and_is_a_member_again() {
 #[tokio::test]
 async fn a_founder_serves_only_after_a_majority_of_its_list_has_agreed() {
     let mut cluster = Cluster::new("unagreed", 3, "");
-    let [first, second, _] = &mut cluster.nodes[..] else { unreachable!("there are three") };
+    let [first, second, third] = &mut cluster.nodes[..] else { unreachable!("there are three") };
     first.settings.members.truncate(2);
     first.start();
     second.start();
     first.says("these are two clusters under one name");
+    // A node that has lost its folder names no list, and does not agree to one either.
+    third.start();
+    third.says("serves clients on");
+    until("node 3 has begun", || quorate_node::bootstrap::was_told(&third.settings.data).then_some(()));
+    third.kill();
+    std::fs::remove_dir_all(&third.settings.data).expect("it is there");
+    third.start();
+    third.says("link up node=1");
+    third.kill();
     let is_alone = |node: &Node| chain(node).filter(|chain| chain.members.len() == 1 && chain.own.serving).map(drop);
     for _ in ["the first start", "a restart"] {
         until("it has removed node 2 from its chain", || is_alone(first));

@@ -26,7 +26,7 @@ impl State {
     /// Sets the least copies of a chain, or with `None` returns to the default.
     pub(super) fn set_least_copies(&mut self, number: u32, copies: Option<u32>) -> Result<Answer, Refusal> {
         if self.level < LEVEL {
-            return Err(Refusal::Unfounded); // only a node that was built for the level can propose this, and it waits for the level
+            return Err(Refusal::Level(LEVEL));
         }
         let revision = self.revision + 1;
         let chain = self.chains.get_mut(&number).ok_or(Refusal::UnknownChain(number))?;

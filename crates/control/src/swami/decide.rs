@@ -16,7 +16,8 @@
 //! | 12 | anything else, or no other member is responsive in 10 and 11 | | none |
 //!
 //! A node is *wanted* if it is in service and, during a move, is one of the move's targets. So a member is replaced before it leaves, and
-//! the chain has at most one complete copy more than its wanted length. A node is *dead* when its lease has expired and its timeout is over.
+//! the chain has at most one complete copy more than its wanted length. While writes wait, a node that is not wanted may join too.
+//! A node is *dead* when its lease has expired and its timeout is over.
 //!
 //! **Why no write is acknowledged on too few disks.** A commit needs the disk of every member, and a member leaves only while more than the
 //! least copies are there (2, 10). Otherwise the dead member stays, so writes wait, and its disk still counts: it may return with
@@ -134,8 +135,8 @@ impl Case<'_> {
     fn on_joiner(&self) -> Option<Decision> {
         let joiner = self.chain.configuration.joiner()?;
         let is_needed =
-            self.len() < self.least || self.members().any(|node| self.is_dead(node) || !self.is_wanted(node));
-        if self.is_dead(joiner) || !self.is_wanted(joiner) {
+            self.len() < self.least || self.is_blocked() || self.members().any(|node| !self.is_wanted(node));
+        if self.is_dead(joiner) || !self.may_join(joiner) {
             Some(Decision::Change(Change::Leave(joiner)))
         } else if self.observed.caught_up {
             Some(Decision::Change(Change::Admit(joiner)))
@@ -206,6 +207,17 @@ impl Case<'_> {
         is_in_service && self.state.moves.get(&self.number).is_none_or(|ongoing| ongoing.to.contains(&node))
     }
 
+    /// Whether writes wait for a member that is dead or has lost its data.
+    fn is_blocked(&self) -> bool {
+        self.chain.configuration.is_held() || self.members().any(|node| self.is_dead(node))
+    }
+
+    /// Whether the node is wanted, or is better than letting writes wait.
+    fn may_join(&self, node: NodeId) -> bool {
+        let stays = self.state.nodes.get(&node).is_some_and(|node| node.wanted != Wanted::Leaving);
+        self.is_wanted(node) || (stays && self.is_blocked())
+    }
+
     /// The best node to join the chain.
     fn spare(&self) -> Option<NodeId> {
         let is_in = |chain: &Chain, node| chain.configuration.replicas().any(|other| other == node);
@@ -213,9 +225,9 @@ impl Case<'_> {
         let left = |node| removals(node).map(|(at, _)| *at).max();
         let chains = |node| self.state.chains.values().filter(|chain| is_in(chain, node)).count();
         let spares = self.observed.heard.iter().copied().filter(|node| {
-            self.is_wanted(*node) && !self.observed.suspected.contains(node) && !is_in(self.chain, *node)
+            self.may_join(*node) && !self.observed.suspected.contains(node) && !is_in(self.chain, *node)
         });
-        spares.min_by_key(|node| (self.is_slow(*node), left(*node), chains(*node), *node))
+        spares.min_by_key(|node| (!self.is_wanted(*node), self.is_slow(*node), left(*node), chains(*node), *node))
     }
 }
 

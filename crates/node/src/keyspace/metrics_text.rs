@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_control::swami::DEFAULT;
-use quorate_model::Machine;
+use quorate_model::{Machine, NodeId};
 use quorate_runtime::metrics::HistogramSnapshot;
 use quorate_runtime::wal::Wal;
 
@@ -66,17 +66,18 @@ impl MetricsText {
 }
 
 impl Directory {
-    /// Appends to `page` how long each chain is, and how long it should be.
-    pub fn put_metrics(&self, page: &mut String) {
+    /// Appends to `page` how long each chain is, and how long it should be. A dead member stays where the chain has no copy to spare, so
+    /// members for which `is_dead` holds do not count.
+    pub fn put_metrics(&self, is_dead: impl Fn(NodeId) -> bool, page: &mut String) {
         let state = &self.state;
         let counts = state.chains.iter().map(|(number, chain)| {
             let name = state.keyspaces.get(number).map_or(DEFAULT, |keyspace| keyspace.name.as_str());
-            let members = chain.configuration.members().len() as u32;
+            let members = chain.configuration.members().iter().filter(|node| !is_dead(**node)).count() as u32;
             (name, [members, chain.wanted_len.saturating_sub(members), state.least_copies(*number)])
         });
         let counts: Vec<_> = counts.collect();
         let families = [
-            ("quorate_chain_members", "How many members a chain has. Each has every acknowledged write."),
+            ("quorate_chain_members", "How many members a chain has that gossip does not call dead or left."),
             ("quorate_chain_members_missing", "How many members a chain lacks for its wanted length."),
             (
                 "quorate_chain_least_copies",

@@ -167,8 +167,13 @@ async fn serve(config: Config, args: &ServeArgs) -> anyhow::Result<()> {
     let loop_metrics = node.metrics();
     metrics.also(move |out| loop_metrics.read(out));
     metrics.also(node.store_metrics());
-    let directory = node.directory();
-    metrics.also(move |out| directory.borrow().put_metrics(out));
+    let (directory, roster) = (node.directory(), membership.watch());
+    metrics.also(move |out| {
+        let roster = roster.borrow().clone();
+        let is_dead =
+            |node| roster.get(node).is_some_and(|entry| matches!(entry.standing, Standing::Dead | Standing::Left));
+        directory.borrow().put_metrics(is_dead, out);
+    });
     let net = node.net_metrics();
     metrics.also(move |metrics| put_net_metrics(&net, metrics));
     let known = membership.clone();

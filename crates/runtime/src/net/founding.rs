@@ -92,13 +92,8 @@ impl Founders {
         if hello.founding.as_ref().is_some_and(|founding| founding.number == 0) {
             return; // it only asks whether it is new, and may never start
         }
-        self.agreeing.send_modify(|agreeing| {
-            if self.listed.contains(&hello.node) {
-                agreeing.insert(hello.node);
-            } else {
-                agreeing.clone_from(&self.listed); // only a cluster that serves registers further nodes
-            }
-        });
+        // A node that is not listed proves that some cluster serves, but not that it is ours.
+        self.agreeing.send_if_modified(|agreeing| self.listed.contains(&hello.node) && agreeing.insert(hello.node));
     }
 }
 

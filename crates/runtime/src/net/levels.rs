@@ -53,6 +53,12 @@ impl Levels {
         self.others.lock().unwrap_or_else(PoisonError::into_inner).insert(node, agreed);
     }
 
+    /// Whether `node` has connected since this node started.
+    #[must_use]
+    pub fn knows(&self, node: NodeId) -> bool {
+        self.others.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&node)
+    }
+
     /// The highest level that this node and all of `others` allow; 0 as long as one of them has not connected.
     #[must_use]
     pub fn common(&self, others: impl IntoIterator<Item = NodeId>) -> u32 {

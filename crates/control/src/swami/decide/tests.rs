@@ -131,6 +131,7 @@ fn a_chain_with_its_least_copies_replaces_a_dead_member_before_it_removes_it() {
         *configuration = configuration.after(Change::Vacate(NodeId(5))).expect("it is a member");
         state
     };
+    let drained = |joiner| keeping(state(&[1, 2], joiner, 3, &[3, 4, 5]));
     let emptied = |may_serve| Observed { empty: [NodeId(2)].into(), ..observed(may_serve) };
     let mut all_three = keeping(state(&[1, 2, 3], None, 3, &[]));
     all_three.least_copies.insert(CHAIN, 3);
@@ -146,6 +147,9 @@ fn a_chain_with_its_least_copies_replaces_a_dead_member_before_it_removes_it() {
         ("8: held", held(&[1], Some(3)), slow(&[3], observed(&[1, 3])), Some(Decision::Invite)),
         ("9: the head is dead", two(None), observed(&[2]), change(Change::Join, 3)),
         ("9: all are needed", all_three, observed(&[1, 3]), change(Change::Join, 4)),
+        ("9: a drained node helps out", drained(None), observed(&[2]), change(Change::Join, 3)),
+        ("8: and is not sent away", drained(Some(3)), observed(&[2, 3]), Some(Decision::Invite)),
+        ("6: until it is not needed", drained(Some(3)), observed(&[1, 2, 3]), change(Change::Leave, 3)),
         ("12: writes wait", two(None), hearing(&[], observed(&[1])), None),
     ] {
         assert_eq!(decide(&state, CHAIN, &observed), expected, "row {row}");

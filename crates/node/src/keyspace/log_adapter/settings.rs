@@ -7,11 +7,15 @@ use quorate_control::cluster::SYSTEM_KEYSPACE;
 use quorate_control::settings::{Setting, Value};
 use quorate_control::swami::{self, State};
 use quorate_model::Pid;
+use quorate_protocols::chain::NodeOptions;
 use quorate_protocols::operation::LocalMessage;
 use quorate_runtime::host::AdapterContext;
 
 use super::{LogAdapter, Member, Role};
 use crate::config::AutoCompaction;
+
+/// How many bytes of entries all chains of a node together keep for nodes that have left.
+const KEPT_FOR_ABSENT_BYTES: usize = 1 << 30;
 
 impl LogAdapter {
     /// The newest decisions of the cluster.
@@ -32,6 +36,25 @@ impl LogAdapter {
         self.compactor.set_rule(value(Setting::AutoCompaction).map_or(own.auto_compaction, AutoCompaction::of));
         self.comparison.set_interval(time(Setting::Compare).or(own.compare_every).filter(|every| !every.is_zero()));
         self.tune_consensus(&state, cx);
+        self.limit_kept_log(&state, cx);
+    }
+
+    /// Tells this loop's member of a chain how much of its log to keep for a node that has left: nothing if the chain misses no node, as
+    /// after a move, and else its share of what all chains of this node may keep.
+    fn limit_kept_log(&self, state: &State, cx: &mut AdapterContext<'_, Role>) {
+        let Member::Chain(member) = self.member(cx) else { return };
+        let (Some(kept), Some(own)) = (member.kept_for_absent(), state.chains.get(&self.options.keyspace)) else {
+            return;
+        };
+        let is_short = |chain: &swami::Chain| chain.configuration.members().len() < chain.wanted_len as usize;
+        let short =
+            state.chains.values().filter(|chain| is_short(chain) && chain.configuration.is_member(self.options.me));
+        let share = (KEPT_FOR_ABSENT_BYTES / short.count().max(1)).min(NodeOptions::default().absent_weight_max);
+        let is_state_old = own.configuration.prefix_len() < member.configuration().prefix_len();
+        let wanted = if is_short(own) || is_state_old { share } else { 0 };
+        if kept != wanted {
+            let _ = self.send_to_member(LocalMessage::KeepForAbsent(wanted), cx); // else the next tick tries again
+        }
     }
 
     /// Tells this loop's member of a Paxos log its options, if they have changed. If a message cannot leave, the next tick tries again.

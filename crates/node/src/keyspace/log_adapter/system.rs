@@ -34,6 +34,9 @@ const REWRITE_TURNS: u32 = 8;
 /// How long links to removed nodes stay, so that these nodes can ask for the news and learn that they were removed.
 const REMOVED_PEER_LINGER: Duration = Duration::from_secs(3);
 
+/// How long a new cluster waits for all its founders before it raises its feature level without them.
+const FOUNDERS_AWAITED_FOR: Duration = Duration::from_secs(10);
+
 /// The nodes and the chain with which the cluster is founded. They are the same on all nodes that found it.
 #[derive(Clone, Debug)]
 pub struct Founding {
@@ -66,6 +69,10 @@ pub(super) struct SystemAdapter {
     /// The token of the adapter's own request that waits for its answer. There is one at a time.
     own_token: Option<u64>,
     own_request_due: Instant,
+    /// The token of the adapter's request to found the cluster, and when it was sent.
+    founding_request: Option<(u64, Instant)>,
+    /// When this adapter founded the cluster, if it was the one whose request did.
+    founded_at: Option<Instant>,
     /// The revision of the state, and the slot of the last change of the log's members, that the links were last updated from.
     known_version: (u64, u64),
     peers: BTreeMap<NodeId, String>,
@@ -95,6 +102,8 @@ impl SystemAdapter {
             founding,
             own_token: None,
             own_request_due: Instant::default(),
+            founding_request: None,
+            founded_at: None,
             known_version: (0, 0),
             peers,
             removed_peers_until: None,
@@ -172,6 +181,11 @@ impl SystemAdapter {
             LocalMessage::Unfit { token, .. } => (token, Err(Refusal::Unfit)),
             _ => return, // a message for a process
         };
+        if let Some((_, sent_at)) = self.founding_request.take_if(|(asked, _)| *asked == token)
+            && matches!(answer, Ok(Outcome::Answer(Answer::Done { .. })))
+        {
+            self.founded_at = Some(sent_at);
+        }
         self.own_token = self.own_token.filter(|own| *own != token);
         if let Some(sender) = self.callers.remove(&token) {
             let _ = sender.send(answer);
@@ -189,6 +203,7 @@ impl SystemAdapter {
             if is_member && !is_founded {
                 let command = self.founding.command();
                 self.request_own(Request::Command(command), cx);
+                self.founding_request = self.own_token.map(|token| (token, cx.now));
             } else if let Some(command) = address_change {
                 self.request_own(Request::Command(command), cx);
             } else if !is_member {
@@ -279,17 +294,21 @@ impl SystemAdapter {
         log_of(self.me, cx).map_or(0, |log| log.machine().state().level).max(published)
     }
 
-    /// On the leader's node, raises the feature level as soon as all nodes support and agree to a higher one.
+    /// On the leader's node, raises the feature level as soon as all nodes support and agree to a higher one. The node that founded the
+    /// cluster also raises it without founders that have never connected, because a chain at level 0 keeps no least copies.
     fn raise_feature_level(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let Some(log) = log_of(self.me, cx) else { return };
         let state = log.machine().state();
         self.levels.set_cluster(state.level);
-        if state.revision == 0 || !log.status().leads || self.own_token.is_some() || cx.now < self.own_request_due {
+        let is_overdue = state.level == 0 && self.founded_at.is_some_and(|at| cx.now - at >= FOUNDERS_AWAITED_FOR);
+        let is_our_turn = log.status().leads || is_overdue;
+        if state.revision == 0 || !is_our_turn || self.own_token.is_some() || cx.now < self.own_request_due {
             return;
         }
         // A node that was registered and has never run does not count. If it supports too little, it is refused when it connects.
         let others = state.nodes.iter().filter(|(node, known)| **node != self.me && known.has_begun());
-        let common = self.levels.common(others.map(|(node, _)| *node));
+        let common =
+            self.levels.common(others.map(|(node, _)| *node).filter(|node| !is_overdue || self.levels.knows(*node)));
         if common > state.level {
             tracing::info!("all nodes support it: the cluster is at feature level {common} from now on");
             self.request_own(Request::Command(Command::Level(common)), cx);

@@ -10,8 +10,8 @@
 //! | joiner | Forward | appends it | tail, once it is on disk: Holds |
 //! | tail | Holds, from an invited joiner that has caught up | appends CaughtUp: commits wait for the joiner | swamis: ActsOn |
 //!
-//! A node writes a configuration to disk before it sends anything under it, so a restart never takes it back to a shorter prefix. In the
-//! move it forgets which entries are durable on the members before it, and they report that again under the new prefix.
+//! A node writes a configuration to disk before it sends anything about entries under it, so a restart never takes back what it has
+//! acknowledged. Requests for leases and confirmations do not wait: they hold for this epoch only (`lease`, `confirm`). In the move it forgets which entries are durable on the members before it, and they report that again under the new prefix.
 //!
 //! **A member that has joined stays joined after the move.** In this epoch it has every entry that the nodes behind it have, because their
 //! entries come through it. A joiner that this one change put behind it has only committed ones. So the member need not ask its

@@ -66,6 +66,7 @@ pub(super) enum Upstream {
 
 /// Where a member passes entries to.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[allow(clippy::large_enum_variant, reason = "a node has one, which stays where it is")]
 pub(super) enum Downstream<A, S> {
     /// Another member.
     Successor(Successor),

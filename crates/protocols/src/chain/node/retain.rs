@@ -7,7 +7,7 @@
 //! | once more than that was written since the last node left | `kept_weight_max` again: that node needs a snapshot anyway |
 //!
 //! Every member does this, since any of them may be the tail when the node returns. These weights include the memory that an entry takes
-//! beside its command.
+//! beside its command. Only the host knows whether the node is missed, and how many other chains miss one, so it sets `absent_weight_max`.
 //!
 //! **A restart loses none of them.** The host does not cut the log on disk while a node is absent ([`Node::kept_for_absent`]), and a replay
 //! collects the entries that the checkpoint already covers. They count only if they reach the checkpoint without a gap.
