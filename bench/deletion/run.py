@@ -18,6 +18,8 @@
 Exits with 1 if other writes paused for longer than --pause-max-ms, or if a member left.
 """
 
+from __future__ import annotations
+
 import argparse
 import base64
 import json
