@@ -25,8 +25,13 @@ async fn a_member_that_returns_receives_little_more_than_it_missed() {
     for number in 0..30 {
         cluster.nodes[0].put(&format!("before {number}"), value()).await.expect("a put");
     }
+    // A log that is cut before the node is missed keeps only its last 64 KiB on disk, so the node's mark must be that near.
+    for _ in 0..5 {
+        cluster.nodes[0].put("before 0", vec![b'v'; 17_000]).await.expect("a put");
+    }
     await_member_count(&cluster.nodes[2], 3);
     cluster.nodes[2].kill();
+    await_member_count(&cluster.nodes[0], 2);
     for number in 0..MISSED_COUNT {
         cluster.nodes[0].put(&format!("missed {number}"), value()).await.expect("a put");
     }
