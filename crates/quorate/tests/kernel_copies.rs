@@ -89,6 +89,10 @@ async fn a_head_without_a_lease_answers_reads_and_ends_the_leases_of_clients() {
     let head = &cluster.nodes[0];
     until("its lease has run out", || chain(head).filter(|chain| chain.own.lease_ms == 0));
 
+    head.says("this member gets no lease");
+    let shown = quorate(head, &["chain", "show"]);
+    assert!(shown.contains("without a majority") && !shown.contains("chain copies"), "{shown}");
+
     let granted = quorate(head, &["lease", "grant", "2s"]);
     let lease = granted.split(' ').nth(1).expect("the id follows the first word");
     quorate(head, &["put", "leased", "1", "--lease", lease]);

@@ -156,6 +156,8 @@ pub struct LogAdapter {
     leads_until: Instant,
     /// In a chain: since when the member has had no lease, although it needs one to serve.
     leaseless_since: Option<Instant>,
+    /// The slowness that was last reported.
+    slowness: Option<standing::Slowness>,
 }
 
 impl LogAdapter {
@@ -214,6 +216,7 @@ impl LogAdapter {
             reported_configuration: None,
             leads_until: Instant::default(),
             leaseless_since: None,
+            slowness: None,
         }
     }
 

@@ -2,11 +2,25 @@
 
 use std::time::Duration;
 
-use quorate_protocols::chain::Fault;
+use quorate_model::Instant;
+use quorate_protocols::chain::membership::Pace;
+use quorate_protocols::chain::{Fault, NodeStatus, Place};
 use quorate_runtime::host::AdapterContext;
 
 use super::super::{Own, Status};
 use super::{LogAdapter, Member, PendingRequest, Role, Standing, SystemAdapter};
+
+/// A member that has had no lease for this long says so.
+const LEASELESS_REPORTED_AFTER: Duration = Duration::from_secs(5);
+
+/// Why a node of a chain answers more slowly than it could.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Slowness {
+    /// It is the joiner, and its disk may be what keeps it from being a member.
+    Disk,
+    /// It is a member without a lease.
+    NoLease,
+}
 
 impl LogAdapter {
     /// Whether this node's data is lost, so that any answer from it would be wrong.
@@ -46,6 +60,32 @@ impl LogAdapter {
         let Member::Chain(member) = self.member(cx) else { return };
         let has_lease = !self.needs_lease() || !member.read_lease_left(cx.now).is_zero();
         self.leaseless_since = if has_lease { None } else { self.leaseless_since.or(Some(cx.now)) };
+        self.report_slowness(&member.status(), cx.now);
+    }
+
+    /// Reports each slowness once, until the node has been a member with a lease again.
+    fn report_slowness(&mut self, status: &NodeStatus, now: Instant) {
+        let slowness = match (status.place, self.leaseless_since) {
+            (Place::Member, None) => None,
+            (Place::Member, Some(since)) if now - since >= LEASELESS_REPORTED_AFTER => Some(Slowness::NoLease),
+            (Place::Joiner, _) if status.sync >= Pace::SYNC_QUICK * 2 => Some(Slowness::Disk),
+            _ => return,
+        };
+        let (keyspace, round_trip_ms, sync_ms) =
+            (self.options.keyspace, status.round_trip.as_millis(), status.sync.as_millis());
+        match slowness.filter(|_| slowness != self.slowness) {
+            Some(Slowness::Disk) => tracing::warn!(
+                keyspace,
+                "a sync takes {sync_ms} ms here: while that is far longer than at the members, this node only follows the chain"
+            ),
+            Some(Slowness::NoLease) => tracing::warn!(
+                keyspace,
+                "this member gets no lease, so each read has to ask the others: no node decides on members, or that node is far away \
+                 (the last round trip took {round_trip_ms} ms)"
+            ),
+            None => {} // nothing new
+        }
+        self.slowness = slowness;
     }
 
     /// Whether the member of the chain needs a lease to serve.

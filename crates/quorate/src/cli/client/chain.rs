@@ -108,7 +108,9 @@ pub async fn chain(target: &Target, command: ChainCommand) -> anyhow::Result<()>
         }
         ChainCommand::Copies { least, keyspace, .. } => {
             let count = least.map_or_else(|| "half".to_owned(), |least| least.to_string());
-            let done = format!("the chain of keyspace {keyspace} keeps at least {count} of its members");
+            let done = format!(
+                "the chain of keyspace {keyspace} keeps at least {count} of its members, as far as there are nodes for that"
+            );
             change(target, &keyspace, "copies", &Copies { least }, &done).await
         }
         ChainCommand::Lead { node, keyspace } => {
@@ -126,27 +128,33 @@ async fn change(
     body: &impl Serialize,
     done: &str,
 ) -> anyhow::Result<()> {
-    let number = number_of(target, keyspace).await?;
-    let path = format!("{CHAINS_PATH}/{number}/{property}");
-    let answer: serde_json::Value = target.http(Method::POST, &path, Some(body)).await?;
-    match target.output {
-        Output::Json => emit(&[answer.to_string().into()]),
-        Output::Text => {
-            say!("{done}");
-            Ok(())
+    for number in numbers_of(target, keyspace).await? {
+        let path = format!("{CHAINS_PATH}/{number}/{property}");
+        let answer: serde_json::Value = target.http(Method::POST, &path, Some(body)).await?;
+        if target.output == Output::Json {
+            emit(&[answer.to_string().into()])?;
         }
     }
+    if target.output == Output::Text {
+        say!("{done}");
+    }
+    Ok(())
 }
 
-/// The number of a keyspace that the user names by its name or its number.
-async fn number_of(target: &Target, keyspace: &str) -> anyhow::Result<u32> {
+/// The number of a keyspace that the user names by its name or its number. A hashed keyspace has one for each shard.
+async fn numbers_of(target: &Target, keyspace: &str) -> anyhow::Result<Vec<u32>> {
     if let Ok(number) = keyspace.parse() {
-        return Ok(number);
+        return Ok(vec![number]);
     }
     let list: KeyspaceList = target.http_get(KEYSPACES_PATH).await?;
-    let row = list.keyspaces.iter().find(|row| row.name == keyspace && row.replication == "chain");
-    let why = || format!("no keyspace {keyspace} is a chain: `quorate keyspace list` shows names and kinds");
-    row.map(|row| row.keyspace).with_context(why)
+    let is_named = |name: &str| name == keyspace || name.rsplit_once(':').is_some_and(|(hashed, _)| hashed == keyspace);
+    let rows = list.keyspaces.iter().filter(|row| is_named(&row.name) && row.replication == "chain");
+    let numbers: Vec<_> = rows.map(|row| row.keyspace).collect();
+    anyhow::ensure!(
+        !numbers.is_empty(),
+        "no keyspace {keyspace} is a chain: `quorate keyspace list` shows names and kinds"
+    );
+    Ok(numbers)
 }
 
 /// The place of each registered node in the first chain, by the node's number, as `node` knows it. `None` if that node does
@@ -170,14 +178,19 @@ async fn show(target: &Target) -> anyhow::Result<()> {
     if target.output == Output::Json {
         return emit(&[serde_json::to_string(&serde_json::json!({ "chains": chains }))?.into()]);
     }
+    let answering = list.system.iter().filter(|node| own_lists.get(node).is_some_and(|own| own.revision > 0)).count();
+    let has_majority = 2 * answering > list.system.len();
     for chain in &chains {
         print(chain)?;
+        // Without a majority, a command that lowers the copies would not help now, and would take effect later.
+        if let Some(warning) = shortage(chain).filter(|_| has_majority) {
+            say!("{warning}");
+        }
     }
     if chains.is_empty() {
         say!("node {} knows of no chain yet", list.asked);
     }
-    let answering = list.system.iter().filter(|node| own_lists.get(node).is_some_and(|own| own.revision > 0)).count();
-    if !chains.is_empty() && 2 * answering <= list.system.len() {
+    if !chains.is_empty() && !has_majority {
         say!(
             "Only {answering} of the {} nodes that decide on members answer with their data, and nothing is decided without a majority.",
             list.system.len()
@@ -228,9 +241,6 @@ fn print(chain: &ChainReport) -> anyhow::Result<()> {
         chain.prefix_len,
         chain.least_copies
     );
-    if let Some(warning) = shortage(chain) {
-        say!("{warning}");
-    }
     let lacking = (chain.wanted as usize).saturating_sub(chain.members.len());
     if lacking > 0 {
         say!(
@@ -287,7 +297,7 @@ fn shortage(chain: &ChainReport) -> Option<&'static str> {
         Some("The chain is short, and writes wait: a member has lost its data. They go on when it has joined again")
     } else if answering < count && answering < chain.least_copies {
         Some(
-            "The chain is short, and writes wait: too few members answer. Start them, add a node with `quorate node join`, or accept \
+            "The chain is short, and writes wait, as reads may: too few members answer. Start them, add a node with `quorate node join`, or accept \
              fewer disks with `quorate chain copies`",
         )
     } else if count < chain.least_copies {
