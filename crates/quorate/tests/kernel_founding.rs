@@ -128,7 +128,7 @@ async fn a_founder_serves_only_after_a_majority_of_its_list_has_agreed() {
     third.kill();
     std::fs::remove_dir_all(&third.settings.data).expect("it is there");
     third.start();
-    third.says("link up node=1");
+    first.says("node 3 is not known to this one");
     third.kill();
     let is_alone = |node: &Node| chain(node).filter(|chain| chain.members.len() == 1 && chain.own.serving).map(drop);
     for _ in ["the first start", "a restart"] {

@@ -81,7 +81,7 @@ async fn create(cluster: &Cluster, name: &str, options: &[&str]) {
     quorate(&cluster.nodes[0], &[&["keyspace", "create", name, "--prefix", &prefix], options].concat());
     for node in &cluster.nodes {
         until("the node knows the keyspace", || {
-            let (succeeds, said) = run(node, &["get", "--prefix", &format!("/{name}")]);
+            let (succeeds, said) = run(node, &["del", "--prefix", &format!("/{name}")]);
             (!succeeds && said.contains("several keyspaces")).then_some(())
         });
     }

@@ -92,8 +92,14 @@ impl Founders {
         if hello.founding.as_ref().is_some_and(|founding| founding.number == 0) {
             return; // it only asks whether it is new, and may never start
         }
-        // A node that is not listed proves that some cluster serves, but not that it is ours.
-        self.agreeing.send_if_modified(|agreeing| self.listed.contains(&hello.node) && agreeing.insert(hello.node));
+        self.agreeing.send_modify(|agreeing| {
+            if self.listed.contains(&hello.node) {
+                agreeing.insert(hello.node);
+            } else {
+                // Links of unknown nodes are refused before this, so our own cluster has registered the node, and therefore serves.
+                agreeing.clone_from(&self.listed);
+            }
+        });
     }
 }
 

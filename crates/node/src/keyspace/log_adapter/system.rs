@@ -182,9 +182,10 @@ impl SystemAdapter {
             _ => return, // a message for a process
         };
         if let Some((_, sent_at)) = self.founding_request.take_if(|(asked, _)| *asked == token)
-            && matches!(answer, Ok(Outcome::Answer(Answer::Done { .. })))
+            && let Ok(Outcome::Answer(answer)) = &answer
         {
-            self.founded_at = Some(sent_at);
+            self.founded_at = matches!(answer, Answer::Done { .. }).then_some(sent_at);
+            self.own_request_due = sent_at; // the level follows at once, since the chain keeps no least copies before it
         }
         self.own_token = self.own_token.filter(|own| *own != token);
         if let Some(sender) = self.callers.remove(&token) {
@@ -307,8 +308,8 @@ impl SystemAdapter {
         }
         // A node that was registered and has never run does not count. If it supports too little, it is refused when it connects.
         let others = state.nodes.iter().filter(|(node, known)| **node != self.me && known.has_begun());
-        let common =
-            self.levels.common(others.map(|(node, _)| *node).filter(|node| !is_overdue || self.levels.knows(*node)));
+        let counted = others.map(|(node, _)| *node).filter(|node| !is_overdue || self.levels.knows(*node));
+        let common = self.levels.common(counted.collect::<Vec<_>>()); // both take the lock of the levels
         if common > state.level {
             tracing::info!("all nodes support it: the cluster is at feature level {common} from now on");
             self.request_own(Request::Command(Command::Level(common)), cx);
