@@ -29,7 +29,6 @@ pub(super) fn always(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
             let tails = members(view).filter(is_held).filter(|(node, member)| member.configuration().tail() == *node);
             tails.map(|(_, tail)| tail.status()).all(|status| status.committed <= status.read_barrier)
         })
-        .always("what was acknowledged is on a member's disk", move |view| a_member_has_everything(view, node_count))
         .always("members never differ at an index", move |view| logs_agree(view, node_count, newest(view, node_count)))
         .always("members that applied the same are the same", move |view| replicas_agree(view, node_count))
         .always("what is committed is on the disks of all members", move |view| commits_are_durable(view, node_count))
@@ -49,11 +48,17 @@ pub(super) fn always(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
     by_key(cast)
 }
 
-/// Adds the properties of simulated runs: after any faults, the cluster reaches the wanted state.
-pub(super) fn claims(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
+/// Adds the invariants, and that no acknowledged write is lost. Only the simulator keeps disks in runs without crashes.
+fn keeps_writes(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
     let node_count = shape.node_count;
     always(cast, shape)
+        .always("what was acknowledged is on a member's disk", move |view| a_member_has_everything(view, node_count))
         .finally("what was acknowledged is there", move |view| keeps_what_was_acknowledged(view, node_count))
+}
+
+/// Adds the properties of simulated runs: after any faults, the cluster reaches the wanted state.
+pub(super) fn claims(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
+    keeps_writes(cast, shape)
         .finally("the chain is as it was wanted", |view| state(view).is_some_and(is_as_wanted))
         .finally("all its members act on it, have everything and serve", |view| {
             state(view).is_some_and(|state| {
@@ -80,13 +85,11 @@ pub(super) fn claims(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
 /// Adds the properties of runs in which nodes stay far away, slow or dead: the members are up, and commit all that they have.
 pub(super) fn lasting_claims(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
     let node_count = shape.node_count;
-    always(cast, shape)
-        .finally("what was acknowledged is there", move |view| keeps_what_was_acknowledged(view, node_count))
-        .finally("the chain takes writes", move |view| {
-            newest(view, node_count).is_some_and(|newest| {
-                !newest.is_held() && newest.members().iter().all(|node| is_whole(view, *node, newest))
-            })
+    keeps_writes(cast, shape).finally("the chain takes writes", move |view| {
+        newest(view, node_count).is_some_and(|newest| {
+            !newest.is_held() && newest.members().iter().all(|node| is_whole(view, *node, newest))
         })
+    })
 }
 
 /// Adds the properties of users whom operators add under distinct names.

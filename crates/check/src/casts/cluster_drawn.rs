@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_control::auth;
 use quorate_control::swami::{self, Command, PATIENCE_MAX, Query};
+use quorate_control::{auth, settings};
 use quorate_model::time;
 use quorate_model::{LEVEL_MAX, NodeId};
 use quorate_protocols::chain::{NodeOptions, SILENCE_MAX, membership};
@@ -163,12 +163,19 @@ fn drawn_operator(node_count: u32, len_min: u32, draw: &mut Draw) -> (u32, Vec<R
             3..6 => Command::Drain(node),
             6..9 => Command::Restore(node),
             9..11 => Command::Lead { chain: CHAIN, node },
+            12 if node.0 == 1 => failover_min(Duration::from_millis(500)),
             11 => Command::SetLeastCopies { chain: CHAIN, copies: Some(draw.below(2) as u32 + 2) },
             _ if len_min > 1 => Command::Drain(node),
             _ => Command::Remove(node),
         })
     });
     (at, requests.collect())
+}
+
+/// The command that sets the shortest lease and timeout.
+fn failover_min(time: Duration) -> Command {
+    let key = settings::Key { keyspace: None, setting: settings::Setting::FailoverMin };
+    Command::Settings(settings::Change::Set(key, Some(settings::Value::Time(time))))
 }
 
 /// Draws enough members for the `_system` log to survive the loss of a disk.

@@ -304,7 +304,7 @@ pub static PROTOCOLS: &[Protocol] = &[
     Protocol {
         name: "cluster",
         about: "Whole clusters: on three to five nodes everything that a node runs, as it ships",
-        modules: &["cluster", "part", "auth"],
+        modules: &["cluster", "part", "auth", "settings"],
         exploration: SmallInstance {
             settings: &[
                 Setting::number("nodes", 1..=3, 2, "How many nodes."),
