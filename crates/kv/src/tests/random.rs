@@ -17,7 +17,11 @@ use crate::weight::answer_weight;
 use crate::{layout, record::Record};
 
 /// A build without optimisation takes some 10 ms a seed.
-const SEEDS: u64 = if cfg!(debug_assertions) { 1000 } else { 20_000 };
+const SEEDS: u64 = match (cfg!(feature = "proofs"), cfg!(debug_assertions)) {
+    (true, _) => 40_000,
+    (false, false) => 6_000,
+    (false, true) => 1_000,
+};
 const COMMANDS: usize = 120;
 
 const KEYS: [&[u8]; 9] = [b"\0", b"a", b"a\0", b"aa", b"ab", b"b", b"b/1", b"b/2", b"\xff\xff"];
