@@ -27,6 +27,11 @@ fn seeds(range: Range<u64>) -> Seeds {
     simulated::seeds(range).bounds(bounds())
 }
 
+/// All requests and faults within a second, so that they often meet.
+fn brief_faults() -> Severity {
+    Severity { faulty_max: Duration::from_secs(1), lasts_max: Duration::from_millis(300), ..Severity::default() }
+}
+
 /// Where one history in thousands shows that a rule is broken, the search begins near such a history.
 fn mutant_seeds(from: u64) -> Range<u64> {
     from..from + 2 * simulated::MUTANT_SEEDS_MAX
@@ -51,7 +56,7 @@ fn leaver(seeds: &Seeds, lease: Lease, alter: Alter) -> Report {
 /// One clock runs 1.5 times as fast as another, so the decider must wait for 1.5 times the term of a read lease.
 #[test]
 fn the_wait_for_a_read_lease_allows_for_clock_drift() {
-    let wild = |range| seeds(range).severity(Severity { drift_max: Drift(200_000), ..Severity::default() });
+    let wild = |range| seeds(range).severity(Severity { drift_max: Drift(200_000), ..brief_faults() });
     let lasting = |waits| Lease { waits, ..SHORT };
     holds(&leaver(&wild(first(2_000)), lasting(SHORT.term * 3 / 2), |node| node));
     found("drift ignored", leaver(&wild(mutant_seeds(0)), lasting(SHORT.term), |node| node));
@@ -101,19 +106,19 @@ fn members_with_storage_of_their_own_come_and_go_under_every_fault() {
 /// not delete the copy with which the second join ended.
 #[test]
 fn a_node_that_joins_twice_finds_its_copy_again() {
-    holds(&joins_twice(first(2_000), |node| node));
+    holds(&joins_twice(&seeds(first(2_000)), Some(LEASE), |node| node));
 }
 
 /// A node joins, leaves and joins again, and crashes now and then.
-fn joins_twice(range: Range<u64>, alter: Alter) -> Report {
+fn joins_twice(seeds: &Seeds, lease: Option<Lease>, alter: Alter) -> Report {
     let make = |draw: &mut Draw| {
         let (three, item) = (NodeId(3), |item| Wish::Append(item % 2, item));
         let plan = [Change::Join(three), Change::Admit(three), Change::Leave(three)].repeat(2);
         let people = vec![(1, (0..8).map(item).collect()), (3, (8..16).map(item).collect())];
-        let moves = Moves::new(vec![1, 2], plan, people).paged(16).leased(LEASE).altered(alter);
-        cast(&drawn_storage(moves, draw))
+        let moves = Moves::new(vec![1, 2], plan, people).paged(16).altered(alter);
+        cast(&drawn_storage(lease.into_iter().fold(moves, Moves::leased), draw))
     };
-    simulate(make, &seeds(range))
+    simulate(make, seeds)
 }
 
 /// Each member leaves and returns in turn, as in an upgrade, while all clients write.
@@ -136,12 +141,19 @@ fn members_resume_in_turn_under_every_fault() {
 
 #[test]
 fn broken_rules_of_storage_are_found() {
-    for (name, from, alter) in [
-        ("ForgetsReplacedMachine", 0, (|node| node.breaking(Mutant::ForgetsReplacedMachine)) as Alter),
-        ("BeginsBehindLog", 9_400, |node| node.breaking(Mutant::BeginsBehindLog)),
-        ("JoinsWithOldLog", 6_200, |node| node.breaking(Mutant::JoinsWithOldLog)),
+    let (usual, brief) = (Severity::default(), brief_faults());
+    for (name, from, severity, lease, alter) in [
+        (
+            "ForgetsReplacedMachine",
+            400,
+            usual.clone(),
+            Some(LEASE),
+            (|node| node.breaking(Mutant::ForgetsReplacedMachine)) as Alter,
+        ),
+        ("BeginsBehindLog", 3_900, usual, None, |node| node.breaking(Mutant::BeginsBehindLog)),
+        ("JoinsWithOldLog", 3_100, brief, None, |node| node.breaking(Mutant::JoinsWithOldLog)),
     ] {
-        found(name, joins_twice(mutant_seeds(from), alter));
+        found(name, joins_twice(&seeds(mutant_seeds(from)).severity(severity), lease, alter));
     }
 }
 

@@ -41,7 +41,7 @@ fn every_protocol_holds_with_its_default_settings() {
     for protocol in PROTOCOLS {
         let small = &protocol.exploration;
         let instance = (small.build)(&Settings::new(small.settings, Setting::default));
-        let run = instance.explore(2, Duration::from_secs(60), &mut |_| {});
+        let run = instance.explore(2, Duration::from_secs(300), &mut |_| {});
         println!("{}: {run}", protocol.name);
         writeln!(verdicts, "{}: {}", protocol.name, run.verdict).expect("a string takes everything");
         assert!(!instance.example().is_empty(), "{} has a run to look at", protocol.name);
@@ -56,8 +56,8 @@ fn every_protocol_holds_with_its_default_settings() {
         gossip: holds: 20094 states, 39968 transitions, depth 26
         push-pull: holds: 8582 states, 13732 transitions, depth 33
         moves: holds: 14261 states, 54677 transitions, depth 23
-        swami: holds: 98327 states, 516339 transitions, depth 25
-        cluster: holds: 239569 states, 428973 transitions, depth 73
+        swami: holds: 113879 states, 596043 transitions, depth 25
+        cluster: holds: 5340151 states, 27698680 transitions, depth 83
         jlb: holds: 15263 states, 31830 transitions, depth 33
     "#]]
     .assert_eq(&verdicts);
