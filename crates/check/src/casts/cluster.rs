@@ -150,23 +150,28 @@ pub fn tiny(node_count: u32) -> Cast<Part> {
 /// The cast of an instance.
 #[must_use]
 pub fn cast(shape: &Shape) -> Cast<Part> {
-    claims(with_disks(shape), shape)
+    // Below the level a chain may shrink to one member, and promises no more than a single disk does.
+    let disk_count = if shape.level >= chain::membership::LEVEL { shape.length_min() } else { 1 };
+    claims(with_disks(shape, disk_count), shape)
 }
 
 /// The cast of an instance whose nodes may stay far away, slow or dead. It claims less about the end: the chain need not be complete.
 #[must_use]
 pub fn lasting_cast(shape: &Shape) -> Cast<Part> {
-    lasting_claims(with_disks(shape), shape)
+    lasting_claims(with_disks(shape, shape.length_min()), shape)
 }
 
-/// The cast without claims, with disks that survive restarts or are lost.
-fn with_disks(shape: &Shape) -> Cast<Part> {
+/// The cast without claims, with disks that survive restarts or are lost: any minority of `disk_count`, at any moment.
+fn with_disks(shape: &Shape, disk_count: u32) -> Cast<Part> {
     let cast = cast_without_claims(shape);
     let (reopened, lost, seen) = (shape.clone(), shape.clone(), shape.clone());
     cast.reopens(move |pid, begun, dead, chance| {
         begun.reopened(dead, chance, |before, found| member(&reopened, pid.node, before.configuration().clone(), found))
     })
-    .disks_may_be_lost(move |pid, nth| after_loss(&lost, pid, nth), move |view, node| may_lose_disk(&seen, view, node))
+    .disks_may_be_lost(
+        move |pid, nth| after_loss(&lost, pid, nth),
+        move |view, node| may_lose_disk(&seen, disk_count, view, node),
+    )
 }
 
 /// The processes of all nodes, and the askers.

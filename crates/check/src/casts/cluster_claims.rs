@@ -124,9 +124,9 @@ fn added_users<'a>(view: &View<'a, Part>) -> impl Iterator<Item = (&'a String, &
 }
 
 /// Whether the cluster must survive the loss of this node's disk now. It must if the disks that are lost and not yet replaced stay a
-/// minority, of the chain and of the `_system` log, whatever else is going on. Beyond that promise, it must while another member of the
+/// minority, of the chain's `disk_count` and of the `_system` log, whatever else is going on. Beyond that promise, it must while another member of the
 /// chain, which has all data, has just been granted a lease.
-pub(super) fn may_lose_disk(shape: &Shape, view: &View<'_, Part>, node: NodeId) -> bool {
+pub(super) fn may_lose_disk(shape: &Shape, disk_count: u32, view: &View<'_, Part>, node: NodeId) -> bool {
     let Some(newest) = newest(view, shape.node_count).filter(|_| shape.loses) else { return false };
     let has_forgotten = |node: &u32| {
         let log = view.durable(Pid::consensus(*node, SYSTEM_KEYSPACE)).system().and_then(swami::Role::log);
@@ -137,7 +137,7 @@ pub(super) fn may_lose_disk(shape: &Shape, view: &View<'_, Part>, node: NodeId) 
         status.epoch >= EPOCHS_PER_DISK_MAX && status.place != Place::Member
     };
     let stays_minority = |lost: usize, of: u32| 2 * (lost + 1) < of as usize;
-    let is_minority = stays_minority((1..=shape.node_count).filter(is_unreplaced).count(), shape.length_min());
+    let is_minority = stays_minority((1..=shape.node_count).filter(is_unreplaced).count(), disk_count);
     let is_covered = newest.joiner() != Some(node)
         && newest.members().iter().any(|other| *other != node && read_lease_left(view, *other) > shape.lease.term / 8);
     // Operators may shrink the log to three members.
