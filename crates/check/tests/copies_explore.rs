@@ -170,7 +170,7 @@ fn configuration(world: &World) -> Configuration {
 fn a_chain_survives_the_loss_of_any_minority_and_goes_on_with_any_majority() {
     expect!["holds: 2640 states"].assert_eq(&Model::new(3, LEVEL, Some).explore());
     #[cfg(feature = "proofs")]
-    expect![""].assert_eq(&Model::new(5, LEVEL, Some).explore());
+    expect!["holds: 1994880 states"].assert_eq(&Model::new(5, LEVEL, Some).explore());
 }
 
 #[test]
