@@ -73,6 +73,13 @@ fn any_minority_of_the_disks_may_be_lost_at_any_moment() {
     }
 }
 
+/// Two of five nodes are slow, and each looked quick while the other one was the joiner.
+#[test]
+fn two_slow_nodes_do_not_replace_each_other_for_ever() {
+    let report = with_losses(Geography::worldwide(0), |shape| shape, 111..112);
+    assert!(report.failure.is_none(), "{report}");
+}
+
 /// Node 3 restarts. While it joins again, node 2 pauses, and some time later the disk of node 1 is lost, where a client writes. Returns the
 /// claims that these runs break.
 fn after_two_pauses(level: u32) -> BTreeSet<String> {

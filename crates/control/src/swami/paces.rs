@@ -98,9 +98,16 @@ impl Paces {
         reports.map(|((_, node), report)| (*node, report))
     }
 
-    /// The slow nodes of a chain.
+    /// The slow nodes of a chain. A spare that is about as slow as one of them counts too: it is compared with other nodes than the joiner
+    /// is, and the two would otherwise replace each other for ever.
     pub fn slow(&self, chain: u32, now: Instant) -> BTreeSet<NodeId> {
-        self.of_chain(chain).filter(|(_, report)| report.is_slow(now)).map(|(node, _)| node).collect()
+        let slow = self.of_chain(chain).filter(|(_, report)| report.is_slow(now));
+        let quickest = slow.filter_map(|(_, report)| report.pace.sync_sustained).min();
+        let is_slow_spare = |report: &Report| {
+            !report.is_placed && report.pace.sync_sustained.zip(quickest).is_some_and(|(own, other)| own >= other / 2)
+        };
+        let slow = self.of_chain(chain).filter(|(_, report)| report.is_slow(now) || is_slow_spare(report));
+        slow.map(|(node, _)| node).collect()
     }
 
     /// The round trip between a node and the deciding swami; zero if it is not known.
