@@ -126,6 +126,8 @@ fn added_users<'a>(view: &View<'a, Part>) -> impl Iterator<Item = (&'a String, &
 /// Whether the cluster must survive the loss of this node's disk now. It must if the disks that are lost and not yet replaced stay a
 /// minority, of the chain's `disk_count` and of the `_system` log, whatever else is going on. Beyond that promise, it must while another member of the
 /// chain, which has all data, has just been granted a lease.
+///
+/// The joiner's disk is never lost here. A joiner that loses it after it has caught up can still be admitted, with an empty log.
 pub(super) fn may_lose_disk(shape: &Shape, disk_count: u32, view: &View<'_, Part>, node: NodeId) -> bool {
     let Some(newest) = newest(view, shape.node_count).filter(|_| shape.loses) else { return false };
     let has_forgotten = |node: &u32| {
@@ -138,12 +140,12 @@ pub(super) fn may_lose_disk(shape: &Shape, disk_count: u32, view: &View<'_, Part
     };
     let stays_minority = |lost: usize, of: u32| 2 * (lost + 1) < of as usize;
     let is_minority = stays_minority((1..=shape.node_count).filter(is_unreplaced).count(), disk_count);
-    let is_covered = newest.joiner() != Some(node)
-        && newest.members().iter().any(|other| *other != node && read_lease_left(view, *other) > shape.lease.term / 8);
+    let is_covered =
+        newest.members().iter().any(|other| *other != node && read_lease_left(view, *other) > shape.lease.term / 8);
     // Operators may shrink the log to three members.
     let voter_count = if shape.keepers.is_empty() { shape.system_count } else { 3 };
     let forgetful_count = (1..=shape.voter_count()).filter(has_forgotten).count();
-    stays_minority(forgetful_count, voter_count) && (is_minority || is_covered)
+    stays_minority(forgetful_count, voter_count) && newest.joiner() != Some(node) && (is_minority || is_covered)
 }
 
 /// The chain processes that are up, whether or not they are in the configuration.
