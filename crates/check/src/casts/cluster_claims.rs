@@ -127,7 +127,7 @@ fn added_users<'a>(view: &View<'a, Part>) -> impl Iterator<Item = (&'a String, &
 /// minority, of the chain's `disk_count` and of the `_system` log, whatever else is going on. Beyond that promise, it must while another member of the
 /// chain, which has all data, has just been granted a lease.
 ///
-/// The joiner's disk is never lost here. A joiner that loses it after it has caught up can still be admitted, with an empty log.
+/// The joiner's disk is never lost here. A joiner that loses it after it has caught up can, rarely, still be admitted with an empty log.
 pub(super) fn may_lose_disk(shape: &Shape, disk_count: u32, view: &View<'_, Part>, node: NodeId) -> bool {
     let Some(newest) = newest(view, shape.node_count).filter(|_| shape.loses) else { return false };
     let has_forgotten = |node: &u32| {

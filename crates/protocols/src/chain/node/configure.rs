@@ -83,6 +83,9 @@ impl<M: Machine> Node<M> {
             }
             return;
         }
+        if is_outside && self.may_be_for_lost_disk(&next) {
+            return; // we claim no configuration, so the swami removes the joiner, and then lets us join anew
+        }
         if next.prefix_len() > self.configuration.prefix_len() {
             let keeps_place = self.configuration.keeps_before(self.me, &next) || self.breaks(Mutant::KeepsAnyPlace);
             self.joined = self.joined && keeps_place && self.fault.is_none();
@@ -96,6 +99,17 @@ impl<M: Machine> Node<M> {
             self.move_to_configuration(cx);
         }
         self.tell_swamis(cx);
+    }
+
+    /// Whether `next` has a join of ours that may be older than our disk. The tail may have reported that the former disk had caught up, and
+    /// we would be admitted without its entries. A swami chooses a spare that has adopted its configuration, so a disk that knows only the
+    /// founding one was not chosen, unless the join is the first change.
+    fn may_be_for_lost_disk(&self, next: &Configuration) -> bool {
+        let swami_replaces_us = self.wanted_term().is_some() && self.options.silence_max.is_some();
+        swami_replaces_us
+            && next.joiner() == Some(self.me)
+            && self.configuration.prefix_len() == 1
+            && next.prefix_len() > 2
     }
 
     /// Adopts `next`. A node that begins to join keeps at most its committed entries (`resume`).
