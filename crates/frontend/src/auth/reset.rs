@@ -1,6 +1,6 @@
 //! Resets a forgotten password of root, for somebody who can write in the data folder of a running node.
 //!
-//! Whoever can write there can already replace all that the node holds, so this grants nothing new. No port takes part: the request and
+//! A user who can write there can already replace all that the node holds, so this grants nothing new. No port takes part: the request and
 //! its answer are two lines of a file.
 //!
 //! | who | does |
