@@ -28,13 +28,6 @@ fn a_cluster_holds_under_every_fault() {
     assert!(report.counts.lost_disks > report.runs / 4, "{report}");
 }
 
-/// A joiner loses its disk while its admission is decided, and the next swami tells it of the join again.
-#[test]
-fn a_new_disk_does_not_take_over_the_join_of_a_lost_one() {
-    let report = run(drawn, severity(), 9_029..9_030);
-    assert!(report.failure.is_none(), "{report}");
-}
-
 #[test]
 fn users_are_added_once_and_survive_every_fault() {
     holds(&simulate(cluster::with_users, &seeds(first(1_000)).severity(severity()).bounds(cluster::bounds())));

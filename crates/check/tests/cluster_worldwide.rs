@@ -14,7 +14,7 @@ use quorate_check::casts::chain::{Seat as _, Wish};
 use quorate_check::casts::cluster::{self, Alter, Shape};
 use quorate_check::simulate::{self, Bounds, Draw, Fault, Geography, Plan, Report, Severity, Site, simulate};
 use quorate_control::swami::{self, Swami};
-use quorate_model::Pid;
+use quorate_model::{LEVEL_MAX, Pid};
 use quorate_protocols::chain::membership::LEVEL;
 use quorate_protocols::chain::{Mutant, Node};
 
@@ -104,11 +104,39 @@ fn after_two_pauses(level: u32) -> BTreeSet<String> {
 
 #[test]
 fn the_previous_release_refutes_both_claims() {
-    assert_eq!(after_two_pauses(LEVEL), BTreeSet::new());
+    assert_eq!(after_two_pauses(LEVEL_MAX), BTreeSet::new());
     let broken = after_two_pauses(LEVEL - 1);
     assert!(broken.contains("what was acknowledged is on a member's disk"), "{broken:?}");
     let previous_release = |shape| Shape { level: LEVEL - 1, ..shape };
     assert!(found("liveness", with_deaths(3, previous_release, MUTANT_SEEDS)).starts_with("all is answered"));
+}
+
+/// Node 3 restarts and joins again, and loses its disk at some moment of that. The disks of the others are slow, so its admission takes long.
+/// Returns the claims that these runs break.
+fn after_a_joiner_loses_its_disk(alter: impl Fn(Shape) -> Shape) -> BTreeSet<String> {
+    let millis = Duration::from_millis;
+    let people = vec![(1, (1..=5).map(|item| Wish::Append(0, item)).collect())];
+    let cast = cluster::lasting_cast(&alter(Shape { people, loses: true, ..Shape::production(3) }));
+    let run = |step: u64| {
+        let faults = vec![
+            (millis(12_000), Fault::Crash { node: 2, down: millis(4_000), tears: false }),
+            (millis(16_000 + 100 * step), Fault::LoseDisk { node: 2, down: millis(1) }),
+        ];
+        let slow = Site { sync: millis(400), ..Site::default() };
+        let sites = vec![slow, slow, Site { round_trip: millis(100), ..Site::default() }];
+        let plan = Plan { heals_at: millis(21_000), sites, faults, ..Plan::calm(3) };
+        let run = simulate::run(&cast, &plan, &bounds(), step, false);
+        assert_eq!(run.counts.lost_disks, 1, "no moment is excused");
+        run.failure
+    };
+    (1..40).filter_map(run).collect()
+}
+
+#[test]
+fn a_new_disk_does_not_take_over_the_join_of_a_lost_one() {
+    assert_eq!(after_a_joiner_loses_its_disk(|shape| shape), BTreeSet::new());
+    let broken = after_a_joiner_loses_its_disk(breaking(|it| it.breaking(Mutant::TakesAnyOffer)));
+    assert!(broken.contains("what is committed is on the disks of all members"), "{broken:?}");
 }
 
 #[test]

@@ -15,6 +15,7 @@
 //! | 5     | least copies of a chain; leases that follow round trips; reads without a lease; joiners that keep their entries; |
 //! |       | marks of commits, resuming from them, and probes of a joiner |
 //! |       | settings in the cluster; announcements of the term; range tombstones for leases and for large values |
+//! | 6     | a join is offered to one epoch of its node              |
 
 /// The highest level that this build supports. It supports all below, too.
-pub const LEVEL_MAX: u32 = 5;
+pub const LEVEL_MAX: u32 = 6;

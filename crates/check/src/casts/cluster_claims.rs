@@ -127,7 +127,7 @@ fn added_users<'a>(view: &View<'a, Part>) -> impl Iterator<Item = (&'a String, &
 /// minority, of the chain's `disk_count` and of the `_system` log, whatever else is going on. Beyond that promise, it must while another member of the
 /// chain, which has all data, has just been granted a lease.
 ///
-/// The joiner's disk is never lost here. A joiner that loses it after it has caught up can, rarely, still be admitted with an empty log.
+/// Below the level of offers the promise does not cover the joiner's disk.
 pub(super) fn may_lose_disk(shape: &Shape, disk_count: u32, view: &View<'_, Part>, node: NodeId) -> bool {
     let Some(newest) = newest(view, shape.node_count).filter(|_| shape.loses) else { return false };
     let has_forgotten = |node: &u32| {
@@ -145,7 +145,8 @@ pub(super) fn may_lose_disk(shape: &Shape, disk_count: u32, view: &View<'_, Part
     // Operators may shrink the log to three members.
     let voter_count = if shape.keepers.is_empty() { shape.system_count } else { 3 };
     let forgetful_count = (1..=shape.voter_count()).filter(has_forgotten).count();
-    stays_minority(forgetful_count, voter_count) && newest.joiner() != Some(node) && (is_minority || is_covered)
+    let is_promised = shape.level >= membership::OFFER_LEVEL || newest.joiner() != Some(node);
+    stays_minority(forgetful_count, voter_count) && is_promised && (is_minority || is_covered)
 }
 
 /// The chain processes that are up, whether or not they are in the configuration.

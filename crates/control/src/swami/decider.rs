@@ -243,7 +243,7 @@ impl Swami {
                 if let Answer::Changed(chain) | Answer::Refused(Refusal::Moved(chain)) = answer {
                     if let Some(node) = asked.and_then(|asked| asked.change.removed()) {
                         // Tell the removed node at once, because the links to it may be closed soon.
-                        send(node, number, membership::Message::Configure(chain.configuration.clone()), cx);
+                        send(node, number, monitor.news_for(node, &chain.configuration, deciding.state.level), cx);
                     }
                     deciding.learn(number, *chain, cx.now);
                     self.send_configuration(number, cx);
@@ -296,7 +296,7 @@ impl Swami {
             return;
         };
         for node in monitor.behind(&chain.configuration) {
-            send(node, number, membership::Message::Configure(chain.configuration.clone()), cx);
+            send(node, number, monitor.news_for(node, &chain.configuration, deciding.state.level), cx);
         }
     }
 
@@ -404,8 +404,14 @@ impl Swami {
 impl Deciding {
     /// Adopts this state of a chain, unless the known one is newer.
     fn learn(&mut self, number: u32, chain: Chain, now: Instant) {
-        if self.state.chains.get(&number).is_none_or(|known| known.revision <= chain.revision) {
-            self.monitors.entry(number).or_default().learn(&chain, |_| (Some(now), None));
+        let known = self.state.chains.get(&number);
+        if known.is_none_or(|known| known.revision <= chain.revision) {
+            let monitor = self.monitors.entry(number).or_default();
+            monitor.learn(&chain, |_| (Some(now), None));
+            let is_same_join = known.is_some_and(|known| known.configuration.has_same_joiner(&chain.configuration));
+            if !is_same_join && chain.configuration.joiner().is_some() && self.state.level >= membership::OFFER_LEVEL {
+                monitor.open_offer();
+            }
             self.state.chains.insert(number, chain);
         }
     }

@@ -6,7 +6,7 @@
 //! | swami | Everything, the answer | decides until its lead ends | |
 //! | node | alarm | | every swami: Renew |
 //! | swami | Renew, from a node that knows its position | records the time | node: Granted |
-//! | swami | Renew, from any other node | | node: Configure |
+//! | swami | Renew, from any other node | | node: Configure; the joiner: Offer |
 //! | swami | `decide` returns a change | stops granting to a node that is to leave | own log client: Change |
 //! | swami | Changed, the answer | | nodes: Configure, until they act on it |
 //! | node | Configure | acts on the configuration | every swami: ActsOn |

@@ -7,6 +7,7 @@ use quorate_model::{Instant, NodeId};
 
 use super::decide::Observed;
 use super::system::Chain;
+use quorate_protocols::chain::membership::{Message, OFFER_LEVEL};
 use quorate_protocols::chain::{Change, Configuration};
 
 /// How many renewals in a row may report that their node receives no grants. They take four seconds, longer than redialing a link.
@@ -23,10 +24,24 @@ pub(super) struct ChainMonitor {
     heard: BTreeMap<NodeId, Instant>,
     /// The prefix length under which the tail reported that the joiner has caught up.
     caught_up: Option<u64>,
+    /// To whom the present join is offered.
+    offer: Offer,
     /// The member that was asked to retire, the chain's revision then, and whether it did.
     retiring: Option<(NodeId, u64, bool)>,
     /// The proposed change, until the log answers.
     pub pending: Option<PendingChange>,
+}
+
+/// Which epoch of the joiner may begin its join. Only the swami in whose lead a join appears offers it, so at most one epoch may.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+enum Offer {
+    /// None: an earlier swami may have offered the join.
+    #[default]
+    Closed,
+    /// The epoch that asks for a lease next.
+    Open,
+    /// This one.
+    To(u64),
 }
 
 /// What the swami tracks for a member or the joiner.
@@ -89,6 +104,28 @@ impl ChainMonitor {
         }
         self.caught_up = self.caught_up.filter(|prefix_len| *prefix_len == chain.configuration.prefix_len());
         self.retiring = self.retiring.filter(|(_, revision, _)| *revision == chain.revision);
+    }
+
+    /// Records that a join has appeared in this lead.
+    pub fn open_offer(&mut self) {
+        self.offer = Offer::Open;
+    }
+
+    /// Offers the join to this epoch of the joiner, unless it may have been offered to another one.
+    pub fn offer_to(&mut self, epoch: u64) {
+        if self.offer == Offer::Open {
+            self.offer = Offer::To(epoch);
+        }
+    }
+
+    /// The message that tells `node` of the chain's configuration, at feature level `level`.
+    pub fn news_for(&self, node: NodeId, configuration: &Configuration, level: u32) -> Message {
+        let configuration = configuration.clone();
+        match self.offer {
+            _ if level < OFFER_LEVEL || configuration.joiner() != Some(node) => Message::Configure(configuration),
+            Offer::To(epoch) => Message::Offer { configuration, epoch: Some(epoch) },
+            Offer::Closed | Offer::Open => Message::Offer { configuration, epoch: None },
+        }
     }
 
     /// Restarts the timeout of every node at `now`.

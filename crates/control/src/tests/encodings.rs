@@ -149,8 +149,17 @@ fn messages_and_records_of_chains() {
             membership::Message::Granted { asked, term: Duration::from_millis(150) },
             membership::Message::Retire { revision: 9 },
             membership::Message::Retired { revision: 9 },
+            membership::Message::Offer { configuration: configuration(), epoch: Some(300) },
         ],
-        &["01050201ac02010705", "02040501", "03ac02ad020401", "04ac02ad0280a3c347", "0509", "0609"],
+        &[
+            "01050201ac02010705",
+            "02040501",
+            "03ac02ad020401",
+            "04ac02ad0280a3c347",
+            "0509",
+            "0609",
+            "0a050201ac0201070501ac02",
+        ],
     );
 }
 

@@ -200,7 +200,8 @@ impl Configuration {
     }
 
     /// Whether both configurations have the same join of the same node.
-    pub(super) fn has_same_joiner(&self, other: &Self) -> bool {
+    #[must_use]
+    pub fn has_same_joiner(&self, other: &Self) -> bool {
         self.joiner == other.joiner
     }
 

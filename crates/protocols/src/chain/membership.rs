@@ -17,13 +17,21 @@
 //! | tail  | Invite    | the joiner is wanted as a member: let commits wait for it         |
 //! | swami | Empty     | we are listed as a member, but have lost our data                 |
 //!
-//! The chain is correct only if the swami follows four rules.
+//! From feature level 6 on:
+//!
+//! | to     | message | meaning                                                            |
+//! |--------|---------|--------------------------------------------------------------------|
+//! | joiner | Offer   | `Configure`; a node outside the chain heeds it only in this epoch  |
+//!
+//! The chain is correct only if the swami follows five rules.
 //! 1. Configurations are decided one after the other, each from the one directly before ([`Configuration::after`]).
 //! 2. The swami admits a joiner only when the tail of the newest configuration reports `caught_up` for exactly this configuration.
 //! 3. The swami grants a read lease only to nodes that are in the newest configuration and report that they have adopted it.
 //! 4. The swami removes a member only when the member cannot hold a lease. Either the term of the last grant plus the possible clock drift
 //!    has passed on the grantor's clock; or the lead under which it was granted is over, and no grant outlives that lead; or the member has
 //!    sent `Retired`. Once the swami plans to remove a member, it grants that member nothing.
+//! 5. A join is offered to one epoch of its node at most, so only one disk takes part in it. The tail's report in rule 2 is about that disk.
+//!    If the node loses it, the new disk stays outside the chain, and takes neither the joiner's place nor the member's.
 //!
 //! Several nodes may run a swami, but only one swami decides at a time. A node sends to all of them, and accepts messages from any.
 
@@ -35,6 +43,9 @@ use super::configuration::Configuration;
 
 /// The feature level from which on chains keep their least copies, follow measured times, and answer reads without a lease.
 pub const LEVEL: u32 = 5;
+
+/// The feature level from which on a joiner receives its configurations as [`Message::Offer`].
+pub const OFFER_LEVEL: u32 = 6;
 
 /// When a node requested a read lease, by its own epoch and clock. Times of different nodes are never compared.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -66,6 +77,13 @@ impl Pace {
 pub enum Message {
     /// To a node: adopt this configuration, if its prefix is longer than yours.
     Configure(Configuration),
+    /// To the joiner: `Configure`, which a node outside the chain ignores unless it is in this epoch.
+    Offer {
+        /// A configuration with the receiver as its joiner.
+        configuration: Configuration,
+        /// The epoch to which the join is offered, if there is one.
+        epoch: Option<u64>,
+    },
     /// From a node: which configuration it has adopted.
     ActsOn {
         /// The length of the prefix that it acts on.
@@ -138,6 +156,7 @@ impl Wire for Message {
         7 => RenewAt { asked, prefix_len, is_answered, pace, makes_way },
         8 => Invite { prefix_len },
         9 => Empty { prefix_len },
+        10 => Offer { configuration, epoch },
     }
 }
 

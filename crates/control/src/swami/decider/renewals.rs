@@ -56,13 +56,16 @@ impl Swami {
         else {
             return; // a chain that we do not know yet
         };
+        if chain.configuration.joiner() == Some(node) {
+            monitor.offer_to(asked.epoch);
+        }
         let is_deaf = detects_deaf && prefix_len > 0 && monitor.is_deaf(node, is_answered);
         if !monitor.knows_its_position(node, claimed_len) {
             // A distant node hears of a change a round trip later, and is not silent meanwhile.
             if is_patient && prefix_len > 0 && !is_deaf && !monitor.is_leaving(node) {
                 monitor.wait_for(node, cx.now);
             }
-            send(node, number, membership::Message::Configure(chain.configuration.clone()), cx);
+            send(node, number, monitor.news_for(node, &chain.configuration, deciding.state.level), cx);
         } else if is_deaf {
             // An empty lease. If the node receives it, its next renewal says so.
             send(node, number, membership::Message::Granted { asked, term: Duration::ZERO }, cx);
@@ -102,12 +105,12 @@ impl Swami {
         else {
             return; // a chain that we do not know yet
         };
-        let configuration = &chain.configuration;
+        let (configuration, level) = (&chain.configuration, deciding.state.level);
         match *report {
             membership::Message::ActsOn { prefix_len, caught_up, .. } => {
                 monitor.on_acts_on(node, prefix_len, cx.now);
                 if prefix_len < configuration.prefix_len() {
-                    send(node, number, membership::Message::Configure(configuration.clone()), cx);
+                    send(node, number, monitor.news_for(node, configuration, level), cx);
                 } else if caught_up && prefix_len == configuration.prefix_len() && node == configuration.tail() {
                     monitor.mark_caught_up(prefix_len);
                     self.decide_one(number, cx);
@@ -120,7 +123,7 @@ impl Swami {
             membership::Message::Empty { prefix_len } => {
                 monitor.on_empty(node, prefix_len);
                 if prefix_len < configuration.prefix_len() {
-                    send(node, number, membership::Message::Configure(configuration.clone()), cx);
+                    send(node, number, monitor.news_for(node, configuration, level), cx);
                 }
             }
             _ => {} // meant for a node
