@@ -6,6 +6,7 @@
 //!
 //! Three rules keep a node from flapping. It becomes slow only after several syncs. It stays slow until its syncs are much nearer to the
 //! usual than it took to become slow. And it must then stay quick for a probation, which doubles each time that it becomes slow again.
+//! A single slow sync does not begin the probation anew, but its time does not count.
 //!
 //! Distance makes no node slow: where a copy lies is the operator's choice.
 
@@ -67,16 +68,17 @@ impl Paces {
         }
         let mut report = Report { pace, heard: now, is_placed, probation: known.and_then(|known| known.probation) };
         let was_slow = report.is_slow(now);
-        if let Some(sync) = pace.sync_sustained
-            && let Some(limit) = self.sync_limit(chain, node, now)
-            && sync > if was_slow { limit / 2 } else { limit }
-        {
+        let limit = self.sync_limit(chain, node, now).map(|limit| if was_slow { limit / 2 } else { limit });
+        let is_over_limit = |sync: Duration| limit.is_some_and(|limit| sync > limit);
+        if pace.sync_sustained.is_some_and(is_over_limit) {
             let length = match report.probation {
                 Some((_, length)) if was_slow => length,
                 Some((ended, length)) if now - ended < REMEMBERED_FOR => PROBATION_MAX.min(length * 2),
                 _ => PROBATION,
             };
             report.probation = Some((now + length, length));
+        } else if let Some(known) = known.filter(|_| was_slow && is_over_limit(pace.sync)) {
+            report.probation = report.probation.map(|(ends, length)| (ends + (now - known.heard), length));
         }
         self.reports.insert((chain, node), report);
     }
@@ -146,6 +148,27 @@ mod tests {
         ] {
             assert_eq!(slow_after(&mut Paces::default(), &mut Instant(0), syncs, 5), slow, "{syncs:?}");
         }
+    }
+
+    #[test]
+    fn a_probation_counts_only_the_time_in_which_syncs_are_quick() {
+        let (mut paces, mut now) = (Paces::default(), Instant(0));
+        assert_eq!(slow_after(&mut paces, &mut now, &[1, 1, 1_000], 1), [3]);
+        // Some of its syncs are quick, so the node reports no sustained time.
+        for _ in 0..200 {
+            now = now + Duration::from_millis(50);
+            for (node, sync) in [(1, 1), (2, 1), (3, 300)] {
+                paces.on_pace(
+                    0,
+                    NodeId(node),
+                    Pace { sync: Duration::from_millis(sync), ..Pace::default() },
+                    true,
+                    now,
+                );
+            }
+        }
+        assert_eq!(slow_after(&mut paces, &mut now, &[1, 1, 1], 2), [3]);
+        assert!(slow_after(&mut paces, &mut now, &[1, 1, 1], 2).is_empty());
     }
 
     #[test]
