@@ -8,7 +8,7 @@ use quorate_kv::{Command, Delete, Kv, LeaseId, MemoryTable, Put, Revision, Span}
 use quorate_model::Machine as _;
 
 use crate::users::Auth;
-use crate::{Checksum, Piece, SavedKeyspace, Snapshot, SnapshotWriter, entry, export_history};
+use crate::{Checksum, Piece, SavedKeyspace, SavedSettings, Snapshot, SnapshotWriter, entry, export_history};
 
 static SAMPLE: LazyLock<Vec<u8>> = LazyLock::new(|| save(&sample_store()).expect("memory takes every write"));
 
@@ -28,6 +28,7 @@ fn restore(file: &[u8]) -> io::Result<u32> {
     let (mut snapshot, mut kv) = (Snapshot::open(Cursor::new(file), Checksum::Ignored)?, Kv::<MemoryTable>::default());
     let totals = snapshot.keyspaces()?[0].totals.expect("the default keyspace is never left out");
     snapshot.auth()?;
+    snapshot.settings()?;
     snapshot.leases(0)?;
     snapshot.history(0, |entry| {
         kv.import(entry);
@@ -61,7 +62,8 @@ fn save(kv: &Kv<MemoryTable>) -> io::Result<Vec<u8>> {
     });
     let Some(&Piece::End(totals)) = pieces.last() else { unreachable!("an export ends with its totals") };
     pieces.into_iter().try_for_each(|piece| writer.add(0, piece))?;
-    Ok(writer.finish(vec![SavedKeyspace::default_on(1, Some(totals))], &Auth::default())?.into_inner())
+    let keyspaces = vec![SavedKeyspace::default_on(1, Some(totals))];
+    Ok(writer.finish(keyspaces, &SavedSettings::default(), &Auth::default())?.into_inner())
 }
 
 #[cfg(test)]

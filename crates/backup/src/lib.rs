@@ -6,7 +6,7 @@
 //! |--------|---------|
 //! | `key`, `lease`, `meta` | history, leases and compacted revision of the default keyspace |
 //! | `auth`, `authUsers`, `authRoles` | users and roles, as far as etcd has them |
-//! | `quorate` | the format, the list of keyspaces, and users and roles with their grants and access keys |
+//! | `quorate` | the format, the list of keyspaces, the settings, and users and roles with their grants and access keys |
 //! | `quorate/N/key`, `quorate/N/lease` | history and leases of keyspace N, if it is on a log |
 //! | `quorate/N/value` | the present value and version of each key, for the kinds `quorum` and `gossip` |
 //!
@@ -25,7 +25,7 @@ mod write;
 use std::io;
 
 pub use destination::{Backup, Destination, check_space};
-pub use manifest::{SavedKeyspace, Totals};
+pub use manifest::{SavedKeyspace, SavedSettings, Totals};
 pub use read::{Checksum, Snapshot};
 pub use s3::S3Config;
 pub use write::{Piece, SnapshotWriter, export_history, export_values};

@@ -1,6 +1,9 @@
-//! The list of the keyspaces in a snapshot, and the names of their buckets.
+//! The list of the keyspaces in a snapshot, their settings, and the names of their buckets.
 
-use quorate_control::swami::{DEFAULT, Replication, Wish};
+use std::collections::BTreeMap;
+
+use quorate_control::settings::Values;
+use quorate_control::swami::{DEFAULT, Replication, State, Wish};
 use quorate_kv::Revision;
 use quorate_model::{Wire, wire_struct};
 
@@ -9,6 +12,8 @@ pub const OWN_BUCKET: &str = "quorate";
 pub const AUTH_KEY: &[u8] = b"auth";
 pub const FORMAT_KEY: &[u8] = b"format";
 pub const KEYSPACES_KEY: &[u8] = b"keyspaces";
+/// Snapshots of earlier releases lack this key, and those releases ignore it.
+pub const SETTINGS_KEY: &[u8] = b"settings";
 /// Format 1 is the first release's, which is not bbolt.
 pub const FORMAT: &[u8] = b"2";
 
@@ -45,6 +50,27 @@ pub struct Totals {
     pub leases: u64,
 }
 
+/// The settings of the cluster and its keyspaces in a snapshot. What the file of each single node names is not among them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct SavedSettings {
+    /// What operators have set.
+    pub commanded: Values,
+    /// What the cluster has taken from the files of its nodes.
+    pub adopted: Values,
+    /// The least copies that operators have chosen, by the number of the keyspace in the cluster that was saved.
+    pub least_copies: BTreeMap<u32, u32>,
+}
+
+impl SavedSettings {
+    /// The settings of a cluster.
+    #[must_use]
+    pub fn of(state: &State) -> Self {
+        let chosen = state.chains.keys().filter_map(|number| Some((*number, state.chosen_copies(*number)?)));
+        let (commanded, adopted) = (state.settings.commanded.clone(), state.settings.adopted.clone());
+        Self { commanded, adopted, least_copies: chosen.collect() }
+    }
+}
+
 impl SavedKeyspace {
     /// The default keyspace, on a chain of `node_count` nodes.
     #[must_use]
@@ -66,6 +92,10 @@ pub fn bucket(number: u32, part: &str) -> String {
 
 impl Wire for SavedKeyspace {
     wire_struct!(number, name, wish, totals);
+}
+
+impl Wire for SavedSettings {
+    wire_struct!(commanded, adopted, least_copies);
 }
 
 impl Wire for Totals {

@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_control::settings::VALUES_LEN_MAX;
 use quorate_control::swami::Replication;
 use quorate_kv::{EventKind, HistoryEntry, LeaseId, Revision};
 use quorate_model::Wire;
@@ -13,10 +14,11 @@ use ring::digest;
 
 use crate::entry::{self, Lease, REVISION_MAX};
 use crate::manifest::{
-    AUTH_KEY, COMPACTED_KEYS, FORMAT, FORMAT_KEY, HISTORY, KEYSPACES_KEY, LEASES, META, OWN_BUCKET, VALUES, bucket,
+    AUTH_KEY, COMPACTED_KEYS, FORMAT, FORMAT_KEY, HISTORY, KEYSPACES_KEY, LEASES, META, OWN_BUCKET, SETTINGS_KEY,
+    VALUES, bucket,
 };
 use crate::users::{self, Auth};
-use crate::{SavedKeyspace, Totals, bolt, damaged, ensure};
+use crate::{SavedKeyspace, SavedSettings, Totals, bolt, damaged, ensure};
 
 const CHECKSUM_BYTES: u64 = 32;
 /// The length of a database is a multiple of this.
@@ -122,6 +124,14 @@ impl<R: Read + Seek> Snapshot<R> {
             Some(bytes) => Auth::from_bytes(bytes.clone()).map_err(damaged)?,
             None => users::read(&mut self.bolt)?,
         })
+    }
+
+    /// The settings. Files of etcd and of earlier releases have none.
+    pub fn settings(&self) -> io::Result<SavedSettings> {
+        let Some(bytes) = self.own.get(SETTINGS_KEY) else { return Ok(SavedSettings::default()) };
+        let settings = SavedSettings::from_bytes(bytes.clone()).map_err(damaged)?;
+        ensure(settings.commanded.len().max(settings.adopted.len()) <= VALUES_LEN_MAX, "it has too many settings")?;
+        Ok(settings)
     }
 
     /// Whether etcd wrote the file.

@@ -10,11 +10,12 @@ use quorate_model::{Wire, wire_enum};
 
 use crate::entry::{self, Lease};
 use crate::manifest::{
-    AUTH_KEY, COMPACTED_KEYS, FORMAT, FORMAT_KEY, HISTORY, KEYSPACES_KEY, LEASES, META, OWN_BUCKET, VALUES, bucket,
+    AUTH_KEY, COMPACTED_KEYS, FORMAT, FORMAT_KEY, HISTORY, KEYSPACES_KEY, LEASES, META, OWN_BUCKET, SETTINGS_KEY,
+    VALUES, bucket,
 };
 use crate::read::sha256;
 use crate::users::{self, Auth};
-use crate::{SavedKeyspace, Totals, bolt};
+use crate::{SavedKeyspace, SavedSettings, Totals, bolt};
 
 /// The approximate size of a piece.
 const PIECE_BYTES: usize = 256 << 10;
@@ -128,12 +129,15 @@ impl<W: Read + Write + Seek> SnapshotWriter<W> {
     }
 
     /// Completes the file, and rewinds it. The default keyspace is the first of `keyspaces`.
-    pub fn finish(mut self, keyspaces: Vec<SavedKeyspace>, auth: &Auth) -> io::Result<W> {
+    pub fn finish(mut self, keyspaces: Vec<SavedKeyspace>, settings: &SavedSettings, auth: &Auth) -> io::Result<W> {
         let auth = users::with_new_token_key(auth.clone())?;
         users::write(&auth, &mut self.0)?;
-        for (key, value) in
-            [(AUTH_KEY, auth.to_bytes()), (FORMAT_KEY, FORMAT.into()), (KEYSPACES_KEY, keyspaces.to_bytes())]
-        {
+        for (key, value) in [
+            (AUTH_KEY, auth.to_bytes()),
+            (FORMAT_KEY, FORMAT.into()),
+            (KEYSPACES_KEY, keyspaces.to_bytes()),
+            (SETTINGS_KEY, settings.to_bytes()),
+        ] {
             self.0.push(key.into(), value)?;
         }
         self.0.end_bucket(OWN_BUCKET)?;

@@ -19,8 +19,14 @@ impl State {
         let node_count = staying.take(2 * chain.wanted_len as usize).count() as u32;
         // A chain that wants more members than the cluster has nodes should still survive the death of a minority of them.
         let default = chain.wanted_len.div_ceil(2).min(node_count / 2 + 1);
-        let chosen = self.least_copies.get(&number).copied().unwrap_or(default);
+        let chosen = self.chosen_copies(number).unwrap_or(default);
         chosen.min(chain.wanted_len).min(node_count).max(1)
+    }
+
+    /// The least copies that an operator has chosen for chain `number`; `None` if it has the default.
+    #[must_use]
+    pub fn chosen_copies(&self, number: u32) -> Option<u32> {
+        self.least_copies.get(&number).copied()
     }
 
     /// Sets the least copies of a chain, or with `None` returns to the default.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use quorate_backup::{Piece, SavedKeyspace, SnapshotWriter, check_space};
+use quorate_backup::{Piece, SavedKeyspace, SavedSettings, SnapshotWriter, check_space};
 use quorate_control::swami::{self, Answer, State, Wish};
 use quorate_kv::Revision;
 use quorate_protocols::paxos::log::Request as LogRequest;
@@ -126,7 +126,7 @@ impl Frontend {
         let revision = keyspaces[0].totals.unwrap_or_default().revision;
         // The thread holds the permit, since it goes on if the client leaves.
         let finish = move || {
-            let file = Arc::new(writer.finish(keyspaces, &after.auth)?);
+            let file = Arc::new(writer.finish(keyspaces, &SavedSettings::of(&after), &after.auth)?);
             Ok(SnapshotFile {
                 revision,
                 remaining_bytes: file.metadata()?.len(),

@@ -7,8 +7,9 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use quorate_backup::{Checksum, SavedKeyspace, Snapshot, Totals, damaged};
+use quorate_backup::{Checksum, SavedKeyspace, SavedSettings, Snapshot, Totals, damaged};
 use quorate_control::auth::{self, Table as Auth};
+use quorate_control::settings::{self, Settings};
 use quorate_control::swami::{
     Addresses, Answer, CHAIN_LENGTH_MAX, Command, Founded, INTERNAL_LEVEL, Replication, System, Wish,
 };
@@ -52,6 +53,8 @@ pub struct NewCluster {
     cluster: String,
     bump: Bump,
     system: System,
+    /// The saved settings. They bypass `system`, which takes no value for a keyspace that was deleted.
+    settings: Settings,
     /// The name of each other keyspace's log.
     held: BTreeMap<u32, u64>,
     restored: Restored,
@@ -93,6 +96,7 @@ impl NewCluster {
             cluster,
             bump,
             system,
+            settings: Settings::default(),
             held: BTreeMap::new(),
             restored: Restored::default(),
             folder,
@@ -130,8 +134,10 @@ impl NewCluster {
         }
         // Any keyspace can be created around another one, but not within any other.
         keyspaces.sort_by_key(|saved| Reverse(saved.wish.prefix.len()));
+        let mut new_numbers = BTreeMap::from([(0, 0)]);
         for saved in &keyspaces {
             let number = self.create(saved)?;
+            new_numbers.insert(saved.number, number);
             // A keyspace that was left out gets an empty store, so that its revision is bumped, too.
             let name =
                 self.fill(number, saved, snapshot, progress).with_context(|| format!("keyspace {}", saved.name))?;
@@ -144,7 +150,33 @@ impl NewCluster {
                 self.restored.elsewhere.dedup();
             }
         }
+        self.load_settings(snapshot.settings()?, &new_numbers)?;
         Ok(load_history(&mut self.store, &default, snapshot, progress)?)
+    }
+
+    /// Takes over the saved settings. `new_numbers` has the number of each keyspace, by its number in the snapshot.
+    fn load_settings(&mut self, saved: SavedSettings, new_numbers: &BTreeMap<u32, u32>) -> anyhow::Result<()> {
+        if saved == SavedSettings::default() {
+            return Ok(()); // the cluster stays at a level that nodes of earlier releases can join
+        }
+        if self.config.feature_level_max.is_some_and(|max| max < settings::LEVEL) {
+            tracing::warn!(
+                "the settings in the snapshot are not restored, since they need feature level {}: put them into the files of the \
+                 nodes, or restore without `feature_level_max`",
+                settings::LEVEL
+            );
+            return Ok(());
+        }
+        decide(&mut self.system, &Command::Level(settings::LEVEL))?;
+        for (old_number, copies) in saved.least_copies {
+            // A keyspace that was created while the snapshot was saved is not in it.
+            let Some(number) = new_numbers.get(&old_number).copied() else { continue };
+            let chain = self.system.state().chains.get(&number);
+            let wanted_len = chain.ok_or_else(|| damaged("a keyspace has least copies, and is no chain"))?.wanted_len;
+            decide(&mut self.system, &Command::SetLeastCopies { chain: number, copies: Some(copies.min(wanted_len)) })?;
+        }
+        self.settings = Settings { commanded: saved.commanded, adopted: saved.adopted, files: BTreeMap::new() };
+        Ok(())
     }
 
     /// Checks that the new cluster can have these users and roles.
@@ -172,6 +204,7 @@ impl NewCluster {
     pub fn finish(mut self, auth: Auth) -> anyhow::Result<Restored> {
         let mut state = self.system.state().clone();
         state.level = state.level.max(self.store.view().level()); // nodes that join must support the features that the data uses
+        state.settings = self.settings.clone().into();
         self.restored.users = auth.users.len();
         self.check_users(&auth)?;
         for (name, _) in auth.users.iter().filter(|(_, user)| user.has_unusable_password()) {

@@ -257,6 +257,7 @@ impl Contents {
         }
         let mut snapshot = Snapshot::open(file, Checksum::Required)?;
         let (keyspaces, auth) = (snapshot.keyspaces()?, snapshot.auth()?);
+        snapshot.settings()?; // a restore needs them
         for keyspace in &keyspaces {
             snapshot.history(keyspace.number, |_| Ok(()))?;
             snapshot.values(keyspace.number, |_, _, _| Ok(()))?;
