@@ -178,10 +178,7 @@ impl State {
         let mut next = Settings::clone(&self.settings);
         match change {
             Change::Set(key, Some(value)) => {
-                let exists = |name: &str| name == DEFAULT || self.keyspaces.values().any(|it| it.called() == name);
-                if let Some(name) = key.keyspace.as_ref().filter(|name| !exists(name)) {
-                    return Err(Refusal::UnknownKeyspace(name.clone()));
-                }
+                self.check_keyspace(key)?;
                 next.commanded.insert(key.clone(), *value);
             }
             Change::Set(key, None) => drop(next.commanded.remove(key)),
@@ -198,6 +195,23 @@ impl State {
             }
         }
         if next.commanded.len().max(next.adopted.len()) > VALUES_LEN_MAX { Err(Refusal::Full) } else { Ok(next) }
+    }
+
+    /// Checks that it makes sense to take back the value of `key`. The value of a deleted keyspace can be taken back. The log does not
+    /// apply this check, since not all nodes of [`LEVEL`] know it.
+    ///
+    /// # Errors
+    /// When there is neither such a keyspace nor such a value.
+    pub fn check_unset(&self, key: &Key) -> Result<(), Refusal> {
+        if self.settings.commanded.contains_key(key) { Ok(()) } else { self.check_keyspace(key) }
+    }
+
+    fn check_keyspace(&self, key: &Key) -> Result<(), Refusal> {
+        let exists = |name: &str| name == DEFAULT || self.keyspaces.values().any(|it| it.called() == name);
+        match &key.keyspace {
+            Some(name) if !exists(name) => Err(Refusal::UnknownKeyspace(name.clone())),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn change_settings(&mut self, change: &Change) -> Result<Answer, Refusal> {

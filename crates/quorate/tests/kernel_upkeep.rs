@@ -138,12 +138,18 @@ async fn a_command_changes_the_quota_of_running_keyspaces_and_outlasts_the_file(
     }
     for (wrong, why) in [
         (&["quota_bytes", "much"][..], "no number of bytes"),
+        (&["quota_bytes", "8GiB"], "like 8589934592 for 8 GiB"),
         (&["quota_bytes", "1", "--keyspace", "absent"], "there is no keyspace absent"),
         (&["failover_min_ms", "1s", "--keyspace", "chain"], "holds for the whole cluster"),
     ] {
         let (succeeds, said) = run(node, &[&["settings", "set"], wrong].concat());
         assert!(!succeeds && said.contains(why), "{said}");
     }
+    quorate(node, &["keyspace", "delete", "gossip", "--yes"]);
+    let unset = ["settings", "unset", "quota_bytes", "--keyspace", "gossip"];
+    quorate(node, &unset); // its value has outlived it
+    let (succeeds, said) = run(node, &unset);
+    assert!(!succeeds && said.contains("there is no keyspace gossip"), "{said}");
 
     quorate(node, &["settings", "set", "quota_bytes", "70000000"]);
     let difference = "the file of node 1 differs: `quota_bytes` is 90000000 there, and 70000000 in the cluster";

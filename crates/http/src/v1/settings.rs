@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http::request::Parts;
 use quorate_control::settings::{Change, Key, LEVEL};
-use quorate_control::swami::Command;
+use quorate_control::swami::{Command, State};
 use quorate_frontend::Frontend;
 use quorate_node::config::settings::{parse_key, parse_value};
 use quorate_node::registration::current_state;
@@ -38,11 +38,7 @@ pub struct NewValue {
 
 /// Answers with the settings, as JSON.
 pub(super) async fn show(frontend: &Frontend) -> Result<String, Refused> {
-    let state = match timeout(NEWEST_WAIT_MAX, current_state(&frontend.leases)).await {
-        Ok(Ok(state)) => *state,
-        _ => frontend.decided().await?.state,
-    };
-    let overview = Overview::of(&state, frontend.mounts.own_settings());
+    let overview = Overview::of(&newest_state(frontend).await?, frontend.mounts.own_settings());
     Ok(serde_json::to_string(&overview).expect("plain fields can be written"))
 }
 
@@ -55,7 +51,16 @@ pub(super) async fn set(frontend: &Frontend, name: &str, head: &Parts, new: NewV
 
 /// Takes back what was set.
 pub(super) async fn unset(frontend: &Frontend, name: &str, head: &Parts) -> Result<String, Refused> {
-    change(frontend, Change::Set(key(name, head)?, None)).await
+    let key = key(name, head)?;
+    newest_state(frontend).await?.check_unset(&key).map_err(|refusal| Refused::not_found(refusal.to_string()))?;
+    change(frontend, Change::Set(key, None)).await
+}
+
+async fn newest_state(frontend: &Frontend) -> Result<State, Refused> {
+    match timeout(NEWEST_WAIT_MAX, current_state(&frontend.leases)).await {
+        Ok(Ok(state)) => Ok(*state),
+        _ => Ok(frontend.decided().await?.state),
+    }
 }
 
 fn key(name: &str, head: &Parts) -> Result<Key, Refused> {

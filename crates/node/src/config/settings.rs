@@ -112,7 +112,10 @@ pub fn parse_key(name: &str, keyspace: Option<String>) -> Result<Key, String> {
 /// When the text is no value of this setting.
 pub fn parse_value(setting: Setting, text: &str) -> Result<Value, String> {
     let value = match setting {
-        Setting::Quota => Value::Bytes(text.parse().map_err(|_| format!("`{text}` is no number of bytes"))?),
+        Setting::Quota => {
+            let advice = "write it without a unit, like 8589934592 for 8 GiB, or 0 for no quota";
+            Value::Bytes(text.parse().map_err(|_| format!("`{text}` is no number of bytes: {advice}"))?)
+        }
         Setting::ReadRounds => Value::Switch(text.parse().map_err(|_| format!("`{text}` is neither true nor false"))?),
         Setting::AutoCompaction => {
             let count = text.strip_suffix("revisions").map(str::trim_end);
