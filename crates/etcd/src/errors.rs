@@ -34,7 +34,10 @@ fn code_and_prefix(error: &Error) -> (Code, &'static str) {
         Error::LeaseNotFound => (Code::NotFound, ETCD),
         Error::LeaseExists => (Code::FailedPrecondition, ETCD),
         Error::TooManyRequests => (Code::ResourceExhausted, ETCD),
-        Error::NoLeader | Error::Stopped | Error::TimedOut | Error::Unhealthy => (Code::Unavailable, ETCD),
+        Error::NoLeader | Error::Stopped | Error::TimedOut | Error::ReadTimedOut | Error::Unhealthy => {
+            (Code::Unavailable, ETCD)
+        }
+        Error::KeyspaceLeaderless(_) | Error::KeyspaceTimedOut(_) => (Code::Unavailable, OWN),
         Error::Corrupt => (Code::DataLoss, ETCD),
         Error::UnexpectedReply => (Code::Internal, ETCD),
         Error::KeyTooLong
@@ -99,7 +102,7 @@ pub fn status(error: &Error) -> Status {
     if let Some(advice) = error.advice() {
         metadata.insert(ADVICE, advice.parse().expect("advice is written in ASCII"));
     }
-    if *error == Error::NoLeader {
+    if matches!(error, Error::NoLeader | Error::KeyspaceLeaderless(_)) {
         metadata.insert(ASK_ANOTHER, MetadataValue::from_static("true"));
     }
     Status::with_metadata(code(error), text(error), metadata)
@@ -177,6 +180,7 @@ mod tests {
             (Error::NoSpace, Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
             (Error::LeaseNotFound, Code::NotFound, "etcdserver: requested lease not found"),
             (Error::NoLeader, Code::Unavailable, "etcdserver: no leader"),
+            (Error::TimedOut.of_read(), Code::Unavailable, "etcdserver: request timed out"),
             (Error::SessionExpired, Code::Unknown, "mutex: session is expired"),
             (Error::DuplicateWatchId, Code::InvalidArgument, "mvcc: duplicate watch ID provided on the WatchStream"),
         ] {

@@ -60,6 +60,18 @@ macro_rules! table {
             /// Authentication stays off, because this node did not confirm that it will check permissions.
             #[error("node {0} does not answer, and would go on serving anybody: start it, or stop and remove it; then enable authentication again")]
             NodeSilent(u32),
+            /// A read of several keyspaces failed, because this one (its name) gave [`Error::NoLeader`]. Never sent to another node.
+            #[error(
+                "keyspace {0} has some of the keys, and no leader: `quorate keyspace list` shows its nodes. Start them, or ask for the \
+                 keys of the other keyspaces"
+            )]
+            KeyspaceLeaderless(String),
+            /// A read of several keyspaces failed, because this one (its name) gave [`Error::TimedOut`]. Never sent to another node.
+            #[error(
+                "keyspace {0} has some of the keys, and did not answer in time: `quorate keyspace list` shows its nodes. Start them, or \
+                 ask for the keys of the other keyspaces"
+            )]
+            KeyspaceTimedOut(String),
             /// An error from a node of the previous release for which this release has no variant.
             #[error("{text}")]
             Other {
@@ -156,6 +168,8 @@ table! {
     /// There was no answer in time. The outcome is unknown: the request may or may not take effect.
     TimedOut: "request timed out",
         "Whether a write took effect is not known; `quorate chain show` shows what the chain waits for";
+    /// What an API tells a client whose read ended with [`Error::TimedOut`]; see [`Error::of_read`]. Never sent to another node.
+    ReadTimedOut: "request timed out", "Try again, or ask another node; `quorate chain show` shows what the chain waits for";
     /// The replicas hold different data.
     Corrupt: "corrupt cluster";
     /// The nodes that answered do not form a working cluster.
@@ -214,6 +228,12 @@ table! {
 }
 
 impl Error {
+    /// This error as a client gets it whose request only reads, so that the advice does not speak of a write.
+    #[must_use]
+    pub fn of_read(self) -> Self {
+        if self == Self::TimedOut { Self::ReadTimedOut } else { self }
+    }
+
     /// Whether the request lacked valid credentials or a permission.
     #[must_use]
     pub fn is_about_access(&self) -> bool {
@@ -252,6 +272,7 @@ impl Wire for Error {
         65 => InvalidSignature, 66 => PermissionDenied, 67 => AuthNotEnabled, 68 => AuthFailed, 69 => NoPassword,
         70 => TooManyLogins, 71 => InvalidHash, 72 => VerifyOnly,
         80 => KeysPrepared,
+        90 => ReadTimedOut, 91 => KeyspaceLeaderless(name), 92 => KeyspaceTimedOut(name),
     }
 }
 

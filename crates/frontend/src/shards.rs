@@ -20,6 +20,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use quorate_control::swami::DEFAULT;
 use quorate_kv::{Delete, Found, KeyValue, Range, Revision, SortOrder, SortTarget, Span};
 
 use super::kv::{Deleted, REROUTE_INTERVAL, REROUTE_WAIT_MAX};
@@ -90,13 +91,32 @@ async fn range_in_pieces(
     request: &RangeRequest,
     pieces: Vec<Span>,
 ) -> Result<RangeReply, Error> {
-    let read = |span| {
+    let read = |span: Span| {
+        let first_key = Span::Key(span.start().clone());
         let range = Range { span, ..request_to_shard(&request.range) };
         let piece = RangeRequest { range, accepts_stream: false, ..request.clone() };
-        async move { whole(range_once(frontend, call, &piece).await?).await }
+        async move {
+            let reply = range_once(frontend, call, &piece).await;
+            whole(reply.map_err(|error| with_keyspace(frontend, call, &first_key, error))?).await
+        }
     };
     let reads: Vec<_> = pieces.into_iter().map(read).collect();
     merged(&request.range, stream::iter(reads).buffered(PIECES_MAX).try_collect().await?).await
+}
+
+/// Names the keyspace of `key` in an error which says that it does not answer: the client cannot know which of several it was.
+fn with_keyspace(frontend: &Frontend, call: &Call, key: &Span, error: Error) -> Error {
+    // A node that forwarded the read, and a client that requires a leader, act on the plain error.
+    if call.forwarded_for.is_some() || frontend.check_leader(call).is_err() {
+        return error;
+    }
+    let Ok(mount) = frontend.mounts.holding([key]) else { return error };
+    let name = mount.as_ref().map_or(DEFAULT, |mount| mount.called()).to_owned();
+    match error {
+        Error::NoLeader => Error::KeyspaceLeaderless(name),
+        Error::TimedOut => Error::KeyspaceTimedOut(name),
+        error => error,
+    }
 }
 
 /// Reads many keys of one keyspace, from all of its shards if it is hashed.

@@ -287,3 +287,21 @@ async fn keyspaces_that_nobody_uses_sleep_and_wake_with_the_first_request() {
         quorate(&cluster.nodes[1], &["put", &key(kind), "new"]);
     }
 }
+
+#[tokio::test]
+async fn a_read_that_fails_names_the_keyspace_that_is_down_and_speaks_of_no_write() {
+    let mut cluster = Cluster::started("down", 2, "").await;
+    let [first, second] = &mut cluster.nodes[..] else { unreachable!("there are two") };
+    quorate(first, &["keyspace", "create", "far", "--prefix", "/far/", "--replication", "local", "--on", "2"]);
+    until("it takes a write", || run(first, &["put", "/far/a", "1"]).0.then_some(()));
+
+    second.signal(rustix::process::Signal::STOP);
+    let (succeeds, said) = run(first, &["get", "/far/a", "--timeout", "200ms"]);
+    assert!(!succeeds && !said.contains("write"), "{said}");
+
+    second.kill();
+    until("the default keyspace goes on alone", || run(first, &["put", "near", "1"]).0.then_some(()));
+    let refused = first.everything(0, false).await.expect_err("some keys are missing");
+    assert_eq!(refused.code(), tonic::Code::Unavailable);
+    assert!(refused.message().contains("keyspace far has some of the keys"), "{refused}");
+}

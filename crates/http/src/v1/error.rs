@@ -57,6 +57,7 @@ impl From<Error> for Refused {
             Error::Compacted => StatusCode::GONE,
             Error::NoSpace | Error::LogFull => StatusCode::INSUFFICIENT_STORAGE,
             Error::TimedOut => StatusCode::GATEWAY_TIMEOUT, // unlike with 503, it may have been done
+            Error::ReadTimedOut | Error::KeyspaceTimedOut(_) => StatusCode::GATEWAY_TIMEOUT,
             Error::OperationIdReused => StatusCode::UNPROCESSABLE_ENTITY, // as the IETF draft on `Idempotency-Key` says
             error => match errors::code(error) {
                 Code::FailedPrecondition => StatusCode::CONFLICT,

@@ -465,5 +465,5 @@ pub(super) async fn counted<T>(
     let mut outcome = CallOutcome::of(permit, rpc);
     let done = call.await;
     outcome.record(done.as_ref().map_or_else(errors::code, |_| Code::Ok));
-    Ok(done?)
+    Ok(done.map_err(|error| if matches!(rpc, Rpc::Range) { error.of_read() } else { error })?)
 }

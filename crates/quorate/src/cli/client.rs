@@ -125,6 +125,15 @@ impl Target {
         }
     }
 
+    /// Reads keys at the first node that can.
+    async fn range(&self, request: &pb::RangeRequest) -> anyhow::Result<pb::RangeResponse> {
+        let answer = self.call(async |node| KvClient::new(node).range(self.request(request.clone())).await).await;
+        answer.map_err(|error| match error.downcast::<Status>() {
+            Ok(status) => anyhow!(read_refusal(&status)),
+            Err(error) => error,
+        })
+    }
+
     async fn connect_to(&self, address: &str) -> anyhow::Result<Channel> {
         if self.endpoints.credentials().url(address).parse::<::http::Uri>().is_err() {
             bail!("`{address}` is not an address like 127.0.0.1:2379");
@@ -158,10 +167,19 @@ fn no_answer(why: &[String]) -> anyhow::Error {
 /// Describes in one line a request that was refused or got no answer: what the node said, with its code, or what is known.
 #[must_use]
 pub fn refusal(status: &Status) -> String {
-    const UNKNOWN: &str = "whether a write took effect is not known";
+    describe(status, "; whether a write took effect is not known")
+}
+
+/// The same for a request that only reads.
+fn read_refusal(status: &Status) -> String {
+    describe(status, "")
+}
+
+/// `unknown` is added if no answer came.
+fn describe(status: &Status, unknown: &str) -> String {
     match status.source().map(first_cause) {
-        Some(cause) if cause.is::<tonic::TimeoutExpired>() => format!("no answer within --timeout; {UNKNOWN}"),
-        Some(cause) => format!("the connection broke ({cause}); {UNKNOWN}. Is this an address for clients?"),
+        Some(cause) if cause.is::<tonic::TimeoutExpired>() => format!("no answer within --timeout{unknown}"),
+        Some(cause) => format!("the connection broke ({cause}){unknown}. Is this an address for clients?"),
         None => {
             // Only etcd's clients look for these prefixes.
             let text = status.message();
@@ -258,7 +276,7 @@ pub async fn get(target: &Target, args: GetArgs) -> anyhow::Result<()> {
         serializable: args.serializable,
         ..Default::default()
     };
-    let answer = target.call(async |node| KvClient::new(node).range(target.request(request.clone())).await).await?;
+    let answer = target.range(&request).await?;
     print(target, &answer, |answer| {
         if args.count_only {
             return vec![answer.count.to_string().into()];
