@@ -16,7 +16,7 @@ use crate::errors::{self, EtcdError, OrStatus};
 use quorate_frontend::auth::Action;
 use quorate_frontend::snapshot::{STALL_MAX, SnapshotError};
 use quorate_frontend::{Answers, Error, Frontend, offload};
-use quorate_node::keyspace::{Refusal as Refused, View};
+use quorate_node::keyspace::{Hindrance, Refusal as Refused, View};
 use quorate_proto::etcdserverpb::{self as pb, maintenance_server};
 
 /// The metadata of a Snapshot call that names a keyspace to leave out. It may be repeated.
@@ -58,9 +58,14 @@ impl maintenance_server::Maintenance for Maintenance {
         // The data with which a node starts may be outdated, so the node reports nothing about the data before it has
         // caught up.
         let (view, mut errors) = match self.0.keyspace.peek().await {
-            // A node that is not a member has nothing to catch up with, and is healthy.
-            Err(Refused::Behind) if !status.has_part => (None, Vec::new()),
-            Err(refusal @ Refused::Behind) => (None, vec![format!("quorate: {refusal}")]),
+            Err(refusal @ Refused::Behind) => {
+                let hindrance = self.0.decided().await.ok().and_then(|cluster| cluster.hindrance());
+                match hindrance.filter(Hindrance::is_trouble) {
+                    Some(trouble) => (None, vec![format!("quorate: {trouble}")]),
+                    None if status.has_part => (None, vec![format!("quorate: {refusal}")]),
+                    None => (None, Vec::new()), // a node that is not a member has nothing to catch up with, and is healthy
+                }
+            }
             view => (Some(view.map_err(Error::from).or_status()?), Vec::new()),
         };
         let alarms = view.as_ref().map_or_else(Vec::new, View::alarms);

@@ -125,6 +125,7 @@ async fn unhealthy(frontend: &Frontend, query: Query<'_>) -> Option<String> {
     let alarms = match frontend.keyspace.peek().await {
         Ok(view) => view.alarms(),
         Err(Refusal::Behind) if serializable => return None, // the node is alive, and a restart would not help
+        Err(Refusal::Behind) => return Some(format!("RANGE ERROR:{}", why_behind(frontend).await)),
         Err(refusal) => return Some(format!("RANGE ERROR:{refusal}")),
     };
     for alarm in alarms {
@@ -173,6 +174,7 @@ impl Check {
                     .iter()
                     .any(|alarm| alarm.kind == AlarmKind::Corrupt)
                     .then(|| "alarm activated: CORRUPT".to_owned()),
+                Err(Refusal::Behind) => Some(why_behind(frontend).await),
                 Err(refusal) => Some(refusal.to_string()),
             },
             Self::SerializableRead => match frontend.keyspace.peek().await {
@@ -191,11 +193,17 @@ impl Check {
             }
             Self::NonLearner => match frontend.status().await {
                 Ok(status) if status.serving => None,
-                Ok(_) => Some("the node is catching up".to_owned()),
+                Ok(_) => Some(why_behind(frontend).await),
                 Err(error) => Some(errors::text(&error)),
             },
         }
     }
+}
+
+/// Why this node does not answer from its own data.
+async fn why_behind(frontend: &Frontend) -> String {
+    let hindrance = frontend.decided().await.ok().and_then(|cluster| cluster.hindrance());
+    hindrance.map_or_else(|| Refusal::Behind.to_string(), |hindrance| hindrance.to_string())
 }
 
 async fn checked(frontend: &Frontend, checks: &[Check], query: Query<'_>) -> Response<Body> {

@@ -36,6 +36,7 @@ async fn a_dead_tail_is_replaced_before_it_leaves_and_then_any_disk_may_be_lost(
     cluster.nodes[0].put("on two", "1").await.expect("two disks are enough");
     let shown = quorate(&cluster.nodes[0], &["chain", "show"]);
     assert!(shown.contains("2 of 3 members") && shown.contains("no copy to spare"), "{shown}");
+    assert!(!quorate(&cluster.nodes[0], &["status"]).contains("warning"), "writes go on");
     until("a metric says that the chain is short", || {
         (cluster.nodes[0].counter("quorate_chain_members_missing{keyspace=\"default\"}") == 1).then_some(())
     });
@@ -67,6 +68,8 @@ async fn writes_wait_for_the_chosen_copies_and_a_member_without_data_joins_again
     assert_eq!(chain(&cluster.nodes[0]).map(|chain| (chain.members.len(), chain.least_copies)), Some((3, 3)));
     let live_count = || cluster.nodes[0].counter("quorate_chain_members{keyspace=\"default\"}");
     until("a metric says that too few members live", || (live_count() == 2).then_some(()));
+    let shown = quorate(&cluster.nodes[0], &["status"]);
+    assert!(shown.contains("warning: keyspace 0: The chain is short, and writes wait"), "{shown}");
 
     std::fs::remove_dir_all(&cluster.nodes[2].settings.data).expect("it has a folder");
     cluster.nodes[2].start();
@@ -92,6 +95,7 @@ async fn a_head_without_a_lease_answers_reads_and_ends_the_leases_of_clients() {
     head.says("this member gets no lease");
     let shown = quorate(head, &["chain", "show"]);
     assert!(shown.contains("without a majority") && !shown.contains("chain copies"), "{shown}");
+    assert!(quorate(head, &["status"]).contains("without a majority"));
 
     let granted = quorate(head, &["lease", "grant", "2s"]);
     let lease = granted.split(' ').nth(1).expect("the id follows the first word");
@@ -104,6 +108,10 @@ async fn a_head_without_a_lease_answers_reads_and_ends_the_leases_of_clients() {
 #[tokio::test]
 async fn a_new_cluster_keeps_its_least_copies_although_a_founder_never_starts() {
     let mut cluster = Cluster::new("absent", 3, "");
-    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    cluster.nodes[0].start();
+    until("status says what the first one waits for", || {
+        run(&cluster.nodes[0], &["status"]).1.contains("the same list of members, which is 1, 2, 3 here").then_some(())
+    });
+    cluster.nodes[1].start();
     until("the chain keeps two copies", || chain(&cluster.nodes[0]).filter(|chain| chain.least_copies == 2));
 }

@@ -134,6 +134,9 @@ async fn a_founder_serves_only_after_a_majority_of_its_list_has_agreed() {
     for _ in ["the first start", "a restart"] {
         until("it has removed node 2 from its chain", || is_alone(first));
         assert!(first.put("key", "alone").await.is_err() && first.everything(0, true).await.is_err());
+        for said in [quorate(first, &["status"]), first.page("/readyz").expect("it answers")] {
+            assert!(said.contains("a majority of its list of members (1, 2) has agreed"), "{said}");
+        }
         assert!(!run(first, &["keyspace", "create", "k", "--prefix", "/k/", "--timeout", "200ms"]).0);
         first.kill();
         first.start();

@@ -6,6 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use quorate_backup::{Checksum, Snapshot};
+
 use crate::cluster::{Cluster, Node, Settings, addresses, program, quorate, run, until};
 use crate::kernel_members::members;
 
@@ -183,6 +185,45 @@ async fn a_new_cluster_starts_from_a_snapshot_and_a_damaged_snapshot_creates_not
     assert_eq!(quorate(node, &["get", "/other/a"]), "/other/a\n1\n");
 }
 
+#[tokio::test]
+async fn a_restored_cluster_has_the_settings_and_least_copies_of_the_saved_one() {
+    let mut cluster = Cluster::started("configured", 1, "compare_ms = 77000").await;
+    let file = cluster.folder.path().join("backup.db").display().to_string();
+    let node = &mut cluster.nodes[0];
+    // A restore creates the longer prefix first, so these two swap their numbers.
+    for (name, prefix) in [("short", "/s/"), ("long", "/long/")] {
+        quorate(node, &["keyspace", "create", name, "--prefix", prefix, "--on", "1"]);
+    }
+    quorate(node, &["settings", "set", "quota_bytes", "70000000"]);
+    quorate(node, &["settings", "set", "auto_compaction_retention", "72h", "--keyspace", "short"]);
+    quorate(node, &["chain", "resize", "3", "--keyspace", "short"]);
+    quorate(node, &["chain", "copies", "3", "--keyspace", "short"]);
+    let settings = |node: &Node| quorate(node, &["settings", "show"]);
+    let wanted = until("the cluster has the file's value", || Some(settings(node)).filter(|it| it.contains("files")));
+    quorate(node, &["snapshot", "save", &file]);
+    node.stop();
+    std::fs::remove_dir_all(&node.settings.data).expect("it is there");
+
+    let config = std::fs::read_to_string(&node.config).expect("it was written").replace("compare_ms = 77000", "");
+    std::fs::write(&node.config, config).expect("a file");
+    let (succeeds, said) = offline(&["snapshot", "restore", &file, "--config", &node.config.display().to_string()]);
+    assert!(succeeds, "{said}");
+    let own = std::fs::read_to_string(node.settings.data.join("quorate.toml")).expect("it was written");
+    node.start_with(&own);
+    node.serves().await;
+    assert_eq!(settings(node), wanted);
+    quorate(node, &["put", "/s/a", "one node has to do"]);
+
+    // One node shows one least copy whatever was chosen, so look at what it saves.
+    let again = format!("{file}.again");
+    quorate(node, &["snapshot", "save", &again]);
+    let opened = std::fs::File::open(again).expect("it was written");
+    let mut snapshot = Snapshot::open(opened, Checksum::Required).expect("a snapshot");
+    let keyspaces = snapshot.keyspaces().expect("a list");
+    let short = keyspaces.iter().find(|saved| saved.name == "short").expect("it was restored");
+    assert_eq!(snapshot.settings().expect("settings").least_copies, [(short.number, 3)].into());
+}
+
 /// Gives root the password `new` through the data folder of `node`.
 fn reset_root(node: &Node, timeout: &str) -> (bool, String) {
     let config = node.config.to_str().expect("a path of letters");
@@ -201,6 +242,8 @@ async fn root_gets_a_new_password_on_all_nodes_from_the_folder_of_one() {
     until("root is added", || run(first, &["user", "add", "root:forgotten"]).0.then_some(()));
     quorate(first, &["user", "grant-role", "root", "root"]);
     quorate(first, &["auth", "enable"]);
+    let (succeeds, said) = run(first, &["status"]);
+    assert!(!succeeds && said.contains("--user") && !said.contains("no node answers"), "{said}");
 
     assert_eq!(reset_root(second, "120s"), (true, String::new()));
     quorate(first, &["user", "list", "--user", "root:new"]);

@@ -6,6 +6,7 @@
 mod admission;
 mod gauges;
 mod gossip;
+mod hindrance;
 mod lessor;
 mod log_adapter;
 mod metrics_text;
@@ -32,6 +33,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub use gauges::Gauges;
 pub(crate) use gauges::STORE_RUNS_HELP;
 pub use gossip::{GossipAdapter, is_counted_by, is_of_replica};
+pub use hindrance::Hindrance;
 pub use log_adapter::{AdapterOptions, Founding, KeyspaceSide, LogAdapter, OrderedBy, Schedule, SecondaryKeyspace};
 pub use metrics_text::MetricsText;
 pub(crate) use metrics_text::histogram;
@@ -149,6 +151,10 @@ pub struct Cluster {
     pub swami: Option<NodeId>,
     /// The state of this node's member of the default chain.
     pub own: Own,
+    /// The nodes that this node's logs began with.
+    pub founders: Vec<NodeId>,
+    /// Whether this node serves nothing until a majority of them has agreed on that list.
+    pub awaits_founders: bool,
 }
 
 /// The state of a node's member of a chain.

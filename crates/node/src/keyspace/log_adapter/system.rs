@@ -349,6 +349,8 @@ impl SystemAdapter {
             system: log.members().nodes().to_vec(),
             swami: Some(leader).filter(|leader| leader.0 > 0),
             own,
+            founders: self.founding.nodes.keys().copied().collect(),
+            awaits_founders: self.awaits_founders(),
         })
     }
 }

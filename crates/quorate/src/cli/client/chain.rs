@@ -178,28 +178,56 @@ async fn show(target: &Target) -> anyhow::Result<()> {
     if target.output == Output::Json {
         return emit(&[serde_json::to_string(&serde_json::json!({ "chains": chains }))?.into()]);
     }
-    let answering = list.system.iter().filter(|node| own_lists.get(node).is_some_and(|own| own.revision > 0)).count();
-    let has_majority = 2 * answering > list.system.len();
+    let no_majority = no_majority(&list, &own_lists);
     for chain in &chains {
         print(chain)?;
         // Without a majority, a command that lowers the copies would not help now, and would take effect later.
-        if let Some(warning) = shortage(chain).filter(|_| has_majority) {
+        if let Some(warning) = why_writes_wait(chain).or_else(|| shortage(chain)).filter(|_| no_majority.is_none()) {
             say!("{warning}");
         }
     }
     if chains.is_empty() {
         say!("node {} knows of no chain yet", list.asked);
     }
-    if !chains.is_empty() && !has_majority {
-        say!(
-            "Only {answering} of the {} nodes that decide on members answer with their data, and nothing is decided without a majority.",
-            list.system.len()
-        );
-        say!(
-            "Start the others. If their folders are lost, `quorate recover` begins a new cluster with the data of one node."
-        );
+    if let Some(warning) = no_majority {
+        say!("{warning}");
     }
     Ok(())
+}
+
+/// What `quorate status` says about the chains of one cluster: where writes wait. `lists` are the answers of its endpoints.
+pub(super) async fn warnings(target: &Target, lists: &[&ChainList]) -> Vec<String> {
+    let Some(list) = lists.iter().max_by_key(|list| list.revision) else { return Vec::new() };
+    let mut own_lists = own_lists(target, list).await;
+    // An endpoint may be another address of a node than the registered one.
+    own_lists.extend(lists.iter().map(|own| (own.asked, ChainList::clone(own))));
+    if let Some(warning) = no_majority(list, &own_lists) {
+        // A lease proves that there is a majority, which only this machine does not reach.
+        let has_lease = own_lists.values().flat_map(|own| &own.chains).any(|row| row.own.lease_ms > 0);
+        return if has_lease { Vec::new() } else { vec![warning] };
+    }
+    let mut waiting = BTreeMap::<_, Vec<_>>::new();
+    for row in &list.chains {
+        if let Some(why) = why_writes_wait(&report(list, row, &own_lists)) {
+            waiting.entry(why).or_default().push(row.keyspace.to_string());
+        }
+    }
+    let warning = |(why, numbers): (&str, Vec<String>)| {
+        format!("keyspace {}: {why}. `quorate chain show` has the members", numbers.join(", "))
+    };
+    waiting.into_iter().map(warning).collect()
+}
+
+/// A warning, if the cluster has chains and too few members of the `_system` log answer to decide on them.
+fn no_majority(list: &ChainList, own_lists: &BTreeMap<u32, ChainList>) -> Option<String> {
+    let answering = list.system.iter().filter(|node| own_lists.get(node).is_some_and(|own| own.revision > 0)).count();
+    (!list.chains.is_empty() && 2 * answering <= list.system.len()).then(|| {
+        format!(
+            "Only {answering} of the {} nodes that decide on members answer with their data, and nothing is decided without a majority.\n\
+             Start the others. If their folders are lost, `quorate recover` begins a new cluster with the data of one node.",
+            list.system.len()
+        )
+    })
 }
 
 /// What each member of a chain or of the `_system` log says about itself, by its number.
@@ -289,8 +317,8 @@ fn print(chain: &ChainReport) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What it means for writes if the chain has fewer members than it wants, or fewer that answer than it needs.
-fn shortage(chain: &ChainReport) -> Option<&'static str> {
+/// Why writes to the chain wait, if they do so until a node returns or an operator acts.
+fn why_writes_wait(chain: &ChainReport) -> Option<&'static str> {
     let members = || chain.members.iter().filter(|member| member.place != "joiner");
     let (count, answering) = (members().count() as u32, members().filter(|member| member.own.is_some()).count() as u32);
     if chain.held {
@@ -300,7 +328,15 @@ fn shortage(chain: &ChainReport) -> Option<&'static str> {
             "The chain is short, and writes wait, as reads may: too few members answer. Start them, add a node with `quorate node join`, or accept \
              fewer disks with `quorate chain copies`",
         )
-    } else if count < chain.least_copies {
+    } else {
+        None
+    }
+}
+
+/// What it means for writes if the chain has fewer members than it wants.
+fn shortage(chain: &ChainReport) -> Option<&'static str> {
+    let count = chain.members.iter().filter(|member| member.place != "joiner").count() as u32;
+    if count < chain.least_copies {
         Some("The chain is short: it still grows, and writes are on fewer disks than its least copies")
     } else if count == chain.least_copies && count < chain.wanted {
         Some(

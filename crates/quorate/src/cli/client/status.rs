@@ -3,6 +3,7 @@
 mod clusters;
 
 use std::collections::BTreeSet;
+use std::error::Error as _;
 use std::time::Duration;
 
 use anyhow::bail;
@@ -10,7 +11,7 @@ use quorate_http::v1::{CHAINS_PATH, ChainList, SETTINGS_PATH};
 use quorate_node::settings::Overview;
 use serde::Serialize;
 
-use super::{START, Target, emit, places, refusal, settings};
+use super::{START, Target, chain, emit, places, read_refusal, settings};
 use crate::cli::{Output, say};
 use pb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb as pb;
@@ -33,16 +34,28 @@ struct Row {
     warnings: Vec<String>,
 }
 
+/// Why a node's status is unknown.
+enum Untold {
+    /// The node gave no answer.
+    Silent(String),
+    /// The node answered with a refusal, for example because it wants a login.
+    Refused(String),
+}
+
 /// Runs `quorate status`.
 ///
 /// # Errors
-/// When none answers.
+/// When no node tells its status.
 pub async fn status(target: &Target) -> anyhow::Result<()> {
-    let mut rows = Vec::new();
+    let (mut rows, mut refusal) = (Vec::new(), None);
     for endpoint in target.endpoints.iter() {
         let (status, place, error) = match status_of(target, endpoint).await {
             Ok((status, place)) => (Some(status), place, None),
-            Err(error) => (None, None, Some(error)),
+            Err(Untold::Silent(why)) => (None, None, Some(why)),
+            Err(Untold::Refused(why)) => {
+                refusal = Some(why.clone());
+                (None, None, Some(why))
+            }
         };
         rows.push(Row { endpoint: endpoint.clone(), place, error, status, warnings: Vec::new() });
     }
@@ -59,7 +72,10 @@ pub async fn status(target: &Target) -> anyhow::Result<()> {
         }
     }
     if rows.iter().all(|row| row.status.is_none()) {
-        bail!("no node answers. {START}");
+        match refusal {
+            Some(why) => bail!("no node tells its status: {why}"),
+            None => bail!("no node answers. {START}"),
+        }
     }
     Ok(())
 }
@@ -74,20 +90,27 @@ async fn add_warnings(target: &Target, rows: &mut [Row]) {
         let cluster_id = row.status.as_ref()?.header?.cluster_id;
         Some(clusters::Claim { endpoint: &row.endpoint, cluster_id, list: list.as_ref() })
     });
-    let warning = clusters::warning(&claims.collect::<Vec<_>>());
+    let warnings = match clusters::warning(&claims.collect::<Vec<_>>()) {
+        Some(warning) => vec![warning], // the chains of several clusters cannot be judged together
+        None => chain::warnings(&target, &lists.iter().flatten().collect::<Vec<_>>()).await,
+    };
     let overviews = target.http_each::<Overview>(endpoints, SETTINGS_PATH).await;
     for (row, overview) in rows.iter_mut().zip(&overviews) {
-        row.warnings.extend(warning.clone());
+        row.warnings.extend(warnings.clone());
         row.warnings.extend(overview.iter().flat_map(|own| settings::warnings(own, overviews.iter().flatten())));
     }
 }
 
 /// The status of a node and its place in the chain, or why they are unknown.
-async fn status_of(target: &Target, endpoint: &str) -> Result<(pb::StatusResponse, Option<&'static str>), String> {
-    let channel = target.connect_to(endpoint).await.map_err(|error| format!("{error:#}"))?;
+async fn status_of(target: &Target, endpoint: &str) -> Result<(pb::StatusResponse, Option<&'static str>), Untold> {
+    let channel = target.connect_to(endpoint).await.map_err(|error| Untold::Silent(format!("{error:#}")))?;
     let mut maintenance = MaintenanceClient::new(channel);
     let status = maintenance.status(target.request(pb::StatusRequest {})).await;
-    let status = status.map_err(|status| refusal(&status))?.into_inner();
+    let status = match status {
+        Ok(status) => status.into_inner(),
+        Err(error) if error.source().is_some() => return Err(Untold::Silent(read_refusal(&error))),
+        Err(error) => return Err(Untold::Refused(read_refusal(&error))),
+    };
     let me = status.header.and_then(|header| u32::try_from(header.member_id).ok());
     let place =
         places(target.endpoints.only(endpoint)).await.and_then(|places| Some(*places.get(&me?).unwrap_or(&"none")));

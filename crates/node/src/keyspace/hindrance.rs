@@ -1,0 +1,98 @@
+//! Why a node does not serve the default keyspace from its own data, as far as the node itself can tell.
+//!
+//! Only the swami knows whether it keeps a joiner waiting. The joiner knows how long its own syncs take, and says what follows from that.
+
+use std::time::Duration;
+
+use quorate_model::NodeId;
+use quorate_protocols::chain::Place;
+use quorate_protocols::chain::membership::Pace;
+
+use super::Cluster;
+
+/// From this time of a sync on, a node that is no member names its disk as the reason.
+pub(super) const SLOW_SYNC: Duration = Pace::SYNC_QUICK.saturating_mul(2);
+
+/// See the module.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Hindrance {
+    /// It is a founder, and too few of these founders have agreed on their list.
+    #[error(
+        "this node serves nothing until a majority of its list of members ({}) has agreed on that list: start the others with --found \
+         and the same list. Its log names those whose list differs",
+        numbers(.0)
+    )]
+    Unagreed(Vec<NodeId>),
+    /// It knows of no decision, not even of the founding. These are its first members.
+    #[error(
+        "this node is catching up, and has not heard from a majority yet. A new cluster serves when a majority of its founders \
+         runs with the same list of members, which is {} here. The log names those whose list differs",
+        numbers(.0)
+    )]
+    Unfounded(Vec<NodeId>),
+    /// It is no member, and its syncs take this long.
+    #[error(
+        "this node's disk is slow, a sync takes {} ms: while that is far longer than at the members, it stays out of the chain, and \
+         passes requests on to them",
+        .0.as_millis()
+    )]
+    SlowDisk(Duration),
+    /// It is the joiner.
+    #[error(
+        "this node is catching up as the joiner. If its disk was slow, it becomes a member when the disk has stayed quick"
+    )]
+    Joining,
+    /// It has no place in the chain.
+    #[error("this node is no member of the chain, and passes requests on to the members")]
+    Outside,
+}
+
+impl Hindrance {
+    /// Whether an operator should know of it. A healthy cluster has joiners and spares.
+    #[must_use]
+    pub fn is_trouble(&self) -> bool {
+        !matches!(self, Self::Joining | Self::Outside)
+    }
+
+    fn of_place(place: Place, sync: Duration) -> Option<Self> {
+        match place {
+            Place::Member => None,
+            _ if sync >= SLOW_SYNC => Some(Self::SlowDisk(sync)),
+            Place::Joiner => Some(Self::Joining),
+            Place::None => Some(Self::Outside),
+        }
+    }
+}
+
+impl Cluster {
+    /// Why this node does not serve, if it does not. `None` for a member of a founded cluster, which has only to catch up.
+    #[must_use]
+    pub fn hindrance(&self) -> Option<Hindrance> {
+        if self.awaits_founders {
+            Some(Hindrance::Unagreed(self.founders.clone()))
+        } else if self.state.revision == 0 {
+            Some(Hindrance::Unfounded(self.founders.clone()))
+        } else {
+            Hindrance::of_place(self.own.status.place, self.own.status.sync)
+        }
+    }
+}
+
+fn numbers(nodes: &[NodeId]) -> String {
+    nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_outside_the_write_path_blames_its_disk() {
+        let (quick, slow) = (Duration::from_millis(1), Duration::from_secs(1));
+        assert_eq!(Hindrance::of_place(Place::Member, slow), None);
+        for place in [Place::Joiner, Place::None] {
+            assert_eq!(Hindrance::of_place(place, slow), Some(Hindrance::SlowDisk(slow)));
+            assert!(Hindrance::of_place(place, quick).is_some_and(|hindrance| !hindrance.is_trouble()));
+        }
+    }
+}
