@@ -289,6 +289,30 @@ fn a_member_that_forgets_its_sessions_is_refuted() {
     );
 }
 
+// Marks.
+
+/// The second command may be voted for before the first is chosen.
+fn two_append_at_once() -> Shape {
+    Shape::new(2, vec![(1, vec![Append(0, 1)]), (1, vec![Append(0, 2)])]).marking(0)
+}
+
+#[test]
+fn members_that_resume_from_marks_hold_with_a_crash_of_either() {
+    let cast = paxos_log::cast(&two_append_at_once());
+    holds(&cast, crash_of(1), expect!["holds: 105232 states, 323075 transitions, depth 39"]);
+    holds(&cast, crash_of(2), expect!["holds: 88382 states, 288833 transitions, depth 39"]);
+}
+
+#[test]
+fn a_member_that_marks_what_is_not_chosen_is_refuted() {
+    broken_log(
+        two_append_at_once(),
+        crash_of(1),
+        |member| member.breaking(Mutant::MarksUnchosen),
+        expect!["refuted in 14 steps: what is chosen is on the disks of a quorum"],
+    );
+}
+
 // A disk that is lost.
 
 fn loss_of(node: u32) -> Faults {

@@ -77,6 +77,55 @@ fn a_leader_keeps_what_an_absent_member_misses_up_to_a_bound() {
     assert!(failure(5_000).is_some_and(|claim| claim.contains("no member needs a copy")));
 }
 
+/// The same instance, with members that write marks at once, soon, or only beside votes.
+fn marking(drawn: fn(&mut Draw) -> Shape, draw: &mut Draw) -> Shape {
+    drawn(draw).marking(*draw.pick(&[0, 2, 50]))
+}
+
+#[test]
+fn members_that_resume_from_marks_hold_under_every_fault() {
+    let narrow = |draw: &mut Draw| paxos_log::cast(&marking(paxos_log::drawn_narrow, draw));
+    holds(&simulate(narrow, &seeds(first(1_000))));
+    holds(&simulate(narrow, &seeds(first(1_000)).severity(short_faults())));
+    holds(&simulate(|draw: &mut Draw| stored(&marking(paxos_log::drawn_stored, draw)), &seeds(first(1_000))));
+    let losing = |draw: &mut Draw| paxos_log::cast(&marking(paxos_log::drawn_losing, draw));
+    holds(&simulate(losing, &seeds(first(1_000)).severity(paxos_log::losing_severity())));
+}
+
+#[test]
+fn a_member_that_marks_what_is_not_chosen_is_found() {
+    let broken = |draw: &mut Draw| {
+        paxos_log::cast(&marking(paxos_log::drawn, draw).altered(|node| node.breaking(Mutant::MarksUnchosen)))
+    };
+    found("MarksUnchosen", simulate(broken, &seeds(0..MUTANT_SEEDS_MAX)));
+}
+
+/// Node 1 leads for 30 commands, and node 2 for 30 more. Then a member restarts without a checkpoint, and misses a last command.
+#[test]
+fn a_member_that_restarts_gets_no_slot_again_that_it_had_applied_under_any_leader() {
+    let seconds = Duration::from_secs;
+    let failure = |restarted: u32, level| {
+        let appends = |items: Range<u32>| items.map(|item| Wish::Append(item, item)).collect();
+        let people = vec![(1, appends(0..30)), (2, appends(30..60)), (3, appends(60..61))];
+        let shape = Shape { level, ..Shape::new(3, people).marking(50) };
+        let cast = paxos_log::cast(&shape).always("the first votes stay", move |view| {
+            let member = view.process(Pid::consensus(restarted, 0)).and_then(LogRole::node);
+            let mut votes = member.into_iter().flat_map(Node::votes);
+            votes.all(|(slot, vote)| slot >= 30 || (vote.ballot.node.0, vote.ballot.counter) == (1, 1))
+        });
+        let wall = Fault::Partition { side: vec![true, false, false], out: true, back: true, lasts: seconds(4) };
+        let crash = Fault::Crash { node: restarted as usize - 1, down: seconds(4), tears: false };
+        let faults = vec![(seconds(3), wall), (seconds(10), crash)];
+        let asks_at = vec![vec![Duration::ZERO], vec![seconds(4)], vec![seconds(11)]];
+        let plan = Plan { heals_at: seconds(15), faults, asks_at, ..Plan::calm(3) };
+        run(&cast, &plan, &paxos_log::bounds(), 0, false).failure
+    };
+    for restarted in [1, 2] {
+        assert_eq!(failure(restarted, LEVEL_MAX), None);
+        assert!(failure(restarted, 0).is_some_and(|claim| claim.contains("the first votes stay")));
+    }
+}
+
 /// Members are back before the messages that they sent before their crash have arrived.
 fn short_faults() -> Severity {
     Severity { faulty_max: Duration::from_millis(300), lasts_max: Duration::from_millis(10), ..Severity::default() }

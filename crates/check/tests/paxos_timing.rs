@@ -33,14 +33,14 @@ fn worldwide(doomed_max: usize) -> Severity {
 
 #[test]
 fn a_log_on_slow_links_and_disks_holds_under_every_fault() {
-    let make = |draw: &mut Draw| paxos_log::cast(&paxos_log::drawn(draw).paced());
+    let make = |draw: &mut Draw| paxos_log::cast(&paxos_log::drawn(draw).paced().marking(2));
     let bounds = Bounds { answers_within: SECOND * 120, ..bounds() };
     holds(&simulate(make, &seeds(first(600)).severity(worldwide(0)).bounds(bounds)));
 }
 
 #[test]
 fn a_log_on_slow_links_and_disks_holds_when_disks_are_lost() {
-    let make = |draw: &mut Draw| paxos_log::cast(&paxos_log::drawn_losing(draw).paced());
+    let make = |draw: &mut Draw| paxos_log::cast(&paxos_log::drawn_losing(draw).paced().marking(2));
     let bounds = Bounds { answers_within: SECOND * 120, ..bounds() };
     let report =
         simulate(make, &seeds(first(400)).severity(Severity { disk_losses_max: 6, ..worldwide(0) }).bounds(bounds));

@@ -48,6 +48,8 @@ pub struct Shape {
     pub losing: bool,
     /// Whether the log runs as in production: it is observed, and its members and clients measure.
     pub is_paced: bool,
+    /// The feature level of the members.
+    pub level: u32,
     /// The members whose disk fills up and is freed again, and how often.
     pub full: Vec<(u32, usize)>,
     /// If machines have their own storage: how many checkpoints each node is told to write, starting with node 1.
@@ -70,6 +72,7 @@ impl Shape {
             options,
             losing: false,
             is_paced: false,
+            level: 0,
             full: Vec::new(),
             stores: Vec::new(),
             retry_after_max: Duration::ZERO,
@@ -102,6 +105,13 @@ impl Shape {
         self
     }
 
+    /// The same, with members that mark what they applied beside each vote, and whenever more than so many items are unmarked.
+    #[must_use]
+    pub fn marking(mut self, items: usize) -> Self {
+        self.options.unmarked_weight_max = items;
+        Self { level: LEVEL_MAX, ..self }
+    }
+
     /// The same, with snapshot pages and batches of at most `page_bytes`.
     #[must_use]
     pub fn paged(mut self, page_bytes: usize) -> Self {
@@ -128,7 +138,12 @@ impl Shape {
     pub fn paced(mut self) -> Self {
         self.options.patience_max = Some(PATIENCE_MAX);
         let lease = Lease { drift_per_million: SIMULATED_DRIFT_PER_MILLION, ..LEASE };
-        Self { is_paced: true, retry_after_max: ClientBounds::default().retry_after_max, ..self.leasing(lease) }
+        Self {
+            is_paced: true,
+            level: LEVEL_MAX,
+            retry_after_max: ClientBounds::default().retry_after_max,
+            ..self.leasing(lease)
+        }
     }
 }
 
@@ -320,9 +335,9 @@ fn member(shape: &Shape, node: NodeId, machine: Lists) -> Node<Lists> {
 
 fn member_with_empty_disk(shape: &Shape, node: NodeId, machine: Lists) -> Node<Lists> {
     let members = Members::first((1..=shape.member_count).map(NodeId).collect()).expect("a shape has members");
-    let mut member = Node::new(node, members, shape.options.clone(), machine);
+    let mut member = Node::new(node, members, shape.options.clone(), machine).at_level(shape.level);
     if shape.is_paced {
-        member = member.observed_by(Pid::outside(node.0, OBSERVER)).at_level(LEVEL_MAX);
+        member = member.observed_by(Pid::outside(node.0, OBSERVER));
     }
     (shape.alter)(member)
 }

@@ -16,13 +16,15 @@ pub(super) struct Acceptor<C> {
     promised: Ballot,
     /// The slots up to this one are applied, and their votes are forgotten.
     base: u64,
+    /// The records say that the slots up to this one are chosen. Those after `base` have votes, which hold the chosen items.
+    marked: u64,
     votes: BTreeMap<u64, Vote<C>>,
 }
 
 impl<C: Clone> Acceptor<C> {
     /// An acceptor with no promise and no votes after slot `base`. It does not know yet whether it has lost any.
     pub fn new(base: u64) -> Self {
-        Self { remembers: false, promised: Ballot::default(), base, votes: BTreeMap::new() }
+        Self { remembers: false, promised: Ballot::default(), base, marked: base, votes: BTreeMap::new() }
     }
 
     /// Whether it has all promises and votes that it ever gave.
@@ -70,6 +72,18 @@ impl<C: Clone> Acceptor<C> {
         }
     }
 
+    /// Notes that the votes in `ballot` before slot `end` are chosen. It stops at the first slot without such a vote.
+    pub fn mark(&mut self, ballot: Ballot, end: u64) {
+        while self.marked + 1 < end && self.voted_in(self.marked + 1, ballot) {
+            self.marked += 1;
+        }
+    }
+
+    /// The last slot that the records show to be chosen.
+    pub fn marked(&self) -> u64 {
+        self.marked
+    }
+
     /// The vote in `slot`, if there was one and it is held.
     pub fn get(&self, slot: u64) -> Option<&Vote<C>> {
         self.votes.get(&slot)
@@ -104,6 +118,7 @@ impl<C: Clone> Acceptor<C> {
         if slot > self.base {
             self.votes = self.votes.split_off(&(slot + 1));
             self.base = slot;
+            self.marked = self.marked.max(slot);
         }
     }
 
@@ -111,6 +126,7 @@ impl<C: Clone> Acceptor<C> {
     pub fn forget_first(&mut self) -> Option<Vote<C>> {
         let (slot, vote) = self.votes.pop_first()?;
         self.base = slot;
+        self.marked = self.marked.max(slot);
         Some(vote)
     }
 }

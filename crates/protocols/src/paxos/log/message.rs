@@ -311,7 +311,7 @@ pub enum Record<M: Machine> {
     Epoch(u64),
     /// The member takes part in no ballot below this one.
     Promised(Ballot),
-    /// The member voted for these items.
+    /// The member voted for these items. Without items it is a *mark*: the member's votes in this ballot before `first` are chosen.
     Voted {
         /// In which ballot.
         ballot: Ballot,

@@ -1,7 +1,7 @@
 //! A member of the log. The table at the top of [`super`] says what it does. This file has its state, and passes each event to its handler:
 //! `vote` (acceptor), `campaign` (candidate), `lead` (leader), `apply` (chosen slots), `answer` (reads), `observe` (the observer of the
-//! lead), `recall` (a lost disk), `backpressure` (a full disk), `copy` (snapshots), `pace` (measurements), `term` (the length of leases)
-//! and `handover` (a slow leader).
+//! lead), `recall` (a lost disk), `backpressure` (a full disk), `copy` (snapshots), `resume` (a restart), `pace` (measurements), `term` (the
+//! length of leases) and `handover` (a slow leader).
 
 mod answer;
 mod apply;
@@ -16,6 +16,7 @@ mod observe;
 mod options;
 mod pace;
 mod recall;
+mod resume;
 mod salvage;
 mod status;
 mod term;
@@ -111,6 +112,8 @@ pub struct Node<M: Machine> {
     records: VecDeque<u64>,
     /// The weight of the items that are applied and kept.
     kept_weight: usize,
+    /// The weight of the items that were applied since the last mark. It stays 0 below the feature level of marks.
+    unmarked_weight: usize,
     /// Answers for nodes that start from our snapshot.
     answers: AnswerCache<Outcome<M::Answer>>,
 }
@@ -155,6 +158,7 @@ impl<M: Machine> Node<M> {
             full_at: None,
             records: VecDeque::new(),
             kept_weight: 0,
+            unmarked_weight: 0,
             answers: AnswerCache::default(),
         }
     }
@@ -237,6 +241,7 @@ impl<M: Machine> Node<M> {
 
     fn append(&mut self, record: Record<M>, cx: &mut Context<'_, Self>) {
         let (first, is_loose) = match &record {
+            Record::Voted { items, .. } if items.is_empty() => (self.acceptor.last() + 1, true), // nothing depends on a mark
             Record::Voted { ballot, first, .. } => (*first, *ballot <= self.acceptor.promised()),
             Record::Term(_) => {
                 self.records.drain(..self.records.len().saturating_sub(IDLE_RECORDS_LEN_MAX));
@@ -269,6 +274,7 @@ impl<M: Machine> Node<M> {
         self.terms.synced = self.terms.recorded;
         self.observe_start();
         self.notify_onlooker(cx);
+        self.advance(self.acceptor.marked(), cx);
         self.record_if_new(cx);
         let is_fresh = self.acceptor.promised() == Ballot::default() && self.replica.applied == 0;
         if is_fresh && self.may_decide() {
@@ -439,6 +445,7 @@ impl<M: Machine> Process for Node<M> {
     fn replay(&mut self, record: Record<M>) {
         match record {
             Record::Promised(ballot) => self.acceptor.promise(ballot),
+            Record::Voted { ballot, first, items } if items.is_empty() => self.acceptor.mark(ballot, first),
             Record::Voted { ballot, first, items } => self.acceptor.vote(ballot, first, &items),
             Record::Recalled { promised, votes } => self.acceptor.recall(promised, votes),
             Record::Base(base) => {
@@ -464,6 +471,7 @@ impl<M: Machine> Process for Node<M> {
             Some(index) => Base { index, members: self.replica.members.clone(), ballot, state: None },
             None => self.replica.base(ballot),
         };
+        let marks = self.marks(base.index, self.acceptor.marked());
         let mut from = base.index;
         let votes = core::iter::from_fn(move || {
             let (first, vote) = self.acceptor.after(from).next()?;
@@ -475,6 +483,6 @@ impl<M: Machine> Process for Node<M> {
         });
         let recalled = self.acceptor.remembers().then(Self::nothing_to_recall);
         let term = Some(self.terms.recorded).filter(|term| *term > Duration::ZERO).map(Record::Term);
-        [Record::Base(Box::new(base))].into_iter().chain(term).chain(recalled).chain(votes)
+        [Record::Base(Box::new(base))].into_iter().chain(term).chain(recalled).chain(votes).chain(marks)
     }
 }

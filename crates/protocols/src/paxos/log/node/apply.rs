@@ -25,6 +25,7 @@ impl<M: Machine> Node<M> {
         while self.records.front().is_some_and(|first| *first <= index) {
             self.records.pop_front();
         }
+        self.mark_if_due(cx);
         self.forget();
         self.drop_unused_snapshot(cx.now);
         self.continue_leading(cx);
@@ -64,7 +65,11 @@ impl<M: Machine> Node<M> {
                 }
                 _ => {}
             }
-            self.kept_weight += Self::weight(item);
+            let weight = Self::weight(item);
+            self.kept_weight += weight;
+            if self.terms.are_known {
+                self.unmarked_weight += weight;
+            }
             if let (Phase::Leading(leading), Some(operation)) = (&mut self.phase, operation) {
                 leading.proposals.open.remove(&operation);
             }

@@ -122,6 +122,7 @@ impl<M: Machine> Node<M> {
         leading.window.push_back(leading.last);
         let ballot = leading.ballot;
         let batches = self.in_batches(first, items);
+        self.mark_beside_vote(cx);
         for (first, items) in batches.iter().cloned() {
             self.append(Record::Voted { ballot, first, items }, cx);
         }

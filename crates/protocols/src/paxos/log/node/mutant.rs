@@ -59,6 +59,8 @@ pub enum Mutant {
     ForgetsOthers,
     /// Goes on applying while a copy is made durable, and begins from the copy then.
     AppliesBehindCopy,
+    /// Marks all its votes as chosen, also those that it has not applied.
+    MarksUnchosen,
     /// Votes although there is no space.
     TakesWithoutSpace,
     /// Ignores that there is space again.

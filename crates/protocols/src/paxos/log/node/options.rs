@@ -23,6 +23,8 @@ pub struct NodeOptions {
     /// The same bound while a node copies a snapshot, since it needs the slots that are chosen meanwhile. Beyond the bound the copy starts
     /// over, so this must cover the writes of the time that a copy takes.
     pub copied_weight_max: usize,
+    /// Approximate bytes of the applied items that the log need not mark as chosen. A member that restarts may receive them again.
+    pub unmarked_weight_max: usize,
     /// Approximate bytes of chosen items in one `Promise` or `Recalled`. A node that lacks more does not get that answer. Together with a
     /// full window of votes, this must fit a frame.
     pub told_weight_max: usize,
@@ -55,6 +57,7 @@ impl Default for NodeOptions {
             kept_weight_max: 16 << 20,
             absent_weight_max: 256 << 20,
             copied_weight_max: 256 << 20,
+            unmarked_weight_max: 4 << 20,
             told_weight_max: 32 << 20,
             retry_after: Duration::from_millis(50),
             patience: Duration::from_millis(300),

@@ -33,7 +33,7 @@ use super::super::lease::{Grant, Lease};
 use super::super::message::Record;
 use super::{Mutant, Node};
 
-/// The feature level from which members know `Renew`, `Renewed` and `Term`.
+/// The feature level from which members know `Renew`, `Renewed` and `Term`, and write marks.
 const TERM_LEVEL: u32 = 5;
 
 /// A term is this many round trips. A lease counts from the start of one round and is renewed at the end of the next, which uses up two.

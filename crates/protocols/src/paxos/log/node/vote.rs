@@ -99,6 +99,7 @@ impl<M: Machine> Node<M> {
                 let index = first + items.len() as u64 - 1;
                 cx.send(from, PeerMessage::Voted { ballot, index, applied: self.replica.applied }.into());
             }
+            self.mark_beside_vote(cx);
             self.append(Record::Voted { ballot, first: first + old as u64, items: new }, cx);
         }
         self.send_voted(from, ballot, cx);
