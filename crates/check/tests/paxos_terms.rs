@@ -182,8 +182,8 @@ fn lost_disk() -> Faults {
 
 #[test]
 fn a_member_honours_a_long_lease_over_a_restart_and_a_lost_disk() {
-    explored("holds", &following(None), crash(), 3, expect!["holds: 48732 states, 144012 transitions, depth 18"]);
-    explored("holds", &following(None), lost_disk(), 3, expect!["holds: 146550 states, 458269 transitions, depth 19"]);
+    explored("holds", &following(None), crash(), 3, expect!["holds: 54044 states, 160522 transitions, depth 18"]);
+    explored("holds", &following(None), lost_disk(), 3, expect!["holds: 156430 states, 481947 transitions, depth 19"]);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn leading(mutant: Option<Mutant>) -> Cast<Role> {
 
 #[test]
 fn a_leader_counts_only_on_what_was_granted_and_changes_members_only_under_a_short_lease() {
-    explored("holds", &leading(None), Faults::none(), 3, expect!["holds: 140212 states, 449681 transitions, depth 25"]);
+    explored("holds", &leading(None), Faults::none(), 3, expect!["holds: 180387 states, 547285 transitions, depth 25"]);
     let refuted = |mutant, expected| explored("refuted", &leading(Some(mutant)), Faults::none(), 3, expected);
     refuted(Mutant::CountsOnWantedTerm, expect!["refuted in 8 steps: a lease ends before its grant"]);
     refuted(Mutant::ChangesUnderLongLease, expect!["refuted in 14 steps: no long lease outlasts a change of members"]);

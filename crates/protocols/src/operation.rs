@@ -11,6 +11,7 @@
 //! | `answer_cache` | answers to operations of other nodes' clients                                |
 //! | `read`         | reads that wait until the log is applied far enough                          |
 //! | `snapshot`     | a snapshot that comes from another node                                      |
+//! | `syncs`        | how a member times its disk, and when a disk is far slower than the others   |
 //! | `role`         | both processes of a node as one type                                         |
 
 mod answer_cache;
@@ -21,6 +22,7 @@ mod read;
 mod role;
 mod session;
 mod snapshot;
+mod syncs;
 
 pub(crate) use answer_cache::ANSWER_BYTES_MAX;
 pub use answer_cache::AnswerCache;
@@ -32,6 +34,8 @@ pub(crate) use read::{Read, Reads};
 pub use role::Role;
 pub use session::{OperationState, Sessions};
 pub use snapshot::{Next, SnapshotIn, Unusable};
+pub(crate) use syncs::SyncTimer;
+pub use syncs::slow_sync_limit;
 
 use core::fmt;
 

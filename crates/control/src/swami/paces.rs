@@ -16,12 +16,9 @@ use core::time::Duration;
 
 use quorate_model::{Instant, NodeId};
 use quorate_protocols::chain::membership::Pace;
+use quorate_protocols::operation::slow_sync_limit;
 
 use super::patience::MEMBER_COUNT_MAX;
-
-/// A node becomes slow when its syncs take this many times as long as usual, and at least [`SLOW_SYNC_MIN`].
-const SLOW_FACTOR: u32 = 4;
-const SLOW_SYNC_MIN: Duration = Duration::from_millis(50);
 
 /// The first and the longest probation.
 const PROBATION: Duration = Duration::from_secs(3);
@@ -90,9 +87,8 @@ impl Paces {
         let mut others: Vec<Pace> = others.map(|(_, report)| report.pace).collect();
         others.sort_unstable_by_key(|pace| pace.sync);
         let usual = others.get(others.len() / 2)?.sync;
-        // A sync that is shorter than the round trips of a write hardly delays that write.
         let round_trip = others.iter().map(|pace| pace.round_trip).max()?;
-        Some(SLOW_SYNC_MIN.max(usual.saturating_mul(SLOW_FACTOR).saturating_add(round_trip)))
+        Some(slow_sync_limit(usual, round_trip))
     }
 
     fn of_chain(&self, chain: u32) -> impl Iterator<Item = (NodeId, &Report)> {

@@ -1,8 +1,5 @@
 //! The pace of a node: how far away the swami is, and how long its own disk takes. The node reports both with each request for a lease.
 //!
-//! A process cannot see its disk. But a message leaves only when the records before it are durable, so the node sends `Synced` to itself
-//! behind its records, one at a time, and times that.
-//!
 //! Only liveness depends on these measurements.
 
 use alloc::collections::VecDeque;
@@ -13,7 +10,7 @@ use quorate_model::{Context, Instant, Machine};
 use super::super::membership::{self, Pace};
 use super::super::message::Record;
 use super::Node;
-use crate::operation::LocalMessage;
+use crate::operation::{LocalMessage, SyncTimer};
 
 /// The round trip is the shortest one in the last one to two such windows: a longer one says that a node was busy, not that it is far.
 const ROUND_TRIP_WINDOW: Duration = Duration::from_secs(1);
@@ -57,12 +54,7 @@ impl RoundTrips {
 /// The recent syncs of this epoch.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Syncs {
-    /// When we sent the `Synced` that has not come back yet.
-    waiting_since: Option<Instant>,
-    /// When we last sent it.
-    sent: Instant,
-    /// Whether we have appended records since then.
-    has_untimed: bool,
+    timer: SyncTimer,
     /// When the last `Synced` came back.
     ended: Option<Instant>,
     /// How long the last two took. One of two may have found its records durable already.
@@ -90,11 +82,11 @@ impl Syncs {
     }
 
     fn waited(&self, now: Instant) -> Duration {
-        self.waiting_since.map_or(Duration::ZERO, |since| now - since)
+        self.timer.waiting_since().map_or(Duration::ZERO, |since| now - since)
     }
 
     fn is_idle_for(&self, time: Duration, now: Instant) -> bool {
-        self.waiting_since.is_none() && self.ended.is_some_and(|ended| now - ended >= time)
+        self.timer.waiting_since().is_none() && self.ended.is_some_and(|ended| now - ended >= time)
     }
 
     /// The quickest sync of a disk that is slow for long.
@@ -118,32 +110,30 @@ impl Syncs {
 impl<M: Machine> Node<M> {
     /// Times the records that this step has appended. Only the swami is interested, so a chain without leases times nothing.
     pub(super) fn time_records(&mut self, cx: &mut Context<'_, Self>) {
-        if self.wanted_term().is_none() {
-            return;
+        if self.wanted_term().is_some() {
+            self.syncs.timer.note_record();
+            self.begin_timing(cx);
         }
-        self.syncs.has_untimed = self.syncs.waiting_since.is_some();
-        if !self.syncs.has_untimed {
-            (self.syncs.waiting_since, self.syncs.sent) = (Some(cx.now), cx.now);
-            cx.send(cx.me, LocalMessage::Synced { sent: cx.now }.into());
+    }
+
+    fn begin_timing(&mut self, cx: &mut Context<'_, Self>) {
+        if let Some(sent) = self.syncs.timer.begin(cx.now) {
+            cx.send(cx.me, LocalMessage::Synced { sent }.into());
         }
     }
 
     /// The records that we had appended at `sent` are on disk.
     pub(super) fn on_synced(&mut self, sent: Instant, cx: &mut Context<'_, Self>) {
-        if self.syncs.waiting_since.take_if(|since| *since == sent).is_none() {
-            return; // a repeated one, or of an earlier epoch
-        }
-        self.syncs.add(cx.now - sent, cx.now);
-        if self.syncs.has_untimed {
-            self.time_records(cx);
+        if let Some(took) = self.syncs.timer.end(sent, cx.now) {
+            self.syncs.add(took, cx.now);
+            self.begin_timing(cx);
         }
     }
 
     /// Repeats `Synced`, which a host under overload may drop. Writes a record that changes nothing, if the swami may be keeping us out for
     /// a slow disk and nothing else would show its recovery.
     pub(super) fn keep_timing(&mut self, cx: &mut Context<'_, Self>) {
-        if let Some(sent) = self.syncs.waiting_since.filter(|_| cx.now - self.syncs.sent >= TIMED_EVERY) {
-            self.syncs.sent = cx.now;
+        if let Some(sent) = self.syncs.timer.repeat(TIMED_EVERY, cx.now) {
             cx.send(cx.me, LocalMessage::Synced { sent }.into());
         }
         let was_slow = !self.syncs.slow.is_empty() && self.level >= membership::LEVEL;

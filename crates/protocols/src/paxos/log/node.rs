@@ -252,7 +252,7 @@ impl<M: Machine> Node<M> {
         self.records.push_back(first);
         if let Some(pace) = &mut self.pace {
             pace.loose_count = if is_loose { pace.loose_count + 1 } else { 0 };
-            pace.has_appended = true;
+            pace.sync.note_record();
         }
         cx.append(self, record);
     }

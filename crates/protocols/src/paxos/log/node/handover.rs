@@ -22,10 +22,7 @@ use super::super::leader::Phase;
 use super::super::message::PeerMessage;
 use super::pace::Follower;
 use super::{Mutant, Node};
-
-/// A sync is far slower if it takes this multiple of the others' syncs, a round trip, and [`SLOW_MIN`].
-const FAR_SLOWER: u32 = 4;
-const SLOW_MIN: Duration = Duration::from_millis(50);
+use crate::operation::slow_sync_limit;
 
 /// How long all syncs have to be far slower. A shorter spell costs less than an election.
 const SLOW_FOR: Duration = Duration::from_secs(2);
@@ -70,10 +67,10 @@ impl<M: Machine> Node<M> {
 
     /// Whether a majority without us syncs far sooner than in `took`.
     fn is_far_slower(&self, took: Duration, now: Instant) -> bool {
-        let Some(pace) = self.pace.as_ref().filter(|_| took > SLOW_MIN) else { return false };
+        let Some(pace) = &self.pace else { return false };
         let round_trip = pace.rounds.usual();
         let is_quick = |(_, follower): &(NodeId, &Follower)| {
-            SLOW_MIN + round_trip + follower.vote_time(now).saturating_sub(round_trip) * FAR_SLOWER < took
+            took > slow_sync_limit(follower.vote_time(now).saturating_sub(round_trip), round_trip)
         };
         self.responsive(now).filter(is_quick).count() >= self.quorum()
     }

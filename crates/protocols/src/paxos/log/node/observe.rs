@@ -220,8 +220,8 @@ impl<M: Machine> Node<M> {
         }
         self.ask_round(cx);
         if let Some(pace) = &self.pace {
-            if let Some(sync) = pace.sync {
-                self.judge_sync(sync.since, cx);
+            if let Some(since) = pace.sync.waiting_since() {
+                self.judge_sync(since, cx);
             }
             self.order(cx); // a change of members may have waited for our lease to run down
         }

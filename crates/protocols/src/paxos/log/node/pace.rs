@@ -18,7 +18,6 @@
 //! follower a candidate, after the longest term. That limit doubles each time, so that slower links still get through.
 
 use alloc::collections::BTreeMap;
-use core::mem;
 use core::time::Duration;
 
 use quorate_model::time::Latency;
@@ -28,7 +27,7 @@ use super::super::super::ballot::Ballot;
 use super::super::leader::Phase;
 use super::handover::Handover;
 use super::{DOUBLINGS_MAX, Node};
-use crate::operation::LocalMessage;
+use crate::operation::{LocalMessage, SyncTimer};
 
 /// The longest pause before a member repeats its `Promise`.
 const PROMISE_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -43,10 +42,10 @@ pub(super) struct Pace {
     pub page_asked: Option<Instant>,
     /// The nodes that we send slots to, while we lead.
     pub followers: BTreeMap<NodeId, Follower>,
-    /// The sync that is being timed.
-    pub sync: Option<TimedSync>,
-    /// Whether records were appended that no timed sync covers.
-    pub has_appended: bool,
+    /// Our own syncs.
+    pub sync: SyncTimer,
+    /// The term that is on disk when the sync ends that is being timed.
+    pub syncing_term: Duration,
     /// How many of our newest records change neither the promise nor the members.
     pub loose_count: usize,
     pub handover: Handover,
@@ -71,16 +70,6 @@ pub(super) struct Follower {
     pub confirmed_at: Option<Instant>,
 }
 
-/// A `Synced` that is on its way to ourselves.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct TimedSync {
-    pub since: Instant,
-    /// When it was last sent. A host under overload may drop it.
-    sent: Instant,
-    /// The term that is on disk when it arrives.
-    pub term: Duration,
-}
-
 /// A candidate that has our promise.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Candidate {
@@ -103,16 +92,11 @@ impl<M: Machine> Node<M> {
     pub(super) fn update_pace(&mut self, cx: &mut Context<'_, Self>) {
         let (term, term_max, followed) = (self.terms.recorded, self.term_max(), self.followed());
         let Some(pace) = &mut self.pace else { return };
-        match &mut pace.sync {
-            None if mem::take(&mut pace.has_appended) => {
-                pace.sync = Some(TimedSync { since: cx.now, sent: cx.now, term });
-                cx.send(cx.me, LocalMessage::Synced { sent: cx.now }.into());
-            }
-            Some(sync) if cx.now > sync.sent + term_max => {
-                sync.sent = cx.now;
-                cx.send(cx.me, LocalMessage::Synced { sent: sync.since }.into());
-            }
-            _ => {}
+        if let Some(sent) = pace.sync.begin(cx.now) {
+            pace.syncing_term = term;
+            cx.send(cx.me, LocalMessage::Synced { sent }.into());
+        } else if let Some(sent) = pace.sync.repeat(term_max, cx.now) {
+            cx.send(cx.me, LocalMessage::Synced { sent }.into());
         }
         let mut leader = followed.unwrap_or_default();
         if let Phase::Leading(leading) = &self.phase {
@@ -138,11 +122,12 @@ impl<M: Machine> Node<M> {
 
     /// The records that we had appended at `since` are on disk.
     pub(super) fn on_synced(&mut self, since: Instant, cx: &mut Context<'_, Self>) {
-        let Some(sync) = self.pace.as_mut().and_then(|pace| pace.sync.take_if(|sync| sync.since == since)) else {
-            return; // it was sent twice
-        };
-        self.terms.synced = sync.term;
-        self.judge_finished_sync(since, cx);
+        if let Some(pace) = &mut self.pace
+            && pace.sync.end(since, cx.now).is_some()
+        {
+            self.terms.synced = pace.syncing_term;
+            self.judge_finished_sync(since, cx);
+        }
     }
 
     /// Whether the votes of `node` may still be on their way, so that it is too early to send it the slots again.

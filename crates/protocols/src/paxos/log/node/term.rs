@@ -178,8 +178,8 @@ impl<M: Machine> Node<M> {
 
     fn record_term(&mut self, term: Duration, cx: &mut Context<'_, Self>) {
         self.terms.synced = self.terms.synced.min(term);
-        if let Some(sync) = self.pace.as_mut().and_then(|pace| pace.sync.as_mut()) {
-            sync.term = sync.term.min(term);
+        if let Some(pace) = &mut self.pace {
+            pace.syncing_term = pace.syncing_term.min(term);
         }
         self.append(Record::Term(term), cx);
     }
