@@ -29,19 +29,26 @@ FILL_VALUE_BYTES = 10_000
 BACK_WITHIN_S, RECEIVED_RATIO_MAX = 2, 2
 LOAD_BEFORE_S, LOAD_AFTER_S = 2, 5
 RETURN_WAIT_S = 600
+RECEIVED = "etcd_network_peer_received_bytes_total"
+APPLIED = 'quorate_keyspace_applied_index{keyspace="returning"}'  # only with --kind consensus
 
 
-def received_bytes(endpoint: str) -> int:
+def metric(endpoint: str, name: str) -> int:
+    """The value of a metric, or 0 if the node does not have it."""
     with urllib.request.urlopen(f"http://{endpoint}/metrics", timeout=10) as answer:
         lines = answer.read().decode().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith("etcd_network_peer_received_bytes_total "))
+    return next((int(line.split()[1]) for line in lines if line.startswith(name + " ")), 0)
 
 
-def is_back(cluster: Cluster, node: int) -> bool:
-    """Whether the node is a member of all chains, and answers a linearizable read."""
+def is_back(cluster: Cluster, node: int, applied: int) -> bool:
+    """Whether the node is a member of all chains, has applied the keyspace's log that far, and answers a linearizable read.
+
+    The read alone proves nothing: a node passes it on to the others while its own keyspace is not open.
+    """
     read = json.dumps({"key": base64.b64encode(PREFIX.encode()).decode()})
     try:
-        return is_whole(cluster) and "header" in get(cluster.endpoint(node), "/v3/kv/range", read)
+        has_caught_up = is_whole(cluster) and metric(cluster.endpoint(node), APPLIED) >= applied
+        return has_caught_up and "header" in get(cluster.endpoint(node), "/v3/kv/range", read)
     except (OSError, ValueError, http.client.HTTPException):
         return False
 
@@ -65,14 +72,15 @@ def measure(cluster: Cluster, node: int, args: argparse.Namespace) -> tuple[list
     cluster.signal(node, signal.SIGTERM if args.clean else signal.SIGKILL)
     time.sleep(args.away)
     cluster.kill(node)
+    applied = max(metric(other, APPLIED) for other in others)
     started = time.monotonic()
     cluster.start(node)
-    while not is_back(cluster, node):
+    while not is_back(cluster, node, applied):
         if time.monotonic() > started + RETURN_WAIT_S:
             raise TimeoutError(f"node {node + 1} is not back after {RETURN_WAIT_S} s: see {cluster.log(node)}")
         time.sleep(0.02)
     back = time.monotonic()
-    received = received_bytes(cluster.endpoint(node))
+    received = metric(cluster.endpoint(node), RECEIVED)
     report = result(running)
     loaded_s = min(back - killed, args.away + LOAD_AFTER_S)
     written = min(args.rate, report["per_second"]) * loaded_s * (len(PREFIX) + KEY_BYTES + args.value_bytes)

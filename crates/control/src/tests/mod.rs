@@ -1,5 +1,6 @@
 //! Tests of the logs together with the machine of the `_system` log.
 
+mod backlog;
 mod chain_salvage;
 mod encodings;
 mod paxos_salvage;

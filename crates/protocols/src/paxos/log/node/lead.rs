@@ -181,15 +181,17 @@ impl<M: Machine> Node<M> {
             peer.sent = None; // we ask again at the alarm, or when it reports that it has the snapshot
             return self.offer(Self::member(node, cx), cx);
         }
-        let mut batches = Vec::new();
+        let (mut batches, mut weight) = (Vec::new(), 0);
         while *sent < last && peer.in_flight.len() < self.options.window_len_max {
             let items = self.acceptor.batch_after(*sent, last, self.options.batch_weight_max, Self::weight);
             let first = *sent + 1;
             *sent += items.len() as u64;
             assert!(!items.is_empty(), "a leader holds everything from its base to the last slot");
             peer.in_flight.push_back(*sent);
+            weight += items.iter().map(Self::weight).sum::<usize>();
             batches.push(PeerMessage::Accept { ballot, first, items });
         }
+        self.note_backlog(node, weight, cx.now);
         let (to, without) = (Self::member(node, cx), self.newer_than(0));
         for message in batches {
             cx.send_without(without, to, message.into());
@@ -351,7 +353,9 @@ impl<M: Machine> Node<M> {
             Phase::Leading(leading) => {
                 let peer = leading.peers.entry(from.node).or_default();
                 (peer.applied, peer.told) = (0, 0);
-                self.probe_peer(from.node, cx);
+                if !self.is_catching_up(from.node, cx.now) {
+                    self.probe_peer(from.node, cx);
+                }
             }
             Phase::Preparing(_) => {} // we tell it when we lead
             Phase::Following if must_lead => self.campaign_if_fresh(cx),

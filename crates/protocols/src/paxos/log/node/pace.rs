@@ -11,6 +11,9 @@
 //! **Heartbeats wait for no vote.** `Confirm`, its answers and `Leads` depend on the promise and on the set of members, and on no other
 //! record. `Pace::loose_count` counts the records since these last changed.
 //!
+//! **A backlog takes longer than a vote.** A member that returns gets many megabytes at once, about which the times of its earlier votes
+//! say nothing. The leader allows time for their size, and meanwhile neither its alarm nor the member's `Nudge` makes it send them again.
+//!
 //! **An election takes as long as it needs.** A candidate repeats `Prepare` to all members, and a member that hears it does not campaign.
 //! So nobody has to guess how long two syncs and a round trip take. The member repeats its `Promise`, which may be large, ever more seldom.
 //!
@@ -31,6 +34,12 @@ use crate::operation::{LocalMessage, SyncTimer};
 
 /// The longest pause before a member repeats its `Promise`.
 const PROMISE_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// A member is expected to take at least this many bytes of a backlog in a millisecond.
+const BACKLOG_BYTES_PER_MILLI: u64 = 4 << 10;
+
+/// The most time that is allowed for a backlog after its last part was sent. A backlog that was lost is sent again this much later.
+const BACKLOG_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// What a member has measured.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -66,6 +75,8 @@ pub(super) struct Follower {
     newest_votes: Duration,
     /// The slot that is being timed, and since when.
     timed: Option<(u64, Instant)>,
+    /// Until when it may be busy with the backlog that we sent.
+    busy_until: Instant,
     /// When it last answered a round, even an old one.
     pub confirmed_at: Option<Instant>,
 }
@@ -130,10 +141,27 @@ impl<M: Machine> Node<M> {
         }
     }
 
+    /// We have sent `node` a backlog of this weight: slots that it did not get when they were ordered.
+    pub(super) fn note_backlog(&mut self, node: NodeId, weight: usize, now: Instant) {
+        let takes = Duration::from_millis(weight as u64 / BACKLOG_BYTES_PER_MILLI);
+        if let Some(pace) = self.pace.as_mut().filter(|_| !takes.is_zero()) {
+            let follower = pace.followers.entry(node).or_default();
+            follower.busy_until = (follower.busy_until.max(now) + takes).min(now + BACKLOG_TIME_MAX);
+        }
+    }
+
+    /// Whether we lead, and `node` may still be busy with a backlog that it has not acknowledged.
+    pub(super) fn is_catching_up(&self, node: NodeId, now: Instant) -> bool {
+        let (Some(pace), Phase::Leading(leading)) = (&self.pace, &self.phase) else { return false };
+        let is_awaited = leading.peers.get(&node).is_some_and(|peer| peer.sent.is_some() && !peer.in_flight.is_empty());
+        is_awaited && pace.followers.get(&node).is_some_and(|follower| now < follower.busy_until)
+    }
+
     /// Whether the votes of `node` may still be on their way, so that it is too early to send it the slots again.
     pub(super) fn is_in_time(&self, node: NodeId, now: Instant) -> bool {
         let Some(follower) = self.pace.as_ref().and_then(|pace| pace.followers.get(&node)) else { return false };
         follower.timed.is_none_or(|(_, since)| now - since < self.overdue_after(&follower.votes))
+            || self.is_catching_up(node, now)
     }
 
     /// How long to wait for an answer with this latency before we ask again.
