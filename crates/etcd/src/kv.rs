@@ -13,7 +13,9 @@ use super::convert::{self, header};
 use super::streamed_answer::{Form, StreamedResponse};
 use super::{call, previous};
 use quorate_frontend::auth::Action;
-use quorate_frontend::{Error, Frontend, MemoryPermit, RangeReply, RangeRequest, WholeRange, after, offload};
+use quorate_frontend::{
+    Error, Frontend, MemoryPermit, RangeReply, RangeRequest, WholeRange, after, are_slow_to_encode, offload,
+};
 use quorate_node::keyspace::{InUse, View};
 use quorate_proto::etcdserverpb::{self as pb, kv_server};
 
@@ -102,7 +104,7 @@ impl kv_server::Kv for Kv {
         let call = call::with_caller(&self.0, &request).or_status()?;
         let delete = convert::delete(fits(&self.0, request.into_inner()).or_status()?).or_status()?;
         let (revision, count, prev_kvs, permit) = self.0.delete(&call, delete).await.or_status()?;
-        let is_slow_to_encode = permit.is_some() && prev_kvs.len() > 1;
+        let is_slow_to_encode = are_slow_to_encode(&prev_kvs);
         Ok(held(convert::delete_done(Some(header(&self.0, revision)), count, prev_kvs), permit, is_slow_to_encode))
     }
 

@@ -8,6 +8,7 @@
 //! | `convert`, `client`             | translate between etcd's messages and the store's types, for servers and for clients |
 //! | `endpoint`                      | the limits of HTTP/2 for channels to a node                                |
 //! | `errors`                        | the gRPC codes and texts that etcd's clients look for                      |
+//! | `slow_item`                     | tells the server when another thread should encode a stream's next answer  |
 //! | `streamed_answer`               | writes large range answers page by page                                    |
 //! | `previous`                      | the requests that nodes of the previous release send to each other         |
 //!
@@ -28,6 +29,7 @@ mod lease;
 mod lock;
 mod maintenance;
 pub mod previous;
+mod slow_item;
 mod streamed_answer;
 mod watch;
 
@@ -42,5 +44,6 @@ pub use kv::{AcceptsStream, Kv, SlowToEncode};
 pub use lease::{Lease, keep_alive};
 pub use lock::Lock;
 pub use maintenance::{Maintenance, WITHOUT_KEYSPACE};
+pub use slow_item::SlowItem;
 pub use streamed_answer::{Form, StreamedAnswer, StreamedResponse};
 pub use watch::{Watch, watch};

@@ -11,12 +11,12 @@ use prost::Message;
 use quorate_kv::Span;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::slow_item::{SlowItem, flag_slow_items};
 use super::{call, convert};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 use quorate_frontend::{Call, Error, Frontend, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream};
 use quorate_proto::etcdserverpb::{self as pb, watch_server};
-use quorate_proto::mvccpb;
 
 /// The service.
 #[derive(Clone, Debug)]
@@ -32,15 +32,18 @@ impl watch_server::Watch for Watch {
     async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<Answers>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
         self.0.check_leader(&call).or_status()?;
-        Ok(Response::new(watch(&self.0, &call, request.into_inner()).await.or_status()?))
+        let (answers, slow_item) = watch(&self.0, &call, request.into_inner()).await.or_status()?;
+        let mut response = Response::new(answers);
+        response.extensions_mut().insert(slow_item);
+        Ok(response)
     }
 }
 
-/// Opens a watch stream that serves `requests`.
+/// Opens a watch stream that serves `requests`. Returns its answers, and the flag that says when another thread should poll them.
 ///
 /// # Errors
 /// When the keyspace does not answer.
-pub async fn watch<S>(frontend: &Frontend, call: &Call, requests: S) -> Result<Answers, Error>
+pub async fn watch<S>(frontend: &Frontend, call: &Call, requests: S) -> Result<(Answers, SlowItem), Error>
 where
     S: Stream<Item = Result<pb::WatchRequest, Status>> + Unpin + Send + 'static,
 {
@@ -58,18 +61,20 @@ where
         })
     });
     let answers = WatchStream::open(frontend.clone(), call, requests, listener).await?;
+    let (answers, slow_item) =
+        flag_slow_items(answers, |answer| answer.as_ref().is_ok_and(|answer| answer.events.is_slow_to_encode()));
     let (frontend, bytes_max) = (frontend.clone(), frontend.limits.message_bytes_max());
     let answers = answers.flat_map(move |answer| {
         let header = convert::header_without_revision(&frontend);
-        stream::iter(match answer {
-            Ok(answer) => responses(header, answer, bytes_max).into_iter().map(Ok).collect(),
+        match answer {
+            Ok(answer) => stream::iter(responses(header, answer, bytes_max).map(Ok)).left_stream(),
             Err(error) => {
                 let broke = broke.lock().unwrap_or_else(PoisonError::into_inner).take();
-                vec![Err(broke.unwrap_or_else(|| errors::status(&error)))]
+                stream::iter([Err(broke.unwrap_or_else(|| errors::status(&error)))]).right_stream()
             }
-        })
+        }
     });
-    Ok(answers.boxed())
+    Ok((answers.boxed(), slow_item))
 }
 
 fn request(request: pb::WatchRequest) -> Option<WatchRequest> {
@@ -107,8 +112,13 @@ fn span(key: Bytes, range_end: Bytes) -> Result<Span, Error> {
     }
 }
 
-/// Translates an answer to etcd's messages: to several, if the answer is large and its client accepts fragments.
-fn responses(header: pb::ResponseHeader, answer: WatchAnswer, bytes_max: usize) -> Vec<pb::WatchResponse> {
+/// Translates an answer to etcd's messages: to several, if the answer is large and its client accepts fragments. A fragment has at most
+/// `bytes_max` bytes, unless it has a single event.
+fn responses(
+    header: pb::ResponseHeader,
+    answer: WatchAnswer,
+    bytes_max: usize,
+) -> impl Iterator<Item = pb::WatchResponse> {
     let WatchAnswer { watch_id, revision, created, end, events, splits } = answer;
     let header = Some(pb::ResponseHeader { revision: convert::wire(revision.0), ..header });
     let mut response = pb::WatchResponse { header, watch_id, created, canceled: end.is_some(), ..Default::default() };
@@ -121,31 +131,30 @@ fn responses(header: pb::ResponseHeader, answer: WatchAnswer, bytes_max: usize) 
         Some(WatchEnd::Refused(error)) => response.cancel_reason = errors::text(&error),
         Some(WatchEnd::Cancelled) | None => {}
     }
-    response.events = events.into_iter().map(convert::event).collect();
-    if splits { fragments(response, bytes_max) } else { vec![response] }
+    let capacity = if splits { 0 } else { events.len() };
+    let mut events = events.into_iter().map(convert::event).peekable();
+    let mut next = Some(response);
+    std::iter::from_fn(move || {
+        let mut response = next.take()?;
+        let mut taken = Vec::with_capacity(capacity);
+        if splits {
+            let mut bytes = response.encoded_len();
+            while let Some(event) = events.next_if(|event| {
+                bytes += event.encoded_len() + EVENT_OVERHEAD_BYTES;
+                taken.is_empty() || bytes <= bytes_max
+            }) {
+                taken.push(event);
+            }
+        } else {
+            taken.extend(&mut events);
+        }
+        if events.peek().is_some() {
+            next = Some(response.clone());
+            response.fragment = true;
+        }
+        Some(pb::WatchResponse { events: taken, ..response })
+    })
 }
 
 /// The size of an event's tag and length within an answer.
 const EVENT_OVERHEAD_BYTES: usize = 6;
-
-/// Splits an answer into fragments of at most `bytes_max` bytes. Only a fragment with a single event may be larger.
-fn fragments(mut response: pb::WatchResponse, bytes_max: usize) -> Vec<pb::WatchResponse> {
-    if response.encoded_len() <= bytes_max {
-        return vec![response];
-    }
-    let events = std::mem::take(&mut response.events);
-    let empty = response.encoded_len();
-    let (mut parts, mut part, mut part_bytes) = (Vec::new(), Vec::<mvccpb::Event>::new(), empty);
-    for event in events {
-        let bytes = event.encoded_len() + EVENT_OVERHEAD_BYTES;
-        if !part.is_empty() && part_bytes + bytes > bytes_max {
-            let events = std::mem::take(&mut part);
-            parts.push(pb::WatchResponse { events, fragment: true, ..response.clone() });
-            part_bytes = empty;
-        }
-        part_bytes += bytes;
-        part.push(event);
-    }
-    parts.push(pb::WatchResponse { events: part, ..response });
-    parts
-}

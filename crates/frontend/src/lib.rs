@@ -85,13 +85,13 @@ use quorate_node::keyspace::{Cluster as Decided, Keyspace, Refusal};
 use quorate_node::membership::Membership;
 use quorate_node::metrics::Metrics;
 use quorate_node::mounts::{Mount, Mounts};
-pub use reads::offload;
+pub use reads::{are_slow_to_encode, offload};
 pub use request::{
     Call, LockRequest, RangeReply, RangeRequest, Reply, Request, ReshardRequest, Shard, TxnReply, WholeRange, spans_of,
 };
 pub use resharder::{BYTES_MAX as RESHARD_BYTES_MAX, run as move_keys};
 pub use streamed_range::{Pages, StreamedRange, after, message_bytes, piece};
-pub use watch::{Hub, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream};
+pub use watch::{Events, Hub, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream};
 
 /// The cluster as this node's configuration file describes it, and which of its members this node is.
 #[derive(Clone, Debug)]

@@ -15,6 +15,9 @@ use quorate_node::keyspace::{InUse, Keyspace, Refusal, View};
 /// A read of no more than this many bytes takes less than a millisecond.
 const SHORT_READ_BYTES: usize = 256 << 10;
 
+/// Encoding no more than this many small keys takes about a millisecond.
+const SHORT_LEN_MAX: usize = 4_096;
+
 /// A deletion that costs more to answer is proposed without asking for the previous versions, which are read afterwards.
 const DELETED_COST_MAX: usize = 4 * SHORT_READ_BYTES;
 
@@ -230,9 +233,9 @@ pub(super) fn needed_for(done: &Done, permit: MemoryPermit) -> Option<MemoryPerm
 }
 
 impl TxnReply {
-    /// The reply to a transaction that went through the log.
+    /// The reply to a transaction that went through the log, or that another node answered.
     pub(super) fn written(revision: Revision, done: TxnDone, permit: Option<MemoryPermit>) -> Self {
-        Self { revision, is_slow_to_encode: txn_bytes(&done) > SHORT_READ_BYTES, done, permit }
+        Self { revision, is_slow_to_encode: is_txn_slow_to_encode(&done), done, permit }
     }
 }
 
@@ -261,12 +264,23 @@ impl WholeRange {
 
     /// An answer that was received from another node.
     pub fn received(revision: Revision, found: Found) -> Self {
-        if kvs_bytes(&found.kvs) > SHORT_READ_BYTES {
+        if are_slow_to_encode(&found.kvs) {
             Self::held(revision, found, None)
         } else {
             Self { revision, found, ..Self::default() }
         }
     }
+}
+
+/// Whether encoding these keys takes so long that another thread should do it.
+#[must_use]
+pub fn are_slow_to_encode(kvs: &[KeyValue]) -> bool {
+    kvs.len() > SHORT_LEN_MAX || kvs.len() > 1 && kvs_bytes(kvs) > SHORT_READ_BYTES
+}
+
+/// The same for the result of a transaction.
+pub(super) fn is_txn_slow_to_encode(done: &TxnDone) -> bool {
+    txn_bytes(done) > SHORT_READ_BYTES
 }
 
 fn txn_bytes(done: &TxnDone) -> usize {

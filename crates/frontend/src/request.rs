@@ -420,6 +420,6 @@ impl Wire for TxnReply {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { revision: Wire::decode(input)?, done: Wire::decode(input)?, permit: None, is_slow_to_encode: false })
+        Ok(Self::written(Wire::decode(input)?, Wire::decode(input)?, None))
     }
 }

@@ -22,7 +22,7 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use super::offload::{LongBody, hold_share};
+use super::offload::{LongBody, encode_slow_items_offloaded, hold_share};
 use super::pages::{self, JSON};
 use super::permission;
 use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
@@ -160,7 +160,8 @@ async fn answer(
         Rpc::Resign => unary!(Election.resign),
         Rpc::Watch => {
             let context = call.context();
-            Ok(stream(watch(&frontend, &context, call.messages()).await.or_status()?, outcome))
+            let (answers, slow_item) = watch(&frontend, &context, call.messages()).await.or_status()?;
+            Ok(stream(answers, outcome).map(|body| encode_slow_items_offloaded(body, slow_item)))
         }
         Rpc::LeaseKeepAlive => {
             let context = call.context();

@@ -2,7 +2,7 @@
 //! to read.
 
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
@@ -13,7 +13,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use quorate_etcd::errors::{self, OrStatus};
-use quorate_etcd::{Form, StreamedAnswer};
+use quorate_etcd::{Form, SlowItem, StreamedAnswer};
 use quorate_frontend::{Error, MemoryPermit, offload};
 
 type Encoding<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
@@ -47,6 +47,50 @@ impl http_body::Body for OffloadedBody {
             }
             Self::Encoded(body) => Pin::new(body).poll_frame(cx),
         }
+    }
+}
+
+/// Returns the same body of a stream, except that another thread polls it while `slow_item` is set.
+pub(super) fn encode_slow_items_offloaded(body: Body, slow_item: SlowItem) -> Body {
+    Body::new(StreamWithSlowItems { body, slow_item, polling: None })
+}
+
+struct StreamWithSlowItems {
+    /// Empty while the other thread has it.
+    body: Body,
+    slow_item: SlowItem,
+    polling: Option<Encoding<(Body, Poll<NextFrame>)>>,
+}
+
+impl http_body::Body for StreamWithSlowItems {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        loop {
+            if let Some(polling) = &mut self.polling {
+                let polled = ready!(polling.as_mut().poll(cx));
+                self.polling = None;
+                let (body, frame) = polled.or_status()?;
+                self.body = body;
+                if frame.is_ready() {
+                    return frame;
+                }
+            }
+            if !self.slow_item.is_set() {
+                return Pin::new(&mut self.body).poll_frame(cx);
+            }
+            let mut body = std::mem::take(&mut self.body);
+            self.polling = Some(Box::pin(offload(move || {
+                // No waker is needed: if the body is pending, this loop polls it again.
+                let frame = Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
+                (body, frame)
+            })));
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.polling.is_none() && self.body.is_end_stream()
     }
 }
 

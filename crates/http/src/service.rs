@@ -24,13 +24,13 @@ use tonic::codegen::{BoxFuture, Service as _, StdError};
 use tonic::{Code, Status};
 
 use super::connection_limit::ConnectionLimit;
-use super::offload::{LongBody, encode_offloaded, hold_share};
+use super::offload::{LongBody, encode_offloaded, encode_slow_items_offloaded, hold_share};
 use super::origin::Origin;
 use super::websocket::{self, Websocket};
 use super::{json, pages, permission, reflection, step_functions, v1};
 use quorate_etcd::rpc::{Kind, Rpc, Service};
 use quorate_etcd::{
-    AcceptsStream, Auth, ClusterService, Election, Form, Health, Kv, Lease, Lock, Maintenance, SlowToEncode,
+    AcceptsStream, Auth, ClusterService, Election, Form, Health, Kv, Lease, Lock, Maintenance, SlowItem, SlowToEncode,
     StreamedResponse, Watch, errors,
 };
 use quorate_frontend::auth::{Action, Caller};
@@ -415,6 +415,7 @@ impl Future for ResponseFuture {
                 let failed = code(response.headers());
                 let mut outcome = outcome.take().expect("a future is not polled after its end");
                 if outcome.rpc.kind() == Kind::Stream && failed.is_none() {
+                    let response = encode_stream(response);
                     return Poll::Ready(Ok(response.map(|body| Body::new(CountedStream { body, outcome }))));
                 }
                 outcome.record(failed.unwrap_or(Code::Ok));
@@ -433,6 +434,14 @@ fn encode(mut response: Response<Body>) -> Response<Body> {
     let is_long = response.extensions().get::<SlowToEncode>().is_some();
     let response = if is_long { response.map(encode_offloaded) } else { response };
     response.map(|body| hold_share(body, share))
+}
+
+/// Encodes the long answers of a gRPC stream on another thread.
+fn encode_stream(mut response: Response<Body>) -> Response<Body> {
+    match response.extensions_mut().remove::<SlowItem>() {
+        Some(slow_item) => response.map(|body| encode_slow_items_offloaded(body, slow_item)),
+        None => response,
+    }
 }
 
 fn code(headers: &HeaderMap) -> Option<Code> {

@@ -34,7 +34,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame as Fragment;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{self, Message, Utf8Bytes};
 use tonic::body::Body;
@@ -49,6 +50,8 @@ use quorate_frontend::http2::KEEP_ALIVE;
 const REQUESTS_MAX: usize = 4;
 /// How many bytes are read from a connection at once.
 const READ_BUFFER_BYTES: usize = 4 << 10;
+/// The longest frame that the server sends.
+const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 /// How long a client may take to close its side after the server has closed its own.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a client may stay silent or leave an answer unread, and how long a call may leave a request waiting.
@@ -220,22 +223,39 @@ async fn send_answers(
     let mut pings = interval_at(Instant::now() + KEEP_ALIVE.0, KEEP_ALIVE.0);
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let message = tokio::select! {
+        let line = tokio::select! {
             line = lines.next() => match line {
-                Some(Ok(line)) => Message::Text(text(line)?),
+                Some(Ok(line)) => Some(line),
                 Some(Err(_)) | None => return Ok(close(CloseCode::Normal, "")), // an error was sent as a line
             },
-            _ = pings.tick() => Message::Ping(Bytes::new()),
+            _ = pings.tick() => None,
             _ = closed.wait_for(|closed| *closed) => return Ok(close(CloseCode::Away, "the node is stopping")),
         };
-        let sent = timeout(IDLE_TIMEOUT, answers.send(message)).await;
-        sent.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))?;
+        match line {
+            Some(line) => send_line(answers, line).await?,
+            None => send(answers, Message::Ping(Bytes::new())).await?,
+        }
     }
 }
 
-fn text(mut line: Bytes) -> Result<Utf8Bytes, tungstenite::Error> {
+/// Sends a line of JSON as one text message. A long one goes in fragments, since the socket copies each frame in one step.
+async fn send_line(answers: &mut SplitSink<Socket, Message>, mut line: Bytes) -> Result<(), tungstenite::Error> {
     line.truncate(line.trim_ascii_end().len());
-    Ok(Utf8Bytes::try_from(line)?)
+    let mut kind = Data::Text;
+    loop {
+        let piece = line.split_to(line.len().min(FRAGMENT_BYTES_MAX));
+        send(answers, Message::Frame(Fragment::message(piece, OpCode::Data(kind), line.is_empty()))).await?;
+        if line.is_empty() {
+            return Ok(());
+        }
+        kind = Data::Continue;
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn send(answers: &mut SplitSink<Socket, Message>, message: Message) -> Result<(), tungstenite::Error> {
+    let sent = timeout(IDLE_TIMEOUT, answers.send(message)).await;
+    sent.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
 }
 
 /// The frame that closes the socket after a client's mistake (RFC 6455, 7.4.1).

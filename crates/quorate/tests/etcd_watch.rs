@@ -1,8 +1,10 @@
 //! Watches, as a client sees them.
 
+mod long_answers;
+
 use std::time::Duration;
 
-use crate::support::{Server, of_all, of_key, soon, start, start_with};
+use crate::support::{Server, fill, of_all, of_key, soon, start, start_with};
 use quorate_frontend::Limits;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::event::EventType;
@@ -257,14 +259,7 @@ async fn a_thousand_watchers_and_a_hundred_streams_all_get_the_event() {
 async fn a_revision_with_many_events_comes_whole_while_watchers_come_and_go() {
     const KEYS: usize = 10_000; // more than one batch of events
     let server = start().await;
-    let put = |number: usize| {
-        let put = pb::PutRequest { key: format!("m/{number:05}").into(), ..Default::default() };
-        pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
-    };
-    for first in (0..KEYS).step_by(100) {
-        let txn = pb::TxnRequest { success: (first..first + 100).map(put).collect(), ..Default::default() };
-        server.kv().txn(txn).await.expect("a transaction");
-    }
+    fill(server.kv(), "m", KEYS, 0).await;
     let mut watching = server.watch().await;
     watching.create(of_all(0)).await;
     watching.created().await;

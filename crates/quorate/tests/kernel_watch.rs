@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use crate::cluster::{Cluster, Node, PATIENCE, quorate, run, until};
 use crate::kernel_members::{chain, members};
-use crate::support::{Watching, of_all, of_key, soon};
+use crate::support::{Watching, fill, of_all, of_key, of_prefix, soon};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_proto::v3electionpb::{CampaignRequest, LeaderRequest, ResignRequest};
@@ -87,6 +87,21 @@ async fn of_one(name: &str) -> Cluster {
     members(&cluster.nodes[0], &[1]);
     until("the last one knows", || (chain(&cluster.nodes[2])?.own.standing == "none").then_some(()));
     cluster
+}
+
+#[tokio::test]
+async fn the_long_answers_of_a_deletion_reach_a_node_outside_the_chain_whole() {
+    const KEYS: usize = 1_200;
+    let cluster = of_one("long").await;
+    let (inside, outside) = (&cluster.nodes[0], &cluster.nodes[2]);
+    fill(inside.kv().await, "k", KEYS, 2 << 10).await; // so much that other threads encode and decode the answers
+    let mut watching = Watching::over(outside.channel()).await;
+    watching.create(pb::WatchCreateRequest { prev_kv: true, ..of_prefix("k") }).await;
+    watching.created().await;
+    let delete = pb::DeleteRangeRequest { key: "k/".into(), range_end: "k0".into(), prev_kv: true };
+    let deleted = soon(outside.kv().await.delete_range(delete)).await.expect("a deletion").into_inner().prev_kvs;
+    assert_eq!(deleted.len(), KEYS);
+    assert!(watching.next().await.events.into_iter().filter_map(|event| event.prev_kv).eq(deleted));
 }
 
 #[tokio::test]

@@ -118,7 +118,7 @@ impl WatchGuard {
         is_unchecked
             || match self.watchers.get(&id) {
                 // The keys count too, since a client can give one id to two watchers while their keyspace moves.
-                Some(span) => answer.events.iter().all(|event| span.contains(&event.kv.key)),
+                Some(span) => answer.events.are_within(span),
                 None => answer.watch_id == NO_WATCH_ID && answer.events.is_empty(),
             }
     }

@@ -24,7 +24,7 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Incoming;
 use quorate_model::{Wire, wire_enum};
 
-use crate::Error;
+use crate::{Error, offload};
 
 pub const EXPORT: &str = "/export";
 pub const REQUEST: &str = "/ask";
@@ -33,6 +33,9 @@ pub const OBSERVE: &str = "/observe";
 pub const TERM: &str = "/term";
 /// The header in which the response to `/ask` has the term that the node has announced.
 pub const TERM_HEADER: HeaderName = HeaderName::from_static("term");
+
+/// Another thread decodes a longer message.
+const SHORT_MESSAGE_BYTES_MAX: usize = 2 << 20;
 
 /// An HTTP/2 body that consists of such messages.
 pub type Body = UnsyncBoxBody<Bytes, Infallible>;
@@ -79,8 +82,12 @@ pub fn single_message(result: &impl Wire) -> Body {
 
 /// A body that begins with the encoded messages in `first`, and continues with `messages` as they arrive.
 pub fn message_stream<M: Wire>(first: Option<Bytes>, messages: impl Stream<Item = M> + Send + 'static) -> Body {
-    let frames = stream::iter(first).chain(messages.map(|result| encode_message(&result)));
-    StreamBody::new(frames.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync()
+    encoded_stream(stream::iter(first).chain(messages.map(|result| encode_message(&result))))
+}
+
+/// A body of messages that are encoded already.
+pub fn encoded_stream(messages: impl Stream<Item = Bytes> + Send + 'static) -> Body {
+    StreamBody::new(messages.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync()
 }
 
 /// Decodes the messages of a body.
@@ -113,14 +120,16 @@ impl Messages {
     }
 
     /// The next message; `None` after the last one.
-    pub async fn next<M: Wire>(&mut self) -> Result<Option<M>, Broken> {
+    pub async fn next<M: Wire + Send + 'static>(&mut self) -> Result<Option<M>, Broken> {
         let Some(length) = self.next_length().await? else { return Ok(None) };
         self.read.reserve((4 + length).saturating_sub(self.read.len()));
         while self.read.len() < 4 + length {
             self.read_frame().await?;
         }
         self.read.advance(4);
-        M::from_bytes(self.read.split_to(length).freeze()).map(Some).map_err(|_| Broken)
+        let bytes = self.read.split_to(length).freeze();
+        let decode = move || M::from_bytes(bytes).map(Some).map_err(|_| Broken);
+        if length > SHORT_MESSAGE_BYTES_MAX { offload(decode).await.map_err(|_| Broken)? } else { decode() }
     }
 
     /// Returns whether there was another frame. A body that ends within a message is broken.

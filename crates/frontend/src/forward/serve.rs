@@ -17,13 +17,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::messages::{
-    Body, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, WireResult, encode_message, message_stream,
-    single_message,
+    Body, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, WireResult, encode_message, encoded_stream,
+    message_stream, single_message,
 };
 use crate::http2::{SHUTDOWN_GRACE, server_for_nodes};
+use crate::reads::{are_slow_to_encode, is_txn_slow_to_encode};
 use crate::{
     Call, Error, Frontend, Listener, MemoryPermit, RESHARD_BYTES_MAX, RangeReply, Reply, Request, StreamedRange,
-    WatchRequest, WatchStream, offload,
+    WatchAnswer, WatchRequest, WatchStream, offload,
 };
 
 /// Answers the requests of other nodes until `stopped` is true, then lets the running requests finish. Watches and observed elections
@@ -119,7 +120,7 @@ async fn answer(frontend: Frontend, request: HttpRequest<Incoming>, stopped: wat
             Ok(Some(listener)) => {
                 let requests = messages.stream::<WatchRequest>().map(Ok).boxed();
                 match WatchStream::open(frontend, &Call::of_node(), requests, listener).await {
-                    Ok(answers) => message_stream(None, answers.map(WireResult::from).take_until(until(stopped))),
+                    Ok(answers) => encoded_stream(answers.then(encode_watch_answer).take_until(until(stopped))),
                     Err(error) => single_message(&WireResult::<Bytes>::Refused(error)),
                 }
             }
@@ -135,6 +136,14 @@ async fn answer(frontend: Frontend, request: HttpRequest<Incoming>, stopped: wat
         _ => return status(StatusCode::NOT_FOUND),
     };
     Response::new(body)
+}
+
+/// Encodes an answer of a watch, on another thread if it is long.
+async fn encode_watch_answer(answer: Result<WatchAnswer, Error>) -> Bytes {
+    let is_slow_to_encode = answer.as_ref().is_ok_and(|answer| answer.events.is_slow_to_encode());
+    let write = move || encode_message(&WireResult::from(answer));
+    let written = if is_slow_to_encode { offload(write).await } else { Ok(write()) };
+    written.unwrap_or_else(|error| encode_message(&WireResult::<Bytes>::Refused(error)))
 }
 
 fn status(status: StatusCode) -> Response<Body> {
@@ -184,6 +193,8 @@ fn take_permit(reply: &mut Reply) -> (Option<MemoryPermit>, bool) {
         Reply::Read(read) => (read.permit.take(), read.is_slow_to_encode),
         Reply::TimeToLive(_, _, keys) => (None, !keys.is_empty()),
         Reply::Leases(..) => (None, true),
+        Reply::Changed(_, Done::Delete(_, previous)) => (None, are_slow_to_encode(previous)),
+        Reply::Changed(_, Done::Txn(done)) => (None, is_txn_slow_to_encode(done)),
         _ => (None, false),
     }
 }

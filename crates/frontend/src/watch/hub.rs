@@ -26,7 +26,7 @@ use quorate_kv::{Revision, Span};
 
 use super::outbox::{Outbox, WATCHERS_MAX, Watcher};
 use super::span_index::SpanIndex;
-use super::{NO_WATCH_ID, WatchAnswer, WatchEnd, WatchSpec};
+use super::{Events, NO_WATCH_ID, WatchAnswer, WatchEnd, WatchSpec};
 use crate::Error;
 pub(super) use catch_up::Reading;
 use fan_out::FanOut;
@@ -240,7 +240,7 @@ impl HubState {
         };
         let current = next > distributed;
         let span = spec.span.clone();
-        let watcher = Watcher { spec, next, current, had_events: false, batch: Vec::new() };
+        let watcher = Watcher { spec, next, current, had_events: false, batch: Events::default() };
         outbox.watchers.insert(watch_id, watcher);
         outbox.push(WatchAnswer { watch_id, created: true, ..WatchAnswer::at(now) });
         self.metrics.watchers.add(1);

@@ -6,20 +6,23 @@
 //! | `stream` | one client's stream: passes the client's requests to the hub, and the hub's answers to the client |
 //! | `hub` | reads the changes of each new view of a keyspace once, and distributes them to all watchers at this node |
 //! | `outbox` | the watchers of one stream, and the answers that wait to be sent on it |
+//! | `events` | the events of one answer, which may be a million |
 //! | `span_index` | an index that finds the watchers of a key |
 //! | `remote` | watchers of a keyspace whose members are other nodes |
 
 mod delivery;
+mod events;
 mod hub;
 mod outbox;
 mod remote;
 mod span_index;
 mod stream;
 
-use quorate_kv::{Event, Revision, Span};
+use quorate_kv::{Revision, Span};
 use quorate_model::{Wire, wire_enum, wire_struct};
 
 use super::Error;
+pub use events::Events;
 pub use hub::Hub;
 pub use stream::{Listener, WatchStream};
 
@@ -83,7 +86,7 @@ pub struct WatchAnswer {
     /// The reason if the watcher has ended.
     pub end: Option<WatchEnd>,
     /// The changes. All events of one revision are in the same answer.
-    pub events: Vec<Event>,
+    pub events: Events,
     /// Whether the API may split this answer.
     pub splits: bool,
 }
@@ -91,7 +94,7 @@ pub struct WatchAnswer {
 impl WatchAnswer {
     /// An empty answer at `revision`, as a base for others.
     fn at(revision: Revision) -> Self {
-        Self { watch_id: NO_WATCH_ID, revision, created: false, end: None, events: Vec::new(), splits: false }
+        Self { watch_id: NO_WATCH_ID, revision, created: false, end: None, events: Events::default(), splits: false }
     }
 }
 

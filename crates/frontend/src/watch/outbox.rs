@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 
-use quorate_kv::{Event, EventKind, Revision};
+use quorate_kv::{EventKind, Revision};
 
 use super::hub::Reading;
-use super::{WatchAnswer, WatchSpec};
+use super::{Events, WatchAnswer, WatchSpec};
 use crate::memory::WATCHES_BYTES;
 
 /// How many answers may wait on a stream before its watchers fall behind.
@@ -42,7 +42,7 @@ pub(super) struct Watcher {
     /// Whether it received events since the last progress notice.
     pub had_events: bool,
     /// Events of the current reading that are not in the queue yet.
-    pub batch: Vec<Event>,
+    pub batch: Events,
 }
 
 impl Watcher {
@@ -107,14 +107,14 @@ impl Outbox {
         let Some(reading) = self.reading.take() else { return };
         for watch_id in reading.touched() {
             if let Some(watcher) = self.watchers.get_mut(watch_id) {
-                watcher.batch.clear();
+                watcher.batch = Events::default();
             }
         }
     }
 
     /// Queues an answer and wakes the stream.
     pub fn push(&mut self, answer: WatchAnswer) {
-        let bytes = answer.events.iter().map(event_bytes).sum();
+        let bytes = answer.events.bytes();
         self.queued_bytes += bytes;
         WAITING_BYTES.fetch_add(bytes, Ordering::Relaxed);
         self.queue.push_back((answer, bytes));
@@ -162,12 +162,4 @@ impl Drop for Outbox {
     fn drop(&mut self) {
         WAITING_BYTES.fetch_sub(self.queued_bytes, Ordering::Relaxed);
     }
-}
-
-/// The memory that an event takes in addition to its keys and values.
-const EVENT_BYTES: usize = 64;
-
-pub(super) fn event_bytes(event: &Event) -> usize {
-    let prev_kv = event.prev_kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
-    EVENT_BYTES + event.kv.key.len() + event.kv.value.len() + prev_kv
 }

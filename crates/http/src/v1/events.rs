@@ -38,7 +38,7 @@ use crate::pages::{JSON, response};
 use crate::service::{CallOutcome, Services};
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::auth::Action;
-use quorate_frontend::{Error, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream};
+use quorate_frontend::{Error, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream, offload};
 
 /// How often to send something. Proxies close connections that are silent for a minute, and some after half a minute.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -121,20 +121,20 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
     }
     let start = after.map(|after| Revision(after.0.saturating_add(1)));
     let mut watcher = Watcher::open(services, WatchSpec { start, ..WatchSpec::new(span) }).await?;
-    let mut first = format!("id: {}\n\n", after.unwrap_or(watcher.began).0);
+    let mut first = vec![format!("id: {}\n\n", after.unwrap_or(watcher.began).0)];
     if after.is_some() {
         watcher.request_progress(); // so that the first message comes at once
         match timeout(FIRST_MESSAGE_TIMEOUT, watcher.next()).await.ok().transpose()? {
             Some(WatchAnswer { end: Some(WatchEnd::Compacted(revision)), .. }) => return Ok(compacted(revision)),
             Some(WatchAnswer { end: Some(end), .. }) => return Err(Refused::unavailable(reason(&end))),
-            Some(answer) => first += &events(&answer),
+            Some(answer) => first.push(encode(answer).await?),
             None => {}
         }
     }
     let mut heartbeat = interval(services.frontend().limits.progress_interval.min(HEARTBEAT));
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let state = EventStream { watcher, heartbeat, is_over: false };
-    let first = stream::iter([Ok(Frame::data(Bytes::from(first)))]);
+    let first = stream::iter(first).map(|text| Ok(Frame::data(Bytes::from(text))));
     let events = first.chain(stream::unfold(state, EventStream::next));
     let mut response = Response::new(Body::new(StreamBody::new(events)));
     let headers = response.headers_mut();
@@ -172,7 +172,10 @@ impl EventStream {
         }
         let text = tokio::select! {
             answer = self.watcher.next() => match answer {
-                Ok(answer) if answer.end.is_none() => events(&answer),
+                Ok(answer) if answer.end.is_none() => encode(answer).await.unwrap_or_else(|refused| {
+                    self.is_over = true;
+                    error(Err(refused))
+                }),
                 ended => {
                     self.is_over = true;
                     error(ended)
@@ -192,6 +195,11 @@ struct Change {
     r#type: &'static str,
     #[serde(flatten)]
     row: KeyRow,
+}
+
+/// Encodes one message of the watcher, on another thread if it is long.
+async fn encode(answer: WatchAnswer) -> Result<String, Refused> {
+    if answer.events.is_slow_to_encode() { Ok(offload(move || events(&answer)).await?) } else { Ok(events(&answer)) }
 }
 
 /// The events of one message of the watcher. A message without events says how far the watcher has come.

@@ -28,6 +28,7 @@ pub struct Server {
     pub address: SocketAddr,
     pub channel: Channel,
     pub keyspace: Keyspace,
+    pub frontend: Frontend,
 }
 
 /// Starts a gateway with etcd's limits.
@@ -44,10 +45,10 @@ pub async fn start_with(head: u64, limits: Limits) -> Server {
     let url = format!("http://{address}");
     let members = vec![Member { id: 7, name: "one".into(), peer_urls: vec![], client_urls: vec![url.clone()] }];
     let cluster = Cluster { name: "test".to_owned(), keyed: false, id: 9, member_id: 7, members };
-    let gateway = Frontend::new(keyspace.clone(), cluster, limits, metrics);
-    tokio::spawn(quorate_http::serve(listener, gateway, None, None, Box::pin(std::future::pending())));
+    let frontend = Frontend::new(keyspace.clone(), cluster, limits, metrics);
+    tokio::spawn(quorate_http::serve(listener, frontend.clone(), None, None, Box::pin(std::future::pending())));
     let channel = Endpoint::from_shared(url).expect("a URL").connect().await.expect("it listens");
-    Server { address, channel, keyspace }
+    Server { address, channel, keyspace, frontend }
 }
 
 impl Server {
@@ -141,6 +142,24 @@ impl Watching {
 /// A request to watch one key.
 pub fn of_key(key: &str, start_revision: i64) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest { key: key.to_owned().into(), start_revision, ..Default::default() }
+}
+
+/// A request to watch the keys that [`fill`] writes with this prefix.
+pub fn of_prefix(prefix: &str) -> pb::WatchCreateRequest {
+    pb::WatchCreateRequest { range_end: format!("{prefix}0").into(), ..of_key(&format!("{prefix}/"), 0) }
+}
+
+/// Writes `count` keys, each with the prefix, a slash and a number.
+pub async fn fill(mut kv: KvClient<Channel>, prefix: &str, count: usize, value_bytes: usize) {
+    let put = |number: usize| {
+        let (key, value) = (format!("{prefix}/{number:05}").into(), vec![7; value_bytes].into());
+        let put = pb::PutRequest { key, value, ..Default::default() };
+        pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
+    };
+    for first in (0..count).step_by(125) {
+        let txn = pb::TxnRequest { success: (first..count.min(first + 125)).map(put).collect(), ..Default::default() };
+        soon(kv.txn(txn)).await.expect("a transaction");
+    }
 }
 
 /// A request to watch all keys.

@@ -1,13 +1,14 @@
 //! Catching up: reads history for the watchers of a stream that are behind, one bounded piece at a time, and only as
 //! fast as the client reads.
 
-use quorate_kv::{Changes, Part, Revision};
+use quorate_kv::{Event, Revision};
 
-use super::super::delivery::Delivery;
-use super::super::outbox;
+use super::super::delivery::{DELIVERIES_MAX, Delivery, Step, Steps};
+use super::super::events::event_bytes;
+use super::super::outbox::{self, Outbox};
 use super::super::span_index::SpanIndex;
 use super::{HubState, WatchEnd};
-use quorate_node::keyspace::{StoreTable, View};
+use quorate_node::keyspace::View;
 
 /// How many changes are read for the watchers of one stream before other streams get a turn.
 const CATCH_UP_MAX: usize = 1_000;
@@ -17,7 +18,10 @@ const CATCH_UP_MAX: usize = 1_000;
 #[derive(Debug)]
 pub(in crate::watch) struct Reading {
     view: View,
-    changes: Changes<StoreTable>,
+    steps: Steps,
+    /// How many changes were read so far, and how many bytes the batches have got.
+    count: usize,
+    bytes: usize,
     behind: SpanIndex<i64>,
     watch_ids: Vec<i64>,
     /// The watchers whose batch is not in the queue yet.
@@ -28,6 +32,25 @@ impl Reading {
     /// The watchers whose batch is not in the queue yet.
     pub fn touched(&self) -> &[i64] {
         &self.touched
+    }
+
+    /// Adds an event to the batches of the watchers that want it. Returns how many watchers its key has.
+    fn deliver(&mut self, revision: Revision, event: Event, outbox: &mut Outbox) -> usize {
+        let mut delivery = Delivery::new(&self.view, event);
+        let mut watcher_count = 0;
+        self.behind.each(&delivery.key(), |watch_id| {
+            watcher_count += 1;
+            let Some(watcher) = outbox.watchers.get_mut(&watch_id) else { return };
+            if watcher.wants(revision, delivery.event.kind) {
+                let event = delivery.event(watcher.spec.prev_kv);
+                self.bytes += event_bytes(&event);
+                if watcher.batch.is_empty() {
+                    self.touched.push(watch_id);
+                }
+                watcher.batch.push(event);
+            }
+        });
+        watcher_count
     }
 }
 
@@ -41,33 +64,26 @@ impl HubState {
             return;
         };
         let outbox = self.outbox(stream);
-        let (mut count, mut bytes, bytes_max) = (0, 0, outbox::bytes_max());
+        let (mut deliveries, bytes_max) = (0, outbox::bytes_max());
         let mut reached = reading.view.revision();
-        while let Some(Part { change, is_last }) = reading.changes.next_part() {
-            count += if is_last { 1 + change.events.len() } else { CATCH_UP_MAX };
-            for event in change.events {
-                let mut delivery = Delivery::new(&reading.view, event);
-                reading.behind.each(&delivery.key(), |watch_id| {
-                    let Some(watcher) = outbox.watchers.get_mut(&watch_id) else { return };
-                    if watcher.wants(change.revision, delivery.event.kind) {
-                        let event = delivery.event(watcher.spec.prev_kv);
-                        bytes += outbox::event_bytes(&event);
-                        if watcher.batch.is_empty() {
-                            reading.touched.push(watch_id);
-                        }
-                        watcher.batch.push(event);
+        while let Some(step) = reading.steps.next() {
+            reading.count += 1;
+            match step {
+                Step::Event(revision, event) => {
+                    deliveries += reading.deliver(revision, event, outbox);
+                    if deliveries < DELIVERIES_MAX {
+                        continue;
                     }
-                });
+                }
+                Step::End(_) if reading.count < CATCH_UP_MAX && reading.bytes < bytes_max => continue,
+                Step::End(revision) => {
+                    reached = revision;
+                    break;
+                }
+                Step::Pause => {}
             }
-            let is_enough = count >= CATCH_UP_MAX || bytes >= bytes_max;
-            if is_enough && !is_last {
-                outbox.reading = Some(reading); // all events of a revision must be in one answer
-                return;
-            }
-            if is_enough {
-                reached = change.revision;
-                break;
-            }
+            outbox.reading = Some(reading); // all events of a revision must be in one answer
+            return;
         }
         for watch_id in reading.touched {
             outbox.push_batch(watch_id, reached);
@@ -91,7 +107,9 @@ impl HubState {
         }
         let watch_ids: Vec<_> = outbox.behind.iter().copied().collect();
         let changes = view.changes(from).expect("those who ask for what is compacted were cancelled above");
-        Some(Reading { view, changes, behind, watch_ids, touched: Vec::new() }).filter(|it| !it.watch_ids.is_empty())
+        let steps = Steps::of(changes);
+        let reading = Reading { view, steps, count: 0, bytes: 0, behind, watch_ids, touched: Vec::new() };
+        Some(reading).filter(|it| !it.watch_ids.is_empty())
     }
 
     /// Records that watchers have received all events up to `reached`. Those that have reached the hub's revision

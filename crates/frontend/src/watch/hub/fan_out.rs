@@ -3,19 +3,21 @@
 //!
 //! All events of a revision enter the queues together. Until then they are collected in the batches of their watchers.
 
-use quorate_kv::{Changes, Part, Revision};
+use quorate_kv::Revision;
 
-use super::super::delivery::Delivery;
+use super::super::delivery::{DELIVERIES_MAX, Delivery, Step, Steps};
 use super::{HubState, Place};
-use quorate_node::keyspace::{StoreTable, View};
+use quorate_node::keyspace::View;
 
-/// How many changes are distributed before other tasks get a turn.
+/// After how many changes the batches enter their queues, at the end of a revision, and other tasks get a turn.
 const FAN_OUT_MAX: usize = 4_096;
 
 /// A distribution in progress.
 #[derive(Debug)]
 pub(super) struct FanOut {
-    changes: Changes<StoreTable>,
+    steps: Steps,
+    /// How many changes were read since the batches last entered their queues.
+    count: usize,
     /// The watchers whose batches have yet to enter their queues.
     places: Vec<Place>,
 }
@@ -35,7 +37,7 @@ impl HubState {
         }
         match view.changes(Revision(last.0 + 1)) {
             Ok(changes) => {
-                self.fan_out = Some(FanOut { changes, places: Vec::new() });
+                self.fan_out = Some(FanOut { steps: Steps::of(changes), count: 0, places: Vec::new() });
                 self.continue_fan_out();
             }
             Err(_) => self.all_fall_behind(last), // already compacted: the watchers learn that when they catch up
@@ -44,36 +46,48 @@ impl HubState {
 
     /// Distributes the next piece. Returns whether anything is left.
     pub fn continue_fan_out(&mut self) -> bool {
-        let Some(FanOut { mut changes, mut places }) = self.fan_out.take() else { return false };
-        let (view, mut count) = (self.view.clone(), 0);
-        while let Some(Part { change, is_last }) = changes.next_part() {
-            let revision = change.revision;
-            count += if is_last { 1 + change.events.len() } else { FAN_OUT_MAX };
-            let Self { current, streams, .. } = self;
-            for event in change.events {
-                let mut delivery = Delivery::new(&view, event);
-                current.each(&delivery.key(), |place| {
-                    let watcher = streams.get_mut(&place.0).and_then(|outbox| outbox.watchers.get_mut(&place.1));
-                    let Some(watcher) = watcher else { return };
-                    if watcher.wants(revision, delivery.event.kind) {
-                        if watcher.batch.is_empty() {
-                            places.push(place);
-                        }
-                        watcher.batch.push(delivery.event(watcher.spec.prev_kv));
+        let Some(FanOut { mut steps, mut count, mut places }) = self.fan_out.take() else { return false };
+        let (view, mut deliveries) = (self.view.clone(), 0);
+        while let Some(step) = steps.next() {
+            count += 1;
+            match step {
+                Step::Event(revision, event) => {
+                    deliveries += self.deliver(revision, Delivery::new(&view, event), &mut places);
+                    if deliveries < DELIVERIES_MAX {
+                        continue;
                     }
-                });
-            }
-            if count >= FAN_OUT_MAX {
-                if is_last {
-                    self.fill_queues(&mut places, revision);
                 }
-                self.fan_out = Some(FanOut { changes, places });
-                return true;
+                Step::End(_) if count < FAN_OUT_MAX => continue,
+                Step::End(revision) => {
+                    self.fill_queues(&mut places, revision);
+                    count = 0;
+                }
+                Step::Pause => {}
             }
+            self.fan_out = Some(FanOut { steps, count, places });
+            return true;
         }
         self.fill_queues(&mut places, view.revision());
         self.on_fan_out_done();
         false
+    }
+
+    /// Adds an event to the batches of the current watchers that want it. Returns how many watchers its key has.
+    fn deliver(&mut self, revision: Revision, mut delivery: Delivery<'_>, places: &mut Vec<Place>) -> usize {
+        let Self { current, streams, .. } = self;
+        let mut watcher_count = 0;
+        current.each(&delivery.key(), |place| {
+            watcher_count += 1;
+            let watcher = streams.get_mut(&place.0).and_then(|outbox| outbox.watchers.get_mut(&place.1));
+            let Some(watcher) = watcher else { return };
+            if watcher.wants(revision, delivery.event.kind) {
+                if watcher.batch.is_empty() {
+                    places.push(place);
+                }
+                watcher.batch.push(delivery.event(watcher.spec.prev_kv));
+            }
+        });
+        watcher_count
     }
 
     /// Runs when a distribution is complete: answers the progress requests that arrived meanwhile.
@@ -101,8 +115,8 @@ impl HubState {
                 outbox.push_batch(watch_id, reached);
                 continue;
             }
-            watcher.next = watcher.batch[0].kv.mod_revision;
-            watcher.batch.clear();
+            let unsent = std::mem::take(&mut watcher.batch);
+            watcher.next = unsent.get(0).expect("the batch is not empty").kv.mod_revision;
             watcher.current = false;
             self.current.remove(&watcher.spec.span, (stream, watch_id));
             outbox.behind.insert(watch_id);

@@ -1,6 +1,7 @@
 //! The interface of one stream to the hub: the stream creates and cancels its watchers here, and takes the answers that
 //! were queued for it.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -95,7 +96,9 @@ impl Subscription {
             None => {
                 outbox.wait(cx.waker());
                 if !outbox.behind.is_empty() {
-                    outbox.wake(); // there is more history to read, after other tasks have had a turn
+                    // There is more history to read. This wakes the task only after sockets, timers and the keyspace's loop have had a
+                    // turn. A task that wakes itself runs dozens of times before them.
+                    let _ = pin!(tokio::task::yield_now()).poll(cx);
                 }
                 Poll::Pending
             }
