@@ -42,7 +42,7 @@ impl kv_server::Kv for Kv {
         let serializable = request.serializable;
         let range = convert::range(request)?;
         let request = RangeRequest { range, serializable, page_bytes, accepts_stream: form.is_some(), shard };
-        match (frontend.range(&call, request).await.or_status()?, form) {
+        match (frontend.range(&call, request).await.map_err(Error::of_read).or_status()?, form) {
             (RangeReply::Whole(WholeRange { revision, found, permit, is_slow_to_encode }), _) => {
                 Ok(held(convert::found(Some(header(frontend, revision)), found), permit, is_slow_to_encode))
             }
@@ -80,7 +80,8 @@ impl kv_server::Kv for Kv {
             return Err(Status::unimplemented("etcdserver: RangeStream does not support revision filters"));
         }
         self.0.authorize(&call, Action::Read(&range.span)).await.or_status()?;
-        let (view, in_use, count) = self.0.view_to_walk(&range, serializable).await.or_status()?;
+        let (view, in_use, count) =
+            self.0.view_to_walk(&range, serializable).await.map_err(Error::of_read).or_status()?;
         let header = header(&self.0, view.revision());
         let left = (range.limit > 0).then_some(range.limit);
         let chunks = RangeChunks { header, view: Arc::new(view), range, left, count, done: false, _in_use: in_use };
