@@ -74,8 +74,8 @@ pub struct Changes<T> {
 
 /// How many changed keys are read ahead if they belong to several revisions.
 const AHEAD_MAX: usize = 64;
-/// How many changes of one revision are read together.
-const PART_LEN_MAX: usize = if cfg!(test) { 2 } else { 2_048 };
+/// How many changes of one revision are read together. Each key of a lease costs a search, and a write waits for several parts.
+const PART_LEN_MAX: usize = if cfg!(test) { 2 } else { 512 };
 
 impl<T: Table> View<T> {
     /// The changes from the revision `from` to the view's own. If `from` is 0, they begin at the compacted revision.
