@@ -1,7 +1,7 @@
 //! A member of the log. The table at the top of [`super`] says what it does. This file has its state, and passes each event to its handler:
 //! `vote` (acceptor), `campaign` (candidate), `lead` (leader), `apply` (chosen slots), `answer` (reads), `observe` (the observer of the
-//! lead), `recall` (a lost disk), `backpressure` (a full disk), `copy` (snapshots), `resume` (a restart), `pace` (measurements), `term` (the
-//! length of leases) and `handover` (a slow leader).
+//! lead), `recall` (a lost disk), `backpressure` (a full disk), `copy` (snapshots), `resume` (a restart), `pace` (measurements), `term`
+//! (the length of leases) and `handover` (a slow leader).
 
 mod answer;
 mod apply;
