@@ -6,12 +6,8 @@ use std::time::Duration;
 
 use quorate_model::NodeId;
 use quorate_protocols::chain::Place;
-use quorate_protocols::chain::membership::Pace;
 
 use super::Cluster;
-
-/// From this time of a sync on, a node that is no member names its disk as the reason.
-pub(super) const SLOW_SYNC: Duration = Pace::SYNC_QUICK.saturating_mul(2);
 
 /// See the module.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -54,12 +50,12 @@ impl Hindrance {
         !matches!(self, Self::Joining | Self::Outside)
     }
 
-    fn of_place(place: Place, sync: Duration) -> Option<Self> {
-        match place {
-            Place::Member => None,
-            _ if sync >= SLOW_SYNC => Some(Self::SlowDisk(sync)),
-            Place::Joiner => Some(Self::Joining),
-            Place::None => Some(Self::Outside),
+    fn of_place(place: Place, slow_sync: Option<Duration>) -> Option<Self> {
+        match (place, slow_sync) {
+            (Place::Member, _) => None,
+            (_, Some(sync)) => Some(Self::SlowDisk(sync)),
+            (Place::Joiner, None) => Some(Self::Joining),
+            (Place::None, None) => Some(Self::Outside),
         }
     }
 }
@@ -73,7 +69,8 @@ impl Cluster {
         } else if self.state.revision == 0 {
             Some(Hindrance::Unfounded(self.founders.clone()))
         } else {
-            Hindrance::of_place(self.own.status.place, self.own.status.sync)
+            let status = &self.own.status;
+            Hindrance::of_place(status.place, status.has_slow_disk.then_some(status.sync))
         }
     }
 }
@@ -88,11 +85,11 @@ mod tests {
 
     #[test]
     fn only_a_node_outside_the_write_path_blames_its_disk() {
-        let (quick, slow) = (Duration::from_millis(1), Duration::from_secs(1));
-        assert_eq!(Hindrance::of_place(Place::Member, slow), None);
+        let slow = Duration::from_secs(1);
+        assert_eq!(Hindrance::of_place(Place::Member, Some(slow)), None);
         for place in [Place::Joiner, Place::None] {
-            assert_eq!(Hindrance::of_place(place, slow), Some(Hindrance::SlowDisk(slow)));
-            assert!(Hindrance::of_place(place, quick).is_some_and(|hindrance| !hindrance.is_trouble()));
+            assert_eq!(Hindrance::of_place(place, Some(slow)), Some(Hindrance::SlowDisk(slow)));
+            assert!(Hindrance::of_place(place, None).is_some_and(|hindrance| !hindrance.is_trouble()));
         }
     }
 }

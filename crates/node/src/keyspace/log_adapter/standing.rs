@@ -6,7 +6,6 @@ use quorate_model::Instant;
 use quorate_protocols::chain::{Fault, NodeStatus, Place};
 use quorate_runtime::host::AdapterContext;
 
-use super::super::hindrance::SLOW_SYNC;
 use super::super::{Own, Status};
 use super::{LogAdapter, Member, PendingRequest, Role, Standing, SystemAdapter};
 
@@ -68,7 +67,7 @@ impl LogAdapter {
         let slowness = match (status.place, self.leaseless_since) {
             (Place::Member, None) => None,
             (Place::Member, Some(since)) if now - since >= LEASELESS_REPORTED_AFTER => Some(Slowness::NoLease),
-            (Place::Joiner, _) if status.sync >= SLOW_SYNC => Some(Slowness::Disk),
+            (Place::Joiner, _) if status.has_slow_disk => Some(Slowness::Disk),
             _ => return,
         };
         let (keyspace, round_trip_ms, sync_ms) =

@@ -89,11 +89,15 @@ impl Syncs {
         self.timer.waiting_since().is_none() && self.ended.is_some_and(|ended| now - ended >= time)
     }
 
+    /// Whether the last syncs were slow for long. One stall does not count, such as the replay at a start.
+    pub fn are_slow(&self) -> bool {
+        self.slow.len() >= 2 && self.slow.iter().sum::<Duration>() >= SUSTAINED_FOR
+    }
+
     /// The quickest sync of a disk that is slow for long.
     fn sustained(&self, now: Instant) -> Option<Duration> {
-        let is_long = self.slow.len() >= 2 && self.slow.iter().sum::<Duration>() >= SUSTAINED_FOR;
         let is_known = !self.is_idle_for(SUSTAINED_REMEMBERED_FOR, now);
-        self.slow.iter().min().copied().filter(|_| is_long && is_known)
+        self.slow.iter().min().copied().filter(|_| self.are_slow() && is_known)
     }
 
     /// Whether the disk hangs. Its node then asks for no lease, so that the swami removes it.

@@ -48,6 +48,8 @@ pub struct NodeStatus {
     pub round_trip: Duration,
     /// How long its last syncs took.
     pub sync: Duration,
+    /// Whether its syncs have been slow for long.
+    pub has_slow_disk: bool,
 }
 
 impl<M: Machine> Node<M> {
@@ -75,6 +77,7 @@ impl<M: Machine> Node<M> {
             backpressure: matches!(upstream, Some(Upstream::Head { backpressure: true })),
             round_trip: self.round_trips.shortest(),
             sync: self.syncs.recent(),
+            has_slow_disk: self.syncs.are_slow(),
         }
     }
 
