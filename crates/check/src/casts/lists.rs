@@ -156,6 +156,10 @@ impl Spec for ListSpec {
         list.extend(item);
         ret.is_none_or(|ret| ret == list).then_some(after)
     }
+
+    fn may_still_answer(&self, state: &Self::State, (key, _): &Self::Op, ret: &Vec<u32>) -> bool {
+        state.get(key).is_none_or(|list| ret.starts_with(list))
+    }
 }
 
 impl Keyed for ListSpec {
@@ -163,5 +167,24 @@ impl Keyed for ListSpec {
 
     fn key(&self, (key, _): &Self::Op) -> u32 {
         *key
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::linearizable::{Timed, Verdict, check_within};
+
+    #[test]
+    fn many_appends_of_unknown_outcome_are_judged_in_few_steps() {
+        let judge = |answers: &[&[u32]]| {
+            let unknown = (1..=30).map(|item| Timed { op: (0, Some(item)), ret: None, invoked: 0, returned: 0 });
+            let reads = (1..).zip(answers);
+            let reads =
+                reads.map(|(at, list)| Timed { op: (0, None), ret: Some(list.to_vec()), invoked: at, returned: at });
+            check_within(&ListSpec, &unknown.chain(reads).collect::<Vec<_>>(), 10_000)
+        };
+        assert!(judge(&[&[30, 7], &[30, 7, 12]]).is_linearizable());
+        assert!(matches!(judge(&[&[30, 7], &[7, 30]]), Verdict::Not { .. }));
     }
 }

@@ -55,6 +55,12 @@ pub trait Spec {
     fn is_free(&self, _op: &Self::Op) -> bool {
         false
     }
+
+    /// Whether `op` may answer `ret` in `state`, or in any state that can follow it. `true` is always correct. A wrong `false` rejects a
+    /// valid history, and never accepts an invalid one.
+    fn may_still_answer(&self, _state: &Self::State, _op: &Self::Op, _ret: &Self::Ret) -> bool {
+        true
+    }
 }
 
 /// A spec whose operations touch one key each, and nothing else.

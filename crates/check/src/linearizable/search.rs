@@ -104,13 +104,25 @@ impl<'a, S: Spec> Search<'a, S> {
                 return false;
             }
             // An unknown outcome that changes nothing here may as well have had none: taking it cannot help.
-            if let Some(after) = self.step(call).filter(|after| mate != NONE || *after != self.state)
+            let may_help =
+                |search: &Self, after: &S::State| *after != search.state && search.allows_next_return(at, after);
+            if let Some(after) = self.step(call).filter(|after| mate != NONE || may_help(self, after))
                 && self.take(at, after, false)
             {
                 return true;
             }
             at = next;
         }
+    }
+
+    /// Whether the first return after entry `at` can still be explained from `state`. Without this, the search would try calls of unknown
+    /// outcome in all their orders.
+    fn allows_next_return(&self, mut at: u32, state: &S::State) -> bool {
+        while !self.list.entries[at as usize].is_return {
+            at = self.list.entries[at as usize].next;
+        }
+        let Timed { op, ret, .. } = &self.calls[self.list.entries[at as usize].call as usize];
+        ret.as_ref().is_none_or(|ret| self.spec.may_still_answer(state, op, ret))
     }
 
     fn free(&mut self) -> Option<(u32, S::State)> {
