@@ -339,6 +339,13 @@ impl<P: Process> Cast<P> {
         self
     }
 
+    /// Lets every disk be lost at any moment, for runs whose faults are written out.
+    #[must_use]
+    pub fn losing_any_disk(mut self) -> Self {
+        self.losable.iter_mut().for_each(|loss| loss.may_lose = Box::new(|_, _| true));
+        self
+    }
+
     /// The initial state of process number `seat` after `losses` lost disks.
     ///
     /// # Panics

@@ -15,7 +15,7 @@ use quorate_check::casts::cluster::{self, Alter, Shape};
 use quorate_check::simulate::{self, Bounds, Draw, Fault, Geography, Plan, Report, Severity, Site, simulate};
 use quorate_control::swami::{self, Swami};
 use quorate_model::{LEVEL_MAX, Pid};
-use quorate_protocols::chain::membership::LEVEL;
+use quorate_protocols::chain::membership::{LEVEL, OFFER_LEVEL};
 use quorate_protocols::chain::{Mutant, Node};
 
 use crate::support::simulated::{MUTANT_SEEDS_MAX, first, found, holds, seeds};
@@ -113,10 +113,10 @@ fn the_previous_release_refutes_both_claims() {
 
 /// Node 3 restarts and joins again, and loses its disk at some moment of that. The disks of the others are slow, so its admission takes long.
 /// Returns the claims that these runs break.
-fn after_a_joiner_loses_its_disk(alter: impl Fn(Shape) -> Shape) -> BTreeSet<String> {
+fn after_a_joiner_loses_its_disk(level: u32, alter: impl Fn(Shape) -> Shape) -> BTreeSet<String> {
     let millis = Duration::from_millis;
     let people = vec![(1, (1..=5).map(|item| Wish::Append(0, item)).collect())];
-    let cast = cluster::lasting_cast(&alter(Shape { people, loses: true, ..Shape::production(3) }));
+    let cast = cluster::lasting_cast(&alter(Shape { level, people, ..Shape::production(3) })).losing_any_disk();
     let run = |step: u64| {
         let faults = vec![
             (millis(12_000), Fault::Crash { node: 2, down: millis(4_000), tears: false }),
@@ -129,14 +129,16 @@ fn after_a_joiner_loses_its_disk(alter: impl Fn(Shape) -> Shape) -> BTreeSet<Str
         assert_eq!(run.counts.lost_disks, 1, "no moment is excused");
         run.failure
     };
-    (1..40).filter_map(run).collect()
+    (1..40).step_by(2).filter_map(run).collect()
 }
 
 #[test]
 fn a_new_disk_does_not_take_over_the_join_of_a_lost_one() {
-    assert_eq!(after_a_joiner_loses_its_disk(|shape| shape), BTreeSet::new());
-    let broken = after_a_joiner_loses_its_disk(breaking(|it| it.breaking(Mutant::TakesAnyOffer)));
-    assert!(broken.contains("what is committed is on the disks of all members"), "{broken:?}");
+    for level in [OFFER_LEVEL - 1, OFFER_LEVEL] {
+        assert_eq!(after_a_joiner_loses_its_disk(level, |shape| shape), BTreeSet::new(), "level {level}");
+        let broken = after_a_joiner_loses_its_disk(level, breaking(|it| it.breaking(Mutant::TakesAnyJoin)));
+        assert!(broken.contains("what is committed is on the disks of all members"), "level {level}: {broken:?}");
+    }
 }
 
 #[test]

@@ -75,7 +75,11 @@ pub fn drawn(draw: &mut Draw) -> Shape {
         system_count,
         founders,
         wanted_len,
-        level: if draw.per_mille(800) { LEVEL_MAX } else { membership::LEVEL - 1 },
+        level: match draw.below(1_000) {
+            0..700 => LEVEL_MAX,
+            700..800 => membership::OFFER_LEVEL - 1,
+            _ => membership::LEVEL - 1,
+        },
         lease: Lease { term, drift_per_million: DRIFT_PER_MILLION },
         patience_max: if draw.per_mille(700) { PATIENCE_MAX } else { Duration::ZERO },
         options,

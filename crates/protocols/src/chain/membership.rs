@@ -21,7 +21,7 @@
 //!
 //! | to     | message | meaning                                                            |
 //! |--------|---------|--------------------------------------------------------------------|
-//! | joiner | Offer   | `Configure`; a node outside the chain heeds it only in this epoch  |
+//! | joiner | Offer   | `Configure`; only this epoch of the node may begin the join       |
 //!
 //! The chain is correct only if the swami follows five rules.
 //! 1. Configurations are decided one after the other, each from the one directly before ([`Configuration::after`]).
@@ -77,7 +77,7 @@ impl Pace {
 pub enum Message {
     /// To a node: adopt this configuration, if its prefix is longer than yours.
     Configure(Configuration),
-    /// To the joiner: `Configure`, which a node outside the chain ignores unless it is in this epoch.
+    /// To the joiner: `Configure`, which the node ignores unless it has begun this join, or is in this epoch.
     Offer {
         /// A configuration with the receiver as its joiner.
         configuration: Configuration,

@@ -56,13 +56,15 @@ impl Swami {
         else {
             return; // a chain that we do not know yet
         };
-        if chain.configuration.joiner() == Some(node) {
+        let is_joiner = chain.configuration.joiner() == Some(node);
+        if is_joiner {
             monitor.offer_to(asked.epoch);
         }
         let is_deaf = detects_deaf && prefix_len > 0 && monitor.is_deaf(node, is_answered);
         if !monitor.knows_its_position(node, claimed_len) {
-            // A distant node hears of a change a round trip later, and is not silent meanwhile.
-            if is_patient && prefix_len > 0 && !is_deaf && !monitor.is_leaving(node) {
+            // A distant node hears of a change a round trip later, and is not silent meanwhile. A joiner has time enough, and one
+            // that may not begin its join has to time out.
+            if is_patient && prefix_len > 0 && !is_joiner && !is_deaf && !monitor.is_leaving(node) {
                 monitor.wait_for(node, cx.now);
             }
             send(node, number, monitor.news_for(node, &chain.configuration, deciding.state.level), cx);

@@ -4,7 +4,7 @@
 //! |----|-------|------|-------|
 //! | node | Configure | if it is longer: appends it, resets its links, sends `Hello` again | swamis: ActsOn |
 //! | node outside the chain | Configure, by which it is a member | nothing: its disk was lost | swamis: Empty |
-//! | node outside the chain | Offer, to another epoch | nothing: a lost disk may have begun the join | |
+//! | node | Offer of a new join, to another epoch | nothing: a lost disk may have begun the join | |
 //! | node | a message with a longer prefix | nothing | swamis, once: ActsOn, with that prefix |
 //! | node | a message with a shorter prefix, except Propose | nothing | |
 //! | node that is not a member | Order, Read | nothing, unless it accepted it as a member (`in_flight`) | own client: Refused |
@@ -59,6 +59,7 @@ impl<M: Machine> Node<M> {
     /// Handles a message from a swami.
     pub(super) fn on_membership(&mut self, from: Pid, message: membership::Message, cx: &mut Context<'_, Self>) {
         match message {
+            membership::Message::Configure(configuration) if self.may_be_for_lost_disk(&configuration) => {}
             membership::Message::Configure(configuration) => self.on_configure(configuration, cx),
             membership::Message::Offer { configuration, epoch } => self.on_offer(configuration, epoch, cx),
             membership::Message::Granted { asked, term } => self.on_granted(asked, term, cx),
@@ -100,15 +101,22 @@ impl<M: Machine> Node<M> {
         self.tell_swamis(cx);
     }
 
-    /// Adopts a configuration in which we are the joiner, unless a disk that we have lost may have begun that join.
-    ///
-    /// A disk that has a place took it before the join was offered, so it is the only candidate. A node outside the chain claims no
-    /// configuration, so the swami removes it as the joiner, and lets it join anew.
+    /// Adopts a configuration in which we are the joiner, if this disk has begun that join or may begin it. Otherwise we get no lease, so
+    /// the swami removes us as the joiner, and lets us join anew.
     fn on_offer(&mut self, next: Configuration, epoch: Option<u64>, cx: &mut Context<'_, Self>) {
-        let is_outside = matches!(self.position, Position::Outside);
-        if !is_outside || epoch == Some(self.epoch) || self.breaks(Mutant::TakesAnyOffer) {
+        if next.has_same_joiner(&self.configuration) || epoch == Some(self.epoch) || self.breaks(Mutant::TakesAnyJoin) {
             self.on_configure(next, cx);
         }
+    }
+
+    /// Whether `next` has a join of ours that may be older than our disk. Below the level of offers there is only this estimate: a swami
+    /// chooses a spare that has adopted its configuration, so a disk that knows only the founding one was not chosen, unless the join is the
+    /// first change.
+    fn may_be_for_lost_disk(&self, next: &Configuration) -> bool {
+        let swami_replaces_us = self.wanted_term().is_some() && self.options.silence_max.is_some();
+        let is_new = matches!(self.position, Position::Outside) && self.configuration.prefix_len() == 1;
+        let is_later_join = next.joiner() == Some(self.me) && next.prefix_len() > 2;
+        swami_replaces_us && is_new && is_later_join && !self.breaks(Mutant::TakesAnyJoin)
     }
 
     /// Adopts `next`. A node that begins to join keeps at most its committed entries (`resume`).

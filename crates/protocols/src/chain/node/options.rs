@@ -129,8 +129,8 @@ pub enum Mutant {
     AwaitsFixedLag,
     /// Resumes its place as a member after its disk was lost.
     TakesLostPlace,
-    /// Takes part in a join that was offered to another epoch, which may have had another disk.
-    TakesAnyOffer,
+    /// Takes part in a join that a lost disk may have begun.
+    TakesAnyJoin,
     /// Derives a blank machine from another blank one, which deletes the storage of the replaced machine.
     ForgetsReplacedMachine,
     /// Begins from a copy although entries that are not in it came in the meantime.
