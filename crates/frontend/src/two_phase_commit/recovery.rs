@@ -1,8 +1,10 @@
 //! Recovery: every member of a keyspace finishes the branches that stay prepared for long, and the leader of the decisions forgets old ones.
 //!
-//! A member cannot tell a dead coordinator from a slow one, and need not: both propose to the same register.
+//! A member cannot tell a dead coordinator from a slow one, and need not: both propose to the same register. But a member that is too
+//! quick aborts every run, so its patience follows the time that its own writes take.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
+use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -17,8 +19,10 @@ use super::decisions::KEYSPACE;
 use super::{BranchRequest, Branches, Decision, Decisions, Entry, Kind, Outcome, Vote, resolve};
 use crate::{Frontend, Reply};
 
-/// How long a branch in a keyspace may be prepared before its coordinator is taken for dead.
-const IN_DOUBT_MAX: Duration = Duration::from_secs(2);
+/// How long a branch in a keyspace may be prepared before its coordinator is taken for dead: at first, and at most.
+const PATIENCE: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
+/// A coordinator gets this many times as long as it took to finish the last branch for one. That was two writes.
+const PATIENCE_FACTOR: u32 = 8;
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a decision is kept at least. A run that takes longer cannot commit.
 const KEPT_FOR: Duration = Duration::from_secs(60);
@@ -61,11 +65,15 @@ impl Frontend {
         let (mut doubts, mut ticks) = (Doubts::default(), interval(LOOK_INTERVAL));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut resolving, mut calls) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut patience = *PATIENCE.start();
         loop {
             tokio::select! {
-                Some(branch) = calls.next() => drop(resolving.remove(&branch)),
+                Some((branch, took)) = calls.next() => {
+                    resolving.remove(&branch);
+                    patience = patience_after(took);
+                }
                 _ = ticks.tick() => {
-                    for branch in doubts.overdue(self.prepared_here().await, IN_DOUBT_MAX) {
+                    for branch in doubts.overdue(self.prepared_here().await, patience) {
                         if resolving.insert(branch.clone()) {
                             calls.push(self.resolve_branch(branch));
                         }
@@ -90,12 +98,14 @@ impl Frontend {
         prepared
     }
 
-    async fn resolve_branch(&self, (number, run): (u32, Bytes)) -> (u32, Bytes) {
+    /// Returns the branch, and how long it took.
+    async fn resolve_branch(&self, (number, run): (u32, Bytes)) -> ((u32, Bytes), Duration) {
+        let began = Instant::now();
         let branch = InDoubt { frontend: self, number, run, decision: OnceLock::new() };
         if let Some(outcome) = resolve(&branch).await {
             tracing::debug!(keyspace = number, ?outcome, "a transaction's coordinator did not finish it");
         }
-        (number, branch.run)
+        ((number, branch.run), began.elapsed())
     }
 
     async fn forget_decisions(&self) {
@@ -152,6 +162,11 @@ impl Frontend {
         }
         if let Ok(Reply::Runs(runs)) = self.ask_branch(number, BranchRequest::List).await { Some(runs) } else { None }
     }
+}
+
+/// How long to wait for coordinators, if finishing a branch took this long.
+fn patience_after(took: Duration) -> Duration {
+    took.saturating_mul(PATIENCE_FACTOR).clamp(*PATIENCE.start(), *PATIENCE.end())
 }
 
 /// One branch of another coordinator's run.
