@@ -262,7 +262,7 @@ impl HubState {
         let now = self.view.revision();
         let outbox = self.outbox(stream);
         let Some(watcher) = outbox.watchers.remove(&watch_id) else { return };
-        outbox.discard_reading(); // a new watcher may get the same id
+        outbox.reading.take_if(|reading| !reading.forget(watch_id, &watcher.spec.span));
         let was_behind = outbox.behind.remove(&watch_id);
         outbox.push(WatchAnswer { watch_id, end: Some(end), ..WatchAnswer::at(now) });
         self.current.remove(&watcher.spec.span, (stream, watch_id));

@@ -106,7 +106,7 @@ impl Outbox {
     pub fn discard_reading(&mut self) {
         let Some(reading) = self.reading.take() else { return };
         for watch_id in reading.touched() {
-            if let Some(watcher) = self.watchers.get_mut(watch_id) {
+            if let Some(watcher) = self.watchers.get_mut(&watch_id) {
                 watcher.batch = Events::default();
             }
         }

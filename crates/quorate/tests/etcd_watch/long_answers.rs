@@ -168,3 +168,26 @@ async fn the_loop_gets_turns_while_many_watchers_get_the_same_events() {
     let turns = turns_while_catching_up(1_000, 60).await;
     assert!(turns >= 5, "{turns} turns");
 }
+
+#[tokio::test]
+async fn a_watcher_catches_up_while_others_on_its_stream_come_and_go() {
+    const KEY_COUNT: usize = 12_000;
+    let server = start().await;
+    fill(server.kv(), "k", KEY_COUNT, 0).await;
+    let start = Some(Revision(delete(&server, "k").await.unsigned_abs()));
+    let create = |watch_id, start| WatchRequest::Create(WatchSpec { start, watch_id, ..WatchSpec::new(Span::all()) });
+    let others = stream::iter([create(2, None), WatchRequest::Cancel(2)]).cycle().then(async |request| {
+        tokio::task::yield_now().await;
+        request
+    });
+    let requests = Box::pin(stream::iter([create(1, start)]).chain(others).map(Ok));
+    let opened = WatchStream::open(server.frontend.clone(), &Call::default(), requests, Listener::default()).await;
+    let mut answers = opened.expect("a stream");
+    for _ in 0..2_000 {
+        let answer = soon(answers.next()).await.expect("no end").expect("no error");
+        if !answer.events.is_empty() {
+            return assert_eq!((answer.watch_id, answer.events.len()), (1, KEY_COUNT));
+        }
+    }
+    panic!("each cancellation has begun the reading anew");
+}

@@ -1,7 +1,9 @@
 //! Catching up: reads history for the watchers of a stream that are behind, one bounded piece at a time, and only as
 //! fast as the client reads.
 
-use quorate_kv::{Event, Revision};
+use std::collections::BTreeSet;
+
+use quorate_kv::{Event, Revision, Span};
 
 use super::super::delivery::{DELIVERIES_MAX, Delivery, Step, Steps};
 use super::super::events::event_bytes;
@@ -23,15 +25,23 @@ pub(in crate::watch) struct Reading {
     count: usize,
     bytes: usize,
     behind: SpanIndex<i64>,
-    watch_ids: Vec<i64>,
-    /// The watchers whose batch is not in the queue yet.
+    watch_ids: BTreeSet<i64>,
+    /// The watchers whose batch is not in the queue yet. Some may have ended since.
     touched: Vec<i64>,
 }
 
 impl Reading {
     /// The watchers whose batch is not in the queue yet.
-    pub fn touched(&self) -> &[i64] {
-        &self.touched
+    pub fn touched(&self) -> impl Iterator<Item = i64> {
+        self.touched.iter().copied().filter(|watch_id| self.watch_ids.contains(watch_id))
+    }
+
+    /// Reads no more for a watcher that has ended, since a new one may get its id. Returns whether any watcher is left.
+    pub fn forget(&mut self, watch_id: i64, span: &Span) -> bool {
+        if self.watch_ids.remove(&watch_id) {
+            self.behind.remove(span, watch_id);
+        }
+        !self.watch_ids.is_empty()
     }
 
     /// Adds an event to the batches of the watchers that want it. Returns how many watchers its key has.
@@ -85,7 +95,7 @@ impl HubState {
             outbox.reading = Some(reading); // all events of a revision must be in one answer
             return;
         }
-        for watch_id in reading.touched {
+        for watch_id in reading.touched() {
             outbox.push_batch(watch_id, reached);
         }
         self.mark_caught_up(stream, &reading.watch_ids, reached);
@@ -105,7 +115,7 @@ impl HubState {
             from = from.min(watcher.next);
             behind.insert(&watcher.spec.span, *watch_id);
         }
-        let watch_ids: Vec<_> = outbox.behind.iter().copied().collect();
+        let watch_ids = outbox.behind.clone();
         let changes = view.changes(from).expect("those who ask for what is compacted were cancelled above");
         let steps = Steps::of(changes);
         let reading = Reading { view, steps, count: 0, bytes: 0, behind, watch_ids, touched: Vec::new() };
@@ -114,7 +124,7 @@ impl HubState {
 
     /// Records that watchers have received all events up to `reached`. Those that have reached the hub's revision
     /// become current.
-    fn mark_caught_up(&mut self, stream: u64, watch_ids: &[i64], reached: Revision) {
+    fn mark_caught_up(&mut self, stream: u64, watch_ids: &BTreeSet<i64>, reached: Revision) {
         let now = self.view.revision();
         let outbox = self.outbox(stream);
         let mut level = Vec::new();
