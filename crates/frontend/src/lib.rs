@@ -26,6 +26,7 @@
 //! | `read_times` | how much longer to wait where round trips or syncs are slow |
 //! | `term` | etcd's term, which does not go back from one node to the next |
 //! | `memory` | a limit on the memory that answers take |
+//! | `long_work` | other threads for long reads and long messages |
 //!
 //! Each gateway thread has one [`Frontend`]. Clones of a frontend share everything except the keyspace that they
 //! address.
@@ -45,6 +46,7 @@ mod kv;
 mod leader_status;
 mod leases;
 mod locks;
+mod long_work;
 mod memory;
 mod queue;
 mod read_times;
@@ -80,12 +82,13 @@ pub use internal::{Internal, InternalRequest};
 use leader_status::LeaderStatus;
 pub use leader_status::{LeaderRequired, Leaderless};
 pub use leases::{TERM_MS_MIN, TimeToLive};
+pub use long_work::{offload, offload_message};
 pub use memory::MemoryPermit;
 use quorate_node::keyspace::{Cluster as Decided, Keyspace, Refusal};
 use quorate_node::membership::Membership;
 use quorate_node::metrics::Metrics;
 use quorate_node::mounts::{Mount, Mounts};
-pub use reads::{are_slow_to_encode, offload};
+pub use reads::are_slow_to_encode;
 pub use request::{
     Call, LockRequest, RangeReply, RangeRequest, Reply, Request, ReshardRequest, Shard, TxnReply, WholeRange, spans_of,
 };

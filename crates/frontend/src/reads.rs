@@ -5,11 +5,10 @@ use std::time::Instant;
 
 use quorate_kv::budget::{Budget, COST_MAX};
 use quorate_kv::{Answer, Command, Done, Found, KeyValue, OpDone, Range, Revision, SortTarget, Span, Txn, TxnDone};
-use tokio::sync::Semaphore;
 
 use super::kv::{REROUTE_INTERVAL, REROUTE_WAIT_MAX};
 use super::streamed_range::{LONG_BYTES, Measured, piece, sorting_bytes};
-use super::{Error, Frontend, MemoryPermit, RangeReply, TxnReply, WholeRange, memory};
+use super::{Error, Frontend, MemoryPermit, RangeReply, TxnReply, WholeRange, memory, offload};
 use quorate_node::keyspace::{InUse, Keyspace, Refusal, View};
 
 /// A read of no more than this many bytes takes less than a millisecond.
@@ -28,9 +27,6 @@ const READ_COST_MAX: usize = 4 * COST_MAX;
 const COPIES_IN_MEMORY: usize = 2;
 /// Answers up to this size are not counted against the memory limit: the call itself takes as much.
 const FREE_BYTES: usize = 4 << 10;
-
-/// How many long reads run at once. More would only occupy the memory of more answers.
-static LONG_READS: Semaphore = Semaphore::const_new(2);
 
 impl Frontend {
     /// Refuses a command that would make every node read too much when it is applied, and reserves memory for its answer: once the
@@ -316,18 +312,4 @@ pub(super) async fn read_offloaded<T: Send + 'static>(
 ) -> Result<T, Error> {
     let view = view.clone();
     offload(move || read(&view)).await
-}
-
-/// Runs long work on another thread.
-///
-/// # Errors
-/// [`Error::Stopped`] when the node is shutting down.
-pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-    let _permit = LONG_READS.acquire().await.expect("it is never closed");
-    match tokio::task::spawn_blocking(work).await {
-        Ok(found) => Ok(found),
-        // A read panics only if the store is broken.
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        Err(_) => Err(Error::Stopped),
-    }
 }

@@ -33,7 +33,7 @@ use quorate_etcd::{
     call, errors, keep_alive, watch,
 };
 use quorate_frontend::auth::Caller;
-use quorate_frontend::{Call as CallContext, Error, Frontend, MemoryPermit, offload};
+use quorate_frontend::{Call as CallContext, Error, Frontend, MemoryPermit, offload_message};
 use quorate_proto::etcdserverpb::{
     auth_server::Auth as _, cluster_server::Cluster as _, kv_server::Kv as _, lease_server::Lease as _,
     maintenance_server::Maintenance as _,
@@ -200,7 +200,7 @@ where
     let share = answer.extensions_mut().remove::<MemoryPermit>();
     let is_long = answer.extensions().get::<SlowToEncode>().is_some();
     let write = move || serde_json::to_vec(answer.get_ref());
-    let body = if is_long { offload(write).await.or_status()? } else { write() };
+    let body = if is_long { offload_message(write).await.or_status()? } else { write() };
     let response = pages::response(StatusCode::OK, JSON, body.map_err(no_json_form)?);
     outcome.record(Code::Ok);
     Ok(response.map(|body| hold_share(body, share)))

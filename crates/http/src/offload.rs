@@ -14,7 +14,7 @@ use tonic::body::Body;
 
 use quorate_etcd::errors::{self, OrStatus};
 use quorate_etcd::{Form, SlowItem, StreamedAnswer};
-use quorate_frontend::{Error, MemoryPermit, offload};
+use quorate_frontend::{Error, MemoryPermit, offload_message};
 
 type Encoding<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
@@ -22,7 +22,7 @@ type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 /// Returns the same body, except that another thread encodes its first frame, which holds the message.
 pub(super) fn encode_offloaded(mut body: Body) -> Body {
     let runtime = Handle::current();
-    let encoding = offload(move || {
+    let encoding = offload_message(move || {
         let first = runtime.block_on(body.frame());
         (body, first)
     });
@@ -81,7 +81,7 @@ impl http_body::Body for StreamWithSlowItems {
                 return Pin::new(&mut self.body).poll_frame(cx);
             }
             let mut body = std::mem::take(&mut self.body);
-            self.polling = Some(Box::pin(offload(move || {
+            self.polling = Some(Box::pin(offload_message(move || {
                 // No waker is needed: if the body is pending, this loop polls it again.
                 let frame = Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
                 (body, frame)

@@ -24,7 +24,7 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Incoming;
 use quorate_model::{Wire, wire_enum};
 
-use crate::{Error, offload};
+use crate::{Error, offload_message};
 
 pub const EXPORT: &str = "/export";
 pub const REQUEST: &str = "/ask";
@@ -129,7 +129,7 @@ impl Messages {
         self.read.advance(4);
         let bytes = self.read.split_to(length).freeze();
         let decode = move || M::from_bytes(bytes).map(Some).map_err(|_| Broken);
-        if length > SHORT_MESSAGE_BYTES_MAX { offload(decode).await.map_err(|_| Broken)? } else { decode() }
+        if length > SHORT_MESSAGE_BYTES_MAX { offload_message(decode).await.map_err(|_| Broken)? } else { decode() }
     }
 
     /// Returns whether there was another frame. A body that ends within a message is broken.

@@ -24,7 +24,7 @@ use crate::http2::{SHUTDOWN_GRACE, server_for_nodes};
 use crate::reads::{are_slow_to_encode, is_txn_slow_to_encode};
 use crate::{
     Call, Error, Frontend, Listener, MemoryPermit, RESHARD_BYTES_MAX, RangeReply, Reply, Request, StreamedRange,
-    WatchAnswer, WatchRequest, WatchStream, offload,
+    WatchAnswer, WatchRequest, WatchStream, offload_message,
 };
 
 /// Answers the requests of other nodes until `stopped` is true, then lets the running requests finish. Watches and observed elections
@@ -142,7 +142,7 @@ async fn answer(frontend: Frontend, request: HttpRequest<Incoming>, stopped: wat
 async fn encode_watch_answer(answer: Result<WatchAnswer, Error>) -> Bytes {
     let is_slow_to_encode = answer.as_ref().is_ok_and(|answer| answer.events.is_slow_to_encode());
     let write = move || encode_message(&WireResult::from(answer));
-    let written = if is_slow_to_encode { offload(write).await } else { Ok(write()) };
+    let written = if is_slow_to_encode { offload_message(write).await } else { Ok(write()) };
     written.unwrap_or_else(|error| encode_message(&WireResult::<Bytes>::Refused(error)))
 }
 
@@ -174,7 +174,7 @@ async fn reply(frontend: &Frontend, call: &Call, request: Request) -> Body {
         Ok(mut reply) => {
             let (permit, is_slow_to_encode) = take_permit(&mut reply);
             let write = move || encode_message(&WireResult::Answer(reply));
-            let written = if is_slow_to_encode { offload(write).await } else { Ok(write()) };
+            let written = if is_slow_to_encode { offload_message(write).await } else { Ok(write()) };
             match written {
                 Ok(written) => message_stream(
                     Some(written),

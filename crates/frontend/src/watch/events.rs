@@ -10,6 +10,8 @@ use quorate_kv::{Event, Span};
 use quorate_model::{DecodeError, Reader, Wire};
 use tokio::runtime::Handle;
 
+use crate::offload_message;
+
 /// How many events a page has.
 const PAGE_LEN: usize = 1_024;
 /// Up to so many events, and so many bytes, take about a millisecond to encode or to free.
@@ -146,7 +148,7 @@ impl Drop for FullPages {
             && let Ok(runtime) = Handle::try_current()
         {
             let pages = std::mem::take(&mut self.0);
-            runtime.spawn_blocking(move || drop(pages));
+            runtime.spawn(offload_message(move || drop(pages)));
         }
     }
 }

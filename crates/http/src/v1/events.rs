@@ -38,7 +38,7 @@ use crate::pages::{JSON, response};
 use crate::service::{CallOutcome, Services};
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::auth::Action;
-use quorate_frontend::{Error, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream, offload};
+use quorate_frontend::{Error, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream, offload_message};
 
 /// How often to send something. Proxies close connections that are silent for a minute, and some after half a minute.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -199,7 +199,11 @@ struct Change {
 
 /// Encodes one message of the watcher, on another thread if it is long.
 async fn encode(answer: WatchAnswer) -> Result<String, Refused> {
-    if answer.events.is_slow_to_encode() { Ok(offload(move || events(&answer)).await?) } else { Ok(events(&answer)) }
+    if answer.events.is_slow_to_encode() {
+        Ok(offload_message(move || events(&answer)).await?)
+    } else {
+        Ok(events(&answer))
+    }
 }
 
 /// The events of one message of the watcher. A message without events says how far the watcher has come.
