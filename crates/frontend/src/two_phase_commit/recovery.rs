@@ -13,16 +13,18 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use quorate_kv::Revision;
 use quorate_model::Wire as _;
-use tokio::time::{Instant, interval, sleep};
+use tokio::time::{Instant, interval, sleep, sleep_until};
 
 use super::decisions::KEYSPACE;
 use super::{BranchRequest, Branches, Decision, Decisions, Entry, Kind, Outcome, Vote, resolve};
 use crate::{Frontend, Reply};
 
-/// How long a branch in a keyspace may be prepared before its coordinator is taken for dead: at first, and at most.
+/// How long a branch in a keyspace may be prepared before its coordinator is taken for dead: at least, and at most.
 const PATIENCE: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
-/// A coordinator gets this many times as long as it took to finish the last branch for one. That was two writes.
-const PATIENCE_FACTOR: u32 = 8;
+/// Within these bounds, a coordinator gets the time of this many writes.
+const PATIENCE_WRITE_COUNT: u32 = 24;
+/// How long a branch is prepared before a member times a write.
+const TIMED_AFTER: Duration = Duration::from_secs(1);
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a decision is kept at least. A run that takes longer cannot commit.
 const KEPT_FOR: Duration = Duration::from_secs(60);
@@ -65,15 +67,11 @@ impl Frontend {
         let (mut doubts, mut ticks) = (Doubts::default(), interval(LOOK_INTERVAL));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut resolving, mut calls) = (BTreeSet::new(), FuturesUnordered::new());
-        let mut patience = *PATIENCE.start();
         loop {
             tokio::select! {
-                Some((branch, took)) = calls.next() => {
-                    resolving.remove(&branch);
-                    patience = patience_after(took);
-                }
+                Some(branch) = calls.next() => drop(resolving.remove(&branch)),
                 _ = ticks.tick() => {
-                    for branch in doubts.overdue(self.prepared_here().await, patience) {
+                    for branch in doubts.overdue(self.prepared_here().await, TIMED_AFTER) {
                         if resolving.insert(branch.clone()) {
                             calls.push(self.resolve_branch(branch));
                         }
@@ -98,14 +96,20 @@ impl Frontend {
         prepared
     }
 
-    /// Returns the branch, and how long it took.
-    async fn resolve_branch(&self, (number, run): (u32, Bytes)) -> ((u32, Bytes), Duration) {
+    /// Finishes a branch that has been prepared for [`TIMED_AFTER`], unless its coordinator does so in time.
+    async fn resolve_branch(&self, (number, run): (u32, Bytes)) -> (u32, Bytes) {
         let began = Instant::now();
+        self.finish_branch(number, Bytes::new(), None).await; // no run has this name, so the write changes nothing
+        let patience = (began.elapsed() * PATIENCE_WRITE_COUNT).clamp(*PATIENCE.start(), *PATIENCE.end());
+        sleep_until(began + patience - TIMED_AFTER).await;
+        if !self.prepared_here().await.contains(&(number, run.clone())) {
+            return (number, run);
+        }
         let branch = InDoubt { frontend: self, number, run, decision: OnceLock::new() };
         if let Some(outcome) = resolve(&branch).await {
             tracing::debug!(keyspace = number, ?outcome, "a transaction's coordinator did not finish it");
         }
-        ((number, branch.run), began.elapsed())
+        (number, branch.run)
     }
 
     async fn forget_decisions(&self) {
@@ -162,11 +166,6 @@ impl Frontend {
         }
         if let Ok(Reply::Runs(runs)) = self.ask_branch(number, BranchRequest::List).await { Some(runs) } else { None }
     }
-}
-
-/// How long to wait for coordinators, if finishing a branch took this long.
-fn patience_after(took: Duration) -> Duration {
-    took.saturating_mul(PATIENCE_FACTOR).clamp(*PATIENCE.start(), *PATIENCE.end())
 }
 
 /// One branch of another coordinator's run.
