@@ -120,7 +120,11 @@ impl Salvage<'_> {
             }
         };
         if log_start.is_after_loss {
-            let warning = "its folder was lost before, and the others had not filled it again yet";
+            let warning = match replication {
+                Replication::Gossip => "its folder was lost before, and the others had not filled it again yet",
+                // The other kinds do not record when they were filled.
+                _ => "its folder was lost once: it is complete only if the node has served this keyspace since",
+            };
             salvaged.content.warnings.push(warning.to_owned());
             log_start.filled(&new)?;
         }

@@ -252,7 +252,11 @@ fn report(list: &ChainList, row: &ChainRow, own_lists: &BTreeMap<u32, ChainList>
         members.push(Member { node, place, client, wanted, own, lag: None });
     }
     let committed = members.iter().filter_map(|member| Some(member.own.as_ref()?.committed)).max().unwrap_or(0);
+    let all_answer = members.iter().all(|member| member.place == "joiner" || member.own.is_some());
     for member in &mut members {
+        if let Some(own) = &mut member.own {
+            own.serving &= own.lease_ms > 0 || all_answer; // without a lease, each read asks all members
+        }
         member.lag = member.own.as_ref().map(|own| committed - own.committed);
     }
     let ChainRow { keyspace, wanted, least_copies, held, prefix_len, swami, .. } = *row;
@@ -272,7 +276,8 @@ fn print(chain: &ChainReport) -> anyhow::Result<()> {
     let lacking = (chain.wanted as usize).saturating_sub(chain.members.len());
     if lacking > 0 {
         say!(
-            "{lacking} more will join when there are nodes for it: `quorate node join` adds one, `quorate chain resize` lets it do without"
+            "{lacking} more will join when there are nodes for it: start those that `quorate node list` shows as dead, add one with \
+             `quorate node join`, or do without by `quorate chain resize`"
         );
     }
     say!(
