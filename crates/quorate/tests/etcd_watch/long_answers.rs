@@ -109,7 +109,8 @@ fn a_long_answer_of_any_api_waits_for_another_thread_while_the_gateway_serves_ot
         let many = "m".repeat(250); // so that the answer has several fragments, also on a WebSocket
         fill(server.kv(), &many, MANY, 0).await;
         fill(server.kv(), "few", FEW, 0).await;
-        let (of_many, of_few) = (clients(&server, &many).await, clients(&server, "few").await);
+        let of_many = clients(&server, &many).await;
+        let of_few = clients(&server, "few").await;
 
         let (release, released) = mpsc::channel::<()>();
         tokio::task::spawn_blocking(move || released.recv()); // occupies the only other thread
