@@ -37,6 +37,11 @@ pub trait Cluster: Send + Sync {
         None
     }
 
+    /// The cluster's feature level, as far as this node knows.
+    fn level(&self) -> u32 {
+        quorate_model::LEVEL_MAX
+    }
+
     /// The wall clock.
     fn now(&self) -> Millis;
 }

@@ -42,6 +42,10 @@ impl Cluster for NodeCluster {
         self.frontend.mounts.directory().borrow().state.settings.time(Setting::WorkflowRetention)
     }
 
+    fn level(&self) -> u32 {
+        self.frontend.mounts.directory().borrow().state.level
+    }
+
     fn now(&self) -> u64 {
         clock::wall_ms()
     }
