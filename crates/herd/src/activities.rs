@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use quorate_workflow::execution::{ActivityTask, Input, Refusal, Step, TaskId};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
 
 use crate::layout::Id;
+use crate::time::{Instant, sleep, timeout};
 use crate::{Backoff, Error, Herd, Record};
 
 /// How long after its answer a node confirms a claim.
@@ -62,7 +62,7 @@ impl Herd {
         let (mut skip, mut backoff) = (0, Backoff::new());
         loop {
             let Some((id, task)) = polling.take(skip) else {
-                if timeout_at(until, polling.arrival.notified()).await.is_err() {
+                if timeout(until.remaining(), polling.arrival.notified()).await.is_none() {
                     return Ok(None);
                 }
                 continue;
@@ -104,7 +104,7 @@ impl Herd {
             return;
         }
         if is_answered {
-            tokio::time::sleep(CONFIRM_AFTER).await;
+            sleep(CONFIRM_AFTER).await;
         }
         let settle = move |record: &mut Record, step: &mut Step<'_>| {
             record.confirm(task).then_some(()).ok_or(Refusal::TaskGone)?;

@@ -4,17 +4,20 @@
 //! It hears of a step twice: from the driver, which follows each shard's changes in order, and sooner from this node's own commits.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_kv::Revision;
 use quorate_workflow::execution::TaskId;
 use quorate_workflow::time::Millis;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
 
 use crate::layout::Id;
 use crate::lock;
 use crate::record::Agenda;
+use crate::time::timeout;
 
 /// How long to wait for news of an execution's end before it is read again.
 const END_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -44,7 +47,7 @@ struct State {
     queues: HashMap<Id, Queue>,
     /// The tasks that a poll at this node is claiming.
     claiming: HashSet<(Id, TaskId)>,
-    ends: HashMap<Id, watch::Sender<()>>,
+    ends: HashMap<Id, Arc<Notify>>,
     /// Counts the tasks that were queued, which orders them.
     queued_count: u64,
     calling: u64,
@@ -79,7 +82,7 @@ struct Queue {
 pub(crate) struct End<'b> {
     board: &'b Board,
     id: Id,
-    news: watch::Receiver<()>,
+    news: Option<Pin<Box<OwnedNotified>>>,
 }
 
 /// The interest of a poll in the queue of an activity.
@@ -113,7 +116,7 @@ impl Board {
     /// Forgets a shard whose changes were missed.
     pub fn clear(&self, shard: usize) {
         let mut state = lock(&self.0);
-        let ids: Vec<_> = state.shard(shard).entries.keys().copied().collect();
+        let ids: BTreeSet<_> = state.shard(shard).entries.keys().copied().collect();
         ids.into_iter().for_each(|id| state.set(shard, id, Revision(u64::MAX), None));
         state.shard(shard).followed = Revision(u64::MAX); // until the driver has read it again
     }
@@ -142,7 +145,8 @@ impl Board {
     }
 
     pub fn end_of(&self, id: Id) -> End<'_> {
-        End { board: self, id, news: lock(&self.0).ends.entry(id).or_default().subscribe() }
+        let signal = Arc::clone(lock(&self.0).ends.entry(id).or_default());
+        End { board: self, id, news: Some(Box::pin(signal.notified_owned())) }
     }
 
     pub fn polling(&self, activity: Id) -> Polling<'_> {
@@ -201,7 +205,7 @@ impl State {
         if agenda.as_ref().is_none_or(|agenda| agenda.has_ended)
             && let Some(waiting) = self.ends.get(&id)
         {
-            waiting.send_replace(());
+            waiting.notify_waiters();
         }
         let Some(agenda) = agenda else { return };
         let places: HashMap<_, _> = old_tasks.iter().map(|(task, _, place)| (*task, *place)).collect();
@@ -248,14 +252,18 @@ impl State {
 
 impl End<'_> {
     pub async fn wait(mut self) {
-        let _ = tokio::time::timeout(END_CHECK_INTERVAL, self.news.changed()).await; // the caller reads the execution in any case
+        if let Some(news) = &mut self.news {
+            timeout(END_CHECK_INTERVAL, news).await; // the caller reads the execution in any case
+        }
     }
 }
 
 impl Drop for End<'_> {
     fn drop(&mut self) {
         let mut state = lock(&self.board.0);
-        if state.ends.get(&self.id).is_some_and(|waiting| waiting.receiver_count() == 1) {
+        // The signal is given up under the lock, so that the last of those who wait sees that it is the last.
+        self.news = None;
+        if state.ends.get(&self.id).is_some_and(|waiting| Arc::strong_count(waiting) == 1) {
             state.ends.remove(&self.id);
         }
     }

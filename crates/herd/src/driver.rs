@@ -1,7 +1,7 @@
 //! The driver of a shard. At every node it follows the agendas. At the shard's head it also starts a runner for each execution that is due,
 //! and does the upkeep. When the head dies, the next one has all agendas in memory already.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use quorate_kv::{EventKind, KeyValue, Range, Revision};
 use quorate_model::Wire as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
 
 use crate::layout::{self, Id};
 use crate::record::Agenda;
 use crate::store::Shard;
+use crate::time::{Instant, sleep};
 use crate::{Backoff, Error, Herd};
 
 /// How often a node checks whether it is the head of a shard.
@@ -95,8 +95,9 @@ impl Herd {
         };
         loop {
             until(true).await;
-            let mut runners = HashMap::new();
+            let mut runners = BTreeMap::new();
             tokio::select! {
+                biased;
                 () = until(false) => {}
                 () = self.start_runners(shard, &mut runners) => {}
                 () = self.expire_regularly(shard) => {}
@@ -107,7 +108,7 @@ impl Herd {
     }
 
     /// `runners` tells each runner the newest revision of its execution. All runners end when this future is dropped.
-    async fn start_runners(&self, shard: &Shard, runners: &mut HashMap<Id, watch::Sender<Revision>>) {
+    async fn start_runners(&self, shard: &Shard, runners: &mut BTreeMap<Id, watch::Sender<Revision>>) {
         let (earlier, mut running) = (self.0.board.earlier_timer(shard.index), JoinSet::new());
         let inherited = loop {
             match shard.revision().await {
@@ -129,14 +130,15 @@ impl Herd {
             }
             let pause_ms = next.map_or(SLEEP_MS_MAX, |next| next.saturating_sub(self.now()).min(SLEEP_MS_MAX));
             tokio::select! {
-                () = earlier.notified() => {}
-                () = sleep(Duration::from_millis(pause_ms)) => {}
+                biased;
                 Some(first) = running.join_next() => {
                     for id in std::iter::once(first).chain(std::iter::from_fn(|| running.try_join_next())).flatten() {
                         runners.remove(&id);
                         self.0.board.give_back(shard.index, id);
                     }
                 }
+                () = earlier.notified() => {}
+                () = sleep(Duration::from_millis(pause_ms)) => {}
             }
         }
     }

@@ -7,6 +7,7 @@ use quorate_kv::{Comparison, KeyValue, Range, Revision};
 
 use crate::layout::{self, AgeClass, Id};
 use crate::store::{Shard, delete, delete_all, is_at, written};
+use crate::time::sleep;
 use crate::{Error, Herd, operations};
 
 /// How long an express execution is kept, at most. It has no history that anybody can read, but its parent may wait for it.
@@ -20,7 +21,7 @@ const AT_ONCE: usize = 64;
 impl Herd {
     pub(crate) async fn expire_regularly(&self, shard: &Shard) {
         loop {
-            tokio::time::sleep((self.retention() / 2).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+            sleep((self.retention() / 2).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
             if let Err(error) = self.expire(shard).await {
                 tracing::debug!("old executions stay until the next round: {error}");
             }

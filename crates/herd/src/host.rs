@@ -1,18 +1,19 @@
 //! What the pure interpreter needs from outside: randomness and JSONata.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_jsonata::{Sandbox, Usage};
 use quorate_workflow::Host;
-use ring::rand::{SystemRandom, generate};
 use serde_json::{Map, Value};
 
-use crate::{Error, Herd};
+use crate::{Cluster, Error, Herd, time};
 
 /// How long all JSONata expressions of one step, or of one validation, may take together.
 const JSONATA_TIME_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) struct NodeHost {
+    cluster: Arc<dyn Cluster>,
     usage: Usage,
     sandbox: Option<Sandbox>,
     /// A stored definition was checked when it was created, and must stay valid.
@@ -21,7 +22,7 @@ pub(crate) struct NodeHost {
 
 impl Host for NodeHost {
     fn random(&mut self) -> u64 {
-        random()
+        self.cluster.random()
     }
 
     fn jsonata(&mut self, expression: &str, bindings: &Map<String, Value>) -> Result<Option<Value>, String> {
@@ -53,19 +54,16 @@ impl NodeHost {
     }
 }
 
-fn random() -> u64 {
-    u64::from_ne_bytes(generate(&SystemRandom::new()).expect("a kernel that has booted has randomness").expose())
-}
-
 impl Herd {
     /// A number that nobody can guess.
     #[must_use]
     pub fn random(&self) -> u64 {
-        random()
+        self.0.cluster.random()
     }
 
     pub(crate) fn host(&self) -> NodeHost {
-        NodeHost { usage: Usage::default(), sandbox: self.0.sandbox.clone(), trusts_syntax: false }
+        let cluster = Arc::clone(&self.0.cluster);
+        NodeHost { cluster, usage: Usage::default(), sandbox: self.0.sandbox.clone(), trusts_syntax: false }
     }
 
     /// Runs work that blocks or takes long on another thread.
@@ -86,6 +84,9 @@ impl Herd {
 }
 
 pub(crate) async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    if time::is_virtual() {
+        return Ok(work()); // a simulation has one thread
+    }
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|_| Error::Unavailable("the work was cut off; the node's log says why".to_owned()))
 }

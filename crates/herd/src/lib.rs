@@ -18,6 +18,10 @@
 //! | `activities`, `runner` | tasks for workers; timers and calls |
 //! | `operations` | operations with an id or resources, across executions |
 //! | `expiry` | removes executions some time after their end |
+//! | `time` | pauses, which are virtual in a simulation |
+//!
+//! A seed of the simulation must give one history. So each `select!` is biased, no hash map is iterated where the order matters, and no
+//! `watch` has several receivers, since it wakes them in a random order.
 //!
 //! Rejected: running the interpreter on every replica as it applies the log. Replicas would differ as soon as two releases or two time
 //! limits do, and an expression that kills a node would kill all of them, again at each restart.
@@ -39,6 +43,7 @@ mod step;
 mod store;
 #[cfg(test)]
 mod tests;
+pub mod time;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -205,7 +210,7 @@ impl Backoff {
     }
 
     async fn pause(&mut self) {
-        tokio::time::sleep(self.0).await;
+        time::sleep(self.0).await;
         self.0 = (self.0 * 3 / 2).min(Self::LONGEST);
     }
 }

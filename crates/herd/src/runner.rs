@@ -3,7 +3,7 @@
 //!
 //! Only a record that was just loaded or committed starts a call. A call that leaves the agenda is cancelled.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::layout::Id;
 use crate::operations::Owner;
+use crate::time::{sleep, timeout};
 use crate::{Backoff, Error, Herd, Invocation, Launch, LockHolder, Program, Record};
 
 /// A step takes no further results once it has so many events, or results of so many bytes.
@@ -31,7 +32,7 @@ type Returned = (TaskId, Result<Value, CallFailure>);
 struct Runner {
     calls: JoinSet<Returned>,
     /// The calls that were started and are still on the agenda.
-    started: HashMap<TaskId, AbortHandle>,
+    started: BTreeMap<TaskId, AbortHandle>,
     /// Results that are not committed yet.
     returned: Vec<Arc<Returned>>,
     /// Whether an earlier head may have made the next calls already.
@@ -59,7 +60,7 @@ impl Herd {
                     tracing::warn!("execution {id} waits, because its step cannot be stored: {why}");
                 }
                 Ok(Err(_)) => backoff.pause().await,
-                Err(_) => tokio::time::sleep(BROKEN_PAUSE).await, // the hook has logged it, and other executions go on
+                Err(_) => sleep(BROKEN_PAUSE).await, // the hook has logged it, and other executions go on
             }
         }
     }
@@ -79,13 +80,14 @@ impl Herd {
                 return Ok(());
             }
             tokio::select! {
-                _ = news.wait_for(|newest| *newest > revision).map(drop) => {}
-                // The board gives no news of a step that leaves no calls and nothing due.
-                _ = tokio::time::timeout(pause, end.wait()) => {}
+                biased;
                 Some(first) = runner.calls.join_next() => {
                     let all = std::iter::once(first).chain(std::iter::from_fn(|| runner.calls.try_join_next()));
                     runner.returned.extend(all.flatten().map(Arc::new));
                 }
+                _ = news.wait_for(|newest| *newest > revision).map(drop) => {}
+                // The board gives no news of a step that leaves no calls and nothing due.
+                _ = timeout(pause, end.wait()) => {}
             }
         }
     }
@@ -126,7 +128,7 @@ impl Herd {
     async fn update_calls(&self, record: &Record, runner: &mut Runner) -> Result<(), Error> {
         let mut wanted = record.execution.agenda().calls;
         wanted.sort_unstable();
-        runner.started.extract_if(|task, _| wanted.binary_search(task).is_err()).for_each(|(_, call)| call.abort());
+        runner.started.extract_if(.., |task, _| wanted.binary_search(task).is_err()).for_each(|(_, call)| call.abort());
         wanted.retain(|task| !runner.started.contains_key(task));
         if wanted.is_empty() {
             return Ok(());
@@ -143,7 +145,7 @@ impl Herd {
                     match AssertUnwindSafe(herd.call(&caller, task, call.clone())).catch_unwind().await {
                         Ok(Ok(outcome)) => return (task, outcome),
                         Ok(Err(_)) => backoff.pause().await,
-                        Err(_) => tokio::time::sleep(BROKEN_PAUSE).await,
+                        Err(_) => sleep(BROKEN_PAUSE).await,
                     }
                 }
             };

@@ -8,6 +8,7 @@ use quorate_kv::{
     Compare, Comparison, Delete, Event, KeyValue, Op, OpDone, Operand, Put, Range, Revision, Span, Txn, TxnDone,
 };
 use quorate_workflow::time::Millis;
+use ring::rand::{SystemRandom, generate};
 use serde::de::DeserializeOwned;
 
 use crate::layout::{self, Id};
@@ -44,6 +45,11 @@ pub trait Cluster: Send + Sync {
 
     /// The wall clock.
     fn now(&self) -> Millis;
+
+    /// A number that nobody can guess. Only a simulation has another source than the kernel.
+    fn random(&self) -> u64 {
+        u64::from_ne_bytes(generate(&SystemRandom::new()).expect("a kernel that has booted has randomness").expose())
+    }
 }
 
 /// A linearizable store.

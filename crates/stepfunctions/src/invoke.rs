@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use quorate_herd::Invocation;
+use quorate_herd::time::sleep;
 use quorate_workflow::definition::Resource;
 use quorate_workflow::execution::CallFailure;
 use quorate_workflow::{json as data, time};
@@ -84,7 +85,7 @@ impl Api {
             if exception.is_unknown() {
                 unknown = Some(exception);
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 }

@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use quorate_herd::time::sleep;
 use quorate_herd::{Herd, Invocation};
 use quorate_workflow::execution::CallFailure;
 use serde_json::Value;
@@ -121,7 +122,7 @@ impl Api {
                     Err(exception) => tracing::debug!("{what} of workflows have to wait: {exception}"),
                 }
             }
-            tokio::time::sleep(pause).await;
+            sleep(pause).await;
         }
     }
 
