@@ -2,6 +2,9 @@
 //! may be late: whoever acts on it loads the execution, and the step decides.
 //!
 //! It hears of a step twice: from the driver, which follows each shard's changes in order, and sooner from this node's own commits.
+//!
+//! An execution whose last step seems to lie in the future has a *lead*: the clock of that step was ahead of this node's. The time of the
+//! execution goes on from there, so its timers fire after their lengths, and not when this node's clock has caught up.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::pin::Pin;
@@ -67,9 +70,19 @@ struct ShardBoard {
 
 struct Entry {
     revision: Revision,
+    /// By this node's clock; 0 if the execution has calls.
     due: Option<Millis>,
+    /// The agenda's timer and last step, by the execution's time.
+    timing: Option<Timing>,
+    lead: Millis,
     /// Each task with its activity and its place in that queue.
     tasks: Box<[(TaskId, Id, u64)]>,
+}
+
+#[derive(Clone, Copy)]
+struct Timing {
+    due: Millis,
+    stepped: Millis,
 }
 
 #[derive(Default)]
@@ -94,11 +107,11 @@ pub(crate) struct Polling<'b> {
 
 impl Board {
     /// Takes the result of a step at this node.
-    pub fn note(&self, shard: usize, id: Id, revision: Revision, agenda: Option<Agenda>) {
+    pub fn note(&self, shard: usize, id: Id, revision: Revision, agenda: Option<Agenda>, now: Millis) {
         let mut state = lock(&self.0);
         // Otherwise the driver may have reported the end of the execution already.
         if revision > state.shard(shard).followed {
-            state.set(shard, id, revision, agenda);
+            state.set(shard, id, revision, agenda, now);
         }
     }
 
@@ -107,9 +120,9 @@ impl Board {
     }
 
     /// Takes the changes of a shard up to `followed`.
-    pub fn follow(&self, shard: usize, followed: Revision, changes: Vec<(Id, Revision, Option<Agenda>)>) {
+    pub fn follow(&self, shard: usize, followed: Revision, changes: Vec<(Id, Revision, Option<Agenda>)>, now: Millis) {
         let mut state = lock(&self.0);
-        changes.into_iter().for_each(|(id, revision, agenda)| state.set(shard, id, revision, agenda));
+        changes.into_iter().for_each(|(id, revision, agenda)| state.set(shard, id, revision, agenda, now));
         state.shard(shard).followed = followed;
     }
 
@@ -117,8 +130,29 @@ impl Board {
     pub fn clear(&self, shard: usize) {
         let mut state = lock(&self.0);
         let ids: BTreeSet<_> = state.shard(shard).entries.keys().copied().collect();
-        ids.into_iter().for_each(|id| state.set(shard, id, Revision(u64::MAX), None));
+        ids.into_iter().for_each(|id| state.set(shard, id, Revision(u64::MAX), None, 0));
         state.shard(shard).followed = Revision(u64::MAX); // until the driver has read it again
+    }
+
+    /// How far the time of an execution is ahead of this node's.
+    pub fn lead(&self, shard: usize, id: Id) -> Millis {
+        lock(&self.0).shard(shard).entries.get(&id).map_or(0, |entry| entry.lead)
+    }
+
+    /// Measures all leads again, after this node's time has jumped.
+    pub fn retime(&self, now: Millis) {
+        for shard in &mut lock(&self.0).shards {
+            for (id, entry) in &mut shard.entries {
+                let was_due = entry.due;
+                entry.measure(now);
+                if let (Some(was_due), Some(due)) = (was_due, entry.due)
+                    && shard.timers.remove(&(was_due, *id))
+                {
+                    shard.timers.insert((due, *id));
+                }
+            }
+            shard.earlier.notify_one();
+        }
     }
 
     /// What is told when a shard has an earlier timer.
@@ -188,7 +222,7 @@ impl State {
         &mut self.shards[index]
     }
 
-    fn set(&mut self, index: usize, id: Id, revision: Revision, agenda: Option<Agenda>) {
+    fn set(&mut self, index: usize, id: Id, revision: Revision, agenda: Option<Agenda>, now: Millis) {
         let shard = self.shard(index);
         if shard.entries.get(&id).is_some_and(|entry| entry.revision >= revision) {
             return;
@@ -218,10 +252,13 @@ impl State {
                 self.enqueue(activity, (place, id, *task));
             }
         }
-        let due = if agenda.has_calls { Some(0) } else { agenda.due };
+        let timing = agenda.due.map(|due| Timing { due, stepped: agenda.stepped.unwrap_or(0) });
+        let mut entry = Entry { revision, due: agenda.has_calls.then_some(0), timing, lead: 0, tasks: tasks.into() };
+        entry.measure(now);
+        let due = entry.due;
         self.calling += u64::from(due == Some(0));
         let shard = self.shard(index);
-        shard.entries.insert(id, Entry { revision, due, tasks: tasks.into() });
+        shard.entries.insert(id, entry);
         shard.timers.extend(due.map(|due| (due, id)));
         if shard.timers.first().is_some_and(|(_, first)| *first == id) {
             shard.earlier.notify_one();
@@ -246,6 +283,17 @@ impl State {
         let is_unused = |queue: &Queue| queue.tasks.is_empty() && Arc::strong_count(&queue.arrival) == holders;
         if self.queues.get(&activity).is_some_and(is_unused) {
             self.queues.remove(&activity);
+        }
+    }
+}
+
+impl Entry {
+    /// Only an execution with a timer keeps its lead. The time of any other stands still, so that this node's clock catches up.
+    fn measure(&mut self, now: Millis) {
+        let Some(Timing { due, stepped }) = self.timing else { return };
+        self.lead = stepped.saturating_sub(now);
+        if self.due != Some(0) {
+            self.due = Some(due.saturating_sub(self.lead).max(1));
         }
     }
 }

@@ -41,7 +41,16 @@ impl Herd {
                 Err(_) => backoff.pause().await,
             }
         };
-        join_all(shards.iter().map(async |shard| tokio::join!(self.follow(shard), self.lead_when_head(shard)))).await;
+        let drivers = shards.iter().map(async |shard| tokio::join!(self.follow(shard), self.lead_when_head(shard)));
+        tokio::join!(join_all(drivers), self.watch_clock());
+    }
+
+    /// The clock must see each jump begin and end, also at a node that has nothing to do.
+    async fn watch_clock(&self) {
+        loop {
+            let _ = self.now();
+            sleep(Duration::from_millis(SLEEP_MS_MAX)).await;
+        }
     }
 
     async fn follow(&self, shard: &Shard) {
@@ -66,7 +75,8 @@ impl Herd {
             let (revision, found) =
                 shard.ranges(vec![Range { limit: AGENDAS_AT_ONCE, ..Range::of(span.clone()) }]).await?;
             let (first, found) = (*first.get_or_insert(revision), found.concat());
-            self.0.board.follow(shard.index, first, found.iter().map(|kv| change(EventKind::Put, kv)).collect());
+            let changes = found.iter().map(|kv| change(EventKind::Put, kv)).collect();
+            self.0.board.follow(shard.index, first, changes, self.now());
             let Some(last) = found.last() else { return Ok(first) };
             span = layout::after(&last.key, &span);
         }
@@ -77,7 +87,8 @@ impl Herd {
         let Some((reached, events)) = shard.store.changes(layout::agendas(), Revision(followed.0 + 1)).await? else {
             return Ok(None);
         };
-        self.0.board.follow(shard.index, reached, events.iter().map(|event| change(event.kind, &event.kv)).collect());
+        let changes = events.iter().map(|event| change(event.kind, &event.kv)).collect();
+        self.0.board.follow(shard.index, reached, changes, self.now());
         if events.is_empty() {
             sleep(FOLLOW_PAUSE).await;
         }

@@ -16,6 +16,8 @@
 //! | `queries` | histories and lists of executions |
 //! | `board`, `driver` | the agendas in memory; the task that keeps them current |
 //! | `activities`, `runner` | tasks for workers; timers and calls |
+//! | `children` | starts, stops and awaits the children of an execution |
+//! | `clock` | the wall clock without its short jumps |
 //! | `operations` | operations with an id or resources, across executions |
 //! | `expiry` | removes executions some time after their end |
 //! | `time` | pauses, which are virtual in a simulation |
@@ -29,6 +31,8 @@
 mod activities;
 mod board;
 mod catalog;
+mod children;
+mod clock;
 mod driver;
 mod expiry;
 mod host;
@@ -88,6 +92,11 @@ pub trait Tasks: Send + Sync {
     /// Calls a service or a function.
     fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>>;
 
+    /// Makes sure that this attempt of `states:startExecution` starts nothing later, and returns the execution that it has started, if any.
+    /// `arn` is what the attempt returned, if it did; it then has no parameters.
+    fn cancel_start(&self, invocation: Invocation, arn: Option<String>)
+    -> BoxFuture<'_, Result<Option<String>, Error>>;
+
     /// Waits until the holder has the lock, and returns its fence.
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>>;
 
@@ -142,6 +151,7 @@ struct Shared {
     programs: Mutex<program::Cache>,
     turns: step::Turns,
     board: board::Board,
+    clock: Mutex<clock::Clock>,
     background_steps: Semaphore,
     leads: AtomicBool,
 }
@@ -159,6 +169,7 @@ impl Herd {
             programs: Mutex::default(),
             turns: step::Turns::default(),
             board: board::Board::default(),
+            clock: Mutex::default(),
             background_steps: Semaphore::new(BACKGROUND_STEPS_MAX),
             leads: false.into(),
         }))
@@ -175,10 +186,22 @@ impl Herd {
         self.0.tasks.get_or_init(|| tasks);
     }
 
-    /// The time of this node's wall clock.
+    fn tasks(&self) -> &dyn Tasks {
+        &**self.0.tasks.get().expect("the tasks are set before the engine runs")
+    }
+
+    /// The time of this node's wall clock, without its short jumps.
     #[must_use]
     pub fn now(&self) -> Millis {
-        self.0.cluster.now()
+        let reading = lock(&self.0.clock).read(self.0.cluster.now(), self.0.cluster.monotonic_ms());
+        if let Some(millis) = reading.jumped {
+            tracing::warn!(
+                "the wall clock has jumped by {:+} s and stayed there; workflows follow it now",
+                millis / 1000
+            );
+            self.0.board.retime(reading.now);
+        }
+        reading.now
     }
 
     /// Whether this node should do the cluster's background work now. Two nodes may think so for a moment.

@@ -1,7 +1,7 @@
 //! A cluster in memory, on the same store as a real one. Tests run several engines on it, and let its answers get lost.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ pub struct MemoryCluster {
     begun: Instant,
     /// How much time has passed, if a test has stopped the clock.
     stopped_at: Mutex<Option<Duration>>,
+    /// How far the wall clock is wrong.
+    shift_ms: AtomicI64,
     lost_every: Arc<AtomicU64>,
 }
 
@@ -39,6 +41,7 @@ impl Default for MemoryCluster {
             stores: Mutex::default(),
             begun: Instant::now(),
             stopped_at: Mutex::default(),
+            shift_ms: AtomicI64::default(),
             lost_every: Arc::default(),
         }
     }
@@ -53,6 +56,11 @@ impl MemoryCluster {
     /// Stops the clock at so many seconds after its beginning.
     pub fn set_clock(&self, seconds: u64) {
         *lock(&self.stopped_at) = Some(Duration::from_secs(seconds));
+    }
+
+    /// Makes the wall clock wrong by so many seconds. 0 corrects it.
+    pub fn shift_wall_clock(&self, seconds: i64) {
+        self.shift_ms.store(seconds * 1000, Ordering::Relaxed);
     }
 
     /// How many keys all stores have.
@@ -79,7 +87,11 @@ impl Cluster for MemoryCluster {
     }
 
     fn now(&self) -> Millis {
-        EPOCH_MS + lock(&self.stopped_at).unwrap_or_else(|| self.begun.elapsed()).as_millis() as u64
+        (EPOCH_MS + self.monotonic_ms()).saturating_add_signed(self.shift_ms.load(Ordering::Relaxed))
+    }
+
+    fn monotonic_ms(&self) -> Millis {
+        lock(&self.stopped_at).unwrap_or_else(|| self.begun.elapsed()).as_millis() as u64
     }
 }
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_kv::{KeyValue, Op, Revision};
-use quorate_model::{Wire, wire_struct};
-use quorate_workflow::execution::{Description, Event, Execution, Status, TaskId};
+use quorate_model::{DecodeError, Reader, Wire};
+use quorate_workflow::execution::{Description, Event, Execution, Status, TaskId, Version};
 use quorate_workflow::time::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -14,10 +14,14 @@ use crate::store::{decode, delete, encode, put};
 /// A page of events ends after so many bytes.
 const PAGE_BYTES: usize = 64 << 10;
 
-/// An execution as it is stored. A node refuses a record with a field of a later release, which its next step would drop.
+/// The feature level from which records have [`Version::SECOND`].
+const SECOND_VERSION_LEVEL: u32 = 7;
+
+/// An execution as it is stored. A node refuses a record of a later version, since its next step would drop what it does not know.
 #[derive(Clone, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Record {
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) version: Version,
     /// The interpreter's state.
     pub execution: Execution,
     /// The map run whose child it is.
@@ -41,6 +45,12 @@ pub struct Record {
     /// The client's token of the last redrive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) redrive_token: Option<String>,
+    /// The client's token of the last skip. From the second version on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) skip_token: Option<String>,
+    /// For the child of a map run: the latest call of its parent that it has seen. From the second version on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) fence: TaskId,
     #[serde(skip)]
     pub(crate) revision: Revision,
     #[serde(skip)]
@@ -83,10 +93,30 @@ pub(crate) struct Agenda {
     pub activities: Vec<(TaskId, String)>,
     pub has_calls: bool,
     pub has_ended: bool,
+    /// The time of the last step. From the second version on.
+    pub stepped: Option<Millis>,
 }
 
 impl Wire for Agenda {
-    wire_struct!(due, activities, has_calls, has_ended);
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.due.encode(out);
+        self.activities.encode(out);
+        self.has_calls.encode(out);
+        self.has_ended.encode(out);
+        if let Some(stepped) = self.stepped {
+            stepped.encode(out);
+        }
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            due: Wire::decode(input)?,
+            activities: Wire::decode(input)?,
+            has_calls: Wire::decode(input)?,
+            has_ended: Wire::decode(input)?,
+            stepped: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
+        })
+    }
 }
 
 /// The parts of a record that have keys of their own.
@@ -100,14 +130,45 @@ pub(crate) struct Indexed {
 
 impl Record {
     pub(crate) fn of(kv: &KeyValue) -> Result<Self, Error> {
-        Ok(Self { revision: kv.mod_revision, stored_bytes: kv.value.len(), ..decode(&kv.value)? })
+        #[derive(Deserialize)]
+        struct Head {
+            #[serde(default)]
+            version: Version,
+        }
+        let record = decode::<Self>(&kv.value);
+        let version = match &record {
+            Ok(record) => record.version,
+            Err(_) => decode::<Head>(&kv.value)?.version,
+        };
+        if version > Version::NEWEST {
+            let (Version(stored), Version(known)) = (version, Version::NEWEST);
+            return Err(Error::Unavailable(format!(
+                "the execution is stored in version {stored}, and this node knows only up to {known}: ask an upgraded node"
+            )));
+        }
+        Ok(Self { revision: kv.mod_revision, stored_bytes: kv.value.len(), ..record? })
+    }
+
+    /// The newest version that all nodes of a cluster at this feature level can read.
+    pub(crate) fn version_at(level: u32) -> Version {
+        if level >= SECOND_VERSION_LEVEL { Version::SECOND } else { Version::FIRST }
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.execution.status() != Status::Running
+    }
+
+    /// When its next timer fires.
+    pub(crate) fn due(&self) -> Option<Millis> {
+        self.unconfirmed.iter().map(|(_, at)| *at).chain(self.execution.agenda().due).min()
     }
 
     pub(crate) fn indexed(&self) -> Indexed {
         let Description { start, status, started, stopped, redrive_count, redriven, .. } = self.execution.describe();
         let (next, has_ended) = (self.execution.agenda(), status != Status::Running);
         let due = self.unconfirmed.iter().map(|(_, at)| *at).chain(next.due).min();
-        let agenda = Agenda { due, activities: next.activities, has_calls: !next.calls.is_empty(), has_ended };
+        let stepped = (self.version >= Version::SECOND).then_some(self.stepped);
+        let agenda = Agenda { due, activities: next.activities, has_calls: !next.calls.is_empty(), has_ended, stepped };
         let agenda = (!has_ended || agenda.has_calls || next.due.is_some()).then_some(agenda);
         let (class, ended) = match (&agenda, self.is_express) {
             (Some(_), _) => (AgeClass::Unfinished, 0),
@@ -165,4 +226,8 @@ impl Record {
         writes.extend(gone.map(|arn| delete(layout::map_run(arn))));
         writes
     }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

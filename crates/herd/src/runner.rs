@@ -10,15 +10,17 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use quorate_kv::Revision;
-use quorate_workflow::execution::{Call, CallFailure, Description, Input, Start, Status, Step, TaskId, is_verdict};
+use quorate_workflow::definition::{Pattern, Resource};
+use quorate_workflow::execution::{Call, CallFailure, Input, Start, Step, TaskId, is_verdict};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
+use crate::children::Iteration;
 use crate::layout::Id;
 use crate::operations::Owner;
 use crate::time::{sleep, timeout};
-use crate::{Backoff, Error, Herd, Invocation, Launch, LockHolder, Program, Record};
+use crate::{Backoff, Error, Herd, Invocation, LockHolder, Program, Record};
 
 /// A step takes no further results once it has so many events, or results of so many bytes.
 const BATCH_EVENTS_MAX: usize = 500;
@@ -71,8 +73,9 @@ impl Herd {
             let Some(record) = self.apply_what_is_due(id, runner).await? else { return Ok(()) };
             self.update_calls(&record, runner).await?;
             let (due, revision) = (record.due(), record.revision);
+            let now = self.time_of(&record);
             drop(record);
-            let pause = due.map_or(Duration::MAX, |due| Duration::from_millis(due.saturating_sub(self.now())));
+            let pause = due.map_or(Duration::MAX, |due| Duration::from_millis(due.saturating_sub(now)));
             if pause.is_zero() || !runner.returned.is_empty() {
                 continue;
             }
@@ -156,8 +159,7 @@ impl Herd {
 
     /// Makes a call once. After an error it is made again.
     async fn call(&self, caller: &Caller, task: TaskId, call: Call) -> Result<Result<Value, CallFailure>, Error> {
-        let tasks = self.0.tasks.get().expect("the tasks are set before the engine runs");
-        let stop = || Input::Stop { error: None, cause: None };
+        let tasks = self.tasks();
         let owner = || Owner {
             execution_arn: caller.start.arn.clone(),
             run: Id::of(&caller.start.token_prefix),
@@ -165,9 +167,7 @@ impl Herd {
         };
         Ok(Ok(match call {
             Call::Invoke { resource, parameters, operation_id, attempt } => {
-                let (execution_arn, author) = (caller.start.arn.clone(), caller.program.author.clone());
-                let run = owner().run.to_string();
-                let invocation = Invocation { resource, parameters, operation_id, attempt, execution_arn, run, author };
+                let invocation = caller.invocation(resource, parameters, operation_id, attempt);
                 return Ok(tasks.invoke(invocation).await.map_err(|failure| {
                     // This call did not reach the callee, but that of the earlier head may have.
                     let is_unknown = failure.is_unknown || (caller.is_inherited && !is_verdict(&failure.error));
@@ -175,20 +175,25 @@ impl Herd {
                 }));
             }
             Call::AwaitExecution(arn) => return self.outcome_of(&arn).await,
-            Call::StopExecution(arn) => self.apply(&arn, stop()).await.map(|_| Value::Null)?,
+            Call::StopExecution(arn) => self.stop(&arn).await.map(|()| Value::Null)?,
+            Call::StopNested { operation_id, attempt, arn, parameters } => {
+                let (service, operation) = ("states".to_owned(), "startExecution".to_owned());
+                let resource = Resource::Service { service, operation, pattern: Pattern::Sync };
+                self.stop_nested(caller.invocation(resource, parameters, operation_id, attempt), arn).await?
+            }
             Call::RunChild { map_run_arn, name, start_at, input, is_express, redrives } => {
                 let start = Start { input, start_at: Some(start_at), ..caller.child(&map_run_arn, name) };
-                let (arn, program) = (start.arn.clone(), Arc::clone(&caller.program));
-                let permit = self.0.background_steps.acquire().await;
-                let launch = Launch { start, program, group: Some(map_run_arn.clone()), note: None };
-                if !self.start_in(launch, Some(map_run_arn), is_express).await?.1 && redrives {
-                    self.redrive(&arn, Some(format!("{}-{task}", caller.id))).await?;
-                }
-                drop(permit);
-                return self.outcome_of(&arn).await;
+                let program = Arc::clone(&caller.program);
+                let child = Iteration { start, program, map_run_arn, is_express, call: task };
+                return self.run_iteration(child, redrives.then(|| format!("{}-{task}", caller.id))).await;
             }
-            Call::StopChild { map_run_arn, name } => {
-                self.apply(&caller.child(&map_run_arn, name).arn, stop()).await.map(|_| Value::Null)?
+            Call::StopChild { map_run_arn, name, start_at: None, .. } => {
+                self.stop(&caller.child(&map_run_arn, name).arn).await.map(|()| Value::Null)?
+            }
+            Call::StopChild { map_run_arn, name, start_at, input, is_express } => {
+                let start = Start { input, start_at, ..caller.child(&map_run_arn, name) };
+                let program = Arc::clone(&caller.program);
+                self.stop_iteration(Iteration { start, program, map_run_arn, is_express, call: task }).await?
             }
             Call::Begin { operation_id, arguments, affects } => {
                 return self.begin_operation(owner(), operation_id, arguments, affects).await;
@@ -202,25 +207,15 @@ impl Herd {
             Call::Unlock { name, owner } => tasks.unlock(caller.holder(name, owner)).await.map(|()| Value::Null)?,
         }))
     }
-
-    async fn outcome_of(&self, arn: &str) -> Result<Result<Value, CallFailure>, Error> {
-        let (error, cause) = ("States.TaskFailed".to_owned(), format!("the execution {arn} has expired"));
-        let ended = self.ended(arn).await?;
-        Ok(ended.map(|record| described(record.execution.describe())).ok_or(CallFailure {
-            error,
-            cause,
-            is_unknown: true,
-        }))
-    }
-}
-
-impl Record {
-    fn due(&self) -> Option<u64> {
-        self.unconfirmed.iter().map(|(_, at)| *at).chain(self.execution.agenda().due).min()
-    }
 }
 
 impl Caller {
+    fn invocation(&self, resource: Resource, parameters: Value, operation_id: String, attempt: u64) -> Invocation {
+        let (execution_arn, author) = (self.start.arn.clone(), self.program.author.clone());
+        let run = Id::of(&self.start.token_prefix).to_string();
+        Invocation { resource, parameters, operation_id, attempt, execution_arn, run, author }
+    }
+
     /// The names of a child in a map run, whose ARN is `…:mapRun:MACHINE/LABEL:ID`.
     fn child(&self, map_run_arn: &str, name: String) -> Start {
         let (account, run) = map_run_arn.split_once(":mapRun:").unwrap_or_default();
@@ -237,21 +232,4 @@ impl Caller {
         let id = Id::of(format!("{} lock {owner}", self.start.token_prefix)).short();
         LockHolder { name, id, execution_arn: self.start.arn.clone(), author: self.program.author.clone() }
     }
-}
-
-/// An execution as AWS shows it to the task that waited for it.
-fn described(execution: Description) -> Value {
-    let Description { start, status, started, stopped, output, error, cause, redrive_count, not_redrivable, .. } =
-        execution;
-    let mut described = json!({
-        "Cause": cause, "Error": error, "ExecutionArn": start.arn, "Input": start.input, "InputDetails": { "Included": true },
-        "Name": start.name, "Output": output, "OutputDetails": (status == Status::Succeeded).then(|| json!({ "Included": true })),
-        "RedriveCount": redrive_count, "RedriveStatus": if not_redrivable.is_some() { "NOT_REDRIVABLE" } else { "REDRIVABLE" },
-        "RedriveStatusReason": not_redrivable, "StartDate": started, "StateMachineAliasArn": start.alias_arn,
-        "StateMachineArn": start.machine_arn, "StateMachineVersionArn": start.version_arn, "Status": status.name(), "StopDate": stopped,
-    });
-    if let Some(members) = described.as_object_mut() {
-        members.retain(|_, value| !value.is_null());
-    }
-    described
 }

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use quorate_kv::{Comparison, Revision, Span};
-use quorate_workflow::execution::{Execution, Input, Refusal, Start, Status, Step};
+use quorate_workflow::execution::{Execution, Input, Refusal, SKIP, Start, Status, Step, TaskId, Version};
+use quorate_workflow::time::Millis;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::host::offload;
@@ -28,6 +29,24 @@ pub struct Launch {
     pub group: Option<String>,
     /// A short text that its record keeps for the API.
     pub note: Option<String>,
+}
+
+/// What a new execution is to others.
+#[derive(Default)]
+pub(crate) struct Role {
+    pub map_run_arn: Option<String>,
+    pub is_express: bool,
+    /// The call of its parent that starts it, if it is the child of a map run.
+    pub fence: TaskId,
+    /// Its parent has given it up, so it is stored as aborted.
+    pub is_stopped: bool,
+}
+
+/// When a step happens, and in which version it stores the execution.
+#[derive(Clone, Copy)]
+struct Stamp {
+    now: Millis,
+    version: Version,
 }
 
 /// Lets the steps of one execution at this node take turns, since all but one of them would fail to commit.
@@ -69,31 +88,49 @@ impl Herd {
     /// See [`Error`].
     pub async fn start(&self, launch: Launch) -> Result<(Record, bool), Error> {
         let is_express = launch.program.is_express;
-        self.start_in(launch, None, is_express).await
+        self.start_in(launch, Role { is_express, ..Role::default() }).await
+    }
+
+    /// Stores an execution as aborted before its first step, so that a start which is still on its way finds it. If its ARN exists,
+    /// returns that execution with `false`.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn start_stopped(&self, launch: Launch) -> Result<(Record, bool), Error> {
+        let is_express = launch.program.is_express;
+        self.start_in(launch, Role { is_express, is_stopped: true, ..Role::default() }).await
     }
 
     pub(crate) async fn start_in(
         &self,
         Launch { mut start, program, group, note }: Launch,
-        map_run_arn: Option<String>,
-        is_express: bool,
+        Role { map_run_arn, is_express, fence, is_stopped }: Role,
     ) -> Result<(Record, bool), Error> {
         let (id, (program_id, program_bytes)) = (Id::of(&start.arn), program.stored().clone());
-        let (shard, parsed, now) = (self.shard_of(id).await?, self.parsed(program).await?, self.now());
+        let shard = self.shard_of(id).await?;
+        let parsed = self.parsed(program).await?;
+        let stamp = Stamp { now: self.now(), version: Record::version_at(self.0.cluster.level()) };
         start.token_prefix = format!("{id}{:016x}{:016x}", self.random(), self.random());
         let (token_prefix, bytes) = (start.token_prefix.clone(), start.input.len());
         let work = move |step: &mut Step<'_>| {
             let mut record = Record {
-                execution: Execution::start(start, step),
+                version: step.version,
+                execution: if is_stopped {
+                    Execution::start_stopped(start, step)
+                } else {
+                    Execution::start(start, step)
+                },
                 map_run_arn,
                 note,
                 id,
                 program: program_id,
                 group: group.map(Id::of),
                 is_express,
-                stepped: now,
+                stepped: step.now,
                 unconfirmed: Vec::new(),
                 redrive_token: None,
+                skip_token: None,
+                fence: if step.version >= Version::SECOND { fence } else { 0 },
                 revision: Revision(0),
                 stored_bytes: 0,
             };
@@ -101,7 +138,7 @@ impl Herd {
             let writes = record.writes(None, &indexed, &step.events);
             (record, indexed.agenda, writes)
         };
-        let (mut record, agenda, mut writes) = self.evaluate(parsed, now, bytes, work).await?;
+        let (mut record, agenda, mut writes) = self.evaluate(parsed, stamp, bytes, work).await?;
         let has_program = written(Span::Key(layout::program(program_id)), Comparison::Greater, Revision(0));
         let (mut conditions, mut unknown) = (vec![is_at(&layout::record(id), Revision(0)), has_program], None);
         for _ in 0..TRIES_MAX {
@@ -109,7 +146,7 @@ impl Herd {
                 Ok(Some(revision)) => {
                     record.revision = revision;
                     self.0.board.count_step();
-                    self.0.board.note(shard.index, id, revision, agenda);
+                    self.0.board.note(shard.index, id, revision, agenda, self.now());
                     return Ok((record, true));
                 }
                 Ok(None) => {}
@@ -154,14 +191,32 @@ impl Herd {
     /// # Errors
     /// See [`Error`].
     pub async fn redrive(&self, arn: &str, token: Option<String>) -> Result<Option<Result<Record, Refusal>>, Error> {
-        let redrive = move |record: &mut Record, step: &mut Step<'_>| {
-            if token.is_none() || record.redrive_token != token {
-                record.execution.on(Input::Redrive, step)?;
-                record.redrive_token.clone_from(&token);
+        let redrive = move |record: &mut Record, step: &mut Step<'_>| record.redrive(token.as_deref(), step);
+        Ok(self.step(Id::of(arn), redrive).await?.map(|(record, outcome)| outcome.map(|()| record)))
+    }
+
+    /// Skips the operation at which a compensation is parked, unless the last skip had this token. An execution that does not
+    /// compensate is stopped.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn skip(
+        &self,
+        arn: &str,
+        cause: Option<String>,
+        token: Option<String>,
+    ) -> Result<Option<Result<Record, Refusal>>, Error> {
+        let skip = move |record: &mut Record, step: &mut Step<'_>| {
+            if token.is_some() && record.skip_token == token {
+                return Ok(());
+            }
+            record.execution.on(Input::Stop { error: Some(SKIP.to_owned()), cause: cause.clone() }, step)?;
+            if step.version >= Version::SECOND {
+                record.skip_token.clone_from(&token);
             }
             Ok(())
         };
-        Ok(self.step(Id::of(arn), redrive).await?.map(|(record, outcome)| outcome.map(|()| record)))
+        Ok(self.step(Id::of(arn), skip).await?.map(|(record, outcome)| outcome.map(|()| record)))
     }
 
     /// Whether a task of this run of the execution may still be attempted. Once that is false, it stays so.
@@ -180,11 +235,16 @@ impl Herd {
     /// # Errors
     /// See [`Error`].
     pub async fn ended(&self, arn: &str) -> Result<Option<Record>, Error> {
+        self.until(arn, Record::has_ended).await
+    }
+
+    /// Waits for a condition that holds only after the end of an execution.
+    pub(crate) async fn until(&self, arn: &str, holds: fn(&Record) -> bool) -> Result<Option<Record>, Error> {
         let id = Id::of(arn);
         loop {
             let end = self.0.board.end_of(id); // before the read, so that no end is missed
             match self.load_by_id(id).await? {
-                Some(record) if record.execution.describe().status == Status::Running => drop(record),
+                Some(record) if !holds(&record) => drop(record),
                 found => return Ok(found),
             }
             end.wait().await;
@@ -202,7 +262,9 @@ impl Herd {
         let _turn = self.0.turns.take(id).await;
         for _ in 0..TRIES_MAX {
             let Some(mut record) = self.load_by_id(id).await? else { return Ok(None) };
-            let (parsed, now) = (self.parsed_for(&record).await?, self.now().max(record.stepped));
+            let parsed = self.parsed_for(&record).await?;
+            let version = record.version.max(Record::version_at(self.0.cluster.level()));
+            let stamp = Stamp { now: self.time_of(&record), version };
             let (change, bytes) = (Arc::clone(&change), record.stored_bytes);
             let work = move |step: &mut Step<'_>| {
                 let before = record.indexed();
@@ -210,12 +272,13 @@ impl Herd {
                 if outcome.is_err() {
                     return (record, outcome, before.agenda, Vec::new());
                 }
-                record.stepped = now;
+                record.stepped = step.now;
+                record.version = step.version;
                 let indexed = record.indexed();
                 let writes = record.writes(Some(&before), &indexed, &step.events);
                 (record, outcome, indexed.agenda, writes)
             };
-            let (mut record, outcome, agenda, writes) = self.evaluate(parsed, now, bytes, work).await?;
+            let (mut record, outcome, agenda, writes) = self.evaluate(parsed, stamp, bytes, work).await?;
             if outcome.is_ok() {
                 let Some(revision) = shard.write(vec![is_at(&layout::record(id), record.revision)], writes).await?
                 else {
@@ -224,26 +287,45 @@ impl Herd {
                 record.revision = revision;
                 self.0.board.count_step();
             }
-            self.0.board.note(shard.index, id, record.revision, agenda);
+            self.0.board.note(shard.index, id, record.revision, agenda, self.now());
             return Ok(Some((record, outcome)));
         }
         Err(contended())
     }
 
+    /// The time of an execution, which never goes back. It is ahead of this node's if a node with a faster clock has taken a step.
+    pub(crate) fn time_of(&self, record: &Record) -> Millis {
+        let now = self.now();
+        let lead = self.0.shards.get().map_or(0, |shards| self.0.board.lead(record.id.shard(shards.len()), record.id));
+        now.saturating_add(lead).max(record.stepped)
+    }
+
     async fn evaluate<T: Send + 'static>(
         &self,
         parsed: Arc<Parsed>,
-        now: u64,
+        Stamp { now, version }: Stamp,
         bytes: usize,
         work: impl FnOnce(&mut Step<'_>) -> T + Send + 'static,
     ) -> Result<T, Error> {
         let is_short = !parsed.uses_jsonata && bytes + parsed.program.definition.len() <= SHORT_STEP_BYTES;
         let mut host = self.host();
         let run = move || {
-            let result = work(&mut Step { definition: &parsed.definition, now, host: &mut host, events: Vec::new() });
+            let definition = &parsed.definition;
+            let result = work(&mut Step { definition, now, version, host: &mut host, events: Vec::new() });
             host.vouch(result)
         };
         if is_short { run() } else { offload(run).await? }
+    }
+}
+
+impl Record {
+    /// Redrives the execution, unless its last redrive had this token.
+    pub(crate) fn redrive(&mut self, token: Option<&str>, step: &mut Step<'_>) -> Result<(), Refusal> {
+        if token.is_none() || self.redrive_token.as_deref() != token {
+            self.execution.on(Input::Redrive, step)?;
+            self.redrive_token = token.map(str::to_owned);
+        }
+        Ok(())
     }
 }
 

@@ -46,6 +46,9 @@ pub trait Cluster: Send + Sync {
     /// The wall clock.
     fn now(&self) -> Millis;
 
+    /// A clock that never jumps, from any beginning.
+    fn monotonic_ms(&self) -> Millis;
+
     /// A number that nobody can guess. Only a simulation has another source than the kernel.
     fn random(&self) -> u64 {
         u64::from_ne_bytes(generate(&SystemRandom::new()).expect("a kernel that has booted has randomness").expose())

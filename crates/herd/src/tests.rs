@@ -23,6 +23,10 @@ impl Tasks for Echo {
         Box::pin(async { Ok(invocation.parameters) })
     }
 
+    fn cancel_start(&self, _: Invocation, _: Option<String>) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
     fn lock(&self, _: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {
         Box::pin(std::future::pending())
     }

@@ -13,6 +13,8 @@ use crate::service::Services;
 use crate::v1::read_body;
 
 const TARGET: &str = "x-amz-target";
+const INVOCATION_ID: &str = "amz-sdk-invocation-id";
+const INVOCATION_ID_BYTES_MAX: usize = 64;
 /// The region of a request without a signature.
 const REGION: &str = "us-east-1";
 const REGION_BYTES_MAX: usize = 32;
@@ -53,5 +55,8 @@ async fn answer(services: &Services, workflows: &Workflows, request: Request<Inc
     if !is_plain || !(1..=REGION_BYTES_MAX).contains(&region.len()) {
         return Err(Exception::new(400, "ValidationException", format!("name a region such as {REGION}")));
     }
-    workflows.respond(quorate_integration::Request { target: text(TARGET).to_owned(), region, caller, body }).await
+    let target = text(TARGET).to_owned();
+    let invocation_id = Some(text(INVOCATION_ID)).filter(|id| (1..=INVOCATION_ID_BYTES_MAX).contains(&id.len()));
+    let invocation_id = invocation_id.map(str::to_owned);
+    workflows.respond(quorate_integration::Request { target, region, caller, invocation_id, body }).await
 }

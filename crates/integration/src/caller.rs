@@ -16,18 +16,26 @@ pub(crate) struct Sender<'t> {
     call: Call,
     user: Option<String>,
     region: String,
+    pub invocation_id: Option<String>,
 }
 
 impl<'t> Sender<'t> {
     /// Fails unless the caller is a user, or authentication is off.
     pub async fn identified(tasks: &'t NodeTasks, caller: Caller, region: String) -> Result<Self, Exception> {
         let user = tasks.frontend.user_of(&caller).await.map_err(|error| exception(&error))?;
-        Ok(Self { tasks, call: Call { caller, ..Call::default() }, user, region })
+        Ok(Self { tasks, call: Call { caller, ..Call::default() }, user, region, invocation_id: None })
     }
 
     pub fn author_of(tasks: &'t NodeTasks, invocation: &Invocation) -> Self {
         let region = invocation.execution_arn.split(':').nth(3).unwrap_or_default().to_owned();
-        Self { tasks, call: call_of(invocation.author.as_deref()), user: invocation.author.clone(), region }
+        let invocation_id = Some(format!("{}/{}/{}", invocation.run, invocation.operation_id, invocation.attempt));
+        Self {
+            tasks,
+            call: call_of(invocation.author.as_deref()),
+            user: invocation.author.clone(),
+            region,
+            invocation_id,
+        }
     }
 }
 
@@ -43,6 +51,10 @@ impl quorate_stepfunctions::Caller for Sender<'_> {
 
     fn user(&self) -> Option<String> {
         self.user.clone()
+    }
+
+    fn invocation_id(&self) -> Option<String> {
+        self.invocation_id.clone()
     }
 
     fn check<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, Result<(), Exception>> {

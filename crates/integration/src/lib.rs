@@ -70,6 +70,8 @@ pub struct Request {
     pub region: String,
     /// Its sender.
     pub caller: Caller,
+    /// Its `amz-sdk-invocation-id`, which stays the same when an SDK repeats the request.
+    pub invocation_id: Option<String>,
     /// Its JSON.
     pub body: Bytes,
 }
@@ -113,7 +115,8 @@ impl Workflows {
             let engine = self.engine().map_err(unavailable)?;
             let (tasks, mut running) = (Arc::clone(&engine.tasks), JoinSet::new());
             let answer = async move {
-                let sender = Sender::identified(&tasks, request.caller, request.region).await?;
+                let mut sender = Sender::identified(&tasks, request.caller, request.region).await?;
+                sender.invocation_id = request.invocation_id;
                 tasks.api.call(&request.target, &request.body, &sender).await
             };
             running.spawn_on(answer, &engine.runtime);

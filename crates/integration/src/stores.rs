@@ -49,6 +49,10 @@ impl Cluster for NodeCluster {
     fn now(&self) -> u64 {
         clock::wall_ms()
     }
+
+    fn monotonic_ms(&self) -> u64 {
+        clock::steered().0 / 1_000_000
+    }
 }
 
 pub(crate) async fn until_exists(frontend: &Frontend, name: &str) {

@@ -133,6 +133,9 @@ pub struct Due {
     pub at: Millis,
     pub machine_arn: String,
     pub name: String,
+    /// When the tick was computed, by the clock of the node that did it. 0 if an earlier release did.
+    #[serde(default)]
+    pub computed: Millis,
 }
 
 /// An activity.

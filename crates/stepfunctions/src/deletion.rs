@@ -1,7 +1,7 @@
 //! Deletes state machines. A machine can have more parts than one change holds, and executions that still run.
 //!
 //! 1. One change marks the machine as `DELETING` and leaves a note under `deleting/`. From then on nothing is added to it or started.
-//! 2. Its running executions are stopped, unless they compensate: a stop would park the compensation.
+//! 2. Its running executions are stopped.
 //! 3. When none runs any more, its executions are forgotten, which frees their names for a new machine with the same ARN.
 //! 4. Its schedules, aliases and versions are deleted, some at a time, and with the last ones the machine and the note.
 //!
@@ -112,7 +112,8 @@ impl Api {
 
     async fn abort(&self, arn: String, machine_arn: &str) -> Result<(), Error> {
         let record = self.herd.load(&arn).await?;
-        if record.is_some_and(|record| !is_compensating(record.execution.describe().compensation.as_ref())) {
+        // Each round finds an execution again while it compensates, and a stop is a write.
+        if record.is_some_and(|record| !record.execution.is_compensating()) {
             let cause = Some(format!("State machine {machine_arn} has been deleted"));
             self.herd.apply(&arn, Input::Stop { error: None, cause }).await?;
         }
@@ -147,8 +148,4 @@ impl Api {
     async fn doomed_machine(&self, arn: &str) -> Result<Option<Stored<Machine>>, Exception> {
         Ok(self.read::<Machine>(&key::machine(arn)).await?.filter(|machine| machine.value.is_deleting))
     }
-}
-
-fn is_compensating(compensation: Option<&serde_json::Value>) -> bool {
-    compensation.is_some_and(|compensation| compensation["status"] == "RUNNING" || compensation["status"] == "PARKED")
 }

@@ -1,7 +1,10 @@
-//! Describes, lists, stops and redrives executions, and pages through their histories.
+//! Describes, lists, stops, parks and redrives executions, and pages through their histories.
 
+use std::time::Duration;
+
+use quorate_herd::time::timeout;
 use quorate_herd::{Record, Summary};
-use quorate_workflow::execution::{Description, Input, Refusal, Status};
+use quorate_workflow::execution::{Description, Input, Refusal, SKIP, Status};
 use serde_json::{Value, json};
 
 use crate::arn::Arn;
@@ -11,10 +14,13 @@ use crate::page::Page;
 use crate::shape::Request;
 use crate::start::Note;
 use crate::wire::{answer, date, present};
-use crate::{Answer, Api};
+use crate::{Answer, Api, Caller};
 
 /// How often one request reads on to fill a page of executions. A filter that few executions pass gives a short page with a token.
 const LIST_READS_MAX: usize = 32;
+
+/// How long `StopExecution` waits for the children of an execution to end.
+const CHILDREN_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The members of an event's details that `includeExecutionData: false` leaves out.
 const EXECUTION_DATA: [&str; 6] =
@@ -45,15 +51,37 @@ impl Api {
         answer(outcome)
     }
 
-    pub(crate) async fn stop_execution(&self, request: &Request) -> Answer {
+    pub(crate) async fn stop_execution(&self, request: &Request, caller: &dyn Caller) -> Answer {
         let arn = Arn::execution(request.text("executionArn"))?.text;
-        let stop = Input::Stop { error: request.owned("error"), cause: request.owned("cause") };
-        let record = match self.herd.apply(arn, stop).await?.ok_or_else(|| Exception::no_execution(arn))? {
+        let (error, cause) = (request.owned("error"), request.owned("cause"));
+        let stopped = match error.as_deref() {
+            Some(SKIP) => self.herd.skip(arn, cause, caller.invocation_id()).await?,
+            _ => self.herd.apply(arn, Input::Stop { error, cause }).await?,
+        };
+        let mut record = match stopped.ok_or_else(|| Exception::no_execution(arn))? {
             Ok(record) => record,
             Err(_) => self.execution(request).await?.1,
         };
+        // Clients expect that an execution without steps to undo has ended when they get the answer.
+        if record.execution.only_waits_for_children()
+            && let Some(Ok(Some(ended))) = timeout(CHILDREN_WAIT_MAX, self.herd.ended(arn)).await
+        {
+            record = ended;
+        }
         // An execution that compensates has not ended yet.
         answer(json!({"stopDate": date(record.execution.describe().stopped.unwrap_or_else(|| self.herd.now()))}))
+    }
+
+    pub(crate) async fn park_execution(&self, request: &Request) -> Answer {
+        let arn = Arn::execution(request.text("executionArn"))?.text;
+        let parked = self.herd.apply(arn, Input::Park { reason: request.owned("reason") }).await?;
+        match parked.ok_or_else(|| Exception::no_execution(arn))? {
+            Ok(record) => answer(json!({"compensation": record.execution.describe().compensation})),
+            Err(_) => Err(Exception::client(
+                "ExecutionNotCompensating",
+                format!("Only a compensation can be parked, and '{arn}' does not compensate now"),
+            )),
+        }
     }
 
     pub(crate) async fn redrive_execution(&self, request: &Request) -> Answer {

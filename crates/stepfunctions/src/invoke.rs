@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use quorate_herd::Invocation;
 use quorate_herd::time::sleep;
+use quorate_herd::{Error, Invocation};
 use quorate_workflow::definition::Resource;
 use quorate_workflow::execution::CallFailure;
 use quorate_workflow::{json as data, time};
@@ -18,8 +18,9 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::exception::Exception;
 use crate::operation::Operation;
 use crate::shape::{Member, Request, Shape};
+use crate::start::Order;
 use crate::wire::uuid;
-use crate::{Answer, Api, Caller};
+use crate::{Answer, Api, Caller, permission};
 
 /// How often, and with what pause, a task sends its request while the cluster is unavailable.
 const ATTEMPTS_MAX: usize = 240;
@@ -43,12 +44,43 @@ impl Api {
             ("aws-sdk:sfn", _) => Integration::Sdk,
             _ => return None,
         };
-        let origin =
-            xxh3_128(json!([invocation.run, invocation.operation_id, invocation.attempt]).to_string().as_bytes());
+        let origin = origin_of(invocation);
         let request_id = uuid(origin.rotate_left(64));
         let outcome = self.send(operation, &invocation.parameters, caller, origin).await;
         let outcome = outcome.and_then(|answer| result(&answer, integration, &request_id));
         Some(outcome.map_err(|exception| failure(&exception, integration, &request_id)))
+    }
+
+    /// Does what [`quorate_herd::Tasks::cancel_start`] says.
+    ///
+    /// # Errors
+    /// While the cluster does not answer.
+    pub async fn cancel_start(
+        &self,
+        invocation: &Invocation,
+        arn: Option<String>,
+        caller: &dyn Caller,
+    ) -> Result<Option<String>, Error> {
+        let origin = origin_of(invocation);
+        if let Some(arn) = arn {
+            return Ok(self.has_origin(&arn, origin).await?.then_some(arn));
+        }
+        let members = Operation::StartExecution.members();
+        let given = invocation.parameters.as_object().map(|parameters| request_members(parameters, members));
+        // A request that is not valid has started nothing.
+        let Some(Ok(mut request)) = given.map(|given| Request::new(given, members)) else { return Ok(None) };
+        let Ok(need) = permission::need(Operation::StartExecution, &request) else { return Ok(None) };
+        let permission = caller.check(need).await;
+        let order = Order { is_cancelled: true, ..Order::new(&mut request, Some(origin)) };
+        let stored = match permission {
+            Ok(()) => self.start(order.clone()).await.map(drop),
+            Err(refusal) => Err(refusal),
+        };
+        match stored {
+            Err(exception) if exception.status >= 500 => Err(Error::Unavailable(exception.message)),
+            // After a refusal, the task may still have started its execution before the rights or the machine changed.
+            _ => self.started_by(&order).await,
+        }
     }
 
     async fn send(&self, name: &str, parameters: &Value, caller: &dyn Caller, origin: u128) -> Answer {
@@ -88,6 +120,11 @@ impl Api {
             sleep(RETRY_PAUSE).await;
         }
     }
+}
+
+/// What tells one attempt of a task from all others.
+fn origin_of(invocation: &Invocation) -> u128 {
+    xxh3_128(json!([invocation.run, invocation.operation_id, invocation.attempt]).to_string().as_bytes())
 }
 
 /// The members of a request from the parameters of a task.

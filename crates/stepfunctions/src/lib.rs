@@ -39,7 +39,7 @@ use quorate_herd::time::sleep;
 use quorate_herd::{Herd, Invocation};
 use quorate_workflow::execution::CallFailure;
 use serde_json::Value;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 pub use crate::exception::Exception;
 use crate::operation::Operation;
@@ -68,6 +68,10 @@ pub trait Caller: Send + Sync {
     fn region(&self) -> &str;
     /// The name of its user; `None` while authentication is off.
     fn user(&self) -> Option<String>;
+    /// What AWS's SDKs send as `amz-sdk-invocation-id`: the same for all attempts of one request.
+    fn invocation_id(&self) -> Option<String> {
+        None
+    }
     /// Fails unless the sender has what a request needs.
     fn check<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, Result<(), Exception>>;
     /// Carries out a task without a mock, for `TestState`.
@@ -106,7 +110,9 @@ impl Api {
 
     /// Does the cluster's background work while this node leads: it starts scheduled executions and finishes deletions. Never returns.
     pub async fn run(&self) {
+        let last_checked = Mutex::default();
         tokio::join!(
+            self.repeat("schedules", || self.correct_schedules(&last_checked)),
             self.repeat("schedules", || self.fire_schedules()),
             self.repeat("deletions", || self.finish_deletions())
         );
@@ -165,13 +171,14 @@ impl Api {
             ListStateMachineVersions => self.list_versions(&request).await,
             ListStateMachines => self.list_machines(&request, caller).await,
             ListTagsForResource => self.list_tags(&request).await,
+            ParkExecution => self.park_execution(&request).await,
             PublishStateMachineVersion => self.publish_version(&request).await,
             PutSchedule => self.put_schedule(&request).await,
             RedriveExecution => self.redrive_execution(&request).await,
             SendTaskFailure => self.send_task_failure(&request).await,
             SendTaskHeartbeat => self.send_task_heartbeat(&request).await,
             SendTaskSuccess => self.send_task_success(&request).await,
-            StopExecution => self.stop_execution(&request).await,
+            StopExecution => self.stop_execution(&request, caller).await,
             TagResource => self.tag_resource(&request).await,
             TestState => self.test_state(request, caller).await,
             UntagResource => self.untag_resource(&request).await,

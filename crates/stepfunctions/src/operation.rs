@@ -191,6 +191,7 @@ operations! {
         DeleteSchedule: [required("name", SCHEDULE_NAME), MACHINE],
         ListOperations: [required("resource", Text(1, 1024))],
         ListSchedules: [MACHINE],
+        ParkExecution: [EXECUTION, optional("reason", Sensitive(0, 1000))],
         PutSchedule: [
             required("name", SCHEDULE_NAME), MACHINE, optional("cron", Text(1, 256)),
             optional("everySeconds", Integer(1, schedules::INTERVAL_SECONDS_MAX)), optional("input", Data(0, schedules::INPUT_BYTES_MAX)),

@@ -25,7 +25,7 @@ pub enum Need<'a> {
 pub enum Right {
     /// Describe and list it and its executions.
     See,
-    /// Start, stop and redrive its executions, or poll for its tasks.
+    /// Start, stop, park and redrive its executions, or poll for its tasks.
     Run,
     /// Create, update, tag and delete it.
     Change,
@@ -67,7 +67,7 @@ pub(crate) fn need(operation: Operation, request: &Request) -> Result<Need<'_>, 
         ListTagsForResource => on(See, "resourceArn", &[MACHINE, ACTIVITY]),
 
         StartExecution | StartSyncExecution => on(Run, "stateMachineArn", &[MACHINE]),
-        StopExecution | RedriveExecution => on(Run, "executionArn", &[EXECUTION, EXPRESS]),
+        StopExecution | ParkExecution | RedriveExecution => on(Run, "executionArn", &[EXECUTION, EXPRESS]),
         DescribeExecution | DescribeStateMachineForExecution | GetExecutionHistory | ListMapRuns => {
             on(See, "executionArn", &[EXECUTION, EXPRESS])
         }

@@ -6,6 +6,9 @@
 //!
 //! After an outage, the first tick that was missed starts late, and so do those of the last [`CATCH_UP_MILLIS_MAX`]. The ticks between
 //! them are skipped. Rejected: starting all of them, which floods the workers just when the cluster has come back.
+//!
+//! A node whose clock is ahead leaves a next tick that is too far away. So each tick says when it was computed, and the node that leads
+//! computes it again if that time has not come yet.
 
 use std::time::Duration;
 
@@ -14,6 +17,7 @@ use croner::Cron;
 use futures_util::future::join_all;
 use quorate_workflow::time::{self, Millis};
 use serde_json::{Value, json};
+use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::arn::Arn;
@@ -42,6 +46,12 @@ const CATCH_UP_MILLIS_MAX: Millis = 10 * 60 * 1000;
 /// The ticks that fire at once.
 const BATCH_MAX: usize = 64;
 
+/// The ticks that one round checks for a wrong clock.
+const CHECKED_MAX: usize = 256;
+
+/// How far the clock of another node may be ahead before its ticks are computed again.
+const SKEW_MILLIS_MAX: Millis = 2_000;
+
 impl Api {
     pub(crate) async fn put_schedule(&self, request: &Request) -> Answer {
         let (target, name) = (Arn::qualified(request.text("stateMachineArn"))?, request.text("name"));
@@ -52,7 +62,8 @@ impl Api {
         };
         let input = request.optional("input").unwrap_or("{}");
         check_input(input)?;
-        let first = self.next_tick(&times, self.herd.now()).await?;
+        let now = self.herd.now();
+        let first = self.next_tick(&times, now).await?;
         let first = first.map_err(|reason| Exception::validation(format!("Invalid cron expression: {reason}")))?;
         let machine_arn = target.machine();
         for _ in 0..ATTEMPTS_MAX {
@@ -69,12 +80,12 @@ impl Api {
                 Some(old) => {
                     change = Change::after(old);
                     if old.value.times == times {
-                        schedule.due = old.value.due; // a tick that is due now is not lost
+                        schedule.due = old.value.due.min(Some(first)); // a tick that is due now is not lost
                     }
-                    write(&machine_arn, name, old.value.due, &schedule, &mut change);
+                    write(&machine_arn, name, old.value.due, &schedule, now, &mut change);
                 }
                 None if schedules.len() >= SCHEDULES_MAX => return Err(Exception::quota("schedules", SCHEDULES_MAX)),
-                None => write(&machine_arn, name, None, &schedule, &mut change),
+                None => write(&machine_arn, name, None, &schedule, now, &mut change),
             }
             if self.commit_to(&machine, change).await? {
                 return answer(json!({"nextDate": schedule.due.map(date)}));
@@ -131,7 +142,30 @@ impl Api {
         }
     }
 
-    async fn fire(&self, Due { at, machine_arn, name }: &Due) -> Result<(), Exception> {
+    /// Checks the next page of ticks after `last_checked`, and computes those again that come from a clock which was ahead.
+    pub(crate) async fn correct_schedules(&self, last_checked: &Mutex<Option<String>>) -> Result<Duration, Exception> {
+        let mut last_checked = last_checked.lock().await;
+        let ticks = self.read_many::<Due>(key::DUE, last_checked.as_deref(), CHECKED_MAX).await?;
+        *last_checked = ticks.get(CHECKED_MAX - 1).map(|last| last.key.clone());
+        let now = self.herd.now();
+        let wrong = ticks.iter().filter(|tick| tick.value.computed > now + SKEW_MILLIS_MAX);
+        for outcome in join_all(wrong.map(|tick| self.correct(&tick.value, now))).await {
+            outcome?;
+        }
+        Ok(Duration::MAX)
+    }
+
+    async fn correct(&self, Due { at, machine_arn, name, .. }: &Due, now: Millis) -> Result<(), Exception> {
+        let stored = self.read::<Schedule>(&key::schedule(machine_arn, name)).await?;
+        let Some(mut stored) = stored.filter(|stored| stored.value.due == Some(*at)) else { return Ok(()) };
+        let next = self.next_tick(&stored.value.times, now).await?;
+        stored.value.due = Some(next.map_or(*at, |next| next.min(*at)));
+        let mut change = Change::after(&stored);
+        write(machine_arn, name, Some(*at), &stored.value, now, &mut change);
+        self.commit(change).await.map(drop)
+    }
+
+    async fn fire(&self, Due { at, machine_arn, name, .. }: &Due) -> Result<(), Exception> {
         let stored = self.read::<Schedule>(&key::schedule(machine_arn, name)).await?;
         let Some(mut stored) = stored.filter(|stored| stored.value.due == Some(*at)) else { return Ok(()) };
         let execution_name = format!("{name}-{}", time::text(*at).replace(".000", "").replace(['-', ':'], ""));
@@ -142,6 +176,7 @@ impl Api {
             input: stored.value.input.clone(),
             trace_header: None,
             needs_express: false,
+            is_cancelled: false,
         };
         match self.start(order).await {
             Ok(_) => {}
@@ -149,10 +184,11 @@ impl Api {
             Err(exception) if exception.name == "StateMachineDeleting" => {}
             Err(exception) => tracing::warn!("the schedule {name} of {machine_arn} started no execution: {exception}"),
         }
-        let after = self.herd.now().saturating_sub(CATCH_UP_MILLIS_MAX).max(*at);
+        let now = self.herd.now();
+        let after = now.saturating_sub(CATCH_UP_MILLIS_MAX).max(*at);
         stored.value.due = self.next_tick(&stored.value.times, after).await?.ok();
         let mut change = Change::after(&stored);
-        write(machine_arn, name, Some(*at), &stored.value, &mut change);
+        write(machine_arn, name, Some(*at), &stored.value, now, &mut change);
         self.commit(change).await.map(drop)
     }
 
@@ -185,7 +221,14 @@ impl Times {
 }
 
 /// Writes a schedule, and moves its entry among the ticks from `was_due`.
-fn write(machine_arn: &str, name: &str, was_due: Option<Millis>, schedule: &Schedule, change: &mut Change) {
+fn write(
+    machine_arn: &str,
+    name: &str,
+    was_due: Option<Millis>,
+    schedule: &Schedule,
+    now: Millis,
+    change: &mut Change,
+) {
     change.put(key::schedule(machine_arn, name), schedule);
     if let Some(at) = was_due.filter(|_| was_due != schedule.due) {
         change.delete(key::due(at, machine_arn, name));
@@ -193,7 +236,7 @@ fn write(machine_arn: &str, name: &str, was_due: Option<Millis>, schedule: &Sche
     if let Some(at) = schedule.due {
         change.put(
             key::due(at, machine_arn, name),
-            &Due { at, machine_arn: machine_arn.to_owned(), name: name.to_owned() },
+            &Due { at, machine_arn: machine_arn.to_owned(), name: name.to_owned(), computed: now },
         );
     }
 }

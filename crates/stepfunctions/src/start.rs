@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use quorate_herd::{Launch, Program, Record};
+use quorate_herd::{Error, Launch, Program, Record};
 use quorate_workflow::execution::{Start, Status};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -45,6 +45,7 @@ impl Note {
 }
 
 /// What to start.
+#[derive(Clone)]
 pub struct Order {
     /// The ARN of a machine, version or alias.
     pub target: String,
@@ -53,10 +54,12 @@ pub struct Order {
     pub trace_header: Option<String>,
     pub origin: Option<u128>,
     pub needs_express: bool,
+    /// The task that gave this order was stopped, so the execution is stored as aborted.
+    pub is_cancelled: bool,
 }
 
 impl Order {
-    fn new(request: &mut Request, origin: Option<u128>) -> Self {
+    pub fn new(request: &mut Request, origin: Option<u128>) -> Self {
         Self {
             target: request.take("stateMachineArn").unwrap_or_default(),
             name: request.take("name"),
@@ -64,6 +67,7 @@ impl Order {
             trace_header: request.take("traceHeader"),
             origin,
             needs_express: false,
+            is_cancelled: false,
         }
     }
 }
@@ -84,9 +88,7 @@ impl Api {
         if described.status == Status::Running {
             // The execution runs, so no error from here on may say that nothing happened.
             let arn = &described.start.arn;
-            let lost = |reason: &str| {
-                Exception::from(quorate_herd::Error::Unknown(format!("{arn} has started, but {reason}")))
-            };
+            let lost = |reason: &str| Exception::from(Error::Unknown(format!("{arn} has started, but {reason}")));
             let ended = self.herd.ended(arn).await.map_err(|error| lost(&format!("its end was not seen: {error}")))?;
             record = ended.ok_or_else(|| lost("is no longer kept"))?;
             described = record.execution.describe();
@@ -113,10 +115,7 @@ impl Api {
         // Only under a name that somebody chose can there be another request's execution.
         let input_if_named = order.name.as_ref().filter(|_| !machine.is_express).map(|_| order.input.clone());
         let name = order.name.unwrap_or_else(|| uuid(id));
-        let arn = match machine.is_express {
-            true => [target.home, EXPRESS, ":", target.name, ":", &name, ":", &uuid(id.reverse_bits())].concat(),
-            false => [target.home, EXECUTION, ":", target.name, ":", &name].concat(),
-        };
+        let arn = if machine.is_express { express_arn(&target, &name, id) } else { standard_arn(&target, &name) };
         let note = Note { origin: order.origin.map(uuid), trace_header: order.trace_header };
         let start = Start {
             arn,
@@ -133,6 +132,7 @@ impl Api {
         };
         let counts = self.herd.counts();
         if (counts.running >= RUNNING_MAX || counts.calling >= CALLING_MAX)
+            && !order.is_cancelled
             && self.herd.load(&start.arn).await?.is_none()
         {
             let message =
@@ -145,7 +145,10 @@ impl Api {
             group: (!machine.is_express).then_some(machine.id),
             note: (note.origin.is_some() || note.trace_header.is_some()).then(|| encode(&note)),
         };
-        let (record, is_new) = self.herd.start(launch).await?;
+        let (record, is_new) = match order.is_cancelled {
+            true => self.herd.start_stopped(launch).await?,
+            false => self.herd.start(launch).await?,
+        };
         let Some(input) = input_if_named.filter(|_| !is_new) else { return Ok(record) };
         let existing = record.execution.describe();
         let is_own = note.origin.is_some() && Note::of(&record).origin == note.origin;
@@ -153,6 +156,23 @@ impl Api {
             return Ok(record);
         }
         Err(Exception::client("ExecutionAlreadyExists", format!("Execution Already Exists: '{}'", existing.start.arn)))
+    }
+
+    /// The execution that this order has started, also if its machine is gone.
+    pub(crate) async fn started_by(&self, order: &Order) -> Result<Option<String>, Error> {
+        let (Ok(target), Some(origin)) = (Arn::qualified(&order.target), order.origin) else { return Ok(None) };
+        let name = order.name.clone().unwrap_or_else(|| uuid(origin));
+        for arn in [standard_arn(&target, &name), express_arn(&target, &name, origin)] {
+            if self.has_origin(&arn, origin).await? {
+                return Ok(Some(arn));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(crate) async fn has_origin(&self, arn: &str, origin: u128) -> Result<bool, Error> {
+        let record = self.herd.load(arn).await?;
+        Ok(record.is_some_and(|record| Note::of(&record).origin == Some(uuid(origin))))
     }
 
     /// The machine, the number of the version, and the program to which an ARN currently leads.
@@ -200,6 +220,14 @@ impl Api {
         }
         Err(Exception::contended())
     }
+}
+
+fn standard_arn(machine: &Arn<'_>, name: &str) -> String {
+    [machine.home, EXECUTION, ":", machine.name, ":", name].concat()
+}
+
+fn express_arn(machine: &Arn<'_>, name: &str, id: u128) -> String {
+    [machine.home, EXPRESS, ":", machine.name, ":", name, ":", &uuid(id.reverse_bits())].concat()
 }
 
 /// Checks the input of an execution.

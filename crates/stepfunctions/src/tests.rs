@@ -97,7 +97,7 @@ async fn every_operation_checks_a_permission_on_the_resource_that_it_names() {
             _ if begins(&["SendTask", "Validate"]) => "User".to_owned(),
             "TestState" => "Machine(Change, None)".to_owned(),
             "ListActivities" | "ListStateMachines" | "ListOperations" => format!("{kind}(See, None)"),
-            _ if begins(&["Start", "Stop", "Redrive", "GetActivityTask", "UpdateMapRun"]) => {
+            _ if begins(&["Start", "Stop", "Park", "Redrive", "GetActivityTask", "UpdateMapRun"]) => {
                 format!("{kind}(Run, Some(\"m\"))")
             }
             _ if begins(&["Describe", "List", "Get"]) => format!("{kind}(See, Some(\"m\"))"),

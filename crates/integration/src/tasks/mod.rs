@@ -86,6 +86,16 @@ impl Tasks for Shared {
         self.0.invoke(invocation)
     }
 
+    fn cancel_start(
+        &self,
+        invocation: Invocation,
+        arn: Option<String>,
+    ) -> BoxFuture<'_, Result<Option<String>, HerdError>> {
+        Box::pin(
+            async move { self.0.api.cancel_start(&invocation, arn, &Sender::author_of(&self.0, &invocation)).await },
+        )
+    }
+
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {
         Box::pin(locks::lock(&self.0.frontend, holder))
     }

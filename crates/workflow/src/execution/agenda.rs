@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use serde_json::Value;
 
 use super::branch::{Branch, Errand, Phase, ROOT, Stage, value};
+use super::children::stop_nested_call;
 use super::map_run::child_name;
 use super::{ActivityTask, Agenda, Call, Description, Execution, Mutant, OperationState, Status, TaskId};
 use crate::definition::Resource;
@@ -46,8 +47,11 @@ impl Execution {
         if let Some(chore) = self.chores.get(&task) {
             return Some(match chore.errand.clone() {
                 Errand::StopExecution(arn) => Call::StopExecution(arn),
-                Errand::StopChild { map_run_arn, index } => {
-                    Call::StopChild { name: child_name(&map_run_arn, index), map_run_arn }
+                Errand::StopNested { operation_id, attempt, arn, arguments } => {
+                    stop_nested_call(operation_id, attempt, arn, arguments.as_deref())
+                }
+                Errand::StopChild { map_run_arn, index, start_at } => {
+                    self.stop_child_call(map_run_arn, index, start_at)
                 }
                 Errand::Record { operation_id, state, result } => {
                     Call::Record { operation_id, state, result: result.as_deref().map(value) }
@@ -120,7 +124,7 @@ impl Execution {
     pub(super) fn not_redrivable(&self) -> Option<&'static str> {
         let is_undone = self.ledger.iter().any(|operation| operation.state == OperationState::Compensated);
         match self.status() {
-            _ if self.compensation.as_ref().is_some_and(|compensation| compensation.parked.is_some()) => None,
+            _ if self.is_parked() => None,
             _ if self.is_express() => Some("Execution type is EXPRESS and cannot be redriven"),
             Status::Running => Some("Execution is RUNNING and cannot be redriven"),
             Status::Succeeded => Some("Execution is SUCCEEDED and cannot be redriven"),
@@ -142,6 +146,7 @@ impl Execution {
             Phase::Delegating { redrives: true, .. } => {
                 errands.any(|errand| matches!(errand, Errand::StopChild { index, .. } if *index == branch.index))
             }
+            Phase::Attempting(_) => self.follows_child(branch),
             _ => false,
         }
     }

@@ -16,7 +16,7 @@ use core::mem;
 
 use serde_json::Value;
 
-use super::branch::{Answer, Attempt, BranchId, Errand, Phase, Stage, Text, Timeouts, text};
+use super::branch::{Answer, Attempt, BranchId, Phase, Stage, Text, Timeouts, text};
 use super::event::Details;
 use super::fault::{Fault, Origin, TIMEOUT};
 use super::run::Run;
@@ -222,13 +222,13 @@ impl Run<'_, '_> {
     /// Gives up on an attempt whose outcome has not arrived.
     pub fn cancel(&mut self, id: BranchId, attempt: &Attempt) {
         let is_new = attempt.task > self.last_public_id;
-        if attempt.stage != Stage::Offered && !is_new {
-            self.doubt_operation(id, attempt);
+        let is_held_back = attempt.stage == Stage::Calling && self.execution.follows_child(self.execution.branch(id));
+        if attempt.stage == Stage::Offered || is_new || is_held_back {
+            return; // nobody has had it
         }
-        if let Stage::Awaiting { arn, .. } = &attempt.stage {
-            self.add_chore(Errand::StopExecution(arn.clone()));
-        }
-        if matches!(attempt.stage, Stage::Submitted | Stage::Awaiting { .. }) {
+        self.doubt_operation(id, attempt);
+        self.stop_nested(id, attempt);
+        if attempt.stage == Stage::Submitted {
             self.execution.branch_mut(id).answered += 1;
         }
     }

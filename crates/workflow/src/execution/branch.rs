@@ -255,9 +255,20 @@ pub(super) struct Chore {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Errand {
     StopExecution(String),
+    StopNested {
+        operation_id: String,
+        attempt: u64,
+        /// The child, or else the arguments of the call that may start it.
+        #[serde(default, skip_serializing_if = "is_default")]
+        arn: Option<String>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        arguments: Option<Text>,
+    },
     StopChild {
         map_run_arn: String,
         index: usize,
+        #[serde(default, skip_serializing_if = "is_default")]
+        start_at: Option<String>,
     },
     Record {
         operation_id: String,

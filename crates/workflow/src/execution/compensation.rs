@@ -1,10 +1,11 @@
 //! Undoes the ledger after a failure, a stop or a timeout. One branch of its own does one thing at a time:
 //!
-//! 1. It resolves pivots whose outcome is unknown. If one has happened, nothing is undone.
-//! 2. It resolves the other unknown outcomes, each as its `Unknown` says.
-//! 3. It undoes the operations, the last one first.
+//! 1. It waits until the children that the execution has given up have ended.
+//! 2. It resolves pivots whose outcome is unknown. If one has happened, nothing is undone.
+//! 3. It resolves the other unknown outcomes, each as its `Unknown` says.
+//! 4. It undoes the operations, the last one first.
 //!
-//! Each of these is retried until it succeeds or its `Retry` is used up. Then the compensation is parked: the
+//! Each task is retried until it succeeds or its `Retry` is used up. Then the compensation is parked: the
 //! execution keeps running and keeps its resources, until a person redrives it or skips the operation.
 //!
 //! Rejected: undoing the branches of a `Parallel` at the same time. One order is easier to read in the history, and
@@ -26,17 +27,19 @@ use super::fault::Fault;
 use super::operation::{Operation, Undo};
 use super::run::Run;
 use super::task::waits_for_token;
-use super::{End, Execution, Mutant, OperationState, Status, TaskId};
+use super::{End, Execution, Mutant, OperationState, Refusal, Status, TaskId};
 use crate::definition::{Resource, Retrier, Unknown};
 use crate::json::{self, DATA_BYTES_MAX};
 
 /// The error with which `StopExecution` says that a person has dealt with the parked operation.
-const SKIP: &str = "Quorate.Skip";
+pub const SKIP: &str = "Quorate.Skip";
 /// How long a worker may hold a task of a compensation that has no `TimeoutSeconds`. Without a limit, a worker that
 /// dies would hold up the compensation for ever.
 const WORKER_SECONDS_MAX: u64 = 3600;
 /// The longest pause between attempts, without a `Retry`.
 const PAUSE_SECONDS_MAX: u64 = 300;
+/// How many of the children that a compensation waits for its description names.
+const CHILDREN_NAMED_MAX: usize = 10;
 
 /// A compensation that is under way. The names are a stored format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,7 +47,7 @@ pub(super) struct Compensation {
     /// How the execution ends afterwards.
     end: End,
     pub branch: BranchId,
-    /// What the branch does, and to which entry of the ledger.
+    /// What the branch does, and to which entry of the ledger. `None` while it waits for children.
     #[serde(default, skip_serializing_if = "is_default")]
     current: Option<(Purpose, usize)>,
     /// Why a person is needed.
@@ -84,6 +87,10 @@ impl Run<'_, '_> {
 
     /// Enters the next task of the compensation, or ends the execution.
     fn choose_next(&mut self, id: BranchId) {
+        if self.execution.has_children_to_stop() {
+            self.compensation().current = None;
+            return self.suspend(id, Phase::Halted);
+        }
         let Some(index) = self.next_operation() else {
             let previous = self.execution.branch(id).previous;
             self.execution.branches.remove(&id);
@@ -227,6 +234,7 @@ impl Run<'_, '_> {
     }
 
     fn mark_compensated(&mut self, index: usize) {
+        self.assert_may_be_undone(index);
         self.advance(index, OperationState::Compensated, None);
         let operation = &mut self.execution.ledger[index];
         (operation.sent, operation.undo) = (None, None);
@@ -260,29 +268,42 @@ impl Run<'_, '_> {
         }
     }
 
-    pub fn stop_compensation(&mut self, error: Option<&str>) {
-        let Compensation { branch: id, current, ref parked, .. } = *self.compensation();
-        match (parked.is_some(), current) {
-            (false, _) => {
-                if let Phase::Attempting(attempt) = mem::take(&mut self.execution.branch_mut(id).phase) {
-                    self.cancel(id, &attempt);
-                }
-                self.emit(id, "TaskStateAborted", Details::NONE);
-                self.park(id, "The execution was stopped while it compensated.".into());
-            }
-            (true, Some((_, index))) if error == Some(SKIP) => {
-                self.compensation().parked = None;
-                let name = self.execution.ledger[index].name.clone();
-                match self.task_named(&name).is_pivot {
-                    true => self.resolve(id, index, None),
-                    false => self.mark_compensated(index),
-                }
-                let (name, nothing) = (format!("{name:.65} (skipped)"), Text::from("{}"));
-                self.emit(id, "PassStateEntered", Details::new().text("name", name.as_str()).data("input", &nothing));
-                self.emit(id, "PassStateExited", Details::new().text("name", name).data("output", &nothing));
-                self.choose_next(id);
-            }
-            (true, _) => {} // it is parked already
+    pub fn on_park(&mut self, reason: Option<String>) -> Result<(), Refusal> {
+        let id = self.execution.compensation.as_ref().ok_or(Refusal::NotCompensating)?.branch;
+        if self.execution.is_parked() {
+            return Ok(());
+        }
+        if let Phase::Attempting(attempt) = mem::take(&mut self.execution.branch_mut(id).phase) {
+            self.cancel(id, &attempt);
+        }
+        if self.compensation().current.is_some() {
+            self.emit(id, "TaskStateAborted", Details::NONE);
+        }
+        let reason = reason.map_or(".".into(), |reason| format!(": {reason}"));
+        self.park(id, format!("The compensation was parked on request{reason}"));
+        Ok(())
+    }
+
+    /// A stop leaves a compensation alone, since clients repeat their requests. Only a skip of the parked operation counts.
+    pub fn skip_if_asked(&mut self, error: Option<&str>) {
+        let Compensation { branch: id, current, .. } = *self.compensation();
+        let Some((_, index)) = current.filter(|_| error == Some(SKIP) && self.execution.is_parked()) else { return };
+        self.compensation().parked = None;
+        let name = self.execution.ledger[index].name.clone();
+        match self.task_named(&name).is_pivot {
+            true => self.resolve(id, index, None),
+            false => self.mark_compensated(index),
+        }
+        let (name, nothing) = (format!("{name:.65} (skipped)"), Text::from("{}"));
+        self.emit(id, "PassStateEntered", Details::new().text("name", name.as_str()).data("input", &nothing));
+        self.emit(id, "PassStateExited", Details::new().text("name", name).data("output", &nothing));
+        self.choose_next(id);
+    }
+
+    /// Goes on, if the compensation waited for children.
+    pub fn continue_after_children(&mut self) {
+        if let Some(Compensation { branch, current: None, parked: None, .. }) = self.execution.compensation {
+            self.choose_next(branch);
         }
     }
 
@@ -312,11 +333,34 @@ impl Run<'_, '_> {
 }
 
 impl Execution {
+    /// Whether the execution undoes its steps, or waits for its children before it ends.
+    pub fn is_compensating(&self) -> bool {
+        self.compensation.is_some()
+    }
+
+    /// Whether the compensation waits for a person.
+    pub fn is_parked(&self) -> bool {
+        self.compensation.as_ref().is_some_and(|compensation| compensation.parked.is_some())
+    }
+
+    /// Whether all that keeps the execution from its end are children that it has stopped.
+    pub fn only_waits_for_children(&self) -> bool {
+        self.compensation.is_some() && self.ledger.is_empty() && !self.is_parked()
+    }
+
+    /// Whether the compensation is at an operation for which it has no task to attempt.
+    pub(super) fn cannot_attempt(&self) -> bool {
+        let current = self.compensation.as_ref().and_then(|compensation| compensation.current);
+        current.is_some_and(|(purpose, index)| {
+            purpose == Purpose::Ask || matches!(self.ledger[index].undo, Some(Undo::Flawed(_)))
+        })
+    }
+
     pub(super) fn describe_compensation(&self) -> Option<Value> {
         let status = match &self.compensation {
-            _ if self.ledger.is_empty() => return None,
             Some(Compensation { parked: Some(_), .. }) => "PARKED",
             Some(_) => "RUNNING",
+            None if self.ledger.is_empty() => return None,
             None if self.end.is_some() => "COMPLETED",
             None => "NONE",
         };
@@ -337,6 +381,11 @@ impl Execution {
                 if let Some(text) = text {
                     description[name] = text.as_str().into();
                 }
+            }
+            let children = self.children_to_stop();
+            if !children.is_empty() {
+                description["childCount"] = children.len().into();
+                description["children"] = children.into_iter().flatten().take(CHILDREN_NAMED_MAX).collect();
             }
         }
         Some(description)

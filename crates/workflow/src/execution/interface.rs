@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Event;
 use super::branch::is_default;
+use super::{Event, Version};
 use crate::definition::{Definition, Resource};
 use crate::host::Host;
 use crate::time::Millis;
@@ -53,6 +53,8 @@ pub struct Step<'a> {
     pub definition: &'a Definition,
     /// The time of all that happens in the step.
     pub now: Millis,
+    /// The newest form that the step may give to the execution, since all nodes can read it.
+    pub version: Version,
     /// Randomness and JSONata.
     pub host: &'a mut dyn Host,
     /// The step appends its events.
@@ -158,12 +160,17 @@ pub enum Input {
         /// Its result.
         outcome: Result<Value, CallFailure>,
     },
-    /// `StopExecution`. Parks a compensation; with the error `Quorate.Skip`, skips the operation that is parked.
+    /// `StopExecution`. Does not disturb a compensation; with the error `Quorate.Skip`, skips the operation that is parked.
     Stop {
         /// The error's name.
         error: Option<String>,
         /// The error's cause.
         cause: Option<String>,
+    },
+    /// `ParkExecution`: holds a compensation until a person redrives it.
+    Park {
+        /// Why, for the person who finds it.
+        reason: Option<String>,
     },
     /// `RedriveExecution`. Also resumes a parked compensation.
     Redrive,
@@ -189,6 +196,8 @@ pub enum Refusal {
     NotRedrivable(&'static str),
     /// The execution or the map run has ended.
     Ended,
+    /// The execution does not compensate.
+    NotCompensating,
     /// The execution has no such map run.
     NoSuchMapRun,
 }
@@ -243,8 +252,20 @@ pub enum Call {
     /// Waits until this execution has ended. Returns what `DescribeExecution` answers, with keys in PascalCase and
     /// dates in milliseconds.
     AwaitExecution(String),
-    /// Stops this execution.
+    /// Stops this execution. Only [`Version::FIRST`] has it, in place of [`Call::StopNested`].
     StopExecution(String),
+    /// Stops the execution that an attempt of a `.sync` task has started or may still start, and waits for its end. Returns
+    /// `{"Status": ...}`, or null if there is none.
+    StopNested {
+        /// As in that [`Call::Invoke`].
+        operation_id: String,
+        /// As in that [`Call::Invoke`].
+        attempt: u64,
+        /// The execution, if that call has returned.
+        arn: Option<String>,
+        /// Otherwise its parameters.
+        parameters: Value,
+    },
     /// Starts a child of a distributed `Map` unless it exists, and then does as [`Call::AwaitExecution`].
     RunChild {
         /// The map run.
@@ -260,12 +281,18 @@ pub enum Call {
         /// If the child has ended without success, it runs again.
         redrives: bool,
     },
-    /// Stops a child of a distributed `Map`.
+    /// Stops a child of a distributed `Map`, also one that may still start, and waits for its end.
     StopChild {
         /// The map run.
         map_run_arn: String,
         /// The child's name.
         name: String,
+        /// The child's first state. [`Version::FIRST`] has none: it stops only a child that exists, and does not wait.
+        start_at: Option<String>,
+        /// The child's input as JSON.
+        input: String,
+        /// The child is an express execution.
+        is_express: bool,
     },
     /// Registers an operation that has `OperationId` or `Affects` in the cluster's table. Waits while a serial resource
     /// is in use or another execution runs the same id. Returns `{"Others": [...]}` with the arguments of unfinished

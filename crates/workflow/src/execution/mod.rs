@@ -14,6 +14,8 @@
 //! | `fork`, `map_run`, `items` | `Parallel` and `Map` |
 //! | `fault`, `recovery` | `Retry`, `Catch`, the end of an execution, and redrive |
 //! | `operation`, `compensation` | the ledger of operations, and how it is undone |
+//! | `children` | stops the executions that this one no longer waits for |
+//! | `claims`, `version` | what each step asserts; the forms in which an execution is stored |
 //!
 //! Rejected: replaying the history, because an execution would then grow with its age.
 //! Source: the Amazon States Language specification, and the histories that AWS Step Functions writes.
@@ -21,6 +23,8 @@
 mod agenda;
 pub(crate) mod attempt;
 mod branch;
+mod children;
+mod claims;
 mod compensation;
 mod event;
 pub(crate) mod fault;
@@ -34,6 +38,7 @@ mod recovery;
 mod run;
 pub(crate) mod task;
 mod verdict;
+mod version;
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -44,6 +49,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::branch::Limits;
 use self::branch::{Branch, BranchId, Chore, Text, is_default};
 use self::compensation::Compensation;
+pub use self::compensation::SKIP;
 pub use self::event::Event;
 pub use self::interface::{
     ActivityTask, Agenda, Call, CallFailure, Description, Input, Mutant, OperationState, Refusal, Rule, Start, Status,
@@ -53,6 +59,7 @@ use self::map_run::MapRun;
 use self::operation::Operation;
 use self::run::Run;
 pub use self::verdict::is_verdict;
+pub use self::version::Version;
 use crate::time::Millis;
 
 /// The largest that an execution can be as JSON. One that would grow beyond fails with `States.DataLimitExceeded`.
@@ -125,11 +132,21 @@ impl Execution {
         execution
     }
 
+    /// Makes an execution that was stopped before it began. It has done nothing, and can be redriven.
+    pub fn start_stopped(start: Start, step: &mut Step) -> Self {
+        let mut execution = Self { start, started: step.now, ..Self::default() };
+        let mut run = Run::new(&mut execution, step);
+        run.on_start();
+        let _ = run.on_stop(None, None); // an input that is not valid has ended it already
+        execution
+    }
+
     /// Applies an input and runs up to the next effects, as [`Execution::start`] does.
     ///
     /// # Errors
     /// If the input does not apply. Nothing has changed then.
     pub fn on(&mut self, input: Input, step: &mut Step) -> Result<(), Refusal> {
+        let may_park = self.is_parked() || matches!(input, Input::Park { .. });
         let mut run = Run::new(self, step);
         match input {
             Input::Tick => run.on_tick(),
@@ -140,12 +157,16 @@ impl Execution {
             Input::Fail { task, error, cause } => run.on_fail(task, error, cause)?,
             Input::Returned { task, outcome } => run.on_returned(task, outcome)?,
             Input::Stop { error, cause } => run.on_stop(error, cause)?,
+            Input::Park { reason } => run.on_park(reason)?,
             Input::Redrive => run.on_redrive()?,
             Input::UpdateMapRun { arn, concurrency_max, tolerated_count, tolerated_percentage } => {
                 run.on_update_map_run(&arn, concurrency_max, tolerated_count, tolerated_percentage)?;
             }
         }
         run.proceed();
+        if run.execution.is_parked() && !may_park {
+            run.assert_may_park();
+        }
         Ok(())
     }
 

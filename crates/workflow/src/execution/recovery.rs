@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::branch::{BranchId, Errand, Phase, ROOT, Text};
+use super::branch::{BranchId, Phase, ROOT, Text};
 use super::event::Details;
 use super::fault::{self, Fault, Origin, QUERY_EVALUATION_ERROR, RUNTIME};
 use super::run::{Extra, Run, events};
@@ -105,7 +105,7 @@ impl Run<'_, '_> {
         }
         match mem::replace(&mut self.execution.branch_mut(id).phase, Phase::Halted) {
             Phase::Halted => return,
-            Phase::Delegating { .. } => return self.stop_child(id),
+            Phase::Delegating { call, .. } => return self.stop_iteration(id, call),
             Phase::Attempting(attempt) => self.cancel(id, &attempt),
             _ => {} // a call that leaves the agenda is cancelled
         }
@@ -163,13 +163,13 @@ impl Run<'_, '_> {
     pub fn on_stop(&mut self, error: Option<String>, cause: Option<String>) -> Result<(), Refusal> {
         match (&self.execution.end, &self.execution.compensation) {
             (Some(_), _) => return Err(Refusal::Ended),
-            (None, Some(_)) => self.stop_compensation(error.as_deref()),
+            (None, Some(_)) => self.skip_if_asked(error.as_deref()),
             (None, None) => self.end(Status::Aborted, Fault::reported(error, cause), 0),
         }
         Ok(())
     }
 
-    /// Ends an execution without success, after its compensation if it needs one.
+    /// Ends an execution without success, after its children and its compensation, if it has any.
     pub fn end(&mut self, status: Status, fault: Fault, previous: u64) {
         if self.execution.branches.contains_key(&ROOT) {
             self.halt(ROOT, Aborts::Untold);
@@ -180,11 +180,15 @@ impl Run<'_, '_> {
             return self.start_compensation(end, previous);
         }
         self.confirm_operations();
+        if self.execution.has_children_to_stop() {
+            return self.start_compensation(end, previous); // it has nothing of its own to undo
+        }
         self.close(end, previous);
     }
 
     /// Writes the last event.
     pub fn close(&mut self, end: End, previous: u64) {
+        self.assert_may_end(end.status);
         let kind = match end.status {
             Status::Succeeded => "ExecutionSucceeded",
             Status::TimedOut => "ExecutionTimedOut",
@@ -232,13 +236,5 @@ impl Run<'_, '_> {
             self.execution.branch_mut(id).entered = self.emit(id, events(state)[0], details);
         }
         self.schedule(id, Phase::Ready);
-    }
-
-    fn stop_child(&mut self, id: BranchId) {
-        let child = self.execution.branch(id);
-        let (index, parent) = (child.index, child.parent.expect("an iteration has a parent"));
-        if let Some(map_run_arn) = self.count_child(parent, id, Status::Aborted) {
-            self.add_chore(Errand::StopChild { map_run_arn, index });
-        }
     }
 }

@@ -116,11 +116,13 @@ impl<'r, 's> Run<'r, 's> {
 
     pub fn on_returned(&mut self, call: TaskId, outcome: Result<Value, CallFailure>) -> Result<(), Refusal> {
         if let Some(chore) = self.execution.chores.remove(&call) {
-            if outcome.is_err_and(|failure| failure.is_unknown || chore.failures < CHORE_FAILURES_MAX) {
+            if outcome.as_ref().is_err_and(|failure| failure.is_unknown || chore.failures < CHORE_FAILURES_MAX) {
                 let paused_until = Some(self.after((1 << chore.failures.min(9)).min(300)));
                 let call = self.execution.next_id();
                 let chore = Chore { failures: chore.failures.saturating_add(1), paused_until, ..chore };
                 self.execution.chores.insert(call, chore);
+            } else {
+                self.on_child_stopped(&chore.errand, &outcome.unwrap_or_default());
             }
             return Ok(());
         }

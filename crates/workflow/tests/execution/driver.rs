@@ -1,7 +1,7 @@
 //! Runs one execution as the engine would: it is stored as JSON between any two inputs.
 
 use quorate_workflow::execution::{
-    Call, CallFailure, Description, EXECUTION_BYTES_MAX, Event, Execution, Input, Refusal, Start, Step, TaskId,
+    Call, CallFailure, Description, EXECUTION_BYTES_MAX, Event, Execution, Input, Refusal, Start, Step, TaskId, Version,
 };
 use quorate_workflow::{Definition, Host};
 use serde_json::{Map, Value, json};
@@ -94,6 +94,7 @@ pub struct Driver {
     definition: Definition,
     pub stored: String,
     pub now: u64,
+    pub version: Version,
     /// The events that the test has not taken yet.
     pub events: Vec<Event>,
 }
@@ -105,10 +106,16 @@ impl Driver {
 
     pub fn starting(definition: &Value, start: Start) -> Self {
         let definition = parse(definition);
-        let mut step = Step { definition: &definition, now: STARTED, host: &mut Dice(1), events: Vec::new() };
+        let mut step = Step {
+            definition: &definition,
+            now: STARTED,
+            version: Version::NEWEST,
+            host: &mut Dice(1),
+            events: Vec::new(),
+        };
         let stored = serde_json::to_string(&Execution::start(start, &mut step)).expect("an execution is JSON");
         let events = step.events;
-        Self { definition, stored, now: STARTED, events }
+        Self { definition, stored, now: STARTED, version: Version::NEWEST, events }
     }
 
     pub fn load(&self) -> Execution {
@@ -121,8 +128,13 @@ impl Driver {
 
     pub fn try_apply(&mut self, input: Input) -> Result<(), Refusal> {
         let mut execution = self.load();
-        let mut step =
-            Step { definition: &self.definition, now: self.now, host: &mut Dice(self.now), events: Vec::new() };
+        let mut step = Step {
+            definition: &self.definition,
+            now: self.now,
+            version: self.version,
+            host: &mut Dice(self.now),
+            events: Vec::new(),
+        };
         execution.on(input, &mut step)?;
         self.events.append(&mut step.events);
         self.stored = serde_json::to_string(&execution).expect("an execution is JSON");

@@ -6,4 +6,5 @@ mod limits;
 mod operations;
 mod simulation;
 mod states;
+mod stops;
 mod world;

@@ -88,20 +88,6 @@ fn a_call_keeps_its_number_until_it_is_answered() {
 }
 
 #[test]
-fn a_stop_reaches_a_nested_execution_and_a_redrive_starts_another() {
-    let machine = service("states:startExecution.sync:2", json!({"Parameters": {"StateMachineArn": "m"}}));
-    let mut driver = Driver::new(&machine, &json!({}));
-    driver.answer(Ok(json!({"ExecutionArn": "child"})));
-    assert_eq!(driver.calls(), [Call::AwaitExecution("child".into())]);
-    driver.stop(None);
-    assert_eq!(driver.answer(Ok(Value::Null)), Call::StopExecution("child".into()));
-    driver.apply(Input::Redrive);
-    assert!(matches!(driver.answer(Ok(json!({"ExecutionArn": "second"}))), Call::Invoke { attempt: 1, .. }));
-    driver.answer(Ok(json!({"Status": "SUCCEEDED", "Output": "[1]"})));
-    assert_eq!(driver.output()["Output"], json!([1]));
-}
-
-#[test]
 fn a_failed_branch_aborts_the_others_and_a_redrive_repeats_only_those() {
     let branches = ["a", "b", "c"].map(|name| sequence([task(name, json!({}))]));
     let mut driver = Driver::new(&sequence([("All", json!({"Type": "Parallel", "Branches": branches}))]), &json!({}));
@@ -134,10 +120,10 @@ fn a_map_run_fails_beyond_its_tolerance_and_redrives_the_children_that_did_not_s
     echo(&mut driver);
     driver.answer(Ok(json!({"Status": "FAILED"})));
     driver.answer(Ok(json!({"Status": "TIMED_OUT"})));
+    assert!(matches!(driver.answer(Ok(Value::Null)), Call::StopChild { .. }));
     assert_eq!(driver.describe().error.as_deref(), Some("States.ExceedToleratedFailureThreshold"));
     let counts = &driver.load().map_runs()[0]["itemCounts"];
     assert!(["succeeded", "failed", "timedOut", "aborted", "pending"].iter().all(|name| counts[name] == 1), "{counts}");
-    assert!(matches!(driver.answer(Ok(Value::Null)), Call::StopChild { .. }));
     driver.apply(Input::Redrive);
     assert!(matches!(driver.calls()[..], [Call::RunChild { redrives: true, .. }, _]));
     driver.apply(Input::UpdateMapRun {

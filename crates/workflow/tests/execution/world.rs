@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_workflow::Definition;
 use quorate_workflow::execution::{
-    Call, CallFailure, Event, Execution, Input, Mutant, OperationState, Refusal, Status, Step, TaskId,
+    Call, CallFailure, Event, Execution, Input, Mutant, OperationState, Refusal, Status, Step, TaskId, Version,
 };
 use serde_json::{Value, json};
 
@@ -122,7 +122,13 @@ impl Setting {
 impl World {
     pub fn new(setting: &Setting) -> Self {
         let mut world = Self { now: STARTED, deadline: STARTED + MACHINE_SECONDS * 1000, ..Self::default() };
-        let mut step = Step { definition: &setting.definition, now: STARTED, host: &mut Dice(0), events: Vec::new() };
+        let mut step = Step {
+            definition: &setting.definition,
+            now: STARTED,
+            version: Version::NEWEST,
+            host: &mut Dice(0),
+            events: Vec::new(),
+        };
         let execution = Execution::start(start(&json!({"items": [1, 2]})), &mut step);
         world.commit(&execution, &step.events).expect("the first events are in order");
         world
@@ -178,7 +184,7 @@ impl World {
         }
         if execution.status() == Status::Running && self.stops_left > 0 {
             moves.push(Move::Stop);
-            moves.extend((self.now < self.deadline && !is_compensating(execution)).then_some(Move::Expire));
+            moves.extend((self.now < self.deadline && !execution.is_compensating()).then_some(Move::Expire));
         }
         if execution.status() != Status::Running
             && self.redrives_left > 0
@@ -235,7 +241,10 @@ impl World {
             }
             Move::Stop => {
                 self.stops_left -= 1;
-                Input::Stop { error: None, cause: None }
+                match execution.is_compensating() {
+                    true => Input::Park { reason: None },
+                    false => Input::Stop { error: None, cause: None },
+                }
             }
             Move::Expire => {
                 (self.stops_left, self.now) = (self.stops_left - 1, self.deadline);
@@ -289,7 +298,7 @@ impl World {
             (Some(output), true) => Input::Returned { task, outcome: Ok(output.parse().expect("a reply is JSON")) },
             (None, true) => Input::Returned { task, outcome: Err(failure("Rejected")) },
         };
-        if self.apply(input.clone(), execution, setting)?.is_ok() && reply.is_some() && !is_compensating(execution) {
+        if self.apply(input.clone(), execution, setting)?.is_ok() && reply.is_some() && !execution.is_compensating() {
             self.completions.push(id);
         }
         match self.apply(input, &self.load(), setting)? {
@@ -364,7 +373,13 @@ impl World {
 
     fn apply(&mut self, input: Input, execution: &Execution, setting: &Setting) -> Result<Result<(), Refusal>, String> {
         let mut execution = setting.mutate(execution.clone());
-        let mut step = Step { definition: &setting.definition, now: self.now, host: &mut Dice(0), events: Vec::new() };
+        let mut step = Step {
+            definition: &setting.definition,
+            now: self.now,
+            version: Version::NEWEST,
+            host: &mut Dice(0),
+            events: Vec::new(),
+        };
         let outcome = execution.on(input, &mut step);
         let before = outcome.is_err().then(|| self.stored.clone());
         self.commit(&execution, &step.events)?;
@@ -395,8 +410,4 @@ impl World {
         self.stored = serde_json::to_string(execution).expect("an execution is JSON");
         Ok(())
     }
-}
-
-fn is_compensating(execution: &Execution) -> bool {
-    execution.describe().compensation.is_some_and(|compensation| compensation.get("endsAs").is_some())
 }

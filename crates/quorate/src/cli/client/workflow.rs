@@ -105,7 +105,7 @@ pub enum WorkflowCommand {
         #[arg(long, short)]
         follow: bool,
     },
-    /// Stop an execution. Its completed steps are compensated, if they say how.
+    /// Stop an execution. Its children are stopped, and its completed steps are compensated, if they say how.
     #[command(after_help = "Example:
   quorate workflow stop order:first --cause 'cancelled by the customer'")]
     Stop {
@@ -117,6 +117,17 @@ pub enum WorkflowCommand {
         /// Why, for the history.
         #[arg(long)]
         cause: Option<String>,
+    },
+    /// Hold the compensation of an execution until you redrive it. An undo that is under way may still take effect.
+    #[command(after_help = "Example:
+  quorate workflow park order:first --reason 'the refund service pays twice'
+  quorate workflow redrive order:first     goes on")]
+    Park {
+        /// `MACHINE:NAME`, or an ARN.
+        execution: String,
+        /// Why, for whoever finds it parked.
+        #[arg(long)]
+        reason: Option<String>,
     },
     /// List the state machines, or the executions of one, newest first.
     #[command(after_help = "Examples:
@@ -198,6 +209,9 @@ pub async fn workflow(target: &Target, command: WorkflowCommand) -> anyhow::Resu
         }
         WorkflowCommand::Stop { execution, error, cause } => {
             executions::stop(service, &execution_arn(&execution)?, error, cause).await
+        }
+        WorkflowCommand::Park { execution, reason } => {
+            executions::park(service, &execution_arn(&execution)?, reason).await
         }
         WorkflowCommand::List { machine: None, limit, .. } => machines::list(service, limit).await,
         WorkflowCommand::List { machine: Some(machine), status, limit } => {

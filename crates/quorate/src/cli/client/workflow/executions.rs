@@ -1,4 +1,4 @@
-//! The commands that start, show, stop and redrive executions.
+//! The commands that start, show, stop, park and redrive executions.
 //!
 //! With `--follow`, events go to standard error and only the output goes to standard output, so a script can use a workflow like
 //! any other command.
@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use anyhow::bail;
+use quorate_workflow::execution::SKIP;
 use serde_json::{Value, json};
 
 use super::history::{Reader, is_parked};
@@ -15,6 +16,8 @@ use crate::cli::Output;
 
 /// The longest that an express workflow runs.
 const EXPRESS_TIME_MAX: Duration = Duration::from_secs(300);
+/// The longest that a node waits for the children of an execution that it stops.
+const CHILDREN_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// An execution to start.
 pub(super) struct Start {
@@ -129,6 +132,7 @@ pub(super) async fn show(service: &Service<'_>, arn: &str) -> anyhow::Result<()>
         ("status", word(&execution["status"])),
         ("at", states.join(", ")),
         ("compensation", compensation["status"].as_str().map(progress).unwrap_or_default()),
+        ("waits for", children(compensation)),
         ("parked", word(&compensation["reason"])),
         ("started", date(&execution["startDate"])),
         ("redriven", date(&execution["redriveDate"])),
@@ -150,14 +154,37 @@ pub(super) async fn stop(
     error: Option<String>,
     cause: Option<String>,
 ) -> anyhow::Result<()> {
-    let answer = service.call("StopExecution", json!({"executionArn": arn, "error": error, "cause": cause})).await?;
+    let call = Call::new("StopExecution", json!({"executionArn": arn, "error": error, "cause": cause}));
+    // A second skip would skip the next operation.
+    let call = if error.as_deref() == Some(SKIP) { call.at_most_once() } else { call };
+    let answer = service.send(&call.waiting(CHILDREN_WAIT_MAX)).await?;
     let execution = service.call("DescribeExecution", json!({"executionArn": arn})).await?;
     let status = match execution["status"].as_str() {
         Some("RUNNING") if is_parked(&execution) => "parked in its compensation",
+        Some("RUNNING") if execution["compensation"]["childCount"].is_number() => "waiting for its children to end",
         Some("RUNNING") => "being compensated",
         status => status.unwrap_or_default(),
     };
     service.print(&answer, [format!("{} is {status}", short(&arn.into()))])
+}
+
+pub(super) async fn park(service: &Service<'_>, arn: &str, reason: Option<String>) -> anyhow::Result<()> {
+    let answer = service.call("Quorate.ParkExecution", json!({"executionArn": arn, "reason": reason})).await?;
+    let name = short(&arn.into());
+    service.print(&answer, [format!("{name} is parked; `quorate workflow redrive {name}` goes on")])
+}
+
+/// The children that a compensation waits for, as far as they are named.
+fn children(compensation: &Value) -> String {
+    let mut names: Vec<_> = compensation["children"].as_array().into_iter().flatten().map(short).collect();
+    let unnamed = compensation["childCount"].as_u64().unwrap_or(0).saturating_sub(names.len() as u64);
+    match (unnamed, names.is_empty()) {
+        (0, _) => {}
+        (1, true) => names.push("1 child".to_owned()),
+        (_, true) => names.push(format!("{unnamed} children")),
+        (_, false) => names.push(format!("and {unnamed} more")),
+    }
+    names.join(", ")
 }
 
 pub(super) async fn list(

@@ -1,0 +1,131 @@
+//! An execution stops the executions that it no longer waits for: those of `.sync` tasks and of distributed `Map` states.
+//!
+//! 1. The step that gives a child up adds a chore, also if the call that starts the child has not returned. That start may still be on its
+//!    way, so the engine stores the child as aborted if it does not exist. The late start then finds it.
+//! 2. The chore returns when the child has ended, and so has undone its steps.
+//! 3. Until then the parent undoes nothing, and ends only with a success. A retry of the same task waits, too.
+//! 4. A child may succeed just before the stop reaches it. A retry or a redrive then finds that child, and starts no second one.
+//!
+//! Rejected: repeating the start in order to stop what it returns. Children would begin their work after the stop.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde_json::Value;
+
+use super::branch::{Attempt, Branch, BranchId, Chore, Errand, Phase, Stage, value};
+use super::map_run::child_name;
+use super::run::Run;
+use super::{Call, Execution, Status, TaskId, Version};
+use crate::definition::{Pattern, Resource};
+
+impl Run<'_, '_> {
+    /// Step 1, for an attempt of a task that may have been made.
+    pub fn stop_nested(&mut self, id: BranchId, attempt: &Attempt) {
+        let (arn, arguments) = match &attempt.stage {
+            Stage::Awaiting { arn, .. } if self.step.version < Version::SECOND => {
+                self.add_chore(Errand::StopExecution(arn.clone()));
+                self.execution.branch_mut(id).answered += 1;
+                return;
+            }
+            Stage::Awaiting { arn, .. } => (Some(arn.clone()), None),
+            Stage::Calling if is_nested(&attempt.resource) && self.step.version >= Version::SECOND => {
+                (None, Some(attempt.arguments.clone()))
+            }
+            _ => return, // the task has no child
+        };
+        let branch = self.execution.branch_mut(id);
+        let operation_id = branch.operation_id.clone().unwrap_or_default();
+        let errand = Errand::StopNested { operation_id, attempt: branch.answered, arn, arguments };
+        branch.answered += 1;
+        self.add_chore(errand);
+    }
+
+    /// Step 1, for an iteration of a distributed `Map`, which waited for `call`.
+    pub fn stop_iteration(&mut self, id: BranchId, call: TaskId) {
+        let child = self.execution.branch(id);
+        let (index, parent) = (child.index, child.parent.expect("an iteration has a parent"));
+        let start_at = (self.step.version >= Version::SECOND).then(|| child.state.clone());
+        let Some(map_run_arn) = self.count_child(parent, id, Status::Aborted) else { return };
+        if call <= self.last_public_id {
+            self.add_chore(Errand::StopChild { map_run_arn, index, start_at });
+        }
+    }
+
+    /// Steps 3 and 4, after a chore has returned `result`.
+    pub fn on_child_stopped(&mut self, errand: &Errand, result: &Value) {
+        if let Errand::StopNested { operation_id, attempt, .. } = errand
+            && result["Status"] == Status::Succeeded.name()
+        {
+            for branch in self.execution.branches.values_mut() {
+                if branch.operation_id.as_ref() == Some(operation_id) {
+                    branch.answered = *attempt;
+                }
+            }
+        }
+        self.continue_after_children();
+    }
+}
+
+impl Execution {
+    /// Whether a child that this execution has given up may still run.
+    pub fn has_children_to_stop(&self) -> bool {
+        self.chores.values().any(Chore::stops_child)
+    }
+
+    /// Whether the call of this branch must wait, because the child of an earlier attempt may still run.
+    pub(super) fn follows_child(&self, branch: &Branch) -> bool {
+        self.chores.values().any(|chore| {
+            matches!(&chore.errand, Errand::StopNested { operation_id, .. } if Some(operation_id) == branch.operation_id.as_ref())
+        })
+    }
+
+    /// For each child that may still run, its ARN if that is known.
+    pub(super) fn children_to_stop(&self) -> Vec<Option<&str>> {
+        fn arn(chore: &Chore) -> Option<&str> {
+            match &chore.errand {
+                Errand::StopNested { arn, .. } => arn.as_deref(),
+                _ => None,
+            }
+        }
+        self.chores.values().filter(|chore| chore.stops_child()).map(arn).collect()
+    }
+
+    /// The call that stops an iteration. The parent needs the child's input only for a redrive, and then still has it.
+    pub(super) fn stop_child_call(&self, map_run_arn: String, index: usize, start_at: Option<String>) -> Call {
+        let is_in_run = |branch: &Branch| {
+            let map_run = branch.parent.and_then(|parent| self.branch(parent).fork.as_ref()?.map_run.as_ref());
+            map_run == Some(&map_run_arn)
+        };
+        let is_child = |branch: &&Branch| {
+            branch.index == index
+                && matches!(branch.phase, Phase::Halted | Phase::Delegating { .. })
+                && is_in_run(branch)
+        };
+        let input = self.branches.values().find(is_child).map_or("null", |branch| &branch.input).into();
+        let is_express = self.map_runs.iter().any(|map_run| map_run.arn == map_run_arn && map_run.is_express);
+        Call::StopChild { name: child_name(&map_run_arn, index), map_run_arn, start_at, input, is_express }
+    }
+}
+
+impl Chore {
+    /// The chores of the first version return before the child has ended, so nothing waits for them.
+    fn stops_child(&self) -> bool {
+        matches!(self.errand, Errand::StopNested { .. } | Errand::StopChild { start_at: Some(_), .. })
+    }
+}
+
+/// The call that stops the child of a task.
+pub(super) fn stop_nested_call(
+    operation_id: String,
+    attempt: u64,
+    arn: Option<String>,
+    arguments: Option<&str>,
+) -> Call {
+    Call::StopNested { operation_id, attempt, arn, parameters: arguments.map(value).unwrap_or_default() }
+}
+
+/// Whether a task starts an execution and waits for its end.
+fn is_nested(resource: &Resource) -> bool {
+    matches!(resource, Resource::Service { service, pattern: Pattern::Sync | Pattern::Sync2, .. } if service == "states")
+}

@@ -1,0 +1,31 @@
+//! The versions of a stored execution.
+//!
+//! | version | adds |
+//! |---------|------|
+//! | 1 | nothing: a record that names no version |
+//! | 2 | its version; chores that stop a child and wait for its end |
+//!
+//! Each version can hold all that the earlier ones can, so a record needs no migration: its next step writes it in the newest version
+//! that all nodes know. A field or a variant that an earlier release would drop or refuse needs a new version.
+
+use serde::{Deserialize, Serialize};
+
+/// The form of a stored execution. See the module.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Version(pub u32);
+
+impl Version {
+    /// What releases without versions write.
+    pub const FIRST: Self = Self(1);
+    /// From feature level 7 on.
+    pub const SECOND: Self = Self(2);
+    /// The newest that this build can read and write.
+    pub const NEWEST: Self = Self::SECOND;
+}
+
+impl Default for Version {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
