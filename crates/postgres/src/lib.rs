@@ -4,7 +4,11 @@
 //! |------|------|
 //! | `request` | the parameters of a task: branches and their statements |
 //! | `run` | one try of a transaction: the work, then the commit protocol |
-//! | `database`, `socket` | connections, and the statements of two-phase commit |
+//! | `session` | the statements of two-phase commit |
+//! | `statement`, `value` | a user's statements, with their parameters and rows |
+//! | `database`, `pool` | the hosts of a database, and the connections to them |
+//! | `settings` | the connection string |
+//! | `connection`, `fault` | PostgreSQL's protocol, and the kinds of its errors |
 //! | `record` | the name of a branch in PostgreSQL, and the outcome as it is stored |
 //! | `recovery` | finishes branches in doubt, and forgets old decisions |
 //!
@@ -14,14 +18,20 @@
 //! only if the transaction is pending. So no claim was forgotten before the run began, and one that is forgotten later makes the run too
 //! old to commit (see [`Decisions`]).
 
+mod connection;
 mod database;
+mod fault;
+mod pool;
 mod record;
 mod recovery;
 mod request;
 mod run;
-mod socket;
+mod session;
+mod settings;
+mod statement;
 #[cfg(test)]
 mod tests;
+mod value;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

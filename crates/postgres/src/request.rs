@@ -1,7 +1,8 @@
 //! The parameters of a transaction, checked before any database hears of them.
 //!
 //! A statement must not end its branch: after a `COMMIT` in the middle, nothing could be rolled back. PostgreSQL takes one statement at a
-//! time in the protocol that we use, and refuses to commit within a procedure here. So it is enough to look at the first word.
+//! time in the protocol that we use, and refuses to commit within a procedure here. So it is enough to look at the first word after
+//! the comments.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,38 @@ pub(crate) enum Branch {
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub(crate) struct DatabaseBranch {
     pub database: String,
+    /// By default the database's own.
+    pub isolation_level: Option<Isolation>,
     pub statements: Vec<Statement>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) enum Isolation {
+    ReadCommitted,
+    RepeatableRead,
+    Serializable,
+}
+
+impl Isolation {
+    /// Its name in SQL.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ReadCommitted => "READ COMMITTED",
+            Self::RepeatableRead => "REPEATABLE READ",
+            Self::Serializable => "SERIALIZABLE",
+        }
+    }
+}
+
+impl TryFrom<String> for Isolation {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Self, String> {
+        let all = [Self::ReadCommitted, Self::RepeatableRead, Self::Serializable];
+        let found = all.into_iter().find(|level| level.name().eq_ignore_ascii_case(&name));
+        found.ok_or_else(|| format!("`IsolationLevel` is one of {}", all.map(Self::name).join(", ")))
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -46,6 +78,8 @@ pub(crate) struct Statement {
     pub parameters: Vec<Value>,
     /// How many rows the statement must change or return.
     pub expect_rows: Option<u64>,
+    /// Whether the result must have the statement's rows, or must not. By default it has them if they fit.
+    pub return_rows: Option<bool>,
 }
 
 /// The transaction on keys among the branches of `parameters`, if there is one.
@@ -91,7 +125,7 @@ fn only<'v>(object: &'v Value, name: &str) -> Option<&'v Value> {
 }
 
 fn check(statement: &Statement) -> Result<(), String> {
-    let verb = statement.sql.trim_ascii_start().split(|letter: char| !letter.is_ascii_alphabetic()).next();
+    let verb = after_comments(&statement.sql).split(|letter: char| !letter.is_ascii_alphabetic()).next();
     if !VERBS.iter().any(|allowed| allowed.eq_ignore_ascii_case(verb.unwrap_or_default())) {
         return Err(format!("a statement begins with one of {}", VERBS.join(", ")));
     }
@@ -104,6 +138,26 @@ fn check(statement: &Statement) -> Result<(), String> {
     Ok(())
 }
 
+/// Skips spaces and comments exactly as PostgreSQL does: a carriage return ends a line, too, and block comments nest.
+fn after_comments(mut sql: &str) -> &str {
+    let mut depth = 0_usize;
+    loop {
+        if let Some(rest) = sql.strip_prefix("/*") {
+            depth += 1;
+            sql = rest;
+        } else if let Some(rest) = sql.strip_prefix("*/").filter(|_| depth > 0) {
+            depth -= 1;
+            sql = rest;
+        } else if depth == 0 && sql.starts_with("--") {
+            sql = sql.trim_start_matches(|letter| letter != '\n' && letter != '\r');
+        } else if let Some(rest) = sql.strip_prefix(|letter: char| depth > 0 || letter.is_ascii_whitespace()) {
+            sql = rest;
+        } else {
+            return sql;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -114,12 +168,20 @@ mod tests {
     fn wrong_parameters_are_refused_with_their_place() {
         let sql = |sql| json!({"Database": "a", "Statements": [{"Sql": sql}]});
         assert!(
-            parse(&json!({"Branches": [sql("\n update t set n = 1"), {"Keys": {}}]}), Some(Txn::default())).is_ok()
+            parse(
+                &json!({"Branches": [sql("-- a /*\n/* ü /* b */ -- */\n update t set n = 1"), {"Keys": {}}]}),
+                Some(Txn::default())
+            )
+            .is_ok()
         );
         for (branches, expected) in [
             (json!([]), "1 to 16 branches"),
             (json!([sql("COMMIT")]), "Branches[0]: a statement begins with"),
             (json!([sql("/* SELECT */ END")]), "a statement begins with"),
+            (json!([sql("/* /* */ SELECT */ COMMIT")]), "a statement begins with"),
+            (json!([sql("-- a\rCOMMIT --\nSELECT")]), "a statement begins with"),
+            (json!([sql("/*/ SELECT")]), "a statement begins with"),
+            (json!([{"Database": "a", "IsolationLevel": "x", "Statements": []}]), "one of READ COMMITTED"),
             (json!([sql("PREPARE TRANSACTION 'x'")]), "a statement begins with"),
             (json!([sql("SELECT 1"), sql("SELECT 2")]), "Branches[1]: a database has one branch"),
             (json!([{"Keys": {}}, {"Keys": {}}]), "one `Keys` branch"),

@@ -16,10 +16,11 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::database::Session;
 use crate::record::{Recorded, gid};
 use crate::recovery::finish_in_doubt;
 use crate::request::{Branch, DatabaseBranch, Request};
+use crate::session::Session;
+use crate::statement::{self, RECORDS_BYTES_MAX};
 use crate::{Failure, Outcome, Reason, Shared, TransactionId};
 
 /// How long all statements of a transaction may take together, with the waits for connections and locks.
@@ -129,9 +130,10 @@ impl<'r> Running<'r> {
             Branch::Database(branch) => (false, branch.database.as_str()),
             Branch::Keys(_) => (true, ""),
         });
+        let mut room_bytes = RECORDS_BYTES_MAX;
         for (place, branch) in ordered {
             self.results[place] = match branch {
-                Branch::Database(branch) => json!({ "Rows": self.work_in_database(branch).await? }),
+                Branch::Database(branch) => self.work_in_database(branch, &mut room_bytes).await?,
                 Branch::Keys(txn) => {
                     let keys = self.shared.frontend().and_then(|frontend| frontend.key_branches(txn, None));
                     let keys = self.keys.insert(keys.map_err(of_keys)?);
@@ -149,20 +151,18 @@ impl<'r> Running<'r> {
         Ok(())
     }
 
-    async fn work_in_database(&mut self, branch: &DatabaseBranch) -> Result<Vec<u64>, Reason> {
-        let DatabaseBranch { database: name, statements } = branch;
+    async fn work_in_database(&mut self, branch: &DatabaseBranch, room_bytes: &mut usize) -> Result<Value, Reason> {
+        let DatabaseBranch { database: name, isolation_level, statements } = branch;
         let unknown = || {
             (Failure::Invalid, format!("the node's configuration has no database {name:.100} in [workflows.databases]"))
         };
-        let session = self.shared.databases.get(name).ok_or_else(unknown)?.begin().await?;
+        let database = self.shared.databases.get(name).ok_or_else(unknown)?;
+        let lease = database.begin(*isolation_level).await?;
         self.databases.push(name.clone());
-        self.sessions.push(Mutex::new(session));
+        self.sessions.push(Mutex::new(Session::new(database, lease)));
         let session = self.sessions.last_mut().expect("it was just added").get_mut();
-        let mut rows = Vec::new();
-        for (index, statement) in statements.iter().enumerate() {
-            rows.push(session.execute(index, statement).await?);
-        }
-        Ok(rows)
+        let result = statement::run_all(&mut session.lease, statements, room_bytes).await;
+        result.map_err(|fault| database.reason(fault))
     }
 
     fn fail(&self, reason: Reason) -> Vote {

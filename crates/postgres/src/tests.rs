@@ -268,7 +268,8 @@ async fn kernel_no_statement_floods_the_node_or_leaves_its_branch_without_an_end
     let with = |sql: &str| json!([{"Database": "a", "Statements": [{"Sql": "SELECT 1"}]}, {"Database": "b", "Statements": [{"Sql": sql}]}]);
 
     assert_aborted(commit(&node, 0, with("SELECT repeat('x', 20000000)")).await, Failure::Rejected, "more than 4 MiB");
-    assert_eq!(commit(&node, 1, with("SELECT set_config('role', 'tenant', true)")).await, committed());
+    let outcome = commit(&node, 1, with("SELECT set_config('role', 'tenant', true)")).await;
+    assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
     assert_eq!(server.state().await, [0, 0, 0]);
 
     tokio::spawn(node.clone().recover());
