@@ -5,30 +5,36 @@ use jsonata_core::evaluator::{Evaluator, EvaluatorError};
 use jsonata_core::value::JValue;
 use quorate_workflow::{expression, json};
 
+use crate::stand_ins::StandIns;
+
 /// How many numbers `$range` may return. JSONata's own `..` has the same limit.
 const RANGE_ITEMS_MAX: f64 = 1e7;
 
 type Function = fn(&[JValue]) -> Result<JValue, String>;
 
-const FUNCTIONS: [(&str, Function); 6] = [
-    ("partition", partition),
-    ("range", range),
-    ("hash", hash),
-    ("random", fraction),
-    ("uuid", uuid),
-    ("parse", parse),
-];
+const FUNCTIONS: [(&str, Function); 5] =
+    [("partition", partition), ("range", range), ("hash", hash), ("random", fraction), ("uuid", uuid)];
 
-pub(crate) fn register(evaluator: &mut Evaluator) {
+pub(crate) fn register(evaluator: &mut Evaluator, stand_ins: &StandIns) {
     for (name, function) in FUNCTIONS {
-        let call = move |arguments: &[JValue]| {
-            if name != "random" && arguments.iter().any(JValue::is_undefined) {
-                return Ok(JValue::Undefined);
-            }
-            function(arguments).map_err(|reason| EvaluatorError::EvaluationError(format!("T0410: ${name} {reason}")))
-        };
-        evaluator.register_fn_override(name, call).expect("the library compiles none of these names");
+        register_one(evaluator, name, function);
     }
+    let stand_ins = stand_ins.clone();
+    register_one(evaluator, "parse", move |arguments| parse(arguments, &stand_ins));
+}
+
+fn register_one(
+    evaluator: &mut Evaluator,
+    name: &'static str,
+    function: impl Fn(&[JValue]) -> Result<JValue, String> + 'static,
+) {
+    let call = move |arguments: &[JValue]| {
+        if name != "random" && arguments.iter().any(JValue::is_undefined) {
+            return Ok(JValue::Undefined);
+        }
+        function(arguments).map_err(|reason| EvaluatorError::EvaluationError(format!("T0410: ${name} {reason}")))
+    };
+    evaluator.register_fn_override(name, call).expect("the library compiles none of these names");
 }
 
 pub(crate) fn random() -> u64 {
@@ -86,11 +92,11 @@ fn uuid(arguments: &[JValue]) -> Result<JValue, String> {
     }
 }
 
-fn parse(arguments: &[JValue]) -> Result<JValue, String> {
+fn parse(arguments: &[JValue], stand_ins: &StandIns) -> Result<JValue, String> {
     match arguments {
         // `$map` passes an index too.
         [JValue::String(text), ..] => {
-            json::parse(text).map(JValue::from).map_err(|reason| format!("takes JSON: {reason}"))
+            json::parse(text).map(|value| stand_ins.import(&value)).map_err(|reason| format!("takes JSON: {reason}"))
         }
         _ => Err("takes a string".into()),
     }

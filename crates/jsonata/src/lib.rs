@@ -13,8 +13,10 @@
 
 mod dialect;
 mod evaluation;
+mod exact;
 mod functions;
 mod sandbox;
+mod stand_ins;
 mod worker;
 
 use quorate_workflow::Host;

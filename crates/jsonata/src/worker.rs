@@ -86,6 +86,6 @@ impl Cache {
             self.text_bytes += expression.len();
         }
         let Some(bindings) = bindings else { return Ok(Vec::new()) };
-        Ok(evaluation::evaluate(&self.trees[&expression], bindings)?.into_iter().collect())
+        Ok(evaluation::evaluate(&expression, &self.trees[&expression], &bindings)?.into_iter().collect())
     }
 }

@@ -99,10 +99,6 @@ impl<'de> Visitor<'de> for Levels {
         Ok(())
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<(), E> {
-        Ok(())
-    }
-
     fn visit_str<E>(self, _: &str) -> Result<(), E> {
         Ok(())
     }
@@ -114,8 +110,17 @@ impl<'de> Visitor<'de> for Levels {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
+        let mut is_first = true;
         let within = self.within()?;
-        while members.next_entry_seed(within, within)?.is_some() {}
+        while let Some(name) = members.next_key::<String>()? {
+            if name == json::NUMBER_FIELD {
+                let number = members.next_value::<String>()?.parse::<serde_json::Number>();
+                let is_number = is_first && number.is_ok_and(|number| number.as_f64().is_some());
+                return if is_number { Ok(()) } else { Err(de::Error::custom("not a number")) };
+            }
+            members.next_value_seed(within)?;
+            is_first = false;
+        }
         Ok(())
     }
 }
@@ -129,7 +134,8 @@ mod tests {
         let nested = |levels| format!("{}1{}", "[".repeat(levels), "]".repeat(levels));
         let deep = [DEPTH_MAX - 1, DEPTH_MAX, DEPTH_MAX + 1, 100_000].map(nested);
         let flat = ["", "null", "{\"a\": [1.5, \"b\"]}", "1e999", "\"\\ud800\"", "{} x", "{'a': 1}"];
-        for text in deep.iter().map(String::as_str).chain(flat) {
+        let reserved = [r#"{"$serde_json::private::Number": "a"}"#, r#"{"a": 1, "$serde_json::private::Number": "1"}"#];
+        for text in deep.iter().map(String::as_str).chain(flat).chain(reserved) {
             assert_eq!(check_data(text).is_ok(), json::parse(text).is_ok(), "{}", excerpt(text));
         }
     }

@@ -1,28 +1,39 @@
 //! JSON as AWS reads and prints it, within limits on size and depth.
 //!
 //! Values are cloned, compared and dropped by recursion, so a limit on the depth of all that enters is what protects the stack.
-//! AWS prints with Java's conventions (`1.0E7`, `\u001F`), and a history shows that text.
+//! AWS prints with Java's conventions (`1.0E7`, `\u001F`), and a history shows that text. [`number`] says which numbers keep
+//! their digits instead.
 
 use alloc::format;
 use alloc::string::{String, ToString};
-use core::cmp::Ordering;
 use core::fmt::{self, Write};
 
-use serde_json::{Number, Value};
+use serde_json::Value;
+
+use crate::number;
 
 /// The most that an input, an output or a variable may have, as text.
 pub const DATA_BYTES_MAX: usize = 262_144;
 /// How many arrays and objects may lie within each other.
 pub const DEPTH_MAX: usize = 100;
+/// `serde_json` hands a number to a visitor as an object with this one field, and so cannot read an object that begins with it.
+pub const NUMBER_FIELD: &str = "$serde_json::private::Number";
 
 /// Parses JSON of at most [`DEPTH_MAX`] levels. The error is the reason.
 pub fn parse(text: &str) -> Result<Value, String> {
     // serde_json stops at 128 levels by itself.
-    match serde_json::from_str(text) {
-        Ok(value) if is_within(&value, DEPTH_MAX) => Ok(value),
+    match read(text) {
+        Ok(value) if is_within(&value, DEPTH_MAX) => flaw(&value).map_or(Ok(value), Err),
         Err(error) if !nests_too_deeply(text) => Err(error.to_string()),
         _ => Err(format!("JSON is nested more than {DEPTH_MAX} levels deep")),
     }
+}
+
+/// Parses JSON that was checked when it entered.
+pub(crate) fn read(text: &str) -> serde_json::Result<Value> {
+    let mut value = serde_json::from_str(text)?;
+    number::normalize(&mut value);
+    Ok(value)
 }
 
 /// Prints a value without spaces.
@@ -32,7 +43,7 @@ pub fn text(value: &Value) -> String {
     out
 }
 
-/// Whether a value has at most `bytes_max` as text, and at most [`DEPTH_MAX`] levels.
+/// Whether a value has at most `bytes_max` as text, and at most [`DEPTH_MAX`] levels, and can be read again.
 pub fn fits(value: &Value, bytes_max: usize) -> bool {
     struct Room(usize);
     impl Write for Room {
@@ -41,7 +52,7 @@ pub fn fits(value: &Value, bytes_max: usize) -> bool {
             Ok(())
         }
     }
-    is_within(value, DEPTH_MAX) && write(value, &mut Room(bytes_max)).is_ok()
+    is_within(value, DEPTH_MAX) && write(value, &mut Room(bytes_max)).is_ok() && flaw(value).is_none()
 }
 
 /// The name of a value's type, as AWS's messages have it.
@@ -56,11 +67,16 @@ pub fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// Orders numbers by their value, so that `1` equals `1.0`, and large integers stay distinct.
-pub(crate) fn compare(left: &Number, right: &Number) -> Option<Ordering> {
-    match (left.as_i128(), right.as_i128()) {
-        (Some(left), Some(right)) => Some(left.cmp(&right)),
-        _ => left.as_f64()?.partial_cmp(&right.as_f64()?),
+/// Why a value cannot be data, apart from its depth.
+fn flaw(value: &Value) -> Option<String> {
+    match value {
+        Value::Number(number) if number.as_f64().is_none() => Some("number out of range".into()),
+        Value::Array(items) => items.iter().find_map(flaw),
+        Value::Object(fields) if fields.contains_key(NUMBER_FIELD) => {
+            Some(format!("the name '{NUMBER_FIELD}' is reserved: give the field another name"))
+        }
+        Value::Object(fields) => fields.values().find_map(flaw),
+        _ => None,
     }
 }
 
@@ -92,9 +108,9 @@ pub fn write(value: &Value, out: &mut impl Write) -> fmt::Result {
     match value {
         Value::Null => out.write_str("null"),
         Value::Bool(value) => write!(out, "{value}"),
-        Value::Number(number) => match number.as_f64() {
-            Some(float) if number.is_f64() => write_float(float, out),
-            _ => write!(out, "{number}"),
+        Value::Number(number) => match number::as_double(number) {
+            Some(float) => write_float(float, out),
+            None => out.write_str(number.as_str()),
         },
         Value::String(text) => write_string(text, out),
         Value::Array(items) => {

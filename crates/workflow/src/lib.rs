@@ -12,6 +12,7 @@ pub mod expression;
 mod graph;
 mod host;
 pub mod json;
+pub mod number;
 mod test_state;
 pub mod time;
 

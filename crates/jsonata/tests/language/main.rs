@@ -3,6 +3,7 @@
 mod definitions;
 mod expressions;
 mod mutations;
+mod numbers;
 
 use quorate_jsonata::Unconfined;
 use quorate_workflow::expression::{Failure, Scope};

@@ -10,7 +10,7 @@ use core::fmt;
 use serde_json::Value;
 
 use super::{Evaluation, Failure, Jsonata, Path, Scope};
-use crate::{Host, json, time};
+use crate::{Host, number, time};
 
 /// When a rule of a `Choice` state applies. `Display` gives a short form for people.
 #[derive(Clone, Debug)]
@@ -122,7 +122,7 @@ impl Type {
         match (self, left, right) {
             (Self::Null, Value::Null, Value::Null) => Some(Ordering::Equal),
             (Self::Boolean, Value::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),
-            (Self::Numeric, Value::Number(left), Value::Number(right)) => json::compare(left, right),
+            (Self::Numeric, Value::Number(left), Value::Number(right)) => Some(number::compare(left, right)),
             (Self::String, Value::String(left), Value::String(right)) => {
                 Some(left.encode_utf16().cmp(right.encode_utf16()))
             }

@@ -102,7 +102,7 @@ impl<'a> Cursor<'a> {
     pub fn scalar(&mut self) -> Result<serde_json::Value, String> {
         let expected = self.expected("a value");
         let word = self.take_while(|next| next.is_ascii_alphanumeric() || matches!(next, '-' | '+' | '.'));
-        serde_json::from_str(word).map_err(|_| expected)
+        crate::json::parse(word).map_err(|_| expected)
     }
 
     pub fn expected(&self, what: &str) -> String {

@@ -4,14 +4,13 @@ use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
-use core::cmp::Ordering;
 
 use serde_json::Value;
 
 use super::cursor::Cursor;
 use super::path::{Path, Place};
 use super::{Evaluation, Failure, Operand, Relation, VISIT_COST, continues_name, starts_name, weight};
-use crate::json;
+use crate::{json, number};
 
 #[derive(Clone, Debug)]
 pub(super) enum Filter {
@@ -147,7 +146,7 @@ impl Operator {
             (Self::Is(Relation::Equals), ..) => equals(left, right),
             (Self::Differs, ..) => !equals(left, right),
             (Self::Is(relation), Value::Number(left), Value::Number(right)) => {
-                relation.holds(json::compare(left, right))
+                relation.holds(Some(number::compare(left, right)))
             }
             (Self::Is(relation), Value::String(left), Value::String(right)) => relation.holds(Some(left.cmp(right))),
             (Self::In, value, Value::Array(items)) | (Self::Contains, Value::Array(items), value) => has(items, value),
@@ -166,7 +165,7 @@ impl Operator {
 /// For Jayway, a number equals its text.
 fn equals(left: &Value, right: &Value) -> bool {
     match (left, right) {
-        (Value::Number(left), Value::Number(right)) => json::compare(left, right) == Some(Ordering::Equal),
+        (Value::Number(left), Value::Number(right)) => number::compare(left, right).is_eq(),
         (Value::Number(number), Value::String(text)) | (Value::String(text), Value::Number(number)) => {
             *text == number.to_string()
         }
@@ -196,7 +195,7 @@ fn read_constant(cursor: &mut Cursor) -> Result<Value, String> {
         // Unlike JSON, a filter may leave out the zero of 0.85.
         let expected = cursor.expected("a value");
         let word = cursor.take_while(|next| next.is_ascii_digit() || matches!(next, '-' | '.' | 'e' | 'E'));
-        return word.parse().ok().and_then(serde_json::Number::from_f64).map(Value::Number).ok_or(expected);
+        return json::parse(&word.replacen('.', "0.", 1)).map_err(|_| expected);
     }
     if !cursor.take("[") {
         return cursor.scalar();

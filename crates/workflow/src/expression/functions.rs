@@ -13,10 +13,12 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use serde_json::{Map, Value};
 use sha2::Digest;
 
-use crate::{Host, json};
+use crate::{Host, json, number};
 
 /// How many numbers `States.ArrayRange` may return.
 const RANGE_ITEMS_MAX: i128 = 1000;
+/// Up to here a double has every integer and every half.
+const EXACT_HALVES_MAX: f64 = (1u64 << 52) as f64;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Function {
@@ -68,6 +70,9 @@ impl Function {
         use Value::{Array, Bool, Object, String as Text};
         Some(match (self, arguments) {
             (Self::Array, _) => arguments.into(),
+            (Self::ArrayContains, [Array(items), Value::Number(long)]) if number::is_long(long) => {
+                items.iter().filter_map(Value::as_number).any(|item| number::compare(item, long).is_eq()).into()
+            }
             (Self::ArrayContains, [Array(items), value]) => items.contains(value).into(),
             (Self::ArrayGetItem, [Array(items), index]) => items.get(usize::try_from(rounded(index)?).ok()?)?.clone(),
             (Self::ArrayLength, [Array(items)]) => items.len().into(),
@@ -150,10 +155,17 @@ pub fn seeded_fraction(seed: i64) -> f64 {
     ((first >> 22 << 27) + (next(first) >> 21)) as f64 / (1u64 << 53) as f64
 }
 
+/// Whether a value is a number that no function can compute with, because a double would change it.
+pub(super) fn is_beyond_arithmetic(value: &Value) -> bool {
+    let Value::Number(number) = value else { return false };
+    let is_large = number.as_f64().is_none_or(|float| float.abs() >= EXACT_HALVES_MAX);
+    !number.is_i64() && (is_large || number::is_long(number))
+}
+
 /// The nearest integer; a half goes up.
 fn rounded(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| {
-        let raised = value.as_f64().filter(|float| float.abs() < 9e18)? + 0.5;
+        let raised = value.as_f64().filter(|_| !is_beyond_arithmetic(value))? + 0.5;
         let truncated = raised as i64;
         Some(truncated - i64::from(truncated as f64 > raised))
     })
@@ -167,6 +179,9 @@ fn range(first: i64, last: i64, step: i64) -> Option<Value> {
 
 /// A text that equal values share, whatever the order of their fields.
 fn canonical(value: &Value) -> String {
+    if let Some(long) = value.as_number().filter(|number| number::is_long(number)) {
+        return number::sort_key(long);
+    }
     let mut sorted = value.clone();
     sorted.sort_all_objects();
     json::text(&sorted)

@@ -106,8 +106,12 @@ impl Call {
         }
         let value = self.function.apply(&values, host).ok_or_else(|| {
             let name = self.name;
+            let advice = match values.iter().any(super::functions::is_beyond_arithmetic) {
+                true => ". It computes only with integers of 64 bits and with short fractions: let a worker or a database compute with longer numbers",
+                false => "",
+            };
             Failure::runtime(format!(
-                "There was an error while evaluating the intrinsic function: {source}. Invalid arguments in {name}"
+                "There was an error while evaluating the intrinsic function: {source}. Invalid arguments in {name}{advice}"
             ))
         })?;
         evaluation.pay(weight(&value))?;

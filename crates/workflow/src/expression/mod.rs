@@ -131,6 +131,7 @@ fn weight(value: &Value) -> usize {
     VALUE_COST
         + match value {
             Value::String(text) => text.len(),
+            Value::Number(number) => number.as_str().len().saturating_sub(VALUE_COST),
             Value::Array(items) => items.iter().map(weight).sum(),
             Value::Object(fields) => fields.iter().map(|(name, field)| name.len() + weight(field)).sum(),
             _ => 0,
