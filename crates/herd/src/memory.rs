@@ -1,7 +1,7 @@
 //! A cluster in memory, on the same store as a real one. Tests run several engines on it, and let its answers get lost.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ pub struct MemoryCluster {
     stopped_at: Mutex<Option<Duration>>,
     /// How far the wall clock is wrong.
     shift_ms: AtomicI64,
+    level: AtomicU32,
     lost_every: Arc<AtomicU64>,
 }
 
@@ -42,6 +43,7 @@ impl Default for MemoryCluster {
             begun: Instant::now(),
             stopped_at: Mutex::default(),
             shift_ms: AtomicI64::default(),
+            level: quorate_model::LEVEL_MAX.into(),
             lost_every: Arc::default(),
         }
     }
@@ -61,6 +63,11 @@ impl MemoryCluster {
     /// Makes the wall clock wrong by so many seconds. 0 corrects it.
     pub fn shift_wall_clock(&self, seconds: i64) {
         self.shift_ms.store(seconds * 1000, Ordering::Relaxed);
+    }
+
+    /// Sets the feature level, which is the highest by default.
+    pub fn set_level(&self, level: u32) {
+        self.level.store(level, Ordering::Relaxed);
     }
 
     /// How many keys all stores have.
@@ -84,6 +91,10 @@ impl Cluster for MemoryCluster {
 
     fn shard_count(&self) -> u32 {
         2
+    }
+
+    fn level(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
     }
 
     fn now(&self) -> Millis {

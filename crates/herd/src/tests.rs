@@ -226,3 +226,59 @@ async fn nothing_is_left_of_an_execution_that_has_expired() {
     };
     timeout(PATIENCE, emptied).await.expect("all keys go");
 }
+
+/// The record of an execution as the store has it.
+async fn stored(herd: &Herd, name: &str) -> quorate_kv::KeyValue {
+    let id = layout::Id::of(arn(name));
+    let shard = herd.shard_of(id).await.expect("the store answers");
+    shard.get(&layout::record(id)).await.expect("the store answers").expect("it exists")
+}
+
+#[tokio::test]
+async fn a_record_gets_a_version_once_all_nodes_know_it_and_a_later_version_is_refused() {
+    let (cluster, [herd]) = engines::<1>(PATIENCE).await;
+    let json_of = |kv: &quorate_kv::KeyValue| serde_json::from_slice::<Value>(&kv.value).expect("a record is JSON");
+    cluster.set_level(6);
+    start(&herd, "old", &sequence(&[task(json!({}))])).await;
+    assert_eq!(json_of(&stored(&herd, "old").await).get("version"), None);
+    cluster.set_level(7);
+    claim(&herd).await;
+    let mut kv = stored(&herd, "old").await;
+    let mut record = json_of(&kv);
+    assert_eq!(record["version"], 2);
+
+    record["version"] = json!(3);
+    for execution in [record["execution"].clone(), json!("of another form")] {
+        record["execution"] = execution;
+        kv.value = record.to_string().into();
+        assert!(matches!(Record::of(&kv), Err(Error::Unavailable(why)) if why.contains("stored in version 3")));
+    }
+}
+
+#[tokio::test]
+async fn a_short_jump_of_the_clock_ends_no_long_wait_and_holds_up_no_short_one() {
+    let (cluster, [herd]) = engines::<1>(PATIENCE).await;
+    start(&herd, "long", &sequence(&[json!({ "Type": "Wait", "Seconds": 3_600 })])).await;
+    cluster.shift_wall_clock(86_400);
+    start(&herd, "short", &sequence(&[json!({ "Type": "Wait", "Seconds": 1 })])).await;
+    herd.apply(&arn("long"), Input::Tick).await.expect("the store answers");
+    cluster.shift_wall_clock(0);
+    ended(&herd, "short").await;
+    assert!(herd.load(&arn("long")).await.expect("the store answers").is_some_and(|long| !long.has_ended()));
+}
+
+#[tokio::test]
+async fn a_wait_that_a_node_with_a_wrong_clock_began_takes_its_length() {
+    let cluster = Arc::new(MemoryCluster::default());
+    cluster.shift_wall_clock(86_400);
+    let ahead = Herd::new(cluster.clone(), None, PATIENCE);
+    start(&ahead, "short", &sequence(&[json!({ "Type": "Wait", "Seconds": 1 })])).await;
+    cluster.shift_wall_clock(0);
+    let herd = Herd::new(cluster, None, PATIENCE);
+    let record = tokio::select! {
+        () = herd.run() => unreachable!("an engine never returns"),
+        record = ended(&herd, "short") => record,
+    };
+    let described = record.execution.describe();
+    assert!(described.stopped >= Some(described.started + 1_000), "{described:?}");
+}

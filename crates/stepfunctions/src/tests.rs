@@ -210,3 +210,50 @@ async fn lost_answers_are_unknown_and_leave_nothing_behind_after_a_deletion() {
     let left = api.herd.list("", None, 10).await.expect("reads are not lost");
     assert_eq!(left.iter().map(|document| &document.key).collect::<Vec<_>>(), [""; 0]);
 }
+
+#[tokio::test]
+async fn a_schedule_goes_on_after_a_node_with_a_wrong_clock_has_fired_it() {
+    let cluster = Arc::<MemoryCluster>::default();
+    let (right, ahead) = (node(&cluster), node(&cluster));
+    cluster.set_clock(0);
+    create(&right, "STANDARD").await;
+    must(&right, "PutSchedule", json!({"name": "s", "stateMachineArn": MACHINE, "cron": "0 * * * *"})).await;
+    cluster.shift_wall_clock(86_400);
+    while ahead.fire_schedules().await == Ok(Duration::ZERO) {}
+    cluster.shift_wall_clock(0);
+    right.correct_schedules(&tokio::sync::Mutex::default()).await.expect("the store answers");
+    cluster.set_clock(7_200);
+    while right.fire_schedules().await == Ok(Duration::ZERO) {}
+    // The node that was ahead has started the tick of nine o'clock, which it took for missed, and one of the next day.
+    assert_eq!(execution_names(&right).await, ["s-20270115T090000Z", "s-20270115T100000Z", "s-20270116T080000Z"]);
+}
+
+#[tokio::test]
+async fn a_start_that_arrives_after_its_cancellation_finds_an_aborted_child() {
+    let api = Api::new(Herd::in_memory());
+    create(&api, "STANDARD").await;
+    let invocation = |attempt, name| Invocation {
+        resource: Resource::Service {
+            service: "states".into(),
+            operation: "startExecution".into(),
+            pattern: Pattern::Sync,
+        },
+        parameters: json!({"StateMachineArn": MACHINE, "Name": name}),
+        operation_id: "operation".to_owned(),
+        attempt,
+        execution_arn: format!("{HOME}:execution:parent:e"),
+        run: "run".to_owned(),
+        author: None,
+    };
+    let child = api.cancel_start(&invocation(0, "late"), None, &ANN).await.expect("the store answers");
+    let started = api.invoke(&invocation(0, "late"), &ANN).await.expect("the resource is ours").expect("it is its own");
+    assert_eq!(started["ExecutionArn"].as_str(), child.as_deref());
+    assert_eq!(must(&api, "DescribeExecution", json!({"executionArn": child})).await["status"], "ABORTED");
+
+    // An author who has lost the right to start children still finds its own, but no other, and stores none.
+    let eve = User("eve", Some(Mutex::default()));
+    assert_eq!(api.cancel_start(&invocation(0, "late"), None, &eve).await, Ok(child));
+    assert_eq!(api.cancel_start(&invocation(1, "late"), None, &eve).await, Ok(None));
+    assert_eq!(api.cancel_start(&invocation(1, "other"), None, &eve).await, Ok(None));
+    assert_eq!(execution_names(&api).await, ["late"]);
+}
