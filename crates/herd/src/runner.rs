@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use quorate_kv::Revision;
 use quorate_workflow::definition::{Pattern, Resource};
-use quorate_workflow::execution::{Call, CallFailure, Input, Start, Step, TaskId, is_verdict};
+use quorate_workflow::execution::{Call, CallFailure, Callee, Input, Start, Step, TaskId};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -167,12 +167,12 @@ impl Herd {
         };
         Ok(Ok(match call {
             Call::Invoke { resource, parameters, operation_id, attempt } => {
+                let callee = Callee::of(&resource);
                 let invocation = caller.invocation(resource, parameters, operation_id, attempt);
-                return Ok(tasks.invoke(invocation).await.map_err(|failure| {
-                    // This call did not reach the callee, but that of the earlier head may have.
-                    let is_unknown = failure.is_unknown || (caller.is_inherited && !is_verdict(&failure.error));
-                    CallFailure { is_unknown, ..failure }
-                }));
+                return Ok(match tasks.invoke(invocation).await {
+                    Err(failure) if caller.is_inherited => Err(failure.of_repeated_call(callee)),
+                    outcome => outcome,
+                });
             }
             Call::AwaitExecution(arn) => return self.outcome_of(&arn).await,
             Call::StopExecution(arn) => self.stop(&arn).await.map(|()| Value::Null)?,

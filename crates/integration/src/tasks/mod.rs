@@ -105,7 +105,7 @@ impl Tasks for Shared {
     }
 }
 
-/// A failure without an effect.
+/// A failure whose name tells whether it had an effect, by the table of `quorate_workflow::execution::Callee`.
 fn failed(error: &str, cause: impl ToString) -> CallFailure {
     CallFailure { error: error.to_owned(), cause: cause.to_string(), is_unknown: false }
 }

@@ -15,7 +15,7 @@ use quorate_herd::Invocation;
 use quorate_node::config::WorkflowsConfig;
 use quorate_sigv4::encode;
 use quorate_tls::{ClientOptions, Connector, Stream};
-use quorate_workflow::execution::CallFailure;
+use quorate_workflow::execution::{CallFailure, Verdict};
 use quorate_workflow::json::{self, DATA_BYTES_MAX};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -121,8 +121,7 @@ impl Web {
         }
         let (head, body) = self.send(request, HTTP_TIMEOUT, SOCKET).await?.into_parts();
         if !head.status.is_success() {
-            let failure = failed(&format!("States.Http.StatusCode.{}", head.status.as_u16()), body);
-            return Err(CallFailure { is_unknown: head.status.is_server_error(), ..failure });
+            return Err(failed(&format!("States.Http.StatusCode.{}", head.status.as_u16()), body));
         }
         let mut headers: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, value) in &head.headers {
@@ -184,13 +183,18 @@ impl Web {
             status @ 200..300 if !head.headers.contains_key("x-amz-function-error") => {
                 return Ok((status, json_or_text(body)));
             }
-            200..300 => json_or_text(body.clone())["errorType"].as_str().unwrap_or("Lambda.Unknown").to_owned(),
+            200..300 => {
+                let report = json_or_text(body.clone());
+                report["errorType"].as_str().filter(|name| !name.is_empty()).unwrap_or("Lambda.Unknown").to_owned()
+            }
             404 => "Lambda.ResourceNotFoundException".to_owned(),
             429 => "Lambda.TooManyRequestsException".to_owned(),
             500.. => "Lambda.ServiceException".to_owned(),
             _ => "Lambda.AWSLambdaException".to_owned(),
         };
-        Err(CallFailure { is_unknown: head.status.is_server_error(), ..failed(&error, body) })
+        // One name stands for many statuses.
+        let is_unknown = !head.status.is_success() && Verdict::of_status(head.status.as_u16()) == Verdict::Unknown;
+        Err(CallFailure { is_unknown, ..failed(&error, body) })
     }
 
     fn allows(&self, uri: &Uri) -> bool {

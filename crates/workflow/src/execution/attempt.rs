@@ -21,17 +21,14 @@ use super::event::Details;
 use super::fault::{Fault, Origin, TIMEOUT};
 use super::run::Run;
 use super::task::waits_for_token;
-use super::{CallFailure, Refusal, TaskId};
+use super::{CallFailure, Callee, Refusal, TaskId, Verdict};
 use crate::definition::{Pattern, Resource};
 use crate::json::{self, DATA_BYTES_MAX};
 
 /// How an attempt ended.
 pub(super) enum Outcome {
     Done(Value),
-    /// It had no effect.
-    Failed(Fault),
-    /// It may have had an effect.
-    Unknown(Fault),
+    Failed(Fault, Verdict),
 }
 
 impl Attempt {
@@ -159,10 +156,14 @@ impl Run<'_, '_> {
                 Ok(result) => self.conclude(id, Outcome::Done(result), Some(output)),
                 Err(reason) => {
                     let fault = Fault::new("States.TaskFailed", format!("The task's result is not usable: {reason}"));
-                    self.conclude(id, Outcome::Unknown(fault), None);
+                    self.conclude(id, Outcome::Failed(fault, Verdict::Unknown), None);
                 }
             },
-            Answer::Failure { error, cause } => self.conclude(id, Outcome::Failed(Fault::reported(error, cause)), None),
+            Answer::Failure { error, cause } => {
+                let fault = Fault::reported(error, cause);
+                let verdict = Callee::Worker.verdict(fault.name());
+                self.conclude(id, Outcome::Failed(fault, verdict), None);
+            }
         }
     }
 
@@ -172,13 +173,16 @@ impl Run<'_, '_> {
         // The engine waits for that execution and stops it, so the ARN must not be a stranger's word.
         let starts_execution =
             matches!(&attempt.resource, crate::definition::Resource::Service { service, .. } if service == "states");
+        let callee = Callee::of(&attempt.resource);
         let outcome = match (outcome, early) {
             (Err(_), Some(answer)) => return self.answer(id, answer),
-            (Err(failure), None) if failure.is_unknown || !is_calling => Outcome::Unknown(failure.into()),
-            (Err(failure), None) => Outcome::Failed(failure.into()),
-            (Ok(description), _) if !is_calling => {
-                job_result(description, pattern).map_or_else(Outcome::Failed, Outcome::Done)
+            (Err(failure), None) => {
+                let verdict = if is_calling { failure.verdict(callee) } else { Verdict::Unknown };
+                Outcome::Failed(failure.into(), verdict)
             }
+            // A child that has ended without success has undone its own steps.
+            (Ok(description), _) if !is_calling => job_result(description, pattern)
+                .map_or_else(|fault| Outcome::Failed(fault, Verdict::NotDone), Outcome::Done),
             (Ok(response), early) => match (pattern, response["ExecutionArn"].as_str()) {
                 (Pattern::WaitForTaskToken, _) => {
                     self.submit(id, &response, Stage::Submitted);
@@ -216,7 +220,7 @@ impl Run<'_, '_> {
         let (kind, details) = attempt.event(["ActivityTimedOut", "LambdaFunctionTimedOut", "TaskTimedOut"]);
         self.emit(id, kind, details.failure(&fault.error, &fault.cause));
         self.cancel(id, &attempt);
-        self.report(id, Outcome::Unknown(fault));
+        self.report(id, Outcome::Failed(fault, Verdict::Unknown));
     }
 
     /// Gives up on an attempt whose outcome has not arrived.
@@ -246,14 +250,15 @@ impl Run<'_, '_> {
                 (kind, details.data("output", &output.unwrap_or_else(|| text(result))))
             }
             Outcome::Done(_) => failed(&Fault::too_large(&self.execution.branch(id).state)),
-            Outcome::Failed(fault) | Outcome::Unknown(fault) => failed(fault),
+            Outcome::Failed(fault, _) => failed(fault),
         };
         self.emit(id, kind, details);
         match outcome {
-            Outcome::Unknown(_) => self.cancel(id, &attempt),
-            Outcome::Failed(ref fault) if !fault.is_verdict() => {}
-            _ if matches!(attempt.resource, Resource::Activity(_)) => {}
-            _ => self.execution.branch_mut(id).answered += 1,
+            Outcome::Failed(_, Verdict::Unknown) => self.cancel(id, &attempt),
+            Outcome::Failed(_, Verdict::NotDone) if !matches!(attempt.resource, Resource::Activity(_)) => {
+                self.execution.branch_mut(id).answered += 1;
+            }
+            _ => {} // a further call keeps its number, so that the callee repeats its answer and not its effect
         }
         self.report(id, outcome);
     }

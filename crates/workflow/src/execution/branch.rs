@@ -51,7 +51,7 @@ pub(super) struct Branch {
     /// How often each retrier has fired in this state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retries: Vec<u64>,
-    /// How many calls of this state were answered.
+    /// How many calls of this state were refused, or given up after their answer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub answered: u64,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -346,7 +346,7 @@ impl Branch {
 
 /// Parses data that an execution wrote itself. Wrapped data can be a few levels deeper than users' data may be.
 pub(super) fn value(text: &str) -> Value {
-    serde_json::from_str(text).unwrap_or_default()
+    crate::json::read(text).unwrap_or_default()
 }
 
 pub(super) fn text(value: &Value) -> Text {

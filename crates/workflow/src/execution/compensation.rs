@@ -23,11 +23,12 @@ use serde_json::{Value, json};
 use super::attempt::Outcome;
 use super::branch::{Attempt, Branch, BranchId, Phase, Text, Timeouts, is_default, text, value};
 use super::event::Details;
-use super::fault::Fault;
+use super::fault::{DATA_LIMIT_EXCEEDED, Fault};
 use super::operation::{Operation, Undo};
 use super::run::Run;
 use super::task::waits_for_token;
-use super::{End, Execution, Mutant, OperationState, Refusal, Status, TaskId};
+use super::verdict::may_mean_other_arguments;
+use super::{End, Execution, Mutant, OperationState, Refusal, Status, TaskId, Verdict};
 use crate::definition::{Resource, Retrier, Unknown};
 use crate::json::{self, DATA_BYTES_MAX};
 
@@ -203,7 +204,10 @@ impl Run<'_, '_> {
                 self.resolve(id, index, Some(&result));
                 result
             }
-            (Purpose::Resend, Outcome::Failed(fault)) if fault.is_verdict() => {
+            (Purpose::Resend, Outcome::Failed(fault, _)) if self.cannot_resolve(index, &fault) => {
+                return self.park_after(id, &fault);
+            }
+            (Purpose::Resend, Outcome::Failed(fault, Verdict::NotDone)) => {
                 self.resolve(id, index, None);
                 fault.output()
             }
@@ -215,7 +219,7 @@ impl Run<'_, '_> {
                 self.resolve(id, index, is_done.then_some(&answer["Result"]));
                 answer
             }
-            (_, Outcome::Failed(fault) | Outcome::Unknown(fault)) => return self.retry_or_park(id, index, &fault),
+            (_, Outcome::Failed(fault, _)) => return self.retry_or_park(id, index, &fault),
         };
         let mut details = Details::new().text("name", self.execution.branch(id).state.as_str());
         if json::fits(&output, DATA_BYTES_MAX) {
@@ -223,6 +227,14 @@ impl Run<'_, '_> {
         }
         self.emit(id, "TaskStateExited", details);
         self.choose_next(id);
+    }
+
+    /// Whether a repeated request has failed in a way that leaves its outcome unknown, and would do so each time.
+    fn cannot_resolve(&self, index: usize, fault: &Fault) -> bool {
+        let operation = &self.execution.ledger[index];
+        let has_new_token = waits_for_token(&self.task_named(&operation.name).resource);
+        let has_varied = has_new_token || operation.sent.as_ref().is_some_and(|sent| sent.has_varied);
+        fault.is(DATA_LIMIT_EXCEEDED) || has_varied && may_mean_other_arguments(fault.name())
     }
 
     /// The operation has happened with this result, or has not.
@@ -253,10 +265,14 @@ impl Run<'_, '_> {
             None => self.retry(id, &[for_ever()], &Fault::reported(None, None)),
         };
         if !retries {
-            let (error, cause) = (fault.error.as_deref().unwrap_or("an error"), fault.cause.as_deref().unwrap_or(""));
-            self.emit(id, "TaskStateAborted", Details::NONE);
-            self.park(id, format!("'{}' failed with {error}: {cause:.1000}", self.execution.branch(id).state));
+            self.park_after(id, fault);
         }
+    }
+
+    fn park_after(&mut self, id: BranchId, fault: &Fault) {
+        let (error, cause) = (fault.error.as_deref().unwrap_or("an error"), fault.cause.as_deref().unwrap_or(""));
+        self.emit(id, "TaskStateAborted", Details::NONE);
+        self.park(id, format!("'{}' failed with {error}: {cause:.1000}", self.execution.branch(id).state));
     }
 
     fn park(&mut self, id: BranchId, reason: String) {

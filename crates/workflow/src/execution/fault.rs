@@ -5,7 +5,7 @@ use alloc::string::String;
 
 use serde_json::{Value, json};
 
-use super::CallFailure;
+use super::{CallFailure, WORKER_FAILED, WORKER_KILLED};
 use crate::definition::Retrier;
 use crate::expression::Failure;
 
@@ -77,8 +77,9 @@ impl Fault {
         self.error.as_deref() == Some(error)
     }
 
-    pub fn is_verdict(&self) -> bool {
-        super::is_verdict(self.error.as_deref().unwrap_or_default())
+    /// The error's name, or nothing.
+    pub fn name(&self) -> &str {
+        self.error.as_deref().unwrap_or_default()
     }
 
     /// Whether an `ErrorEquals` applies.
@@ -88,6 +89,7 @@ impl Fault {
                 "States.ALL" => !self.is(DATA_LIMIT_EXCEEDED),
                 "States.TaskFailed" => !self.is(DATA_LIMIT_EXCEEDED) && !self.is(TIMEOUT),
                 "States.HeartbeatTimeout" if self.origin == Origin::Heartbeat => true,
+                WORKER_FAILED if self.is(WORKER_KILLED) => true,
                 error => self.is(error),
             })
     }

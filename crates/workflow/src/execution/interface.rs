@@ -209,7 +209,7 @@ pub struct CallFailure {
     pub error: String,
     /// The reason, for people.
     pub cause: String,
-    /// The call may have taken effect.
+    /// The call may have taken effect, whatever its error is called. Otherwise [`Callee::verdict`](super::Callee::verdict) decides.
     pub is_unknown: bool,
 }
 
@@ -246,7 +246,7 @@ pub enum Call {
         parameters: Value,
         /// The same for all attempts of one operation.
         operation_id: String,
-        /// Counts the earlier calls that were answered. So a call whose outcome is unknown is repeated unchanged.
+        /// Counts the earlier calls that were refused. So a call that may have had an effect is repeated unchanged.
         attempt: u64,
     },
     /// Waits until this execution has ended. Returns what `DescribeExecution` answers, with keys in PascalCase and

@@ -11,6 +11,7 @@
 //! | `run` | one step: enters and leaves states until all branches wait |
 //! | `flow` | how data flows through one state |
 //! | `task`, `attempt` | a `Task` state, and each attempt to carry it out |
+//! | `verdict` | whether a failed attempt may have had an effect |
 //! | `fork`, `map_run`, `items` | `Parallel` and `Map` |
 //! | `fault`, `recovery` | `Retry`, `Catch`, the end of an execution, and redrive |
 //! | `operation`, `compensation` | the ledger of operations, and how it is undone |
@@ -58,7 +59,7 @@ pub use self::interface::{
 use self::map_run::MapRun;
 use self::operation::Operation;
 use self::run::Run;
-pub use self::verdict::is_verdict;
+pub use self::verdict::{Callee, Verdict, WORKER_FAILED, WORKER_KILLED};
 pub use self::version::Version;
 use crate::time::Millis;
 

@@ -2,7 +2,7 @@
 //!
 //! 1. An operation enters the ledger in the step that offers or calls it, so before it can have an effect. The entry
 //!    has all that is needed to send the operation again and to evaluate its compensation.
-//! 2. An attempt that ends without an answer puts the operation in doubt. Only a success ends the doubt: a later
+//! 2. An attempt that fails without a refusal (see `verdict`) puts the operation in doubt. Only a success ends the doubt: a later
 //!    attempt that fails says nothing about the earlier one.
 //! 3. The step that writes the success also evaluates the compensation's arguments, and moves the entry to the end of
 //!    the ledger. So the ledger is in the order of completion.
@@ -23,7 +23,7 @@ use super::fault::{DATA_LIMIT_EXCEEDED, Fault, RUNTIME};
 use super::flow::Frame;
 use super::run::{Extra, Run};
 use super::task::{is_registered, waits_for_token};
-use super::{Execution, LEDGER_BYTES_MAX, Mutant, OperationState, TaskId};
+use super::{Execution, LEDGER_BYTES_MAX, Mutant, OperationState, TaskId, Version};
 use crate::definition::Task;
 use crate::json::{self, DATA_BYTES_MAX};
 
@@ -58,6 +58,9 @@ pub(super) struct Sent {
     /// The number of the last attempt that got no answer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub doubt: Option<u64>,
+    /// The attempts that got no answer had different arguments. From the second version on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_varied: bool,
     /// The state's input, if the compensation has expressions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub input: Option<Text>,
@@ -126,6 +129,7 @@ impl Run<'_, '_> {
             arguments: attempt.arguments.clone(),
             timeouts: attempt.timeouts,
             doubt: None,
+            has_varied: false,
             input: template.map(|_| branch.input.clone()),
             variables: variables
                 .filter_map(|name| Some((name.clone(), execution.variable(id, &name)?.clone())))
@@ -163,6 +167,8 @@ impl Run<'_, '_> {
             self.execution.entry_of(id).filter(|_| !self.execution.breaks(Mutant::TakesUnknownForFailed))
             && let Some(sent) = &mut self.execution.ledger[index].sent
         {
+            let differs = sent.doubt.is_some() && sent.arguments != attempt.arguments;
+            sent.has_varied |= differs && self.step.version >= Version::SECOND;
             (sent.doubt, sent.task, sent.arguments) = (Some(number), attempt.task, attempt.arguments.clone());
         }
     }

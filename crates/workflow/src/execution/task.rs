@@ -140,7 +140,7 @@ impl<'s> Run<'_, 's> {
                 Ok(()) => self.finish(id, result),
                 Err(fault) => self.fail(id, fault),
             },
-            Outcome::Failed(fault) | Outcome::Unknown(fault) => self.fail(id, fault),
+            Outcome::Failed(fault, _) => self.fail(id, fault),
         }
     }
 

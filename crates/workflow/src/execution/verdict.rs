@@ -1,18 +1,156 @@
-//! Which failures of a call say that its operation has not happened.
+//! What a failed request says about its operation. Only a definite refusal means "not done".
+//!
+//! A request may be a repetition: after a timeout, after a broken connection, or because another node took the execution over. So there
+//! are two kinds of refusal. One comes from the place that remembers operation ids, and covers all requests with that id. The other comes
+//! from something in front of that place, and covers only this request.
+//!
+//! [`TABLE`] has the rule for every kind of task, and `docs/compensation.md` repeats it. The first row that matches counts, and what no
+//! row matches is unknown. So is a timeout, and every failure with [`CallFailure::is_unknown`], by which the code that made the call says
+//! that it has seen more than the error's name tells. A new kind of task adds a [`Callee`] and its rows.
+//!
+//! A failure after the result has arrived, such as one of `ResultSelector`, never gets here: the operation is done.
+//!
+//! Rejected: listing the errors that are unknown, because an error that nobody thought of would then skip an undo.
+//! Source: "The Idempotency-Key HTTP Header Field" (IETF draft) for 409 and 422.
 
-/// Whether a failure comes from the callee itself, which would have answered a repeated id with its earlier result.
-#[must_use]
-pub fn is_verdict(error: &str) -> bool {
-    match error.strip_prefix("States.Http.StatusCode.") {
-        Some(status) => !status.starts_with('5') && !["401", "403", "408", "429"].contains(&status),
-        None => ![
-            "States.Http.Socket",
-            "States.Permissions",
-            "Lambda.ServiceException",
-            "Lambda.SdkClientException",
-            "Lambda.TooManyRequestsException",
-            "Quorate.Unavailable",
-        ]
-        .contains(&error),
+use alloc::format;
+
+use self::Callee::{Commit, Function, Http, Keys, Worker, Workflows};
+use self::Verdict::{NotDone, TurnedAway, Unknown};
+use super::CallFailure;
+use crate::definition::Resource;
+
+/// The error of `quorate worker` for a command that a signal has ended.
+pub const WORKER_KILLED: &str = "Quorate.Worker.Killed";
+/// Its error for any other command that has failed. In `ErrorEquals` it also matches [`WORKER_KILLED`].
+pub const WORKER_FAILED: &str = "Quorate.Worker.Failed";
+
+/// What a failure says.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// No request with this operation id has had an effect.
+    NotDone,
+    /// This request has had no effect. An earlier one may have.
+    TurnedAway,
+    /// This request may have had an effect.
+    Unknown,
+}
+
+/// Who has reported a failure.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Callee {
+    /// The worker of an activity, or the holder of a task token.
+    Worker,
+    /// `http:invoke`.
+    Http,
+    /// A Lambda function, or the service that runs it.
+    Function,
+    /// `quorate:txn`.
+    Keys,
+    /// `quorate:commit`.
+    Commit,
+    /// `states:startExecution` and `aws-sdk:sfn:*`.
+    Workflows,
+    /// A service without rows of its own.
+    Other,
+}
+
+/// The callees, the errors, and what these say. A final `*` stands for any rest.
+type Row = (&'static [Callee], &'static [&'static str], Verdict);
+
+const CALLS: &[Callee] = &[Http, Function, Keys, Commit, Workflows, Callee::Other];
+
+#[rustfmt::skip]
+const TABLE: &[Row] = &[
+    // The node has not sent the request. Parameters that are not valid were not valid before, either.
+    (CALLS, &["States.Runtime"], NotDone),
+    (CALLS, &["States.Permissions", "Quorate.Unsupported", "Quorate.Unavailable", "Quorate.Refused"], TurnedAway),
+
+    (&[Http], &["States.Http.StatusCode.400", "States.Http.StatusCode.402", "States.Http.StatusCode.422"], NotDone),
+    (&[Http], &[
+        "States.Http.Socket",
+        "States.Http.StatusCode.401", "States.Http.StatusCode.403", "States.Http.StatusCode.404", "States.Http.StatusCode.405",
+        "States.Http.StatusCode.407", "States.Http.StatusCode.408", "States.Http.StatusCode.410", "States.Http.StatusCode.411",
+        // The first request may be what has changed the precondition.
+        "States.Http.StatusCode.412", "States.Http.StatusCode.413", "States.Http.StatusCode.414", "States.Http.StatusCode.415",
+        "States.Http.StatusCode.421", "States.Http.StatusCode.428", "States.Http.StatusCode.429", "States.Http.StatusCode.431",
+    ], TurnedAway),
+
+    (&[Function], &[
+        "Lambda.SdkClientException", "Lambda.InvalidParameterValueException", "Lambda.ResourceNotFoundException",
+        "Lambda.TooManyRequestsException", "Lambda.AWSLambdaException",
+    ], TurnedAway),
+    // An error of its own is a function's or a worker's refusal. These names are not its own: it has timed out, crashed, or passes on
+    // the failure of something that it has called.
+    (&[Function, Worker], &[
+        "Lambda.*", "Sandbox.*", "Runtime.*", "Function.*", "Extension.*", "States.Http.*", "States.Timeout", "States.HeartbeatTimeout",
+        "States.DataLimitExceeded", "States.Permissions", "Quorate.Unknown", "Quorate.Unavailable", "Quorate.Worker.InvalidOutput",
+        WORKER_KILLED,
+    ], Unknown),
+    (&[Function, Worker], &["*"], NotDone),
+
+    (&[Commit], &["Quorate.Commit.Invalid", "Quorate.Commit.Rejected", "Quorate.Commit.Conflict", "Quorate.Commit.Unavailable"], NotDone),
+
+    // A start recognizes its own execution before it finds the name taken.
+    (&[Workflows], &[
+        "StepFunctions.ExecutionAlreadyExistsException", "StepFunctions.InvalidArnException", "StepFunctions.InvalidNameException",
+        "StepFunctions.InvalidExecutionInputException",
+        "Sfn.ExecutionAlreadyExistsException", "Sfn.InvalidArnException", "Sfn.InvalidNameException", "Sfn.InvalidExecutionInputException",
+    ], NotDone),
+    (&[Workflows], &[
+        "StepFunctions.OutcomeUnknownException", "StepFunctions.InternalFailureException",
+        "Sfn.OutcomeUnknownException", "Sfn.InternalFailureException",
+    ], Unknown),
+    // Our own API promises that its other errors change nothing.
+    (&[Workflows], &["StepFunctions.*", "Sfn.*"], TurnedAway),
+];
+
+impl Callee {
+    /// Who answers a call of this resource.
+    pub fn of(resource: &Resource) -> Self {
+        match resource {
+            Resource::Activity(_) => Worker,
+            Resource::Lambda(_) => Function,
+            Resource::Service { service, operation, .. } => match (service.as_str(), operation.as_str()) {
+                ("http", "invoke") => Http,
+                ("lambda", "invoke") => Function,
+                ("quorate", "txn") => Keys,
+                ("quorate", "commit") => Commit,
+                ("states", "startExecution") | ("aws-sdk:sfn", _) => Workflows,
+                _ => Self::Other,
+            },
+        }
     }
+
+    /// What an error with this name says.
+    pub fn verdict(self, error: &str) -> Verdict {
+        let matches = |name: &&str| name.strip_suffix('*').map_or(*name == error, |stem| error.starts_with(stem));
+        let row = TABLE.iter().find(|(callees, errors, _)| callees.contains(&self) && errors.iter().any(matches));
+        row.map_or(Unknown, |(.., verdict)| *verdict)
+    }
+}
+
+impl Verdict {
+    /// What a status other than 2xx says, from any server that speaks HTTP.
+    pub fn of_status(status: u16) -> Self {
+        Http.verdict(&format!("States.Http.StatusCode.{status}"))
+    }
+}
+
+impl CallFailure {
+    /// What this failure says.
+    pub fn verdict(&self, callee: Callee) -> Verdict {
+        if self.is_unknown { Unknown } else { callee.verdict(&self.error) }
+    }
+
+    /// This failure, for a call that somebody may have made before without reporting its outcome.
+    #[must_use]
+    pub fn of_repeated_call(self, callee: Callee) -> Self {
+        Self { is_unknown: self.verdict(callee) != NotDone, ..self }
+    }
+}
+
+/// Whether servers also answer with this refusal when they know the id, but from a request with other arguments.
+pub(super) fn may_mean_other_arguments(error: &str) -> bool {
+    ["States.Http.StatusCode.400", "States.Http.StatusCode.422"].contains(&error)
 }

@@ -7,4 +7,5 @@ mod operations;
 mod simulation;
 mod states;
 mod stops;
+mod verdicts;
 mod world;

@@ -80,7 +80,11 @@ fn a_token_may_return_before_the_call_that_carries_it() {
 fn a_call_keeps_its_number_until_it_is_answered() {
     let machine = service("http:invoke", json!({"Parameters": {}, "Retry": [{"ErrorEquals": ["States.ALL"]}]}));
     let mut driver = Driver::new(&machine, &json!({}));
-    for failure in [CallFailure { is_unknown: true, ..failure("Lost") }, failure("States.Http.Socket"), failure("No")] {
+    for failure in [
+        CallFailure { is_unknown: true, ..failure("Lost") },
+        failure("States.Http.Socket"),
+        failure("States.Http.StatusCode.402"),
+    ] {
         assert!(matches!(driver.answer(Err(failure)), Call::Invoke { attempt: 0, .. }));
         driver.tick();
     }

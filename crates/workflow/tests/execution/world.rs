@@ -296,7 +296,7 @@ impl World {
             (Some(output), false) => Input::Succeed { task, output },
             (None, false) => Input::Fail { task, error: Some("Rejected".into()), cause: None },
             (Some(output), true) => Input::Returned { task, outcome: Ok(output.parse().expect("a reply is JSON")) },
-            (None, true) => Input::Returned { task, outcome: Err(failure("Rejected")) },
+            (None, true) => Input::Returned { task, outcome: Err(failure("States.Http.StatusCode.402")) },
         };
         if self.apply(input.clone(), execution, setting)?.is_ok() && reply.is_some() && !execution.is_compensating() {
             self.completions.push(id);

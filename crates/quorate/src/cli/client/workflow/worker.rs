@@ -21,6 +21,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use futures_util::future::join_all;
 use quorate_node::duration::some_seconds;
+use quorate_workflow::execution::{WORKER_FAILED, WORKER_KILLED};
 use quorate_workflow::json::{self, DATA_BYTES_MAX};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
@@ -49,6 +50,8 @@ const ERROR_BYTES_MAX: usize = 256;
     after_help = r#"The command reads the task's input from standard input, and prints its result as JSON; nothing is null.
 If it ends with another status than 0, the task fails with the error Quorate.Worker.Failed, or with NAME if the command has
 printed {"Error": "NAME"}. The cause is the end of its standard error.
+Either says that the command has had no effect. If it cannot tell, it prints {"Error": "Quorate.Unknown"}. If a signal ends it,
+the error is Quorate.Worker.Killed, and its effect is unknown, too.
 
 A task can come again, after a timeout or a retry. QUORATE_OPERATION_ID in the environment is then the same.
 
@@ -256,10 +259,11 @@ fn outcome(status: ExitStatus, (output, is_whole): (Vec<u8>, bool), errors: Stri
     let text = Some(text.trim()).filter(|text| !text.is_empty()).unwrap_or("null");
     let value = json::parse(text);
     if !status.success() {
-        let failure = Failure::new("Failed", if errors.is_empty() { status.to_string() } else { errors });
+        let error = if was_killed(status) { WORKER_KILLED } else { WORKER_FAILED };
+        let cause = if errors.is_empty() { status.to_string() } else { errors };
         let name =
             value.as_ref().ok().and_then(|value| value["Error"].as_str()).filter(|name| name.len() <= ERROR_BYTES_MAX);
-        return Err(Failure { error: name.map_or(failure.error, String::from), cause: failure.cause });
+        return Err(Failure { error: name.unwrap_or(error).to_owned(), cause });
     }
     match value {
         Ok(_) if is_whole && text.len() <= DATA_BYTES_MAX => Ok(text.into()),
@@ -268,6 +272,12 @@ fn outcome(status: ExitStatus, (output, is_whole): (Vec<u8>, bool), errors: Stri
         Err(_) if is_whole && json::fits(&text.into(), DATA_BYTES_MAX) => Ok(json::text(&text.into())),
         _ => Err(Failure::new("InvalidOutput", format!("The command printed more than {DATA_BYTES_MAX} bytes."))),
     }
+}
+
+/// Whether a command had no say in its end. A shell reports the signal that ended its child as 128 more than the signal's number.
+fn was_killed(status: ExitStatus) -> bool {
+    let signals = [Signal::ABORT, Signal::KILL, Signal::SEGV, Signal::TERM];
+    status.code().is_none_or(|code| signals.iter().any(|signal| code == 128 + signal.as_raw()))
 }
 
 /// Reads to the end. Returns the last bytes, and whether they are all.
