@@ -19,6 +19,7 @@ use tokio::sync::futures::OwnedNotified;
 
 use crate::layout::Id;
 use crate::lock;
+use crate::parking::Parking;
 use crate::record::Agenda;
 use crate::time::timeout;
 
@@ -34,6 +35,8 @@ pub struct Counts {
     pub calling: u64,
     /// How many tasks wait for a worker.
     pub queued: u64,
+    /// How many compensations wait for a person.
+    pub parked: u64,
     /// How many steps this node has committed.
     pub steps: u64,
 }
@@ -55,6 +58,7 @@ struct State {
     queued_count: u64,
     calling: u64,
     steps: u64,
+    parking: Parking,
 }
 
 #[derive(Default)]
@@ -203,12 +207,22 @@ impl Board {
         }
     }
 
+    /// Whether the driver has reported all changes of a shard up to this revision.
+    pub fn has_followed(&self, shard: usize, revision: Revision) -> bool {
+        (revision..Revision(u64::MAX)).contains(&lock(&self.0).shard(shard).followed)
+    }
+
+    pub fn parking<T>(&self, access: impl FnOnce(&mut Parking) -> T) -> T {
+        access(&mut lock(&self.0).parking)
+    }
+
     pub fn counts(&self) -> Counts {
         let state = lock(&self.0);
         Counts {
             running: state.shards.iter().map(|shard| shard.entries.len() as u64).sum(),
             queued: state.queues.values().map(|queue| queue.tasks.len() as u64).sum(),
             calling: state.calling,
+            parked: state.parking.count(),
             steps: state.steps,
         }
     }
@@ -232,6 +246,7 @@ impl State {
             shard.timers.remove(&(due, id));
             self.calling -= u64::from(due == 0);
         }
+        self.parking.on_agenda(id, revision, agenda.as_ref());
         let old_tasks = old.map(|old| old.tasks).unwrap_or_default();
         for &(task, activity, place) in &old_tasks {
             self.dequeue(activity, &(place, id, task));

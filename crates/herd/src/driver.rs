@@ -42,7 +42,7 @@ impl Herd {
             }
         };
         let drivers = shards.iter().map(async |shard| tokio::join!(self.follow(shard), self.lead_when_head(shard)));
-        tokio::join!(join_all(drivers), self.watch_clock());
+        tokio::join!(join_all(drivers), self.watch_clock(), self.watch_parking());
     }
 
     /// The clock must see each jump begin and end, also at a node that has nothing to do.

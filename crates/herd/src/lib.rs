@@ -19,6 +19,7 @@
 //! | `children` | starts, stops and awaits the children of an execution |
 //! | `clock` | the wall clock without its short jumps |
 //! | `operations` | operations with an id or resources, across executions |
+//! | `parking` | finds the compensations that wait for a person |
 //! | `expiry` | removes executions some time after their end |
 //! | `time` | pauses, which are virtual in a simulation |
 //!
@@ -39,6 +40,7 @@ mod host;
 mod layout;
 mod memory;
 mod operations;
+mod parking;
 mod program;
 mod queries;
 mod record;
@@ -65,6 +67,7 @@ pub use activities::{Claimed, TokenError};
 pub use board::Counts;
 pub use catalog::Document;
 pub use memory::MemoryCluster;
+pub use parking::Parked;
 pub use program::Program;
 pub use record::{Record, Summary};
 pub use step::Launch;

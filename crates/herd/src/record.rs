@@ -95,6 +95,8 @@ pub(crate) struct Agenda {
     pub has_ended: bool,
     /// The time of the last step. From the second version on.
     pub stepped: Option<Millis>,
+    /// Whether its compensation waits for a person. From the second version on.
+    pub is_parked: Option<bool>,
 }
 
 impl Wire for Agenda {
@@ -103,8 +105,9 @@ impl Wire for Agenda {
         self.activities.encode(out);
         self.has_calls.encode(out);
         self.has_ended.encode(out);
-        if let Some(stepped) = self.stepped {
+        if let (Some(stepped), Some(is_parked)) = (self.stepped, self.is_parked) {
             stepped.encode(out);
+            is_parked.encode(out);
         }
     }
 
@@ -115,6 +118,7 @@ impl Wire for Agenda {
             has_calls: Wire::decode(input)?,
             has_ended: Wire::decode(input)?,
             stepped: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
+            is_parked: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
         })
     }
 }
@@ -168,7 +172,15 @@ impl Record {
         let (next, has_ended) = (self.execution.agenda(), status != Status::Running);
         let due = self.unconfirmed.iter().map(|(_, at)| *at).chain(next.due).min();
         let stepped = (self.version >= Version::SECOND).then_some(self.stepped);
-        let agenda = Agenda { due, activities: next.activities, has_calls: !next.calls.is_empty(), has_ended, stepped };
+        let is_parked = (self.version >= Version::SECOND).then(|| self.execution.is_parked());
+        let agenda = Agenda {
+            due,
+            activities: next.activities,
+            has_calls: !next.calls.is_empty(),
+            has_ended,
+            stepped,
+            is_parked,
+        };
         let agenda = (!has_ended || agenda.has_calls || next.due.is_some()).then_some(agenda);
         let (class, ended) = match (&agenda, self.is_express) {
             (Some(_), _) => (AgeClass::Unfinished, 0),

@@ -132,6 +132,12 @@ impl Workflows {
             self.0.engine.get().and_then(|engine| Some(engine.as_ref().ok()?.herd.counts())).unwrap_or_default();
         for (name, kind, help, value) in [
             ("quorate_workflow_executions_running", "gauge", "Unfinished executions of the cluster.", counts.running),
+            (
+                "quorate_workflow_executions_parked",
+                "gauge",
+                "Executions of the cluster whose compensation waits for a person.",
+                counts.parked,
+            ),
             ("quorate_workflow_tasks_queued", "gauge", "Tasks that wait for a worker.", counts.queued),
             ("quorate_workflow_steps_total", "counter", "Steps of executions that this node committed.", counts.steps),
         ] {

@@ -168,7 +168,9 @@ impl Api {
                 && redrive_filter.is_none_or(|filter| (filter == "REDRIVEN") == (summary.redrive_count > 0))
         };
         let (summaries, cursor) = self.fill(&group, status, &page, is_wanted).await?;
-        let items: Value = summaries.iter().map(|summary| item(summary, map_run_arn)).collect();
+        let reasons = self.herd.parking_reasons(&summaries).await;
+        let described = summaries.iter().zip(&reasons);
+        let items: Value = described.map(|(summary, reason)| item(summary, map_run_arn, reason.as_deref())).collect();
         answer(json!({"executions": items, "nextToken": cursor.map(|cursor| page.token(&cursor))}))
     }
 
@@ -229,7 +231,9 @@ pub fn outcome(record: &Record, described: &Description, request: &Request) -> V
     })
 }
 
-fn item(summary: &Summary, map_run_arn: Option<&str>) -> Value {
+/// An execution in a list.
+pub fn item(summary: &Summary, map_run_arn: Option<&str>, parking_reason: Option<&str>) -> Value {
+    let parking_reason = parking_reason.filter(|_| summary.status == Status::Running);
     present(json!({
         "executionArn": summary.arn,
         "stateMachineArn": summary.machine_arn,
@@ -242,6 +246,7 @@ fn item(summary: &Summary, map_run_arn: Option<&str>) -> Value {
         "stateMachineAliasArn": summary.alias_arn,
         "redriveCount": summary.redrive_count,
         "redriveDate": summary.redriven.map(date),
+        "compensation": parking_reason.map(|reason| json!({"status": "PARKED", "reason": reason})),
     }))
 }
 

@@ -20,6 +20,7 @@ mod machines;
 mod map_runs;
 mod operation;
 mod page;
+mod parked;
 mod permission;
 mod programs;
 mod schedules;
@@ -166,6 +167,7 @@ impl Api {
             ListExecutions => self.list_executions(&request).await,
             ListMapRuns => self.list_map_runs(&request).await,
             ListOperations => self.list_operations(&request).await,
+            ListParkedExecutions => self.list_parked(&request).await,
             ListSchedules => self.list_schedules(&request).await,
             ListStateMachineAliases => self.list_aliases(&request).await,
             ListStateMachineVersions => self.list_versions(&request).await,

@@ -190,6 +190,7 @@ operations! {
     "Quorate" {
         DeleteSchedule: [required("name", SCHEDULE_NAME), MACHINE],
         ListOperations: [required("resource", Text(1, 1024))],
+        ListParkedExecutions: [optional("stateMachineArn", ARN), PAGE_SIZE, PAGE_TOKEN],
         ListSchedules: [MACHINE],
         ParkExecution: [EXECUTION, optional("reason", Sensitive(0, 1000))],
         PutSchedule: [

@@ -57,7 +57,8 @@ pub(crate) fn need(operation: Operation, request: &Request) -> Result<Need<'_>, 
         DescribeStateMachine | ListStateMachineAliases | ListStateMachineVersions | ListSchedules => {
             on(See, "stateMachineArn", &[MACHINE])
         }
-        ListStateMachines | ListOperations => Ok(Need::Machine(See, None)),
+        ListParkedExecutions if request.get("stateMachineArn").is_some() => on(See, "stateMachineArn", &[MACHINE]),
+        ListStateMachines | ListOperations | ListParkedExecutions => Ok(Need::Machine(See, None)),
         DeleteStateMachineVersion => on(Change, "stateMachineVersionArn", &[MACHINE]),
         // The handler refuses routes to different machines.
         CreateStateMachineAlias => Ok(Need::Machine(Change, Some(crate::aliases::first_route(request)?.name))),

@@ -356,7 +356,12 @@ impl Execution {
 
     /// Whether the compensation waits for a person.
     pub fn is_parked(&self) -> bool {
-        self.compensation.as_ref().is_some_and(|compensation| compensation.parked.is_some())
+        self.parking_reason().is_some()
+    }
+
+    /// Why the compensation waits for a person, if it does.
+    pub fn parking_reason(&self) -> Option<&str> {
+        self.compensation.as_ref()?.parked.as_deref()
     }
 
     /// Whether all that keeps the execution from its end are children that it has stopped.

@@ -132,13 +132,15 @@ pub enum WorkflowCommand {
     /// List the state machines, or the executions of one, newest first.
     #[command(after_help = "Examples:
   quorate workflow list
-  quorate workflow list order --status failed")]
+  quorate workflow list order --status failed
+  quorate workflow list --status parked")]
     List {
         /// The state machine.
+        #[arg(required_if_eq_any(["running", "succeeded", "failed", "timed_out", "aborted"].map(|status| ("status", status))))]
         machine: Option<String>,
-        /// Only executions with this status.
-        #[arg(long, requires = "machine", ignore_case = true)]
-        #[arg(value_parser = ["running", "succeeded", "failed", "timed_out", "aborted"])]
+        /// Only executions with this status. `parked` lists those that wait for a person, of all machines if none is named.
+        #[arg(long, ignore_case = true)]
+        #[arg(value_parser = ["running", "succeeded", "failed", "timed_out", "aborted", "parked"])]
         status: Option<String>,
         /// Print at most so many; 0 is all.
         #[arg(long, default_value_t = 100)]
@@ -212,6 +214,9 @@ pub async fn workflow(target: &Target, command: WorkflowCommand) -> anyhow::Resu
         }
         WorkflowCommand::Park { execution, reason } => {
             executions::park(service, &execution_arn(&execution)?, reason).await
+        }
+        WorkflowCommand::List { machine, status: Some(status), limit } if status.eq_ignore_ascii_case("parked") => {
+            executions::list_parked(service, machine.as_deref(), limit).await
         }
         WorkflowCommand::List { machine: None, limit, .. } => machines::list(service, limit).await,
         WorkflowCommand::List { machine: Some(machine), status, limit } => {

@@ -106,10 +106,7 @@ fn conclude(service: &Service, execution: &Value) -> anyhow::Result<()> {
     let name = short(&execution["executionArn"]);
     if is_parked(execution) {
         let reason = word(&execution["compensation"]["reason"]);
-        bail!(
-            "the compensation of {name} is parked: {reason}\nRemove the cause, and run `quorate workflow redrive {name}`. Or undo the \
-             operation yourself, and run `quorate workflow stop {name} --error Quorate.Skip`"
-        );
+        bail!("the compensation of {name} is parked: {reason}\n{}", advice(&name));
     }
     if execution["status"] != "SUCCEEDED" {
         let reason: Vec<_> = ["status", "error", "cause"]
@@ -196,9 +193,30 @@ pub(super) async fn list(
     let request = json!({"stateMachineArn": arn("stateMachine", machine), "statusFilter": status.map(|status| status.to_uppercase())});
     let answer = service.list("ListExecutions", request, "executions", limit).await?;
     let row = |one: &Value| {
-        [short(&one["executionArn"]), word(&one["status"]), date(&one["startDate"]), date(&one["stopDate"])]
+        let status = if is_parked(one) { &one["compensation"]["status"] } else { &one["status"] };
+        [short(&one["executionArn"]), word(status), date(&one["startDate"]), date(&one["stopDate"])]
     };
     service.print(&answer, table(["EXECUTION", "STATUS", "STARTED", "STOPPED"], &answer["executions"], row))
+}
+
+pub(super) async fn list_parked(service: &Service<'_>, machine: Option<&str>, limit: usize) -> anyhow::Result<()> {
+    let request = json!({"stateMachineArn": machine.map(|machine| arn("stateMachine", machine))});
+    let answer = service.list("Quorate.ListParkedExecutions", request, "executions", limit).await?;
+    let row =
+        |one: &Value| [short(&one["executionArn"]), date(&one["startDate"]), word(&one["compensation"]["reason"])];
+    service.print(&answer, table(["EXECUTION", "STARTED", "PARKED BECAUSE"], &answer["executions"], row))?;
+    if service.target.output == Output::Text && answer["executions"][0].is_object() {
+        aside(&advice("EXECUTION"));
+    }
+    Ok(())
+}
+
+/// What to do about a parked execution.
+fn advice(name: &str) -> String {
+    format!(
+        "Remove the cause, and run `quorate workflow redrive {name}`. Or undo the operation yourself, and run `quorate workflow stop \
+         {name} --error Quorate.Skip`"
+    )
 }
 
 pub(super) async fn operations(service: &Service<'_>, resource: &str) -> anyhow::Result<()> {
