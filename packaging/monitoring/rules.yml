@@ -104,6 +104,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} dropped lines of its audit log. Check its disk, and who causes so many lines."
+      - alert: QuorateCompensationParked
+        expr: max by (job) (quorate_workflow_executions_parked{job=~"quorate.*"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} executions of {{ $labels.job }} are half undone and wait for a person. `quorate workflow list --status parked` says why, and what to do."
       - alert: QuorateBackupFailing
         expr: increase(quorate_backup_failures_total{job=~"quorate.*"}[1h]) > 0
         for: 1m
