@@ -3,6 +3,7 @@
 //! | file | what |
 //! |------|------|
 //! | `request` | the parameters of a task: branches and their statements |
+//! | `transaction` | one call: runs until there is an outcome, then the wait for all branches |
 //! | `run` | one try of a transaction: the work, then the commit protocol |
 //! | `session` | the statements of two-phase commit |
 //! | `statement`, `value` | a user's statements, with their parameters and rows |
@@ -10,6 +11,7 @@
 //! | `settings` | the connection string |
 //! | `connection`, `fault` | PostgreSQL's protocol, and the kinds of its errors |
 //! | `record` | the name of a branch in PostgreSQL, and the outcome as it is stored |
+//! | `origin`, `roster` | which server prepared a branch, and the check that it has ended there as decided |
 //! | `recovery` | finishes branches in doubt, and forgets old decisions |
 //!
 //! **Why a transaction has its effect at most once.** Each call is a run with branches of its own, since PostgreSQL does not remember that
@@ -21,27 +23,30 @@
 mod connection;
 mod database;
 mod fault;
+mod origin;
 mod pool;
 mod record;
 mod recovery;
 mod request;
+mod roster;
 mod run;
 mod session;
 mod settings;
 mod statement;
 #[cfg(test)]
 mod tests;
+mod transaction;
 mod value;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::BoxFuture;
 use quorate_frontend::two_phase_commit::Decisions;
 use quorate_frontend::{Error, Frontend};
 use quorate_kv::Txn;
 use serde_json::Value;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::{Notify, OnceCell, Semaphore};
 
 use database::Database;
 pub use request::keys_of;
@@ -63,7 +68,7 @@ pub struct TransactionId {
 /// How a transaction ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// All branches take effect. The value is the task's result.
+    /// All branches have committed. The value is the task's result.
     Committed(Value),
     /// No branch takes effect, now or later.
     Aborted {
@@ -72,6 +77,10 @@ pub enum Outcome {
         /// The reason, for people.
         cause: String,
     },
+    /// A branch has ended against the decision, as the text says. It is listed for a person.
+    Mixed(String),
+    /// The end of a branch, or the decision, cannot be known, as the text says. It is listed for a person.
+    InDoubt(String),
     /// It may have committed, for the reason in the text. Call again with the same id.
     Unknown(String),
 }
@@ -125,6 +134,9 @@ struct Shared {
     databases: BTreeMap<String, Database>,
     engine: Arc<dyn Engine>,
     admitted: Arc<Semaphore>,
+    audit_is_due: Notify,
+    /// The databases that were seen to have no branch of another identity.
+    without_strangers: Mutex<BTreeSet<String>>,
 }
 
 impl Committer {
@@ -162,6 +174,8 @@ impl Committer {
             databases: databases.collect::<Result<_, String>>()?,
             engine,
             admitted: Arc::new(Semaphore::new(TRANSACTIONS_MAX)),
+            audit_is_due: Notify::new(),
+            without_strangers: Mutex::default(),
         })))
     }
 
@@ -169,14 +183,8 @@ impl Committer {
     /// and authorized by the caller. Any node may call this at any time, and may drop the future.
     pub async fn commit(&self, id: TransactionId, parameters: &Value, keys: Option<Txn>) -> Outcome {
         let request = request::parse(parameters, keys);
-        let permit = Arc::clone(&self.0.admitted).acquire_owned().await.expect("it is never closed");
-        let shared = Arc::clone(&self.0);
-        // A task of its own releases the locks at once, even if the caller leaves.
-        let running = tokio::spawn(async move {
-            let _permit = permit;
-            run::transaction(&shared, &id, &request).await.unwrap_or_else(Outcome::Unknown)
-        });
-        running.await.unwrap_or_else(|error| Outcome::Unknown(error.to_string()))
+        let outcome = transaction::transaction(&self.0, &id, request).await;
+        outcome.unwrap_or_else(|error| Outcome::Unknown(format!("the decisions do not answer: {error}")))
     }
 
     /// Finishes this cluster's branches whose coordinator is gone, and forgets old decisions. Every node runs it, until the node stops.
@@ -192,6 +200,10 @@ impl Shared {
 
     async fn identity(&self) -> Result<&String, Error> {
         self.identity.get_or_try_init(async || self.decisions().await?.identity().await).await
+    }
+
+    fn without_strangers(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.without_strangers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn frontend(&self) -> Result<&Frontend, Error> {

@@ -1,9 +1,10 @@
 //! What outlives a coordinator: the names of branches in PostgreSQL, and the outcome of a transaction in its claim.
 //!
 //! A branch is called `quorate/CLUSTER/RUN/BRANCH/EXECUTION/OPERATION/ATTEMPT`. The names of one server are shared by all its databases, so
-//! the name has the number of the branch. Recovery reads `CLUSTER` and `RUN`. The last three parts are for people, and may be shortened.
+//! the name has the number of the branch. `CLUSTER` is the identity of the decisions. The execution and the operation may be shortened.
 
 use bytes::Bytes;
+use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::Kind;
 use quorate_model::{Wire, wire_enum, wire_struct};
 use ring::digest::{SHA256, digest};
@@ -17,18 +18,30 @@ const PART_BYTES_MAX: usize = 60;
 
 /// The name of a branch, which is safe within quotes.
 pub(crate) fn gid(identity: &str, run: &str, branch: usize, id: &TransactionId) -> String {
-    let end_of = |text: &str| {
-        let end = &text.as_bytes()[text.len().saturating_sub(PART_BYTES_MAX)..];
-        end.iter().map(|byte| if is_plain(*byte) { char::from(*byte) } else { '_' }).collect::<String>()
-    };
-    format!("{PREFIX}{identity}/{run}/{branch}/{}/{}/{}", end_of(&id.execution), end_of(&id.operation), id.attempt)
+    format!("{PREFIX}{identity}/{run}/{branch}/{}{}", id.operation_in_a_name(), id.attempt)
 }
 
-/// The key of the decision about a branch, if it is a branch of the cluster with this identity.
-pub(crate) fn run_of(gid: &str, identity: &str) -> Option<Bytes> {
-    let mut parts = gid.strip_prefix(PREFIX)?.split('/');
-    let is_ours = parts.next() == Some(identity) && gid.bytes().all(|byte| is_plain(byte) || byte == b'/');
-    parts.next().filter(|_| is_ours).map(|run| Kind::Databases.key(run.as_bytes()))
+/// The parts of a branch's name.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Name<'n> {
+    pub identity: &'n str,
+    pub run: &'n str,
+    pub branch: &'n str,
+    rest: &'n str,
+}
+
+impl<'n> Name<'n> {
+    /// Takes the name of a branch of any cluster apart. Such a name is safe within quotes.
+    pub fn of(gid: &'n str) -> Option<Self> {
+        let mut parts = gid.strip_prefix(PREFIX)?.splitn(4, '/');
+        let name = Self { identity: parts.next()?, run: parts.next()?, branch: parts.next()?, rest: parts.next()? };
+        gid.bytes().all(|byte| is_plain(byte) || byte == b'/').then_some(name)
+    }
+
+    /// Whether the branch belongs to any attempt of this transaction's operation.
+    pub fn is_of(&self, id: &TransactionId) -> bool {
+        self.rest.starts_with(&id.operation_in_a_name())
+    }
 }
 
 fn is_plain(byte: u8) -> bool {
@@ -36,8 +49,20 @@ fn is_plain(byte: u8) -> bool {
 }
 
 impl TransactionId {
+    pub(crate) fn hash(&self) -> Bytes {
+        Bytes::copy_from_slice(digest(&SHA256, &self.to_bytes()).as_ref())
+    }
+
     pub(crate) fn claim_key(&self) -> Bytes {
-        Kind::Claims.key(digest(&SHA256, &self.to_bytes()).as_ref())
+        Kind::Claims.key(&self.hash())
+    }
+
+    fn operation_in_a_name(&self) -> String {
+        let end_of = |text: &str| {
+            let end = &text.as_bytes()[text.len().saturating_sub(PART_BYTES_MAX)..];
+            end.iter().map(|byte| if is_plain(*byte) { char::from(*byte) } else { '_' }).collect::<String>()
+        };
+        format!("{}/{}/", end_of(&self.execution), end_of(&self.operation))
     }
 }
 
@@ -54,10 +79,25 @@ pub(crate) struct Recorded {
 }
 
 impl Recorded {
-    pub fn outcome(self) -> Result<Outcome, String> {
-        match self.result {
-            Ok(result) => serde_json::from_str(&result).map(Outcome::Committed).map_err(|error| error.to_string()),
-            Err((failure, cause)) => Ok(Outcome::Aborted { failure, cause }),
+    pub fn decode(value: Bytes) -> Result<Self, Error> {
+        Self::from_bytes(value).map_err(|_| Error::UnexpectedReply)
+    }
+
+    /// The claim of a transaction that waits for a person's decision about `run`. Its result is no JSON, so a node that knows no such
+    /// claims takes the outcome for unknown.
+    pub fn held(id: TransactionId, run: String) -> Self {
+        Self { id, run, databases: Vec::new(), result: Ok(String::new()) }
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.result.as_ref().is_ok_and(String::is_empty)
+    }
+
+    pub fn outcome(self) -> Outcome {
+        match self.result.map(|result| serde_json::from_str(&result)) {
+            Ok(Ok(result)) => Outcome::Committed(result),
+            Ok(Err(error)) => Outcome::Unknown(error.to_string()),
+            Err((failure, cause)) => Outcome::Aborted { failure, cause },
         }
     }
 }
@@ -79,12 +119,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_name_fits_and_leads_to_its_run_in_its_own_cluster_only() {
+    fn the_longest_name_fits_and_leads_to_its_run_and_its_operation() {
         let id = TransactionId { execution: "ü'".repeat(100), operation: "/\\".repeat(100), attempt: u32::MAX };
-        let (identity, run) = ("a".repeat(16), "b".repeat(32));
+        let (identity, run) = ("a".repeat(16), "b".repeat(37));
         let gid = gid(&identity, &run, 15, &id);
         assert!(gid.len() < 200 && !gid.contains(['\'', '\\']), "{gid}");
-        assert_eq!(run_of(&gid, &identity), Some(Kind::Databases.key(run.as_bytes())));
-        assert_eq!(run_of(&gid, &"c".repeat(16)), None);
+        let name = Name::of(&gid).expect("it is plain");
+        assert_eq!((name.identity, name.run, name.branch), (identity.as_str(), run.as_str(), "15"));
+        assert!(name.is_of(&TransactionId { attempt: 1, ..id.clone() }));
+        assert!(!name.is_of(&TransactionId { operation: "other".to_owned(), ..id }));
+        assert_eq!(Name::of("quorate/a/b/0/'; DROP"), None);
     }
 }

@@ -1,17 +1,21 @@
-//! Recovery: every node finishes this cluster's branches that stay in `pg_prepared_xacts`, and one node forgets old decisions.
+//! Recovery: every node finishes the branches that stay in `pg_prepared_xacts` of any host, and one node forgets old decisions.
 //!
-//! A branch without a decision is aborted, however late it was prepared. A commit is forgotten only after each of its databases has shown
-//! that the branch is gone. So a database may be down for any time.
+//! A branch of this cluster without a decision is aborted, however late it was prepared. Any other is left to a person. A commit is forgotten
+//! only after each of its branches is known to have committed. So a database may be down for any time.
+//!
+//! An *audit* checks all rosters. It runs when they are old enough to be forgotten, and at once when a host has become another server, or a
+//! branch in doubt has ended. So a commit that a failover loses is noticed even after its task has succeeded.
 
-use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::{
-    Ages, Branches, Decision, Decisions, Doubts, Entry, FORGET_INTERVAL, Kind, Outcome, Vote, resolve,
+    Ages, Branches, Decision, Decisions, Doubts, Entry, FORGET_INTERVAL, Kind, Outcome, Report, Run, Trouble, Vote,
+    resolve,
 };
 use quorate_kv::Revision;
 use quorate_model::Wire as _;
@@ -19,66 +23,105 @@ use tokio::time::{Instant, sleep};
 
 use crate::Shared;
 use crate::database::Database;
-use crate::record::{Recorded, run_of};
+use crate::record::{Name, Recorded};
+use crate::roster::{self, Roster, Standing, Waited, outcome_of};
 
 /// How long a branch may be prepared before its coordinator is taken for dead.
-const IN_DOUBT_MAX: Duration = Duration::from_secs(1);
+pub(crate) const IN_DOUBT_MAX: Duration = Duration::from_secs(1);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// The least time between two audits that something has prompted.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(1);
+/// How many decisions an audit reads at once.
+const READS_AT_ONCE: usize = 32;
 /// Claims may be pending for months. After a round over all of them, the next one waits this many times as long as the round took.
 const CLAIMS_REST: u32 = 50;
 
 pub(crate) async fn run(shared: &Shared) {
-    tokio::join!(join_all(shared.databases.values().map(|database| watch(shared, database))), forget(shared));
+    let mut watchers = Vec::new();
+    for database in shared.databases.values() {
+        watchers.extend((0..database.host_count()).map(|host| watch(shared, database, host)));
+    }
+    tokio::join!(join_all(watchers), audit_when_prompted(shared), forget(shared));
 }
 
-async fn watch(shared: &Shared, database: &Database) {
+async fn watch(shared: &Shared, database: &Database, host: usize) {
     let (mut doubts, mut reported) = (Doubts::default(), None);
+    let (mut last_server, mut overdue) = (None, Vec::new());
     loop {
-        let trouble = match database.prepared().await {
-            Ok(gids) => {
-                resolve_all(shared, database, doubts.overdue(gids, IN_DOUBT_MAX)).await.err().map(|it| it.to_string())
+        let (server, trouble) = match database.prepared(host).await {
+            Ok(Some((server, gids))) => {
+                if last_server.as_ref() != Some(&server) || overdue.iter().any(|gid| !gids.contains(gid)) {
+                    shared.audit_is_due.notify_one();
+                }
+                overdue = doubts.overdue(gids, IN_DOUBT_MAX);
+                (Some(server), resolve_all(shared, database, host, &overdue).await.err())
             }
-            Err((_, cause)) => Some(cause),
+            Ok(None) => (None, None),
+            Err(cause) => (None, Some(cause)),
         };
         if let Some(trouble) = trouble.as_ref().filter(|_| trouble != reported) {
             tracing::warn!("prepared transactions in {} cannot be recovered for now: {trouble}", database.name);
         }
-        reported = trouble;
+        (last_server, reported) = (server, trouble);
         sleep(LOOK_INTERVAL).await;
     }
 }
 
-pub(crate) async fn resolve_all(shared: &Shared, database: &Database, gids: Vec<String>) -> Result<(), Error> {
+async fn resolve_all(shared: &Shared, database: &Database, host: usize, gids: &[String]) -> Result<(), String> {
     for gid in gids {
-        if let Some(run) = run_of(&gid, shared.identity().await?) {
-            finish_in_doubt(shared.decisions().await?, run, vec![(database, gid)]).await;
-        }
+        resolve_one(shared, database, host, gid).await.map_err(|error| format!("{gid}: {error}"))?;
     }
     Ok(())
 }
 
-/// Ends branches of another coordinator's run, as far as their databases answer.
-pub(crate) async fn finish_in_doubt(decisions: &Decisions, run: Bytes, branches: Vec<(&Database, String)>) {
-    if branches.is_empty() {
-        return;
-    }
-    let in_doubt = InDoubt { decisions, run, branches, trouble: OnceLock::new() };
+/// Ends a branch of another coordinator's run as far as its host answers, or reports it.
+async fn resolve_one(shared: &Shared, database: &Database, host: usize, gid: &str) -> Result<(), Error> {
+    let Some(name) = Name::of(gid) else { return Ok(()) };
+    let (decisions, key) = (shared.decisions().await?, Kind::Databases.key(name.run.as_bytes()));
+    let is_ours = name.identity == shared.identity().await?;
+    let outcome = if is_ours {
+        outcome_of(decisions, name.run).await?
+    } else {
+        decisions.known(&key).await?.as_ref().map(Decision::outcome)
+    };
+    let Some(outcome) = outcome else {
+        let reason = if is_ours {
+            "it is prepared again after its decision was forgotten, as on a standby that lagged"
+        } else {
+            "it is from before a restore or a recovery, which may have lost its decision, or is another cluster's"
+        };
+        let report = Report {
+            id: format!("{}:{}", name.run, name.branch),
+            state: Trouble::Undecided,
+            reason: reason.to_owned(),
+            run: String::from_utf8_lossy(&key).into_owned(),
+            database: Some(database.name.clone()),
+            gid: Some(gid.to_owned()),
+            ..Report::default()
+        };
+        return decisions.report(report).await;
+    };
+    let in_doubt = InDoubt { database, host, gid, outcome, trouble: OnceLock::new() };
     resolve(&in_doubt).await;
-    if let Some(trouble) = in_doubt.trouble.get() {
-        tracing::info!("the prepared transaction {} could not be ended at once: {trouble}", in_doubt.branches[0].1);
+    match in_doubt.trouble.get() {
+        Some(trouble) => tracing::info!("the prepared transaction {gid} could not be ended at once: {trouble}"),
+        None => tracing::info!(?outcome, "the prepared transaction {gid} was ended in the place of its coordinator"),
     }
+    Ok(())
 }
 
 struct InDoubt<'d> {
-    decisions: &'d Decisions,
-    run: Bytes,
-    branches: Vec<(&'d Database, String)>,
+    database: &'d Database,
+    host: usize,
+    gid: &'d str,
+    /// What the register holds.
+    outcome: Outcome,
     trouble: OnceLock<String>,
 }
 
 impl Branches for InDoubt<'_> {
     fn count(&self) -> usize {
-        self.branches.len()
+        1
     }
 
     async fn prepare(&self, _: usize) -> Vote {
@@ -86,14 +129,124 @@ impl Branches for InDoubt<'_> {
     }
 
     async fn decide(&self, _: Outcome) -> Option<Outcome> {
-        let decision = self.decisions.resolve(&self.run).await;
-        decision.map_err(|error| self.trouble.set(error.to_string())).ok().map(|decision| decision.outcome())
+        Some(self.outcome)
     }
 
-    async fn finish(&self, index: usize, outcome: Outcome) -> bool {
-        let (database, gid) = &self.branches[index];
-        database.finish(gid, outcome).await.map_err(|(_, cause)| self.trouble.set(cause)).is_ok()
+    async fn finish(&self, _: usize, outcome: Outcome) -> bool {
+        if let Err((_, cause)) = self.database.finish(self.host, self.gid, outcome).await {
+            self.trouble.get_or_init(|| cause);
+        }
+        true // the next look finds the branch again, or else prompts an audit
     }
+}
+
+/// The branches that are prepared at the hosts of a database.
+pub(crate) struct Prepared {
+    /// Each with the index of its host.
+    pub gids: Vec<(usize, String)>,
+    /// Whether all hosts have answered.
+    is_whole: bool,
+}
+
+impl Prepared {
+    pub fn of_run(&self, run: &str) -> Vec<(usize, &str)> {
+        let all = self.gids.iter().map(|(host, gid)| (*host, gid.as_str()));
+        all.filter(|(_, gid)| Name::of(gid).is_some_and(|name| name.run == run)).collect()
+    }
+}
+
+/// Asks all hosts. `None` if no primary answers.
+pub(crate) async fn prepared_anywhere(database: &Database) -> Option<Prepared> {
+    let answers = join_all((0..database.host_count()).map(|host| database.prepared(host))).await;
+    let mut prepared = Prepared { gids: Vec::new(), is_whole: answers.iter().all(Result::is_ok) };
+    let mut has_primary = false;
+    for (host, answer) in answers.into_iter().enumerate() {
+        if let Ok(Some((_, gids))) = answer {
+            has_primary = true;
+            prepared.gids.extend(gids.into_iter().map(|gid| (host, gid)));
+        }
+    }
+    has_primary.then_some(prepared)
+}
+
+async fn audit_when_prompted(shared: &Shared) {
+    loop {
+        shared.audit_is_due.notified().await;
+        let exist = shared.frontend.as_ref().is_none_or(|frontend| frontend.existing_decisions().is_some());
+        if exist && let Err(error) = audit(shared, Revision(u64::MAX), Waited::Briefly).await {
+            tracing::debug!(%error, "the rosters are checked later");
+            shared.audit_is_due.notify_one();
+        }
+        sleep(AUDIT_INTERVAL).await;
+    }
+}
+
+/// Checks the rosters up to a revision. After a long wait, it forgets those that are finished. Returns the names of the other runs.
+async fn audit(shared: &Shared, up_to: Revision, waited: Waited) -> Result<BTreeSet<String>, Error> {
+    let decisions = shared.decisions().await?;
+    let reports = decisions.reports("").await?;
+    let unfinished = Mutex::new(Ok(BTreeSet::new()));
+    let unneeded = |page: Vec<Entry>| async {
+        let names: Vec<String> = page.iter().map(|(key, _)| Run::name_in(key)).collect();
+        let checked = finished_runs(shared, page, &reports, waited).await;
+        let mut unfinished = unfinished.lock().unwrap_or_else(PoisonError::into_inner);
+        let finished = checked.map_err(|error| *unfinished = Err(error)).unwrap_or_default();
+        if let Ok(unfinished) = &mut *unfinished {
+            unfinished.extend(names.into_iter().filter(|name| !finished.contains(name)));
+        }
+        finished.iter().filter(|_| waited == Waited::Long).map(|run| Roster::key(run)).collect()
+    };
+    decisions.sweep(Kind::Rosters, up_to, unneeded).await?;
+    withdraw_ended(shared, &reports).await?;
+    unfinished.into_inner().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The names of those runs whose branches have all ended as decided.
+async fn finished_runs(
+    shared: &Shared,
+    rosters: Vec<Entry>,
+    reports: &[Report],
+    waited: Waited,
+) -> Result<BTreeSet<String>, Error> {
+    let decisions = shared.decisions().await?;
+    let rosters: Vec<Roster> = rosters.into_iter().filter_map(|(_, value)| Roster::from_bytes(value).ok()).collect();
+    let mut outcomes = Vec::new();
+    for chunk in rosters.chunks(READS_AT_ONCE) {
+        let reads: Vec<_> = chunk.iter().map(|roster| outcome_after(decisions, &roster.run, waited)).collect();
+        outcomes.extend(try_join_all(reads).await?);
+    }
+    let runs: Vec<_> = rosters.into_iter().zip(outcomes).collect();
+    let standings = roster::check(shared, &runs, reports, waited).await?;
+    let finished = runs.into_iter().zip(standings).filter(|(_, standing)| *standing == Standing::Finished);
+    Ok(finished.map(|((roster, _), _)| roster.run).collect())
+}
+
+/// The outcome of a run. One that has none is aborted only after a long wait.
+async fn outcome_after(decisions: &Decisions, run: &str, waited: Waited) -> Result<Option<Outcome>, Error> {
+    if waited == Waited::Long {
+        return outcome_of(decisions, run).await;
+    }
+    Ok(decisions.known(&Kind::Databases.key(run.as_bytes())).await?.as_ref().map(Decision::outcome))
+}
+
+/// Withdraws the reports about undecided branches that no host has any more.
+async fn withdraw_ended(shared: &Shared, reports: &[Report]) -> Result<(), Error> {
+    let is_undecided_in =
+        |report: &Report, name: &String| report.state == Trouble::Undecided && report.database.as_ref() == Some(name);
+    for (name, database) in &shared.databases {
+        let undecided: Vec<_> = reports.iter().filter(|report| is_undecided_in(report, name)).collect();
+        if undecided.is_empty() {
+            continue;
+        }
+        let Some(prepared) = prepared_anywhere(database).await else { continue };
+        for report in undecided {
+            // If a silent host still has the branch, it is reported again when that host answers.
+            if prepared.gids.iter().all(|(_, gid)| report.gid.as_ref() != Some(gid)) {
+                shared.decisions().await?.withdraw(&report.id).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn forget(shared: &Shared) {
@@ -114,38 +267,46 @@ async fn forget(shared: &Shared) {
     }
 }
 
+/// Forgets rosters, and then the decisions and the reports of repaired branches that have no roster. A roster is older than its run's
+/// commit and reports, so the audit has seen it.
 pub(crate) async fn forget_runs(shared: &Shared, decisions: &Decisions, up_to: Revision) -> Result<(), Error> {
-    decisions.forget(Kind::Databases, up_to, |old| finished(shared, old)).await
+    let unfinished = audit(shared, up_to, Waited::Long).await?;
+    decisions.forget(Kind::Databases, up_to, |old| finished(shared, &unfinished, old)).await?;
+    let is_needless = |report: Report| {
+        report.state == Trouble::Repaired && !unfinished.contains(&Run::name_in(report.run.as_bytes()))
+    };
+    let needless = |mut old: Vec<Entry>| {
+        old.retain(|(_, value)| Report::decode(value).is_some_and(is_needless));
+        std::future::ready(old.into_iter().map(|(key, _)| key).collect())
+    };
+    decisions.sweep(Kind::Reports, up_to, needless).await
 }
 
 /// The keys of those decisions that no branch needs any more.
-async fn finished(shared: &Shared, decisions: Vec<Entry>) -> Vec<Bytes> {
+async fn finished(shared: &Shared, unfinished: &BTreeSet<String>, decisions: Vec<Entry>) -> Vec<Bytes> {
     let (mut prepared, mut finished) = (BTreeMap::new(), Vec::new());
-    for (run, decision) in decisions {
+    for (key, decision) in decisions {
+        let run = Run::name_in(&key);
         let databases = match Decision::from_bytes(decision.clone()) {
-            Ok(Decision::Abort) => Vec::new(),
-            Ok(Decision::Commit { databases, .. }) => databases,
+            Ok(Decision::Commit { databases, .. }) if !Run::has_roster(&run) => databases,
+            Ok(_) => Vec::new(),
             Err(_) => continue,
         };
-        let mut is_finished = true;
+        let mut is_finished = !unfinished.contains(&run);
         for name in databases {
-            if !prepared.contains_key(&name) {
-                prepared.insert(name.clone(), runs_in(shared, &name).await);
+            if let Some(database) = shared.databases.get(&name).filter(|_| !prepared.contains_key(&name)) {
+                prepared.insert(name.clone(), prepared_anywhere(database).await);
             }
-            is_finished &= prepared[&name].as_ref().is_some_and(|runs: &Vec<Bytes>| !runs.contains(&run));
+            // Without a roster, any host may be the one that prepared the branch.
+            let whole = prepared.get(&name).and_then(Option::as_ref).filter(|prepared| prepared.is_whole);
+            is_finished &= whole.is_some_and(|prepared| prepared.of_run(&run).is_empty());
         }
-        finished.extend(is_finished.then_some((run, decision)));
+        finished.extend(is_finished.then_some((key, decision)));
     }
     match &shared.frontend {
         Some(frontend) => frontend.finished_in_keyspaces(finished).await,
         None => finished.into_iter().map(|(run, _)| run).collect(),
     }
-}
-
-/// The runs that are prepared in a database, if this node knows it and it answers.
-async fn runs_in(shared: &Shared, name: &str) -> Option<Vec<Bytes>> {
-    let (identity, gids) = (shared.identity().await.ok()?, shared.databases.get(name)?.prepared().await.ok()?);
-    Some(gids.iter().filter_map(|gid| run_of(gid, identity)).collect())
 }
 
 pub(crate) async fn forget_claims(shared: &Shared, decisions: &Decisions, up_to: Revision) -> Result<(), Error> {
@@ -156,7 +317,7 @@ pub(crate) async fn forget_claims(shared: &Shared, decisions: &Decisions, up_to:
 async fn settled(shared: &Shared, claims: Vec<Entry>) -> Vec<Bytes> {
     let mut settled = Vec::new();
     for (key, value) in claims {
-        if let Ok(recorded) = Recorded::from_bytes(value)
+        if let Ok(recorded) = Recorded::decode(value)
             && shared.engine.is_pending(&recorded.id).await == Some(false)
         {
             settled.push(key); // (2)

@@ -3,13 +3,15 @@
 //! The branches work one after the other: the databases in the order of their names, then the keyspaces. No database can see that two
 //! transactions wait for each other across databases, and with one order they never do. The branches then vote and end at the same time.
 
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::{
-    self as protocol, Branches, Claim, Decision, Decisions, KeyBranches, Kind, Run, Vote,
+    self as protocol, Branches, Claim, Decision, Decisions, KeyBranches, Run, Vote,
 };
 use quorate_model::Wire as _;
 use serde_json::{Value, json};
@@ -17,48 +19,46 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::record::{Recorded, gid};
-use crate::recovery::finish_in_doubt;
 use crate::request::{Branch, DatabaseBranch, Request};
+use crate::roster::{self, Listed, Roster};
 use crate::session::Session;
 use crate::statement::{self, RECORDS_BYTES_MAX};
-use crate::{Failure, Outcome, Reason, Shared, TransactionId};
+use crate::{Failure, Reason, Shared, TransactionId};
 
 /// How long all statements of a transaction may take together, with the waits for connections and locks.
 const WORK_MAX: Duration = Duration::from_secs(20);
-/// How often one call does the work, before it aborts the transaction. A run ends without an outcome of its transaction if recovery took its
-/// coordinator for dead.
-const RUNS_MAX: usize = 3;
 
-/// Runs a transaction until it has an outcome. The error says why the outcome is unknown.
-pub(crate) async fn transaction(
-    shared: &Shared,
+/// How a run has ended.
+pub(crate) struct Ended {
+    /// Its name.
+    pub run: String,
+    /// The transaction's claim, if it has one after this run.
+    pub claimed: Option<Bytes>,
+    pub roster: Option<Roster>,
+    /// Whether all branches have confirmed their end.
+    pub is_finished: bool,
+}
+
+/// Does a run. The error says why its outcome is unknown.
+pub(crate) async fn to_its_end(
+    shared: &Arc<Shared>,
     id: &TransactionId,
-    request: &Result<Request, Reason>,
-) -> Result<Outcome, String> {
-    let unreachable = |error: Error| format!("the decisions cannot be read: {error}");
-    let (decisions, identity) =
-        (shared.decisions().await.map_err(unreachable)?, shared.identity().await.map_err(unreachable)?);
-    let too_slow =
-        Err((Failure::Unavailable, "a branch took more than a second longer to prepare than another".to_owned()));
-    for request in std::iter::repeat_n(request, RUNS_MAX).chain([&too_slow]) {
-        let (run, mut claimed) = decisions.begin(Kind::Databases, Some(&id.claim_key())).await.map_err(unreachable)?;
-        let name = run.name.clone();
-        if claimed.is_none() {
-            claimed = Running::new(shared, decisions, identity, id, run).complete(request).await?;
-        }
-        let Some(claimed) = claimed else { continue };
-        let recorded = Recorded::from_bytes(claimed).map_err(|error| error.to_string())?;
-        if recorded.run != name && recorded.result.is_ok() {
-            // That run's coordinator may be gone, and the caller's next step expects to see the effect.
-            let numbered = recorded.databases.iter().enumerate();
-            let branches = numbered.filter_map(|(index, name)| {
-                Some((shared.databases.get(name)?, gid(identity, &recorded.run, index, id)))
-            });
-            finish_in_doubt(decisions, Kind::Databases.key(recorded.run.as_bytes()), branches.collect()).await;
-        }
-        return recorded.outcome();
+    mut run: Run,
+    request: Arc<Result<Request, Reason>>,
+) -> Result<Ended, String> {
+    let permit = Arc::clone(&shared.admitted).acquire_owned().await.expect("it is never closed");
+    let (shared, id) = (Arc::clone(shared), id.clone());
+    if shared.frontend.as_ref().is_none_or(|frontend| frontend.known_level() >= roster::LEVEL) {
+        run = run.with_roster(&id.hash());
     }
-    Err("each run was so slow that it was aborted".to_owned())
+    // A task of its own releases the locks at once, even if the caller leaves.
+    let running = tokio::spawn(async move {
+        let _permit = permit;
+        let decisions = shared.decisions().await.map_err(|error| error.to_string())?;
+        let identity = shared.identity().await.map_err(|error| error.to_string())?;
+        Running::new(&shared, decisions, identity, &id, run).complete(&request).await
+    });
+    running.await.map_err(|error| error.to_string())?
 }
 
 struct Running<'r> {
@@ -79,6 +79,8 @@ struct Running<'r> {
     reason: OnceLock<Reason>,
     /// The claim, as the decision found or left it.
     claimed: OnceLock<Option<Bytes>>,
+    /// How many branches have confirmed their end.
+    finished_count: AtomicUsize,
 }
 
 impl<'r> Running<'r> {
@@ -96,11 +98,11 @@ impl<'r> Running<'r> {
             is_pending: false,
             reason: OnceLock::new(),
             claimed: OnceLock::new(),
+            finished_count: AtomicUsize::new(0),
         }
     }
 
-    /// Returns the transaction's claim, if it has one after this run.
-    async fn complete(mut self, request: &Result<Request, Reason>) -> Result<Option<Bytes>, String> {
+    async fn complete(mut self, request: &Result<Request, Reason>) -> Result<Ended, String> {
         let pending = timeout(WORK_MAX, self.shared.engine.is_pending(self.id)); // (3)
         let (worked, pending) = tokio::join!(timeout(WORK_MAX, self.work(request)), pending);
         let slow = || (Failure::Unavailable, format!("the branches took more than {} s", WORK_MAX.as_secs()));
@@ -111,15 +113,40 @@ impl<'r> Running<'r> {
         if !self.is_pending {
             self.fail((Failure::Unavailable, String::new())); // it is not recorded
         }
+        let mut roster = None;
+        if self.reason.get().is_none() && !self.sessions.is_empty() {
+            roster = self.write_roster().await.map_err(|reason| self.fail(reason)).ok();
+        }
         if self.count() == 0 {
             self.decide(protocol::Outcome::Abort).await;
         } else {
             protocol::commit(&self).await;
         }
-        match self.claimed.take() {
-            _ if !self.is_pending => Err("the engine does not confirm that it waits for this transaction".to_owned()),
-            claimed => claimed.ok_or_else(|| "the decisions do not answer".to_owned()),
+        if !self.is_pending {
+            return Err("the engine does not confirm that it waits for this transaction".to_owned());
         }
+        let claimed = self.claimed.take().ok_or("the decisions do not answer")?;
+        let is_finished = self.finished_count.load(Ordering::Relaxed) == self.count();
+        Ok(Ended { run: self.run.name, claimed, roster, is_finished })
+    }
+
+    /// Asks each branch in a database for its origin, and stores the roster if the run's name promises one.
+    async fn write_roster(&mut self) -> Result<Roster, Reason> {
+        let asked: Vec<_> = self.sessions.iter_mut().map(|session| session.get_mut().origin()).collect();
+        let origins = join_all(asked).await;
+        let mut roster = Roster { id: self.id.clone(), run: self.run.name.clone(), branches: Vec::new() };
+        for (index, origin) in origins.into_iter().enumerate() {
+            roster.branches.push(Listed {
+                database: self.databases[index].clone(),
+                gid: self.gid(index),
+                origin: origin?,
+            });
+        }
+        if Run::has_roster(&roster.run) {
+            let written = self.decisions.replace(&Roster::key(&roster.run), None, Some(roster.to_bytes())).await;
+            written.map_err(|error| (Failure::Unavailable, format!("the branches cannot be recorded: {error}")))?;
+        }
+        Ok(roster)
     }
 
     async fn work(&mut self, request: &Result<Request, Reason>) -> Result<(), Reason> {
@@ -216,11 +243,13 @@ impl Branches for Running<'_> {
     }
 
     async fn finish(&self, index: usize, outcome: protocol::Outcome) -> bool {
-        match (self.sessions.get(index), &self.keys) {
+        let is_finished = match (self.sessions.get(index), &self.keys) {
             (Some(session), _) => session.lock().await.finish(&self.gid(index), outcome).await,
             (None, Some(keys)) => keys.finish(index - self.sessions.len(), outcome).await,
             (None, None) => true,
-        }
+        };
+        self.finished_count.fetch_add(usize::from(is_finished), Ordering::Relaxed);
+        true // the caller finds out what has become of a branch that does not confirm its end
     }
 }
 

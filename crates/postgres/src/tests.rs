@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, pending};
-use quorate_frontend::two_phase_commit::{Kind, Store};
-use quorate_kv::{Done, Kv, MemoryTable, Reply, Revision, Span, TxnDone};
+use quorate_frontend::two_phase_commit::{Decision, Kind, Store, Trouble};
+use quorate_kv::{Done, Kv, MemoryTable, Op, Put, Reply, Revision, Span, TxnDone};
 use quorate_model::Machine as _;
 use serde_json::json;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
@@ -122,6 +122,15 @@ impl Memory {
         Ok((answer.revision, answer.outcome?))
     }
 
+    /// Runs a transaction until its coordinator stands still.
+    async fn stop_at(&self, stop: Stop, transaction: impl Future<Output = Outcome>) {
+        *self.stop.lock().expect("no panic") = Some(stop);
+        tokio::select! {
+            outcome = transaction => panic!("{outcome:?}"),
+            () = until(async || self.stop.lock().expect("no panic").is_none()) => {}
+        }
+    }
+
     /// Forgets all that may be forgotten, and returns how many decisions and claims are left.
     async fn forget(&self, Committer(shared): &Committer) -> [u64; 2] {
         let view = || self.store.lock().expect("no panic").view().clone();
@@ -134,7 +143,8 @@ impl Memory {
 
 impl Store for Memory {
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
-        let stop = self.stop.lock().expect("no panic").take_if(|_| !txn.is_read_only());
+        let is_proposal = matches!(txn.success.first(), Some(Op::Txn(_)));
+        let stop = self.stop.lock().expect("no panic").take_if(|_| is_proposal);
         let done = (stop != Some(Stop::BeforeDecision)).then(|| self.apply(&quorate_kv::Command::Txn(txn)));
         match done.filter(|_| stop.is_none()) {
             Some(Ok((revision, Done::Txn(done)))) => async move { Ok((revision, done)) }.boxed(),
@@ -232,18 +242,13 @@ async fn kernel_branches_in_doubt_end_by_their_decision_after_any_crash() {
     server.launch(64);
 
     for (number, stop) in [(2, Stop::BeforeDecision), (3, Stop::AfterDecision), (4, Stop::AfterDecision)] {
-        *memory.stop.lock().expect("no panic") = Some(stop);
-        tokio::select! {
-            outcome = transfer(&dying, number, number, 10_i64.pow(number - 2)) => panic!("{outcome:?}"),
-            () = until(async || memory.stop.lock().expect("no panic").is_none()) => {}
-        }
+        memory.stop_at(stop, transfer(&dying, number, number, 10_i64.pow(number - 2))).await;
     }
     let foreign = "BEGIN; PREPARE TRANSACTION 'quorate/0000000000000000/of/another/cluster'";
     server.query("a", foreign).await;
     assert!(server.crash());
-    assert_eq!(memory.forget(&other).await[0], 2, "commits are kept while their databases are down");
+    assert_eq!(memory.forget(&other).await[0], 3, "decisions are kept while their databases are down");
     server.launch(64);
-    assert_eq!(memory.forget(&other).await[0], 2, "and while their branches are prepared");
     assert_eq!(server.state().await, [0, 0, 7]);
     assert_eq!(transfer(&other, 4, 4, 100).await, committed());
     assert_eq!(server.state().await, [100, 100, 5], "a repeated call finishes what it reports");
@@ -252,6 +257,41 @@ async fn kernel_branches_in_doubt_end_by_their_decision_after_any_crash() {
     until(async || server.state().await == [110, 110, 1]).await;
     assert_eq!(transfer(&other, 2, 2, 1).await, committed(), "a run that was aborted in doubt is tried again");
     assert_eq!((server.state().await, memory.forget(&other).await[0]), ([111, 111, 1], 0));
+}
+
+#[tokio::test]
+async fn kernel_a_branch_that_ends_against_its_decision_or_has_lost_it_is_left_to_a_person() {
+    let Some(server) = Server::start(64).await else { return };
+    let memory: Arc<Memory> = Arc::default();
+    let (node, decisions) = (server.committer(&memory), Decisions(memory.clone()));
+    let listed = async || decisions.reports("").await.expect("they are in memory");
+    let by_hand = async |verb: &str| {
+        let gid = server.query("b", "SELECT gid FROM pg_prepared_xacts WHERE database = 'b'").await;
+        server.query("b", &format!("{verb} PREPARED '{}'", gid.expect("it is prepared"))).await;
+    };
+    assert_eq!(transfer(&node, 0, 0, 0).await, committed());
+    for (number, stop, verb) in [(1, Stop::AfterDecision, "ROLLBACK"), (2, Stop::BeforeDecision, "COMMIT")] {
+        memory.stop_at(stop, transfer(&node, number, number, number.into())).await;
+        by_hand(verb).await;
+        assert!(matches!(transfer(&node, number, number, number.into()).await, Outcome::Mixed(_)));
+    }
+    assert_eq!(server.state().await, [1, 2, 0]);
+    assert_eq!(memory.forget(&node).await[0], 2, "their decisions stay");
+    assert_eq!(listed().await.iter().map(|report| report.state).collect::<Vec<_>>(), [Trouble::Mixed; 2]);
+
+    // As in a snapshot from before the decision.
+    memory.stop_at(Stop::BeforeDecision, transfer(&node, 3, 3, 10)).await;
+    memory.apply(&quorate_kv::Command::Put(Put::new("identity", "r123456789abcdef"))).expect("it is in memory");
+    let restored = server.committer(&memory);
+    assert!(matches!(transfer(&restored, 3, 3, 10).await, Outcome::InDoubt(_)));
+    memory.forget(&restored).await;
+    assert_eq!(server.state().await, [1, 2, 2]);
+    let undecided = listed().await.into_iter().find(|report| report.state == Trouble::Undecided).expect("it is listed");
+    let key = Kind::ByHand.key(&undecided.run.as_bytes()[2..]);
+    let commit = Decision::Commit { keys: Vec::new(), databases: Vec::new() };
+    decisions.write_once(&key, quorate_model::Wire::to_bytes(&commit)).await.expect("it is in memory");
+    assert_eq!(transfer(&restored, 3, 3, 10).await, Outcome::Committed(json!({"Branches": []})));
+    assert_eq!((server.state().await, listed().await.len()), ([11, 12, 0], 2));
 }
 
 #[tokio::test]

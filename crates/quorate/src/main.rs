@@ -191,6 +191,17 @@ enum Command {
         #[command(subcommand)]
         command: client::SettingsCommand,
     },
+    /// Show and resolve the branches of two-phase commit that need a person.
+    #[command(after_help = "Examples:
+  quorate commit list
+  quorate commit show ID
+  quorate commit resolve ID --commit")]
+    Commit {
+        #[command(flatten)]
+        target: client::Target,
+        #[command(subcommand)]
+        command: client::CommitCommand,
+    },
     /// Add users, and give them roles and access keys.
     User {
         #[command(flatten)]
@@ -348,6 +359,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Chain { target, command } => asynchronously(client::chain(&target, command)),
         Command::Node { target, command } => asynchronously(client::node(&target, command)),
         Command::Settings { target, command } => asynchronously(client::settings(&target, command)),
+        Command::Commit { target, command } => asynchronously(client::commit(&target, command)),
         Command::User { target, command } => asynchronously(client::user(&target, command)),
         Command::Role { target, command } => asynchronously(client::role(&target, command)),
         Command::Auth { target, command } => asynchronously(client::auth(&target, command)),

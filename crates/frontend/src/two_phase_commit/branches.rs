@@ -6,6 +6,7 @@
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use quorate_kv::once::{SharedId, home_key};
 use quorate_kv::prepared::{Branch, Commit};
 use quorate_kv::{Done, OpDone, Revision, Span, Txn, TxnDone, check};
@@ -85,6 +86,7 @@ impl KeyBranches {
     /// When a keyspace refuses or does not answer. Unless all branches are locked, the run has to be aborted.
     pub async fn lock(&mut self, run: &Run) -> Result<Option<TxnDone>, Error> {
         self.run = run.id.clone();
+        self.wake().await;
         while let Some((number, branch)) = self.unsent.pop_first() {
             let (condition_count, branch) = (branch.compare.len(), Branch { run: run.id.clone(), ..branch });
             match self.frontend.ask_branch(number, BranchRequest::Prepare(Box::new(branch))).await? {
@@ -97,6 +99,16 @@ impl KeyBranches {
         }
         self.plan.choose(&self.holds, &mut self.chosen);
         Ok(None)
+    }
+
+    /// Wakes the sleeping keyspaces at the same time, and before any key is locked.
+    async fn wake(&self) {
+        let mut sleeping = self.numbers.clone();
+        sleeping.retain(|number| self.frontend.mounts.directory().borrow().state.sleeps(*number));
+        if sleeping.len() > 1 {
+            // A keyspace that does not answer will not answer the request for its lock either.
+            join_all(sleeping.into_iter().map(|number| self.frontend.ask_branch(number, BranchRequest::List))).await;
+        }
     }
 
     /// Whether the outermost conditions hold. Call it after all branches are locked.

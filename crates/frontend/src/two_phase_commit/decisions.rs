@@ -4,13 +4,16 @@
 //! |-----|-------|
 //! | `k/RUN`, `d/RUN` | the [`Decision`] of a run that has only keys, or of one that a workflow started |
 //! | `c/NAME` | a [`Claim`]: which run speaks for a transaction that may be tried several times |
-//! | `identity` | a random name of these decisions |
+//! | `b/RUN` | a roster: the branches of a run in databases, with their servers. From feature level 7 on |
+//! | `p/BRANCH`, `h/RUN` | a [`Report`](super::Report) to a person, and the decision that a person made by hand |
+//! | `identity` | a random name of these decisions, which a restore and a recovery replace |
 //!
 //! **Why decisions can be forgotten.** A run without a key is aborted by whoever finds one of its branches, however late that branch was
 //! prepared. (1) So a commit is kept until none of its branches is prepared; all of them were prepared before it, and none is prepared
 //! again. (2) An abort must keep a slow coordinator from committing. A coordinator reads the revision before anybody hears of its run, and
 //! its proposal reads at that revision. A key is deleted only after the store is compacted up to it, and then such a read is refused. Time
-//! only says when it is worth forgetting: safety needs no clock.
+//! only says when it is worth forgetting: safety needs no clock. (3) A cluster that began from a snapshot or from one node may lack a commit.
+//! So it aborts only the runs that began under its own identity.
 //!
 //! Rejected: a key that says how much is forgotten. A store over its quota could not write it, and so could never get smaller.
 
@@ -25,13 +28,12 @@ use quorate_kv::{
     Compare, Comparison, Delete, KeyValue, Op, OpDone, Operand, Put, Range, Revision, Span, Txn, TxnDone,
 };
 use quorate_model::{Wire, wire_enum};
+use quorate_node::recovery::decisions::{IDENTITY, KEYSPACE};
 
-use super::Outcome;
+use super::runs::random_name;
+use super::{Outcome, Run};
 use crate::{Error, Frontend, Internal, after};
 
-/// The name of the internal keyspace.
-pub(super) const KEYSPACE: &str = "@decisions";
-const IDENTITY: Bytes = Bytes::from_static(b"identity");
 /// How many keys are listed at once, and how many values are read at once.
 const PAGE_LEN: u64 = 1_024;
 const VALUES_AT_ONCE: usize = 32;
@@ -59,7 +61,7 @@ impl Store for Internal {
 #[derive(Clone)]
 pub struct Decisions(pub Arc<dyn Store>);
 
-/// The kinds of keys that are forgotten.
+/// The kinds of keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// Decisions of runs that have only branches in keyspaces.
@@ -68,6 +70,12 @@ pub enum Kind {
     Databases,
     /// Claims.
     Claims,
+    /// Rosters.
+    Rosters,
+    /// Reports.
+    Reports,
+    /// Decisions of people.
+    ByHand,
 }
 
 impl Kind {
@@ -78,20 +86,12 @@ impl Kind {
             Self::Keys => b"k/",
             Self::Databases => b"d/",
             Self::Claims => b"c/",
+            Self::Rosters => b"b/",
+            Self::Reports => b"p/",
+            Self::ByHand => b"h/",
         };
         [prefix, name].concat().into()
     }
-}
-
-/// One try of a transaction.
-#[derive(Clone, Debug)]
-pub struct Run {
-    /// 32 random hexadecimal digits.
-    pub name: String,
-    /// The key of its decision, by which keyspaces know the run.
-    pub id: Bytes,
-    /// A revision from before anybody else knew of the run.
-    since: Revision,
 }
 
 /// The outcome of a run, with all that is needed to finish it.
@@ -146,17 +146,32 @@ impl Frontend {
     pub async fn decisions(&self) -> Result<Decisions, Error> {
         Ok(Decisions(Arc::new(self.internal(KEYSPACE, Replication::Consensus).await?)))
     }
+
+    /// The decisions of the cluster, if this node has heard of their keyspace.
+    #[must_use]
+    pub fn existing_decisions(&self) -> Option<Decisions> {
+        Some(Decisions(Arc::new(self.existing_internal(KEYSPACE)?)))
+    }
+
+    /// The revision of this node's copy of the decisions, if it has one that is awake.
+    pub(super) fn revision_of_decisions(&self) -> Option<Revision> {
+        Some(self.mounts.all().iter().find(|mount| mount.name == KEYSPACE)?.keyspace()?.revision())
+    }
 }
 
 impl Decisions {
-    /// Begins a run, and writes nothing. Also returns the value of a claim.
+    /// Begins a run, and returns the value of a claim. Only the first run of a cluster writes something: the identity.
     ///
     /// # Errors
     /// When the store does not answer.
     pub async fn begin(&self, kind: Kind, claim: Option<&Bytes>) -> Result<(Run, Option<Bytes>), Error> {
         let (since, done) = self.0.txn(all([get(&IDENTITY)].into_iter().chain(claim.map(get)))).await?;
-        let name = format!("{}{}", random_name()?, random_name()?);
-        Ok((Run { id: kind.key(name.as_bytes()), name, since }, values(done).nth(1).flatten()))
+        let mut values = values(done);
+        let identity = match values.next().flatten() {
+            Some(identity) => String::from_utf8_lossy(&identity).into_owned(),
+            None => self.identity().await?,
+        };
+        Ok((Run::new(kind, &identity, since)?, values.next().flatten()))
     }
 
     /// Proposes a decision. Repeating the call is safe.
@@ -185,12 +200,28 @@ impl Decisions {
         Ok(Decided { outcome: decision.outcome(), claimed: values.next().flatten() })
     }
 
-    /// The decision of the run with this id. A run without one is aborted.
+    /// The decision of the run with this id. A run without one is aborted, unless its decision may be lost: then this returns `None`.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn resolve(&self, run: &Bytes) -> Result<Decision, Error> {
-        decode(self.write_once(run, Decision::Abort.to_bytes()).await?)
+    pub async fn resolve(&self, run: &Bytes) -> Result<Option<Decision>, Error> {
+        if let Some(known) = self.known(run).await? {
+            return Ok(Some(known));
+        }
+        if !Run::is_under(&Run::name_in(run), &self.identity().await?) {
+            return Ok(None); // (3)
+        }
+        decode(self.write_once(run, Decision::Abort.to_bytes()).await?).map(Some)
+    }
+
+    /// The decision of the run with this id, if a coordinator or a person has made one.
+    ///
+    /// # Errors
+    /// When the store does not answer.
+    pub async fn known(&self, run: &Bytes) -> Result<Option<Decision>, Error> {
+        let by_hand = Kind::ByHand.key(Run::name_in(run).as_bytes());
+        let (_, done) = self.0.txn(all([get(run), get(&by_hand)])).await?;
+        values(done).flatten().next().map(decode).transpose()
     }
 
     /// The value of a key.
@@ -201,7 +232,7 @@ impl Decisions {
         Ok(values(self.0.txn(all([get(key)])).await?.1).next().flatten())
     }
 
-    /// 16 hexadecimal digits that tell these decisions from those of any other cluster, even of one with the same name.
+    /// 16 letters and digits that tell these decisions from those of any other cluster, even of the one that they were restored from.
     ///
     /// # Errors
     /// When the store does not answer.
@@ -210,7 +241,11 @@ impl Decisions {
         String::from_utf8(identity.into()).map_err(|_| Error::UnexpectedReply)
     }
 
-    async fn write_once(&self, key: &Bytes, value: Bytes) -> Result<Bytes, Error> {
+    /// Writes a key unless it has a value, and returns the value that it then has.
+    ///
+    /// # Errors
+    /// When the store does not answer.
+    pub async fn write_once(&self, key: &Bytes, value: Bytes) -> Result<Bytes, Error> {
         // A store over its quota refuses every transaction with a put, and still has to tell what it holds.
         if let Some(held) = self.read(key).await? {
             return Ok(held);
@@ -218,6 +253,33 @@ impl Decisions {
         let once = Op::Txn(Txn { compare: vec![is_missing(key)], ..all([put(key, value)]) });
         let (_, done) = self.0.txn(all([once, get(key)])).await?;
         values(done).next().flatten().ok_or(Error::UnexpectedReply)
+    }
+
+    /// Writes or deletes a key if it has the value `old`, or is missing for `None`. Returns whether that was so.
+    ///
+    /// # Errors
+    /// When the store does not answer.
+    pub async fn replace(&self, key: &Bytes, old: Option<Bytes>, new: Option<Bytes>) -> Result<bool, Error> {
+        let is_old =
+            old.map_or_else(|| is_missing(key), |old| Compare { operand: Operand::Value(old), ..is_missing(key) });
+        let write = new.map_or_else(|| delete(key.clone()), |new| put(key, new));
+        Ok(self.0.txn(Txn { compare: vec![is_old], ..all([write]) }).await?.1.succeeded)
+    }
+
+    /// The keys of a kind whose names begin with `prefix`, with their values.
+    ///
+    /// # Errors
+    /// When the store does not answer.
+    pub async fn entries(&self, kind: Kind, prefix: &str) -> Result<Vec<Entry>, Error> {
+        let (mut span, mut entries) = (Span::prefix(kind.key(prefix.as_bytes())), Vec::new());
+        loop {
+            let page = Range { limit: VALUES_AT_ONCE as u64, ..Range::of(span.clone()) };
+            let listed: Vec<KeyValue> = found(self.0.txn(all([Op::Range(page)])).await?.1).flatten().collect();
+            let last = listed.get(VALUES_AT_ONCE - 1).map(|kv| kv.key.clone());
+            entries.extend(listed.into_iter().map(|kv| (kv.key, kv.value)));
+            let Some(last) = last else { return Ok(entries) };
+            span = after(&span, &last);
+        }
     }
 
     /// Forgets the keys of a kind that were written up to a revision, as far as `unneeded` returns them. It gets them page by page.
@@ -229,6 +291,17 @@ impl Decisions {
         F: Future<Output = Vec<Bytes>>,
     {
         self.0.compact(up_to).await?; // (2)
+        self.sweep(kind, up_to, unneeded).await
+    }
+
+    /// The same without a compaction, and so not for decisions.
+    ///
+    /// # Errors
+    /// When the store does not answer.
+    pub async fn sweep<F>(&self, kind: Kind, up_to: Revision, unneeded: impl Fn(Vec<Entry>) -> F) -> Result<(), Error>
+    where
+        F: Future<Output = Vec<Bytes>>,
+    {
         let mut span = Span::prefix(kind.key(b""));
         loop {
             let page = Range { limit: PAGE_LEN, keys_only: true, ..Range::of(span.clone()) };
@@ -240,19 +313,12 @@ impl Decisions {
             for reads in old.chunks(VALUES_AT_ONCE) {
                 entries.extend(found(self.0.txn(all(reads.to_vec())).await?.1).flatten().map(|kv| (kv.key, kv.value)));
             }
-            let delete = |key| Op::Delete(Delete { span: Span::Key(key), prev_kv: false });
             let keys = if entries.is_empty() { Vec::new() } else { unneeded(entries).await };
             if !keys.is_empty() {
                 self.0.txn(all(keys.into_iter().map(delete))).await?;
             }
         }
     }
-}
-
-/// 16 random hexadecimal digits.
-fn random_name() -> Result<String, Error> {
-    // The machine has no randomness at present; the client may try again.
-    Ok(format!("{:016x}", getrandom::u64().map_err(|_| Error::TooManyRequests)?))
 }
 
 fn decode(value: Bytes) -> Result<Decision, Error> {
@@ -269,6 +335,10 @@ fn get(key: &Bytes) -> Op {
 
 fn put(key: &Bytes, value: Bytes) -> Op {
     Op::Put(Put::new(key.clone(), value))
+}
+
+fn delete(key: Bytes) -> Op {
+    Op::Delete(Delete { span: Span::Key(key), prev_kv: false })
 }
 
 fn is_missing(key: &Bytes) -> Compare {
@@ -289,7 +359,7 @@ impl Wire for Decision {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::sync::Mutex;
 
     use quorate_kv::{Command, Done, Kv, MemoryTable, Reply};
@@ -312,7 +382,7 @@ mod tests {
 
     const COMMIT: Decision = Decision::Commit { keys: Vec::new(), databases: Vec::new() };
 
-    fn decisions() -> Decisions {
+    pub fn decisions() -> Decisions {
         Decisions(Arc::new(Mutex::new(Kv::<MemoryTable>::default())))
     }
 
@@ -323,7 +393,7 @@ mod tests {
         for _ in 0..3 {
             runs.push(decisions.begin(Kind::Databases, Some(&key)).await?.0);
         }
-        assert_eq!(decisions.resolve(&runs[0].id).await?, Decision::Abort);
+        assert_eq!(decisions.resolve(&runs[0].id).await?, Some(Decision::Abort));
         let winner = Some(Bytes::from(runs[1].name.clone()));
         for (run, expected) in runs.iter().zip([
             (Outcome::Abort, None),
@@ -335,9 +405,27 @@ mod tests {
                 let decided = decisions.decide(run, &COMMIT, Some(&claim)).await?;
                 assert_eq!((decided.outcome, decided.claimed), expected);
             }
-            assert_eq!(decisions.resolve(&run.id).await?.outcome(), expected.0);
+            assert_eq!(decisions.resolve(&run.id).await?.as_ref().map(Decision::outcome), Some(expected.0));
         }
         assert_eq!(decisions.begin(Kind::Databases, Some(&key)).await?.1, winner);
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn after_a_restore_only_new_runs_are_aborted_for_want_of_a_decision() -> Result<(), Error> {
+        let (decisions, unmarked) = (decisions(), |name: &str| Kind::Keys.key(name.as_bytes()));
+        let (decided, _) = decisions.begin(Kind::Keys, None).await?;
+        let (undecided, _) = decisions.begin(Kind::Databases, None).await?;
+        decisions.decide(&decided, &COMMIT, None).await?;
+        assert_eq!(decisions.resolve(&unmarked("0a")).await?, Some(Decision::Abort));
+
+        decisions.0.txn(all([put(&IDENTITY, "r123456789abcdef".into())])).await?;
+        assert_eq!(decisions.resolve(&decided.id).await?, Some(COMMIT));
+        for lost in [undecided.id.clone(), undecided.with_roster(&[7; 32]).id, unmarked("0b")] {
+            assert_eq!(decisions.resolve(&lost).await?, None);
+        }
+        let (new, _) = decisions.begin(Kind::Keys, None).await?;
+        assert_eq!(decisions.resolve(&new.id).await?, Some(Decision::Abort));
         Ok(())
     }
 

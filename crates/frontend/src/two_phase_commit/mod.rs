@@ -4,6 +4,8 @@
 //! |------|------|
 //! | `driver` | runs the coordinator of `protocols/two_phase_commit` against real participants |
 //! | `decisions` | the write-once registers, as keys of an internal keyspace |
+//! | `runs` | the names of runs, which tell whether a missing decision may be lost |
+//! | `reports` | the branches that need a person |
 //! | `plan` | takes a transaction apart by keyspace, and puts the answers together |
 //! | `branches` | the coordinator's side of the branches in keyspaces |
 //! | `participant` | a member's side, and how other requests wait for prepared keys |
@@ -18,6 +20,8 @@ mod driver;
 mod participant;
 mod plan;
 mod recovery;
+mod reports;
+mod runs;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -30,11 +34,13 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use branches::KeyBranches;
-pub use decisions::{Claim, Decided, Decision, Decisions, Entry, Kind, Run, Store};
+pub use decisions::{Claim, Decided, Decision, Decisions, Entry, Kind, Store};
 pub use driver::{Branches, commit, resolve};
 pub use participant::BranchRequest;
 pub(crate) use participant::{propose_in_turn, view_after_prepared};
 pub use recovery::{Ages, Doubts, FORGET_INTERVAL};
+pub use reports::{Report, Resolution, Trouble, Unresolved};
+pub use runs::Run;
 
 use crate::kv::REROUTE_WAIT_MAX;
 use crate::{Call, Error, Frontend, TxnReply};
@@ -176,6 +182,14 @@ impl Branches for KeysRun {
 
     async fn finish(&self, index: usize, outcome: Outcome) -> bool {
         self.keys.finish(index, outcome).await
+    }
+}
+
+impl Frontend {
+    /// The feature level of the cluster, as far as this node knows.
+    #[must_use]
+    pub fn known_level(&self) -> u32 {
+        self.mounts.directory().borrow().state.level
     }
 }
 

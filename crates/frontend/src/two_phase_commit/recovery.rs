@@ -10,14 +10,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use quorate_kv::Revision;
+use quorate_control::swami::DEFAULT;
+use quorate_kv::prepared::Commit;
+use quorate_kv::{Op, Revision, Span};
 use quorate_model::Wire as _;
+use quorate_node::recovery::decisions::KEYSPACE;
 use tokio::time::{Instant, interval, sleep, sleep_until};
 
-use super::decisions::KEYSPACE;
-use super::{BranchRequest, Branches, Decision, Decisions, Entry, Kind, Outcome, Vote, resolve};
-use crate::{Frontend, Reply};
+use super::{BranchRequest, Branches, Decision, Decisions, Entry, Kind, Outcome, Report, Trouble, Vote, resolve};
+use crate::{Error, Frontend, Reply};
 
 /// How long a branch in a keyspace may be prepared before its coordinator is taken for dead: at least, and at most.
 const PATIENCE: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
@@ -26,6 +29,8 @@ const PATIENCE_WRITE_COUNT: u32 = 24;
 /// How long a branch is prepared before a member times a write.
 const TIMED_AFTER: Duration = Duration::from_secs(1);
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// How many characters of a key or a value a report shows.
+const SHOWN_LEN_MAX: usize = 100;
 /// How long a decision is kept at least. A run that takes longer cannot commit.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 /// How often to look for decisions to forget. Their keyspace sleeps only after a longer time without use.
@@ -60,7 +65,7 @@ pub struct Ages {
 impl Frontend {
     /// Finishes branches whose coordinator is gone, and forgets old decisions. One gateway of each node runs it, until the node stops.
     pub async fn recover_transactions(self) {
-        tokio::join!(self.resolve_doubts(), self.forget_decisions());
+        tokio::join!(self.resolve_doubts(), self.forget_decisions(), self.count_reports());
     }
 
     async fn resolve_doubts(&self) {
@@ -105,11 +110,47 @@ impl Frontend {
         if !self.prepared_here().await.contains(&(number, run.clone())) {
             return (number, run);
         }
+        if self.is_left_to_a_person(number, &run).await != Ok(false) {
+            return (number, run);
+        }
         let branch = InDoubt { frontend: self, number, run, decision: OnceLock::new() };
         if let Some(outcome) = resolve(&branch).await {
             tracing::debug!(keyspace = number, ?outcome, "a transaction's coordinator did not finish it");
         }
         (number, branch.run)
+    }
+
+    /// Reports a branch if the decision about it may be lost.
+    async fn is_left_to_a_person(&self, number: u32, run: &Bytes) -> Result<bool, Error> {
+        let decisions = self.decisions().await?;
+        let reason = match decisions.resolve(run).await? {
+            None => "it is from before a restore or a recovery, which may have lost its decision",
+            Some(Decision::Commit { keys, .. }) if keys.iter().all(|(its, _)| *its != number) => {
+                "a person has committed another branch of its transaction, and not yet chosen the operations of this one"
+            }
+            Some(_) => return Ok(false),
+        };
+        let mounts = self.mounts.all();
+        let mount = mounts.iter().find(|mount| mount.number == number);
+        let keyspace = if number == 0 { Some(&self.leases) } else { mount.and_then(|mount| mount.keyspace()) };
+        let view = keyspace.ok_or(Error::NoLeader)?.peek().await?;
+        let operations = (0..).map_while(|index| view.rehearse(run, &[index]).ok()?.success.pop());
+        let report = Report {
+            id: Report::id_in_keyspace(run, number),
+            state: Trouble::Undecided,
+            reason: reason.to_owned(),
+            run: String::from_utf8_lossy(run).into_owned(),
+            keyspace: Some(mount.map_or(DEFAULT, |mount| &mount.name).to_owned()),
+            operations: operations.map(|op| described(&op)).collect(),
+            ..Report::default()
+        };
+        decisions.report(report).await.map(|()| true)
+    }
+
+    /// Commits the branches that a decided run has in keyspaces. Returns whether all of them confirm that.
+    pub async fn commit_in_keyspaces(&self, run: &Bytes, keys: Vec<(u32, Commit)>) -> bool {
+        let finished = keys.into_iter().map(|(number, commit)| self.finish_branch(number, run.clone(), Some(commit)));
+        join_all(finished).await.into_iter().all(|is_finished| is_finished)
     }
 
     async fn forget_decisions(&self) {
@@ -127,7 +168,7 @@ impl Frontend {
     /// If this node is to forget decisions now: they, and the revision up to which they are old. Call it every [`FORGET_INTERVAL`]. It
     /// neither creates nor wakes their keyspace.
     pub async fn old_decisions(&self, ages: &mut Ages) -> Option<(Decisions, Revision)> {
-        let revision = self.mounts.all().iter().find(|mount| mount.name == KEYSPACE)?.keyspace()?.revision();
+        let revision = self.revision_of_decisions()?;
         if revision > ages.newest {
             ages.newest = revision;
             ages.seen.push_back((Instant::now(), revision));
@@ -160,11 +201,27 @@ impl Frontend {
     }
 
     /// The runs that are prepared in a keyspace, if it answers.
-    async fn runs_in(&self, number: u32) -> Option<Vec<Bytes>> {
+    pub(super) async fn runs_in(&self, number: u32) -> Option<Vec<Bytes>> {
         if self.was_deleted(number) {
             return Some(Vec::new());
         }
         if let Ok(Reply::Runs(runs)) = self.ask_branch(number, BranchRequest::List).await { Some(runs) } else { None }
+    }
+}
+
+/// An operation for people, with the start of its key and of its value.
+fn described(op: &Op) -> String {
+    let text = |bytes: &[u8]| format!("{:.SHOWN_LEN_MAX$}", bytes.escape_ascii().to_string());
+    let keys = |span: &Span| match span {
+        Span::Key(key) => text(key),
+        Span::Range(first, end) => format!("from {} to {}", text(first), text(end)),
+        Span::From(first) => format!("from {}", text(first)),
+    };
+    match op {
+        Op::Put(put) => format!("put {} {}", text(&put.key), text(&put.value)),
+        Op::Delete(delete) => format!("del {}", keys(&delete.span)),
+        Op::Range(range) => format!("get {}", keys(&range.span)),
+        Op::Txn(_) => "txn".to_owned(),
     }
 }
 
@@ -186,7 +243,7 @@ impl Branches for InDoubt<'_> {
     }
 
     async fn decide(&self, _: Outcome) -> Option<Outcome> {
-        let decision = self.frontend.decisions().await.ok()?.resolve(&self.run).await.ok()?;
+        let decision = self.frontend.decisions().await.ok()?.resolve(&self.run).await.ok()??;
         Some(self.decision.get_or_init(|| decision).outcome())
     }
 

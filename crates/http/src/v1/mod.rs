@@ -14,12 +14,14 @@
 //! | keyspaces | `keyspaces` |
 //! | services and their targets, for proxies | `services` |
 //! | settings of keyspaces and of the cluster | `settings` |
+//! | branches of two-phase commit that need a person | `commits` |
 //! | grants and access keys | `users` |
 //!
 //! `permission` says who may send each request.
 
 mod admin;
 mod chains;
+mod commits;
 mod error;
 mod events;
 mod fence;
@@ -49,6 +51,7 @@ use super::pages::{JSON, response};
 use super::service::Services;
 pub use admin::{Copies, Head, Length};
 pub use chains::{ChainList, ChainRow, MemberRow, OwnRow, PATH as CHAINS_PATH, RegisteredRow};
+pub use commits::{BranchList, PATH as COMMITS_PATH, Resolve, Resolved, ShownBranch};
 pub(super) use error::Refused;
 use fence::FENCE;
 pub use keyspaces::{KeyspaceList, KeyspaceRow, KeyspaceWish, PATH as KEYSPACES_PATH, Places, Revision, Shards};
@@ -114,6 +117,9 @@ routes! {
     ShowSettings: GET "/v1/settings";
     SetSetting: PUT "/v1/settings/{setting}";
     UnsetSetting: DELETE "/v1/settings/{setting}";
+    ListCommits: GET "/v1/commits";
+    ShowCommit: GET "/v1/commits/{branch}";
+    ResolveCommit: POST "/v1/commits/{branch}/resolve";
     ListServices: GET "/v1/services";
     ShowService: GET "/v1/services/{service}";
     PutService: PUT "/v1/services/{service}";
@@ -252,6 +258,9 @@ async fn answer(
         Route::ShowSettings => settings::show(frontend).await?,
         Route::SetSetting => settings::set(frontend, parameter, head, admin::read(body).await?).await?,
         Route::UnsetSetting => settings::unset(frontend, parameter, head).await?,
+        Route::ListCommits => commits::list(frontend).await?,
+        Route::ShowCommit => commits::show(frontend, parameter).await?,
+        Route::ResolveCommit => commits::resolve(frontend, parameter, admin::read(body).await?).await?,
         Route::ListServices => services::list(services, head).await?,
         Route::ShowService => return services::show(services, parameter, head).await,
         Route::PutService | Route::PatchService | Route::DeleteService => {

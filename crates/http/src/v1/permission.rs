@@ -70,6 +70,8 @@ pub(super) async fn check(
         Route::Move | Route::Compact | Route::Reshard | Route::Delete => {
             Action::On(Verb::Change, Resource::Keyspace, called(parameter))
         }
+        Route::ListCommits | Route::ShowCommit => Action::Administer("see branches in doubt"), // they show keys and values
+        Route::ResolveCommit => Action::Administer("resolve a branch in doubt"),
         Route::ListGrants => Action::ShowRole(&name),
         Route::AddGrant | Route::RemoveGrant => Action::Administer("change grants"),
         Route::ListAccessKeys => Action::ShowUser(&name),

@@ -59,10 +59,17 @@ pub(super) async fn run(
         match committer.commit(id.clone(), &invocation.parameters, txn.clone()).await {
             Outcome::Committed(result) => return Ok(result),
             Outcome::Aborted { failure, cause } => return Err(failed(failure.name(), cause)),
+            Outcome::Mixed(cause) => return Err(unknown("Quorate.Commit.Mixed", cause)),
+            Outcome::InDoubt(cause) => return Err(unknown("Quorate.Commit.InDoubt", cause)),
             Outcome::Unknown(why) if !std::mem::replace(&mut has_told, true) => {
                 tracing::info!("a transaction of {} has no outcome yet: {why}", invocation.execution_arn);
             }
             Outcome::Unknown(_) => tokio::time::sleep(RETRY_PAUSE).await,
         }
     }
+}
+
+/// A failure after which some branches may have their effect.
+fn unknown(error: &str, cause: String) -> CallFailure {
+    CallFailure { is_unknown: true, ..failed(error, cause) }
 }

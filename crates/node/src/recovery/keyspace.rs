@@ -14,6 +14,7 @@ use quorate_runtime::wal::{Folder, FolderIdentity, Identity};
 use quorate_storage::{CONDEMNED, Store, StoreOptions};
 use serde::Serialize;
 
+use super::decisions::renew_identity;
 use super::folder::copy_store;
 use super::log::{self as logs, Processes, Replayed};
 use crate::keyspace::chain_processes;
@@ -70,6 +71,8 @@ pub struct Salvage<'s> {
     pub new: &'s Path,
     /// The name of the new cluster.
     pub cluster: &'s str,
+    /// The number of the keyspace that has the decisions of two-phase commit.
+    pub decisions: Option<u32>,
 }
 
 /// A keyspace that is ready to start again.
@@ -193,8 +196,16 @@ impl Salvage<'_> {
             warnings.push(format!("{} entries that others decided are missing in it", member.gaps()));
         }
         while member.salvage() {}
+        if self.decisions == Some(number) {
+            renew_identity(member.machine_mut());
+            wait_until_stored(&store, || member.machine().table().checkpoints_waiting() == 0)?; // or the next one may be skipped
+        }
         member.begin_alone();
         let index = member.index();
+        if self.decisions == Some(number) {
+            // The log has not grown with the identity, so an earlier checkpoint may have the same index.
+            wait_until_stored(&store, || member.machine().table().checkpoints_waiting() == 0)?;
+        }
         wait_until_stored(&store, || member.machine().stored().unwrap_or(index) >= index)?;
         let view = member.machine().view();
         let content = Content { holding, index, revision: view.revision().0, keys: view.keys(), warnings };
@@ -286,6 +297,13 @@ impl Member<'_> {
         match self {
             Self::Chain(node) => node.machine(),
             Self::Consensus(node) => node.machine(),
+        }
+    }
+
+    fn machine_mut(&mut self) -> &mut Kv {
+        match self {
+            Self::Chain(node) => node.machine_mut(),
+            Self::Consensus(node) => node.machine_mut(),
         }
     }
 

@@ -10,6 +10,7 @@
 //! | a log that drives a store | a log that starts after all entries of this member, committed or not (`salvage` in the protocols) |
 //! | registers, and a store that gossips | the same data, as this node has it |
 //! | the decisions of the `_system` log | the same decisions, for a cluster of this node alone ([`State::alone`]) |
+//! | the decisions of two-phase commit | the same, under a new identity ([`decisions`]) |
 //! | the name of the cluster | a new name: nodes of the old cluster that come back are refused, whatever release they run |
 //!
 //! The new folder is complete and durable before it replaces the old content, which is kept (`replacement`). `quorate recover` without
@@ -20,6 +21,7 @@
 //! Rejected: starting from several nodes at once. Their logs may differ, and no majority is left that could decide which one is right. A
 //! person chooses one of them instead.
 
+pub mod decisions;
 mod folder;
 mod keyspace;
 mod log;
@@ -133,7 +135,8 @@ impl Draft {
     }
 
     fn fill(&mut self, config: &Config, cluster: &str, say: &dyn Fn(&str)) -> anyhow::Result<()> {
-        let salvage = Salvage { me: config.node_id(), old: &self.data, new: self.folder.path(), cluster };
+        let mut salvage =
+            Salvage { me: config.node_id(), old: &self.data, new: self.folder.path(), cluster, decisions: None };
         say("the default keyspace");
         let mut default = salvage.log_driven(0, Replication::Chain, system_of(salvage.me)?)?;
         let known = known(system_log(&mut default), known_cluster::read(&self.data));
@@ -149,6 +152,9 @@ impl Draft {
         let mut held = BTreeMap::new();
         for (number, keyspace) in &known.keyspaces {
             say(&format!("keyspace {}", keyspace.name));
+            if keyspace.name == decisions::KEYSPACE {
+                salvage.decisions = Some(*number);
+            }
             let content = match salvage.keyspace(*number, keyspace.replication) {
                 Ok(Some((content, name))) => {
                     held.insert(*number, name);
@@ -163,6 +169,9 @@ impl Draft {
                     Content::nothing(vec![format!("what is here cannot be read: {error:#}")])
                 }
             };
+            if salvage.decisions == Some(*number) && content.holding == Holding::Nothing {
+                held.insert(*number, salvage.empty_decisions(*number, keyspace.replication)?);
+            }
             survey(&keyspace.name, keyspace.replication, members(*number).unwrap_or(&keyspace.founders), content);
         }
         complete(config, &salvage, default, &known, &held)

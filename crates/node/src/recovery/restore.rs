@@ -24,7 +24,7 @@ use serde::Serialize;
 use super::keyspace::Salvage;
 use super::new_store::{Bump, NewStore, check_key};
 use super::replacement::{DraftFolder, check_empty, finish_replacement, sync_name};
-use super::{complete, system_of};
+use super::{complete, decisions, system_of};
 use crate::config::Config;
 use crate::keyspace::Role;
 use crate::mounts::LogStart;
@@ -214,7 +214,7 @@ impl NewCluster {
             (state.level, state.auth) = (state.level.max(auth.level()), auth.into());
         }
         let (me, path) = (self.config.node_id(), self.folder.path());
-        let salvage = Salvage { me, old: path, new: path, cluster: &self.cluster };
+        let salvage = Salvage { me, old: path, new: path, cluster: &self.cluster, decisions: None };
         self.store.finish(me, Replication::Chain, self.bump)?;
         let default = salvage.restored(0, Replication::Chain, system_of(me)?)?;
         (self.restored.revision, self.restored.keys) = (default.content.revision, default.content.keys);
@@ -255,7 +255,8 @@ impl NewCluster {
         progress: &dyn Fn(),
     ) -> anyhow::Result<u64> {
         let (me, path, replication) = (self.config.node_id(), self.folder.path(), saved.wish.replication);
-        let salvage = Salvage { me, old: path, new: path, cluster: &self.cluster };
+        let decisions = (saved.name == decisions::KEYSPACE).then_some(number);
+        let salvage = Salvage { me, old: path, new: path, cluster: &self.cluster, decisions };
         let folder = salvage.folder(number);
         fs::create_dir_all(folder.join("log"))?;
         let name = LogStart::read_or_draw(&folder.join("log"))?.name;

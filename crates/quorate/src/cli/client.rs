@@ -1,6 +1,7 @@
 //! The commands that talk to a cluster as any etcd client would.
 
 mod chain;
+mod commit;
 mod elect;
 mod http;
 mod jlb;
@@ -45,6 +46,7 @@ use quorate_node::parse::{self, Fence, prefix_end};
 use quorate_proto::etcdserverpb as pb;
 
 pub use chain::{ChainCommand, chain, places};
+pub use commit::{CommitCommand, commit};
 pub use elect::{ElectArgs, elect};
 pub use jlb::{JlbCommand, MachineArgs, NodeRole, Role as JlbRole, STORY as JLB_STORY, jlb, machine};
 pub use keyspace::{KeyspaceCommand, keyspace};

@@ -1,0 +1,125 @@
+//! `quorate commit`: shows and resolves the branches of two-phase commit that need a person.
+
+use http::Method;
+use quorate_frontend::two_phase_commit::{Report, Trouble};
+use quorate_http::v1::{BranchList, COMMITS_PATH, Resolve, Resolved, ShownBranch};
+use serde_json::Value;
+
+use super::user::{encoded, say};
+use super::{Target, print};
+
+/// Works with the branches of transactions that need a person.
+#[derive(clap::Subcommand, Debug)]
+pub enum CommitCommand {
+    /// List the branches that need a person.
+    #[command(after_help = "Examples:
+  quorate commit list
+  quorate commit list --output json")]
+    List,
+    /// Show a branch, the decision about it, and what to do.
+    #[command(after_help = "Example:
+  quorate commit show 5f0c9e1ab2d47788c3e6a1b09d42.7be01c55:1")]
+    Show {
+        /// The branch, as `quorate commit list` names it.
+        id: String,
+    },
+    /// Decide a transaction whose decision is lost, or take a branch that you have repaired off the list.
+    #[command(after_help = "A decision holds for all branches of the transaction, and cannot be changed.
+
+Examples:
+  quorate commit resolve ID --commit                     the other branches have committed
+  quorate commit resolve ID --commit --operations 0,2    in a keyspace: do these of the operations that `show` lists
+  quorate commit resolve ID --abort                      no other branch has committed
+  quorate commit resolve ID --repaired                   you have put the data right")]
+    #[command(group = clap::ArgGroup::new("resolution").required(true))]
+    Resolve {
+        /// The branch, as `quorate commit list` names it.
+        id: String,
+        /// Commit the transaction.
+        #[arg(long, group = "resolution")]
+        commit: bool,
+        /// Abort the transaction.
+        #[arg(long, group = "resolution")]
+        abort: bool,
+        /// Change no data, and take the branch off the list.
+        #[arg(long, group = "resolution")]
+        repaired: bool,
+        /// For a branch in a keyspace: the numbers of the operations to commit. Without numbers: none of them.
+        #[arg(long, value_name = "NUMBERS", value_delimiter = ',', num_args = 0..=1)]
+        #[arg(conflicts_with_all = ["abort", "repaired"])]
+        operations: Option<Vec<u32>>,
+    },
+}
+
+/// Runs `quorate commit`.
+///
+/// # Errors
+/// When no node answers, or the cluster refuses.
+pub async fn commit(target: &Target, command: CommitCommand) -> anyhow::Result<()> {
+    match command {
+        CommitCommand::List => {
+            let list: BranchList = target.http_get(COMMITS_PATH).await?;
+            print(target, &list, |list| table(&list.branches).into_iter().map(Into::into).collect())
+        }
+        CommitCommand::Show { id } => {
+            let shown: ShownBranch = target.http_get(&format!("{COMMITS_PATH}/{}", encoded(&id))).await?;
+            print(target, &shown, |shown| details(shown).into_iter().map(Into::into).collect())
+        }
+        CommitCommand::Resolve { id, commit, abort, operations, .. } => {
+            let (resolved, done) = match (commit, abort) {
+                (true, _) => (Resolved::Commit, "is to commit, and leaves the list when it has"),
+                (_, true) => (Resolved::Abort, "is to be aborted, and leaves the list when it is"),
+                _ => (Resolved::Repaired, "is off the list"),
+            };
+            let body = serde_json::to_vec(&Resolve { resolved, operations })?;
+            let path = format!("{COMMITS_PATH}/{}/resolve", encoded(&id));
+            let answer = target.http_bytes(Method::POST, &path, body.into()).await?;
+            say(target, &serde_json::from_slice::<Value>(answer.body())?, format!("{id} {done}"))
+        }
+    }
+}
+
+fn table(branches: &[Report]) -> Vec<String> {
+    if branches.is_empty() {
+        return vec!["no branch needs a person".to_owned()];
+    }
+    let line = |id: &str, state: &str, place: &str, reason: &str| format!("{id:<41} {state:<10} {place:<20} {reason}");
+    let rows = branches.iter().map(|branch| line(&branch.id, branch.state.name(), &place(branch), &branch.reason));
+    [line("branch", "state", "in", "reason")].into_iter().chain(rows).collect()
+}
+
+fn place(branch: &Report) -> String {
+    match (&branch.database, &branch.keyspace) {
+        (Some(name), _) => format!("database {name}"),
+        (_, name) => format!("keyspace {}", name.as_deref().unwrap_or_default()),
+    }
+}
+
+fn details(ShownBranch { branch, decision, others }: &ShownBranch) -> Vec<String> {
+    let advice = match branch.state {
+        Trouble::Undecided => "find out how the other branches have ended, then resolve it with --commit or --abort",
+        Trouble::Waiting => {
+            "bring its server back. If that is gone for good, put the data right, then resolve it with --repaired"
+        }
+        _ => "look at the data of all branches, put it right, then resolve it with --repaired",
+    };
+    let mut fields = vec![
+        ("branch", Some(branch.id.clone())),
+        ("state", Some(branch.state.name().to_owned())),
+        ("reason", Some(branch.reason.clone())),
+        ("decision", Some(decision.as_deref().unwrap_or("not known").to_owned())),
+        ("in", Some(place(branch))),
+        ("execution", branch.execution.clone()),
+        ("gid", branch.gid.clone()),
+        ("server", branch.server.clone()),
+        ("xid", branch.xid.map(|xid| xid.to_string())),
+    ];
+    for (index, operation) in branch.operations.iter().enumerate() {
+        fields.push(("operation", Some(format!("{index}: {operation}"))));
+    }
+    for other in others {
+        fields.push(("also listed", Some(format!("{} in {}: {}", other.id, place(other), other.state.name()))));
+    }
+    fields.push(("what to do", Some(advice.to_owned())));
+    fields.into_iter().filter_map(|(name, value)| Some(format!("{name:<12} {}", value?))).collect()
+}
