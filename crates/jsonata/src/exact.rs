@@ -65,13 +65,13 @@ const ON_STRINGS: [&str; 21] = [
 pub(crate) fn may_make_long_numbers(expression: &str, bindings: &Map<String, Value>) -> bool {
     fn has_long_text(value: &Value) -> bool {
         match value {
-            Value::String(text) => numerals(text).any(|numeral| number::is_long(&numeral)),
+            Value::String(text) => numerals(text).any(|numeral| number::is_unfit_for_doubles(&numeral)),
             Value::Array(items) => items.iter().any(has_long_text),
             Value::Object(fields) => fields.values().any(has_long_text),
             _ => false,
         }
     }
-    numerals(expression).any(|numeral| number::is_long(&numeral))
+    numerals(expression).any(|numeral| number::is_unfit_for_doubles(&numeral))
         || expression.contains("$number") && bindings.values().any(has_long_text)
 }
 
@@ -154,7 +154,7 @@ impl Rewriter<'_> {
             _ => return Ok(None),
         };
         let candidates = || self.numerals.iter().filter(|numeral| numeral.as_f64() == Some(double.abs()));
-        let Some(long) = candidates().find(|numeral| number::is_long(numeral)) else { return Ok(None) };
+        let Some(long) = candidates().find(|numeral| number::is_unfit_for_doubles(numeral)) else { return Ok(None) };
         if let Some(other) = candidates().find(|other| number::compare(other, long).is_ne()) {
             return Err(format!(
                 "JSONata cannot tell the literals {long} and {other} apart. Put one of them into a variable."
@@ -200,7 +200,7 @@ fn rank(stand_ins: &StandIns, one: &JValue, other: &JValue) -> JValue {
 /// The stand-in of a long number or of its text, and otherwise `undefined`.
 fn long(stand_ins: &StandIns, value: &JValue, _: &JValue) -> JValue {
     let number = stand_ins.number_of(value).or_else(|| value.as_str()?.parse().ok());
-    let long = number.filter(|number| number.as_f64().is_some() && number::is_long(number));
+    let long = number.filter(|number| number.as_f64().is_some() && number::is_unfit_for_doubles(number));
     long.map_or(JValue::Undefined, |long| stand_ins.add(&long).into())
 }
 

@@ -29,7 +29,7 @@ impl StandIns {
     /// A value for the library.
     pub fn import(&self, value: &Value) -> JValue {
         match value {
-            Value::Number(long) if number::is_long(long) => self.add(long).into(),
+            Value::Number(long) if number::is_unfit_for_doubles(long) => self.add(long).into(),
             Value::Number(short) => JValue::Number(short.as_f64().expect("a number beyond all doubles is long")),
             Value::Null => JValue::Null,
             Value::Bool(truth) => JValue::Bool(*truth),

@@ -2,7 +2,7 @@
 //!
 //! | number | example | is printed | arithmetic |
 //! |--------|---------|------------|------------|
-//! | an integer | `9007199254740993` | as it was written | `States.MathAdd` up to 64 bits; JSONata unless it is *long* |
+//! | an integer | `9007199254740993` | as it was written | `States.MathAdd` up to 64 bits; JSONata below 2^53 |
 //! | a fraction that a double gives back | `2.50`, `1e7` | as AWS does: `2.5`, `1.0E7` | as a double |
 //! | a *long* number, which a double would change | `1.123456789012345678` | as it was written | fails |
 //!
@@ -11,11 +11,14 @@
 use alloc::format;
 use alloc::string::String;
 use core::cmp::Ordering;
+use core::ops::Range;
 
 use serde_json::{Number, Value};
 
 /// A double gives back every number with so many digits, unless it has an exponent.
 const SHORT_DIGITS_MAX: usize = 15;
+/// Doubles lack some of these integers. Beyond them, programs print doubles with an exponent, so many digits are no sign of an id.
+const SPARSE_INTEGERS: Range<f64> = (1u64 << 53) as f64..1e21;
 /// Exponents beyond this count as equal. No number that fits into an execution gets near it by its digits.
 const EXPONENT_MAX: i64 = 999_999_999_999;
 
@@ -26,6 +29,12 @@ pub fn is_long(number: &Number) -> bool {
         return false;
     }
     number.as_f64().is_none_or(|double| Decimal::of(&format!("{double:e}")) != Decimal::of(text))
+}
+
+/// Whether a double gives the number back only by luck, or not at all. It gives back the id 9007199254740994, but not its neighbours.
+pub fn is_unfit_for_doubles(number: &Number) -> bool {
+    let is_sparse = number.as_f64().is_some_and(|double| SPARSE_INTEGERS.contains(&double.abs()));
+    is_long(number) || is_sparse && Decimal::of(number.as_str()).digits.len() > SHORT_DIGITS_MAX
 }
 
 /// Orders numbers by their exact value, so `1` equals `1.0`.

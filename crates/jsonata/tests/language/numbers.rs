@@ -60,6 +60,7 @@ fn jsonata_selects_compares_and_prints_every_digit() {
             "{% [@.id > @.next, @.id <= @.next, @.debt < 0, @.rate >= 1.123456789012345679, 'a' < 'b'] %}",
             "[true,false,true,false,true]",
         ),
+        ("{% [@.next, 1000000000000000000 * 2] %}", "[9007199254740992,2000000000000000000]"),
         ("{% @.rows[n > 9007199254740993].n %}", "9007199254740995"),
         ("{% $filter(@.rows, function($row) { $row.n < 0 }).n %}", "-9007199254740993"),
         ("{% @.rows^(n).n %}", "[-9007199254740993,9007199254740993,9007199254740995]"),
@@ -93,6 +94,7 @@ fn a_long_number_that_an_expression_makes_stays_exact() {
 fn arithmetic_on_a_long_number_fails_and_says_what_to_do() {
     for expression in [
         "{% @.id + 0 %}",
+        "{% @.next + 1 %}",
         "{% -@.rate %}",
         "{% $sum(@.rows.n) %}",
         "{% $max(@.rows.n) %}",
