@@ -13,6 +13,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -67,7 +68,7 @@ pub fn read_target(address: &str, value: &[u8]) -> Result<Target, String> {
     if fields.insert("address".to_owned(), address.into()).is_some() {
         return Err("the address is the name of the target: leave `address` out".to_owned());
     }
-    let target: Target = serde_json::from_value(fields.into()).map_err(|error| error.to_string())?;
+    let target: Target = read_value(&fields.into())?;
     target.check().map(|()| target)
 }
 
@@ -78,9 +79,22 @@ pub fn write_target(target: &Target) -> String {
     Value::from(fields).to_string()
 }
 
+/// Reads settings from JSON that is parsed already.
+///
+/// # Errors
+/// What is wrong with the value.
+pub fn read_value<T: DeserializeOwned>(value: &Value) -> Result<T, String> {
+    T::deserialize(value).map_err(|error| {
+        // Of a number that does not fit, `serde_json` says what it expected only when it reads text.
+        let error = serde_json::from_str::<T>(&value.to_string()).err().unwrap_or(error);
+        let place = format!(" at line {} column {}", error.line(), error.column());
+        error.to_string().trim_end_matches(&place).to_owned()
+    })
+}
+
 fn read_settings(name: &str, value: &[u8]) -> Result<Service, String> {
     let fields = read_object(value, SETTINGS_BYTES_MAX)?;
-    let service: Service = serde_json::from_value(fields.into()).map_err(|error| error.to_string())?;
+    let service: Service = read_value(&fields.into())?;
     if !service.targets.is_empty() {
         return Err("each target has a key of its own: leave `targets` out".to_owned());
     }
@@ -390,6 +404,12 @@ mod tests {
         assert!(!mirror.has_room("new", None));
         mirror.delete(settings_key("s0").as_bytes());
         assert!(mirror.has_room("new", None));
+    }
+
+    #[test]
+    fn a_number_that_does_not_fit_is_named() {
+        let error = read_target("127.0.0.1:80", br#"{"weight": -1}"#).expect_err("a weight has no sign");
+        assert!(error.contains("`-1`, expected") && !error.contains("line"), "{error}");
     }
 
     #[test]

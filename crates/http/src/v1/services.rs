@@ -229,14 +229,13 @@ async fn plan_service(services: &Services, name: &str, wish: &Wish) -> Result<Pl
 
 /// The service that `value` describes, with the targets that it will have, and the writes that lead there.
 fn writes_of(name: &str, wish: &Wish, value: Value, keys: &Keys) -> Result<(Service, Vec<Op>), Refused> {
-    let not_understood = |error| Refused::bad_request(format!("the settings are not understood: {error}"));
-    let mut service: Service = serde_json::from_value(value).map_err(not_understood)?;
+    let not_understood = |error: String| Refused::bad_request(format!("the settings are not understood: {error}"));
+    let mut service: Service = stored::read_value(&value).map_err(not_understood)?;
     // What is stored may have keys of a later release, and those can be removed.
     if keys.get(&settings_key(name)).is_none_or(|kv| serde_json::from_slice::<Service>(&kv.value).is_ok()) {
-        let errors = removals(&wish.fields, 1)
-            .into_iter()
-            .filter_map(|removal| serde_json::from_value::<Service>(removal).err());
-        errors.filter(|error| error.to_string().starts_with("unknown field")).map(not_understood).try_for_each(Err)?;
+        let errors =
+            removals(&wish.fields, 1).into_iter().filter_map(|removal| stored::read_value::<Service>(&removal).err());
+        errors.filter(|error| error.starts_with("unknown field")).map(not_understood).try_for_each(Err)?;
     }
     let settings = json(&Service { targets: Vec::new(), ..service.clone() });
     if settings.len() > SETTINGS_BYTES_MAX {
