@@ -39,6 +39,7 @@ mod transaction;
 mod value;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::BoxFuture;
@@ -135,6 +136,8 @@ struct Shared {
     engine: Arc<dyn Engine>,
     admitted: Arc<Semaphore>,
     audit_is_due: Notify,
+    /// Whether this node has written or seen a roster since recovery last looked here.
+    has_young_rosters: AtomicBool,
     /// The databases that were seen to have no branch of another identity.
     without_strangers: Mutex<BTreeSet<String>>,
 }
@@ -175,6 +178,7 @@ impl Committer {
             engine,
             admitted: Arc::new(Semaphore::new(TRANSACTIONS_MAX)),
             audit_is_due: Notify::new(),
+            has_young_rosters: AtomicBool::new(false),
             without_strangers: Mutex::default(),
         })))
     }

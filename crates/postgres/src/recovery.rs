@@ -7,6 +7,7 @@
 //! branch in doubt has ended. So a commit that a failover loses is noticed even after its task has succeeded.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::{
-    Ages, Branches, Decision, Decisions, Doubts, Entry, FORGET_INTERVAL, Kind, Outcome, Report, Run, Trouble, Vote,
-    resolve,
+    Ages, Branches, Decision, Decisions, Doubts, Entry, FORGET_INTERVAL, KEPT_FOR, Kind, Outcome, Report, Run, Trouble,
+    Vote, resolve,
 };
 use quorate_kv::Revision;
 use quorate_model::Wire as _;
@@ -187,6 +188,7 @@ async fn audit(shared: &Shared, up_to: Revision, waited: Waited) -> Result<BTree
     let reports = decisions.reports("").await?;
     let unfinished = Mutex::new(Ok(BTreeSet::new()));
     let unneeded = |page: Vec<Entry>| async {
+        shared.has_young_rosters.fetch_or(waited == Waited::Briefly, Ordering::Relaxed);
         let names: Vec<String> = page.iter().map(|(key, _)| Run::name_in(key)).collect();
         let checked = finished_runs(shared, page, &reports, waited).await;
         let mut unfinished = unfinished.lock().unwrap_or_else(PoisonError::into_inner);
@@ -252,8 +254,16 @@ async fn withdraw_ended(shared: &Shared, reports: &[Report]) -> Result<(), Error
 async fn forget(shared: &Shared) {
     let Some(frontend) = &shared.frontend else { return };
     let (mut ages, mut claims_due) = (Ages::default(), Instant::now());
+    let mut awake_until = Instant::now();
     loop {
         sleep(FORGET_INTERVAL).await;
+        // Sleeping decisions forget nothing, and a roster that stays for months may outlive all that its server can tell.
+        if shared.has_young_rosters.swap(false, Ordering::Relaxed) {
+            awake_until = Instant::now() + KEPT_FOR + 3 * FORGET_INTERVAL;
+        }
+        if let Some(decisions) = frontend.existing_decisions().filter(|_| Instant::now() < awake_until) {
+            let _ = decisions.identity().await; // any read keeps them awake
+        }
         let Some((decisions, up_to)) = frontend.old_decisions(&mut ages).await else { continue };
         let mut forgotten = forget_runs(shared, &decisions, up_to).await;
         let began = Instant::now();

@@ -60,7 +60,7 @@ pub(crate) enum Standing {
 pub(crate) enum Waited {
     /// Only what will not pass is reported.
     Briefly,
-    /// Another server in the place of a branch's own is reported, too.
+    /// So are another server in the place of a branch's own, and a prepared branch that cannot be ended.
     Long,
     /// A task is held up, so whatever holds it is reported.
     InATask,
@@ -134,14 +134,16 @@ impl Found<'_> {
         let (decisions, report) = (shared.decisions().await?, self.roster.report(self.index));
         let listed = reports.iter().find(|listed| listed.id == report.id);
         let standing = self.standing(shared, waited).await;
+        let is_prepared = matches!(self.fate, Fate::Prepared(_));
+        let holds_up = waited == Waited::InATask || (waited == Waited::Long && is_prepared);
         let (state, reason) = match (&standing, listed.map(|listed| (listed.state, listed.reason.clone()))) {
             (_, Some((Trouble::Repaired, _))) => return Ok(Standing::Finished),
             (_, Some(lasting @ (Trouble::Mixed | Trouble::Unknown, _))) => lasting,
             (Standing::Finished, Some(_)) => return decisions.withdraw(&report.id).await.map(|()| standing),
             (Standing::Mixed(why), _) => (Trouble::Mixed, why.clone()),
-            (Standing::InDoubt(why), _) if matches!(self.fate, Fate::Prepared(_)) => (Trouble::Undecided, why.clone()),
+            (Standing::InDoubt(why), _) if is_prepared => (Trouble::Undecided, why.clone()),
             (Standing::InDoubt(why), _) => (Trouble::Unknown, why.clone()),
-            (Standing::Pending(why), None) if waited == Waited::InATask => (Trouble::Waiting, why.clone()),
+            (Standing::Pending(why), None) if holds_up => (Trouble::Waiting, why.clone()),
             _ => return Ok(standing),
         };
         let cause = format!("database {}: {reason}. See `quorate commit show {}`", self.branch().database, report.id);

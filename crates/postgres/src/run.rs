@@ -143,6 +143,7 @@ impl<'r> Running<'r> {
             });
         }
         if Run::has_roster(&roster.run) {
+            self.shared.has_young_rosters.store(true, Ordering::Relaxed);
             let written = self.decisions.replace(&Roster::key(&roster.run), None, Some(roster.to_bytes())).await;
             written.map_err(|error| (Failure::Unavailable, format!("the branches cannot be recorded: {error}")))?;
         }

@@ -161,9 +161,12 @@ impl Call<'_> {
 
     /// Ends the branches that no roster lists: those in keyspaces, and those in these databases. Returns whether none is left.
     async fn finish_unlisted(&self, run: &str, databases: &[String], decision: &Decision) -> bool {
+        let Ok(identity) = self.shared.identity().await else { return false };
         let mut is_finished = true;
         if let (Some(frontend), Decision::Commit { keys, .. }) = (&self.shared.frontend, decision) {
-            is_finished = frontend.commit_in_keyspaces(&Kind::Databases.key(run.as_bytes()), keys.clone()).await;
+            let key = Kind::Databases.key(run.as_bytes());
+            // A restore numbers the keyspaces anew, so those of an older run may not exist.
+            is_finished = frontend.commit_in_keyspaces(&key, keys.clone()).await || !Run::is_under(run, identity);
         }
         for name in databases {
             let Some(database) = self.shared.databases.get(name) else { return false };

@@ -38,7 +38,7 @@ pub use decisions::{Claim, Decided, Decision, Decisions, Entry, Kind, Store};
 pub use driver::{Branches, commit, resolve};
 pub use participant::BranchRequest;
 pub(crate) use participant::{propose_in_turn, view_after_prepared};
-pub use recovery::{Ages, Doubts, FORGET_INTERVAL};
+pub use recovery::{Ages, Doubts, FORGET_INTERVAL, KEPT_FOR};
 pub use reports::{Report, Resolution, Trouble, Unresolved};
 pub use runs::Run;
 

@@ -32,7 +32,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// How many characters of a key or a value a report shows.
 const SHOWN_LEN_MAX: usize = 100;
 /// How long a decision is kept at least. A run that takes longer cannot commit.
-const KEPT_FOR: Duration = Duration::from_secs(60);
+pub const KEPT_FOR: Duration = Duration::from_secs(60);
 /// How often to look for decisions to forget. Their keyspace sleeps only after a longer time without use.
 pub const FORGET_INTERVAL: Duration = Duration::from_secs(4);
 

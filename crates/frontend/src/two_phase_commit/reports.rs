@@ -67,7 +67,7 @@ pub struct Report {
 pub enum Trouble {
     /// It is prepared, and this cluster cannot know its decision.
     Undecided,
-    /// It is to commit, and its server does not confirm that.
+    /// It is decided, and its server does not confirm its end.
     Waiting,
     /// It has ended against its decision.
     Mixed,
