@@ -33,8 +33,12 @@ tests:
       - { series: 'quorate_workflow_executions_parked{job="quorate-good", instance="a"}', values: 0+0x10 }
       - { series: 'quorate_workflow_executions_parked{job="quorate-bad", instance="a"}', values: 2+0x10 }
       - { series: 'quorate_workflow_executions_parked{job="quorate-bad", instance="b"}', values: 2+0x10 }
+      - { series: 'quorate_commit_branches_in_doubt{job="quorate-good", instance="a"}', values: 0+0x10 }
+      - { series: 'quorate_commit_branches_in_doubt{job="quorate-bad", instance="a"}', values: 0+0x10 }
+      - { series: 'quorate_commit_branches_in_doubt{job="quorate-bad", instance="b"}', values: 1+0x10 }
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="QuorateCompensationParked", job="quorate-bad"}', value: 1 }
+          - { labels: '{alertname="QuorateCommitNeedsPerson", job="quorate-bad"}', value: 1 }

@@ -110,6 +110,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} executions of {{ $labels.job }} are half undone and wait for a person. `quorate workflow list --status parked` says why, and what to do."
+      - alert: QuorateCommitNeedsPerson
+        expr: max by (job) (quorate_commit_branches_in_doubt{job=~"quorate.*"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} branches of transactions of {{ $labels.job }} wait for a person, and may hold locks. `quorate commit list` says why."
       - alert: QuorateBackupFailing
         expr: increase(quorate_backup_failures_total{job=~"quorate.*"}[1h]) > 0
         for: 1m
