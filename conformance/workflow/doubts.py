@@ -112,6 +112,17 @@ class Bank:
         self.nodes.wait(0)
 
 
+def before_any_workflow(bank: Bank) -> Iterator[str]:
+    gid = "quorate/0123456789abcdef/run/0/execution/operation/0"
+    by_hand(bank.source, f"BEGIN; UPDATE account SET balance = 0; PREPARE TRANSACTION '{gid}'")
+    [branch] = until("the branch is listed", bank.listed)
+    assert (branch["state"], branch["gid"]) == ("undecided", gid), branch
+    bank.command("commit", "resolve", branch["id"], "--abort")
+    until("the branch leaves the list", lambda: not bank.listed())
+    assert (bank.source.ask("SELECT count(*) FROM pg_prepared_xacts"), bank.changes()) == (0, [0, 0])
+    yield "a cluster without workflows lists the branch of a lost one"
+
+
 def broken_connections(bank: Bank) -> Iterator[str]:
     nodes, machine = bank.nodes, bank.nodes.create("move", by_commit())
     bank.relay.cut_at(b"COMMIT PREPARED")
@@ -204,6 +215,7 @@ def by_hand(database: Database, sql: str) -> None:
 def story(nodes: Nodes) -> Iterator[str]:
     with ExitStack() as stack:
         bank = Bank(nodes, stack)
+        yield from before_any_workflow(bank)
         yield from broken_connections(bank)
         yield from restore(bank)
         yield from recovery(bank)

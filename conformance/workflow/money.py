@@ -242,7 +242,7 @@ def failovers(nodes: Nodes) -> Iterator[str]:
             failed = [end for end in ends if end["status"] != "SUCCEEDED"]
             assert all(end["error"] == "Quorate.Commit.Mixed" and end["executionArn"] in halves for end in failed), failed[:3]
             lost += len(halves)
-        yield f"failover: of {bank.moved} transfers and {ARGS.failovers} promotions, synchronous standbys lost none, and the {lost} that others lost were listed"
+        yield f"failover: in {ARGS.failovers} promotions, asynchronous standbys lost {lost} of {bank.moved} transfers, and each was listed"
 
 
 if __name__ == "__main__":

@@ -98,7 +98,10 @@ impl Workflows {
 
     /// Starts the engine as soon as the cluster has workflows, so that this node does its part also if no client asks it.
     pub async fn start_when_used(self, frontend: Frontend) {
-        stores::until_exists(&frontend, quorate_herd::FIRST_SHARD).await;
+        tokio::select! {
+            () = stores::until_exists(&frontend, quorate_herd::FIRST_SHARD) => {}
+            () = tasks::watch_databases(frontend.clone(), &self.0.config) => {}
+        }
         if let Err(why) = self.engine() {
             tracing::error!("this node runs no workflows: {why}");
         }

@@ -234,7 +234,9 @@ impl Origin {
 /// Reads a position in the write-ahead log, like `16/B374D848`.
 fn position(text: &str) -> Option<u64> {
     let (high, low) = text.split_once('/')?;
-    Some(u64::from_str_radix(high, 16).ok()? << 32 | u64::from_str_radix(low, 16).ok()?)
+    let high = u64::from_str_radix(high, 16).ok()?;
+    let low = u64::from_str_radix(low, 16).ok()?;
+    Some((high << 32) | low)
 }
 
 impl Wire for Server {

@@ -30,6 +30,25 @@ pub(super) fn committer(frontend: Frontend, herd: Herd, config: &WorkflowsConfig
     Committer::new(frontend, &config.databases, Arc::new(Executions(herd)))
 }
 
+/// The engine of a cluster that has no workflows yet.
+struct NoExecutions;
+
+impl Engine for NoExecutions {
+    fn is_pending<'a>(&'a self, _: &'a TransactionId) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async { None })
+    }
+}
+
+/// Looks for branches in doubt while the cluster has no workflows: it may be restored from before its first one. Never returns.
+pub(crate) async fn watch_databases(frontend: Frontend, config: &WorkflowsConfig) {
+    if !config.databases.is_empty()
+        && let Ok(committer) = Committer::new(frontend, &config.databases, Arc::new(NoExecutions))
+    {
+        committer.recover().await;
+    }
+    std::future::pending().await
+}
+
 /// Asks until the outcome is known. Only the task's timeout ends that sooner.
 pub(super) async fn run(
     frontend: &Frontend,

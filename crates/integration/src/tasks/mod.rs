@@ -22,6 +22,7 @@ use serde_json::Value;
 
 use crate::caller::Sender;
 use crate::stores::classified;
+pub(crate) use commit::watch_databases;
 use web::Web;
 
 /// For how long a task repeats a request that the cluster does not answer, and how long it pauses in between.
