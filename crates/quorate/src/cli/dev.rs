@@ -7,6 +7,7 @@
 //! nodes, make another cluster with a folder of its own.
 
 mod certificates;
+mod databases;
 mod jlb;
 mod launcher;
 
@@ -31,6 +32,7 @@ use certificates::DevCertificates;
 pub use jlb::greet;
 use launcher::Launcher;
 use quorate_client::http::Connections;
+use quorate_integration::Workflows;
 use quorate_node::bootstrap;
 use quorate_node::config::{Bounds, Config, GossipKey, KeyspaceConfig, MemberConfig, PeerTlsConfig, WorkflowsConfig};
 use quorate_node::duration::milliseconds;
@@ -62,6 +64,8 @@ const NODE_COUNT: u16 = 3;
   quorate dev --ephemeral            data thrown away at the end
   quorate dev --tls                  with certificates of its own; prints how to use them
   quorate dev --nodes 1 --port 4001  one node on port 4001
+  quorate dev --database shop=postgresql://ann@localhost/shop
+                                     workflows may commit to this database
   quorate dev --jlb                  a packet balancer of nine machines, in a network of its own")]
 pub struct DevArgs {
     /// How many nodes.
@@ -84,8 +88,11 @@ pub struct DevArgs {
     /// Answer linearizable reads, watches and writes within this time, or call the outcome unknown.
     #[arg(long = "patience", alias = "patience-ms", default_value = "7s", value_parser = milliseconds)]
     patience_ms: u64,
+    /// A PostgreSQL database that workflows may name, with its connection string. May be repeated.
+    #[arg(long = "database", value_name = "NAME=URL")]
+    databases: Vec<String>,
     /// Start a fleet of JLB instead: ingresses, trackers, hosts and an egress, in network namespaces.
-    #[arg(long, conflicts_with_all = ["nodes", "data", "tls", "port"])]
+    #[arg(long, conflicts_with_all = ["nodes", "data", "tls", "port", "databases"])]
     jlb: bool,
     #[command(flatten)]
     auto_compaction: KeyspaceConfig,
@@ -99,6 +106,7 @@ pub async fn run(args: DevArgs) -> anyhow::Result<()> {
     if args.jlb {
         return jlb::run().await;
     }
+    Workflows::check(&workflows(&args)?).map_err(anyhow::Error::msg)?;
     let temporary =
         if args.ephemeral { Some(tempfile::tempdir().context("cannot make a temporary folder")?) } else { None };
     let data = match (&temporary, &args.data) {
@@ -409,6 +417,14 @@ fn existing_key(data: &Path, members: &[MemberConfig]) -> Option<GossipKey> {
     configs.filter_map(|path| Config::read(&path).ok()).find_map(|config| config.gossip_keys.first().copied())
 }
 
+fn workflows(args: &DevArgs) -> anyhow::Result<WorkflowsConfig> {
+    Ok(WorkflowsConfig {
+        http_allowed: ["http://127.0.0.1:*", "http://localhost:*"].map(str::to_owned).into(),
+        databases: databases::parse(&args.databases)?,
+        ..WorkflowsConfig::default()
+    })
+}
+
 fn write_config(
     args: &DevArgs,
     data: &Path,
@@ -446,10 +462,7 @@ fn write_config(
         auto_compaction_retention: args.auto_compaction.auto_compaction_retention.clone(),
         keyspaces: Default::default(),
         backup: Default::default(),
-        workflows: WorkflowsConfig {
-            http_allowed: ["http://127.0.0.1:*", "http://localhost:*"].map(str::to_owned).into(),
-            ..WorkflowsConfig::default()
-        },
+        workflows: workflows(args)?,
         sites: Vec::new(),
         chain: None,
         system: None,
