@@ -3,6 +3,7 @@
 //! The rows become part of the task's result, which is stored with the decision. So a repeated call gets the same rows, and their size
 //! must be known to fit before any branch votes.
 
+use quorate_workflow::json::{self, DATA_BYTES_MAX, NUMBER_FIELD};
 use serde_json::{Map, Value, json};
 
 use crate::Failure;
@@ -12,9 +13,7 @@ use crate::request::Statement;
 use crate::value::Form;
 
 /// How many bytes of JSON the rows of one transaction may have: half of what a state may pass on.
-pub(crate) const RECORDS_BYTES_MAX: usize = 128 << 10;
-/// How deeply a value in a row may be nested. Whoever reads the result has a limit, too, and by then the transaction has committed.
-const DEPTH_MAX: usize = 64;
+pub(crate) const RECORDS_BYTES_MAX: usize = DATA_BYTES_MAX / 2;
 
 /// Runs the statements, and returns the branch's result. The rows are taken from `room_bytes`.
 pub(crate) async fn run_all(
@@ -79,7 +78,7 @@ async fn records(
     let Some(columns) = &answer.columns else { return Ok(Err("it returns no rows: add RETURNING".to_owned())) };
     let mut fields: Vec<(String, Form)> = Vec::new();
     for (name, oid) in columns {
-        let is_taken = |key: &String| fields.iter().any(|(taken, _)| taken == key);
+        let is_taken = |key: &String| key == NUMBER_FIELD || fields.iter().any(|(taken, _)| taken == key);
         let mut key = name.clone();
         let mut number = 1;
         while is_taken(&key) || (number > 1 && columns.iter().any(|(other, _)| *other == key)) {
@@ -96,26 +95,13 @@ async fn records(
             record.insert(key.clone(), text.as_deref().map_or(Value::Null, |text| form.read(text)));
         }
         let record = Value::Object(record);
-        bytes += record.to_string().len() + 1;
+        bytes += json::text(&record).len() + 1;
         if bytes > *room_bytes {
-            return Ok(Err(format!(
-                "the transaction's rows have more than {} KiB: select less",
-                RECORDS_BYTES_MAX >> 10
-            )));
-        }
-        if depth(&record) > DEPTH_MAX {
-            return Ok(Err(format!("a value is nested more than {DEPTH_MAX} deep: cast it to text")));
+            let kibibytes = RECORDS_BYTES_MAX >> 10;
+            return Ok(Err(format!("the transaction's rows have more than {kibibytes} KiB: select less")));
         }
         records.push(record);
     }
     *room_bytes -= bytes;
     Ok(Ok(records))
-}
-
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
 }

@@ -13,7 +13,6 @@ use quorate_frontend::two_phase_commit::{Decision, Kind, Store, Trouble};
 use quorate_kv::{Done, Kv, MemoryTable, Op, Put, Reply, Revision, Span, TxnDone};
 use quorate_model::Machine as _;
 use serde_json::json;
-use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 use super::*;
 
@@ -68,12 +67,9 @@ impl Server {
 
     /// The first value that a query returns.
     async fn query(&self, database: &str, sql: &str) -> Option<String> {
-        let (client, socket) = tokio_postgres::connect(&self.address(database), NoTls).await.expect("it runs");
-        tokio::spawn(socket);
-        client.simple_query(sql).await.expect("the SQL is right").into_iter().find_map(|message| match message {
-            SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
-            _ => None,
-        })
+        let database = Database::new(database, &self.address(database)).expect("the string is right");
+        let rows = database.ask(0, sql).await.expect("the SQL is right");
+        rows.into_iter().flatten().next().flatten()
     }
 
     /// How much has moved out of `a` and into `b`, and how many branches are prepared.
@@ -311,6 +307,11 @@ async fn kernel_no_statement_floods_the_node_or_leaves_its_branch_without_an_end
     let outcome = commit(&node, 1, with("SELECT set_config('role', 'tenant', true)")).await;
     assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
     assert_eq!(server.state().await, [0, 0, 0]);
+
+    let first = commit(&node, 3, with("SELECT gen_random_uuid(), 1.123456789012345678 AS exact")).await;
+    assert!(matches!(&first, Outcome::Committed(it) if it.to_string().contains(":1.123456789012345678}")), "{first:?}");
+    let again = commit(&node, 3, with("SELECT gen_random_uuid(), 1.123456789012345678 AS exact")).await;
+    assert_eq!(again, first, "a repeated call gets the rows of the one that committed");
 
     tokio::spawn(node.clone().recover());
     let outcome = commit(&node, 2, with("INSERT INTO slow VALUES (1)")).await;

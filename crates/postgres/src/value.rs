@@ -8,6 +8,7 @@ use std::str::Chars;
 
 use postgres_protocol::Oid;
 use postgres_types::{Kind, Type};
+use quorate_workflow::json;
 use serde_json::Value;
 
 use crate::connection::Connection;
@@ -15,6 +16,8 @@ use crate::fault::Fault;
 
 /// Through how many domains and arrays a type is followed.
 const TYPE_DEPTH_MAX: usize = 16;
+/// How deeply JSON in a row may be nested. The rest of [`json::DEPTH_MAX`] is for the result around it.
+const JSON_DEPTH_MAX: usize = 64;
 /// PostgreSQL's own limit.
 const DIMENSIONS_MAX: usize = 6;
 
@@ -94,12 +97,12 @@ impl Form {
         format!("{{{}}}", items.join(&delimiter.to_string()))
     }
 
-    /// A value of a row. What JSON has no form for, such as `NaN`, stays text.
+    /// A value of a row. What an execution could not carry, such as `NaN`, stays text, so that no result fails after its commit.
     pub fn read(&self, text: &str) -> Value {
         let value = match self {
             Self::Boolean => Some(Value::Bool(text == "t")),
-            Self::Number => text.parse().ok().map(Value::Number),
-            Self::Json => serde_json::from_str(text).ok(),
+            Self::Number => json::parse(text).ok(),
+            Self::Json => json::parse(text).ok().filter(|value| depth(value) <= JSON_DEPTH_MAX),
             Self::Timestamp => rfc_3339(text).map(Value::String),
             Self::Text => None,
             Self::Array(element, delimiter) => {
@@ -129,6 +132,14 @@ impl Form {
             });
         }
         Some(Value::Array(items))
+    }
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
+        _ => 0,
     }
 }
 

@@ -35,6 +35,8 @@ use socket::{Address, Socket};
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// The same, if it may first have to wait in a pooler's queue.
 const QUEUED_ANSWER_WITHIN: Duration = Duration::from_secs(20);
+/// The same for the first one, if there are further hosts to try. A pooler whose server is down accepts a login, and then says nothing.
+const FIRST_ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Replaces the open transaction, which may have failed, by an empty one. Its limit frees the session of a node that has vanished.
 const HOLD: [&str; 3] = ["ROLLBACK", "BEGIN", "SET LOCAL idle_in_transaction_session_timeout = '25s'"];
 
@@ -111,7 +113,9 @@ impl Connection {
             state: State::Idle,
         };
         // A pooler makes up the process of its cancel key.
-        let process = connection.column("SELECT pg_catalog.pg_backend_pid()").await?;
+        let limit = if host + 1 < settings.hosts.len() { FIRST_ANSWER_WITHIN } else { QUEUED_ANSWER_WITHIN };
+        let process = timeout(limit, connection.column("SELECT pg_catalog.pg_backend_pid()")).await;
+        let process = process.map_err(|_| silent())??;
         connection.has_pooler = process != [key.process_id.to_string()];
         Ok(connection)
     }
@@ -157,8 +161,8 @@ impl Connection {
         let own = self.own_settings();
         let request = batch(["ROLLBACK", "DISCARD ALL"].into_iter().chain(own.iter().map(String::as_str)))?;
         let reset = self.ask(&request, 1).await;
-        if reset.is_err() {
-            self.state = State::Asking;
+        if reset.is_err() && self.is_usable() {
+            self.state = State::Asking; // so that no pool takes it
         }
         reset.map(drop)
     }
