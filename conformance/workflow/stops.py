@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from nodes import ARN, Nodes, main, sequence, task, until
+from nodes import ARN, Nodes, main, sequence, task
 
 FOR_EVER = {"Type": "Wait", "Seconds": 9999}
 
