@@ -5,6 +5,7 @@
 //! 2. The chore returns when the child has ended, and so has undone its steps.
 //! 3. Until then the parent undoes nothing, and ends only with a success. A retry of the same task waits, too.
 //! 4. A child may succeed just before the stop reaches it. A retry or a redrive then finds that child, and starts no second one.
+//! 5. A compensation that asks for the outcome of a child asks about the same child each time. A new child would say nothing about it.
 //!
 //! Rejected: repeating the start in order to stop what it returns. Children would begin their work after the stop.
 
@@ -22,10 +23,11 @@ use crate::definition::{Pattern, Resource};
 impl Run<'_, '_> {
     /// Step 1, for an attempt of a task that may have been made.
     pub fn stop_nested(&mut self, id: BranchId, attempt: &Attempt) {
+        let next_child = u64::from(!self.execution.is_resending()); // step 5
         let (arn, arguments) = match &attempt.stage {
             Stage::Awaiting { arn, .. } if self.step.version < Version::SECOND => {
                 self.add_chore(Errand::StopExecution(arn.clone()));
-                self.execution.branch_mut(id).answered += 1;
+                self.execution.branch_mut(id).answered += next_child;
                 return;
             }
             Stage::Awaiting { arn, .. } => (Some(arn.clone()), None),
@@ -37,7 +39,7 @@ impl Run<'_, '_> {
         let branch = self.execution.branch_mut(id);
         let operation_id = branch.operation_id.clone().unwrap_or_default();
         let errand = Errand::StopNested { operation_id, attempt: branch.answered, arn, arguments };
-        branch.answered += 1;
+        branch.answered += next_child;
         self.add_chore(errand);
     }
 

@@ -369,6 +369,11 @@ impl Execution {
         self.compensation.is_some() && self.ledger.is_empty() && !self.is_parked()
     }
 
+    /// Whether the compensation sends an operation again, in order to learn its outcome.
+    pub(super) fn is_resending(&self) -> bool {
+        matches!(self.compensation, Some(Compensation { current: Some((Purpose::Resend, _)), .. }))
+    }
+
     /// Whether the compensation is at an operation for which it has no task to attempt.
     pub(super) fn cannot_attempt(&self) -> bool {
         let current = self.compensation.as_ref().and_then(|compensation| compensation.current);

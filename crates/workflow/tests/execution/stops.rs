@@ -98,6 +98,21 @@ fn a_retry_waits_for_the_earlier_child_and_finds_it_if_it_succeeded() {
 }
 
 #[test]
+fn a_resolution_that_times_out_asks_about_the_same_child_again() {
+    let child = nested(json!({"TimeoutSeconds": 5, "Compensate": {"Resource": activity("undo-child")}}));
+    let mut driver = Driver::new(&sequence([child]), &json!({}));
+    driver.stop(None);
+    for _ in 0..2 {
+        driver.answer(Ok(ended_as("ABORTED")));
+        if driver.calls().is_empty() {
+            driver.tick();
+        }
+        assert!(matches!(driver.calls()[..], [Call::Invoke { attempt: 0, .. }]), "{:?}", driver.calls());
+        driver.tick();
+    }
+}
+
+#[test]
 fn the_first_version_has_only_what_earlier_releases_can_read() {
     let mut driver = Driver::new(&sequence([nested(json!({}))]), &json!({}));
     driver.version = Version::FIRST;
