@@ -3,6 +3,7 @@
 //! A wall clock that is wrong for a few seconds would end every wait and every timeout, remove old executions, and leave timers and
 //! schedules in the future. So the time goes on with the monotonic clock while the wall clock is off, and follows a jump only once it has
 //! lasted. The longer the wall clock was steady before, the longer that is: a clock that is corrected soon after a start was probably wrong.
+//! A wall clock that jumps back to where it was is followed as soon as the first jump was, so the time is wrong no longer than the clock.
 //!
 //! A node may also start with a wrong clock, or keep one. `board` and the schedules let nothing wait for a time that came from there.
 
@@ -20,6 +21,8 @@ pub(crate) struct Clock {
     trusted: Option<Offset>,
     /// What the wall clock has said since it jumped.
     doubted: Option<Offset>,
+    /// What it said before the last jump that was followed, and how long that jump had to last.
+    former: Option<(Offset, Millis)>,
 }
 
 /// What the clock says.
@@ -49,13 +52,17 @@ impl Clock {
         }
         let doubted = self.doubted.filter(|doubted| doubted.is_near(seen));
         let doubted = Offset { since: doubted.unwrap_or(seen).since, ..seen };
-        let patience = doubted.since.saturating_sub(trusted.since).clamp(PATIENCE_MS_MIN, PATIENCE_MS_MAX);
+        let patience = match self.former {
+            Some((former, patience)) if former.is_near(seen) => patience,
+            _ => doubted.since.saturating_sub(trusted.since).clamp(PATIENCE_MS_MIN, PATIENCE_MS_MAX),
+        };
         if monotonic.saturating_sub(doubted.since) < patience {
             self.doubted = Some(doubted);
             return Reading { now: monotonic.saturating_add_signed(trusted.millis), jumped: None };
         }
         let jumped = Some(seen.millis - trusted.millis);
-        *self = Self { trusted: Some(doubted), doubted: None };
+        let former = Some((*trusted, patience));
+        *self = Self { trusted: Some(doubted), doubted: None, former };
         Reading { now: wall, jumped }
     }
 }
@@ -98,6 +105,14 @@ mod tests {
             let errors = errors(600, |second| if second < at { -DAY } else { 0 });
             assert_eq!(errors.iter().position(|error| *error == 0), Some(followed));
             assert!(errors[..followed].iter().all(|error| *error == -DAY));
+        }
+    }
+
+    #[test]
+    fn the_time_is_wrong_no_longer_than_the_wall_clock_was() {
+        for (at, length) in [(2, 15), (2, 50), (30, 45), (100, 90)] {
+            let errors = errors(400, |second| if (at..at + length).contains(&second) { -DAY } else { 0 });
+            assert_eq!(errors.iter().filter(|error| **error != 0).count() as u64, length);
         }
     }
 

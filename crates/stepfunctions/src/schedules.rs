@@ -165,7 +165,7 @@ impl Api {
         self.commit(change).await.map(drop)
     }
 
-    async fn fire(&self, Due { at, machine_arn, name, .. }: &Due) -> Result<(), Exception> {
+    pub(crate) async fn fire(&self, Due { at, machine_arn, name, .. }: &Due) -> Result<(), Exception> {
         let stored = self.read::<Schedule>(&key::schedule(machine_arn, name)).await?;
         let Some(mut stored) = stored.filter(|stored| stored.value.due == Some(*at)) else { return Ok(()) };
         let execution_name = format!("{name}-{}", time::text(*at).replace(".000", "").replace(['-', ':'], ""));
@@ -184,7 +184,8 @@ impl Api {
             Err(exception) if exception.name == "StateMachineDeleting" => {}
             Err(exception) => tracing::warn!("the schedule {name} of {machine_arn} started no execution: {exception}"),
         }
-        let now = self.herd.now();
+        // If this node's time has just come back from the future, the next tick still follows from that future.
+        let now = self.herd.now().max(*at);
         let after = now.saturating_sub(CATCH_UP_MILLIS_MAX).max(*at);
         stored.value.due = self.next_tick(&stored.value.times, after).await?.ok();
         let mut change = Change::after(&stored);

@@ -229,6 +229,23 @@ async fn a_schedule_goes_on_after_a_node_with_a_wrong_clock_has_fired_it() {
 }
 
 #[tokio::test]
+async fn a_schedule_is_corrected_also_if_the_clock_came_back_while_a_tick_fired() {
+    let cluster = Arc::new(MemoryCluster::default());
+    cluster.set_clock(0);
+    let (ahead, right) = (node(&cluster), node(&cluster));
+    create(&right, "STANDARD").await;
+    let begun = right.herd.now();
+    cluster.shift_wall_clock(86_400);
+    must(&ahead, "PutSchedule", json!({"stateMachineArn": MACHINE, "name": "s", "everySeconds": 60})).await;
+    cluster.shift_wall_clock(0);
+    let ticks = right.read_many::<catalog::Due>(catalog::key::DUE, None, 1).await.expect("the store answers");
+    right.fire(&ticks[0].value).await.expect("the store answers");
+    right.correct_schedules(&tokio::sync::Mutex::default()).await.expect("the store answers");
+    let listed = must(&right, "ListSchedules", json!({"stateMachineArn": MACHINE})).await;
+    assert_eq!(listed["schedules"][0]["nextDate"], json!(wire::date(begun + 60_000)));
+}
+
+#[tokio::test]
 async fn a_start_that_arrives_after_its_cancellation_finds_an_aborted_child() {
     let api = Api::new(Herd::in_memory());
     create(&api, "STANDARD").await;
