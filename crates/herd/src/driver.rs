@@ -11,6 +11,7 @@ use quorate_model::Wire as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::callers::Term;
 use crate::layout::{self, Id};
 use crate::record::Agenda;
 use crate::store::Shard;
@@ -128,13 +129,14 @@ impl Herd {
             }
         };
         let began = Instant::now();
+        let term = Term(self.random());
         loop {
             let (due, next) = self.0.board.take_due(shard.index, self.now());
             for (id, revision) in due {
                 let start = || {
                     let (news, heard) = watch::channel(revision);
                     let inherits = revision <= inherited || began.elapsed() < HEADS_OVERLAP_MAX;
-                    running.spawn(self.clone().run_execution(id, heard, inherits));
+                    running.spawn(self.clone().run_execution(id, heard, term, inherits));
                     news
                 };
                 runners.entry(id).or_insert_with(start).send_replace(revision);

@@ -16,6 +16,7 @@
 //! | `queries` | histories and lists of executions |
 //! | `board`, `driver` | the agendas in memory; the task that keeps them current |
 //! | `activities`, `runner` | tasks for workers; timers and calls |
+//! | `callers` | which head makes the calls, and which calls two heads may have made |
 //! | `children` | starts, stops and awaits the children of an execution |
 //! | `clock` | the wall clock without its short jumps |
 //! | `operations` | operations with an id or resources, across executions |
@@ -31,6 +32,7 @@
 
 mod activities;
 mod board;
+mod callers;
 mod catalog;
 mod children;
 mod clock;

@@ -179,7 +179,9 @@ impl Herd {
     pub async fn operations_on(&self, resource: &str) -> Result<Vec<Value>, Error> {
         let (shard, mut listed) = (self.first_shard().await?, Vec::new());
         for kv in shard.first(layout::effects(Id::of(resource)), EFFECTS_MAX).await? {
-            if let Some(Operation { id, owner, state, .. }) = load(shard, Id::at_end(&kv.key)).await? {
+            let Some(Operation { id, owner, state, .. }) = load(shard, Id::at_end(&kv.key)).await? else { continue };
+            // A cancelled registration may have overtaken the end of its operation. It holds nobody up.
+            if state != OperationState::Started || !self.is_over(&owner).await? {
                 listed.push(json!({ "operationId": id, "executionArn": owner.execution_arn, "state": state.name() }));
             }
         }

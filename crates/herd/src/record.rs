@@ -8,6 +8,7 @@ use quorate_workflow::time::Millis;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
+use crate::callers::Term;
 use crate::layout::{self, AgeClass, Id};
 use crate::store::{decode, delete, encode, put};
 
@@ -51,6 +52,12 @@ pub struct Record {
     /// For the child of a map run: the latest call of its parent that it has seen. From the second version on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) fence: TaskId,
+    /// The head that makes its calls. From the second version on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) caller: Option<Term>,
+    /// Several heads may make the calls up to this one. From the second version on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) repeated: TaskId,
     #[serde(skip)]
     pub(crate) revision: Revision,
     #[serde(skip)]

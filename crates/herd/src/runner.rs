@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
+use crate::callers::Term;
 use crate::children::Iteration;
 use crate::layout::Id;
 use crate::operations::Owner;
@@ -30,14 +31,15 @@ const BROKEN_PAUSE: Duration = Duration::from_secs(30);
 
 type Returned = (TaskId, Result<Value, CallFailure>);
 
-#[derive(Default)]
 struct Runner {
+    term: Term,
     calls: JoinSet<Returned>,
     /// The calls that were started and are still on the agenda.
     started: BTreeMap<TaskId, AbortHandle>,
     /// Results that are not committed yet.
     returned: Vec<Arc<Returned>>,
-    /// Whether an earlier head may have made the next calls already.
+    /// Whether an earlier head may have made the next calls already, judged by time. `callers` knows it for sure, but only for operations
+    /// of the ledger, and from the second version on.
     inherits: bool,
 }
 
@@ -52,9 +54,16 @@ struct Caller {
 impl Herd {
     /// `news` has the newest revision of the execution that the board knows. `inherits` says that an earlier head may have run it. Returns the
     /// execution's id.
-    pub(crate) async fn run_execution(self, id: Id, mut news: watch::Receiver<Revision>, inherits: bool) -> Id {
-        let (mut runner, mut backoff, mut has_warned) =
-            (Runner { inherits, ..Runner::default() }, Backoff::new(), false);
+    pub(crate) async fn run_execution(
+        self,
+        id: Id,
+        mut news: watch::Receiver<Revision>,
+        term: Term,
+        inherits: bool,
+    ) -> Id {
+        let mut runner =
+            Runner { term, calls: JoinSet::new(), started: BTreeMap::new(), returned: Vec::new(), inherits };
+        let (mut backoff, mut has_warned) = (Backoff::new(), false);
         loop {
             match AssertUnwindSafe(self.advance(id, &mut runner, &mut news)).catch_unwind().await {
                 Ok(Ok(())) => return id,
@@ -104,12 +113,14 @@ impl Herd {
             before < BATCH_BYTES_MAX
         };
         let batch: Vec<_> = runner.returned.iter().take_while(is_small).cloned().collect();
+        let term = runner.term;
         let apply = move |record: &mut Record, step: &mut Step<'_>| {
+            let takes_over = record.take_over_calls(term, step);
             // Timers first, so that many results cannot hold a timeout back.
             if record.due().is_some_and(|due| due <= step.now) {
                 record.release_unconfirmed(step);
                 let _ = record.execution.on(Input::Tick, step); // an execution that has ended ignores it
-            } else if batch.is_empty() {
+            } else if batch.is_empty() && !takes_over {
                 return Err(quorate_workflow::execution::Refusal::Ended);
             }
             let mut count = 0;
@@ -117,9 +128,11 @@ impl Herd {
                 if count > 0 && step.events.len() >= BATCH_EVENTS_MAX {
                     break;
                 }
-                let _ = record.execution.on(Input::Returned { task: *task, outcome: outcome.clone() }, step); // it may be gone
+                let outcome = outcome.clone().map_err(|failure| record.weigh(*task, failure));
+                let _ = record.execution.on(Input::Returned { task: *task, outcome }, step); // it may be gone
                 count += 1;
             }
+            record.claim_new_calls(term, step);
             Ok(count)
         };
         let _permit = self.0.background_steps.acquire().await;

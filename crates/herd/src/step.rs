@@ -131,6 +131,8 @@ impl Herd {
                 redrive_token: None,
                 skip_token: None,
                 fence: if step.version >= Version::SECOND { fence } else { 0 },
+                caller: None,
+                repeated: 0,
                 revision: Revision(0),
                 stored_bytes: 0,
             };
@@ -262,6 +264,7 @@ impl Herd {
         let _turn = self.0.turns.take(id).await;
         for _ in 0..TRIES_MAX {
             let Some(mut record) = self.load_by_id(id).await? else { return Ok(None) };
+            record.execution = self.0.cluster.before_step(record.execution);
             let parsed = self.parsed_for(&record).await?;
             let version = record.version.max(Record::version_at(self.0.cluster.level()));
             let stamp = Stamp { now: self.time_of(&record), version };

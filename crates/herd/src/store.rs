@@ -7,6 +7,7 @@ use futures_util::future::{BoxFuture, try_join_all};
 use quorate_kv::{
     Compare, Comparison, Delete, Event, KeyValue, Op, OpDone, Operand, Put, Range, Revision, Span, Txn, TxnDone,
 };
+use quorate_workflow::execution::Execution;
 use quorate_workflow::time::Millis;
 use ring::rand::{SystemRandom, generate};
 use serde::de::DeserializeOwned;
@@ -48,6 +49,11 @@ pub trait Cluster: Send + Sync {
 
     /// A clock that never jumps, from any beginning.
     fn monotonic_ms(&self) -> Millis;
+
+    /// Sees each execution before a step. Only a simulation changes it, to break a rule on purpose.
+    fn before_step(&self, execution: Execution) -> Execution {
+        execution
+    }
 
     /// A number that nobody can guess. Only a simulation has another source than the kernel.
     fn random(&self) -> u64 {

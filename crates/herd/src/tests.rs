@@ -211,6 +211,70 @@ async fn an_operation_id_takes_effect_once_and_resources_combine_by_their_rules(
     assert_eq!(claim(&herd).await.operation_id, "c");
 }
 
+/// Never answers the first call, which may so take effect, and turns all others away.
+#[derive(Default)]
+struct AnswersNobody(AtomicUsize);
+
+impl Tasks for AnswersNobody {
+    fn invoke(&self, _: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        if self.0.fetch_add(1, Ordering::Relaxed) == 0 {
+            return Box::pin(std::future::pending());
+        }
+        let (error, cause) = ("States.Http.Socket".to_owned(), "connection refused".to_owned());
+        Box::pin(async { Err(CallFailure { error, cause, is_unknown: false }) })
+    }
+
+    fn cancel_start(&self, _: Invocation, _: Option<String>) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        unreachable!("the test has no children")
+    }
+
+    fn lock(&self, _: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {
+        unreachable!("the test has no locks")
+    }
+
+    fn unlock(&self, _: LockHolder) -> BoxFuture<'_, Result<(), Error>> {
+        unreachable!("the test has no locks")
+    }
+}
+
+#[tokio::test]
+async fn a_call_that_two_heads_make_is_in_doubt_if_one_is_turned_away() {
+    let (cluster, tasks) = (Arc::new(MemoryCluster::default()), Arc::new(AnswersNobody::default()));
+    let heads = [(); 2].map(|()| Herd::new(cluster.clone(), None, PATIENCE));
+    let pay = json!({ "Resource": "arn:aws:states:::http:invoke", "Compensate": { "Resource": ACTIVITY } });
+    start(&heads[0], "both", &sequence(&[task(pay)])).await;
+    for (term, herd) in (0..).zip(heads.clone()) {
+        herd.set_tasks(tasks.clone());
+        let (news, heard) = tokio::sync::watch::channel(quorate_kv::Revision(0));
+        tokio::spawn(async move {
+            let _news = news;
+            herd.run_execution(layout::Id::of(arn("both")), heard, callers::Term(term), false).await
+        });
+    }
+    let decided = async {
+        loop {
+            let record = heads[0].load(&arn("both")).await.expect("the store answers").expect("it has started");
+            if record.has_ended() || record.execution.is_compensating() {
+                return record.execution.describe();
+            }
+        }
+    };
+    let described = timeout(PATIENCE, decided).await.expect("the failure is applied");
+    assert_eq!(described.active_states, ["0 (resolution)"]);
+}
+
+#[tokio::test]
+async fn a_registration_that_arrives_after_the_end_of_its_execution_is_not_listed() {
+    let (_, [herd]) = engines(PATIENCE).await;
+    start(&herd, "over", &sequence(&[json!({ "Type": "Pass" })])).await;
+    let run = layout::Id::of(ended(&herd, "over").await.execution.describe().start.token_prefix);
+    let owner = operations::Owner { execution_arn: arn("over"), run, author: None };
+    let affects = vec![("account".to_owned(), quorate_workflow::execution::Rule::Serial)];
+    let begun = herd.begin_operation(owner, "late".to_owned(), json!({}), affects).await;
+    assert!(matches!(begun, Ok(Ok(_))), "{begun:?}");
+    assert_eq!(herd.operations_on("account").await, Ok(Vec::new()));
+}
+
 #[tokio::test]
 async fn nothing_is_left_of_an_execution_that_has_expired() {
     let (cluster, [herd]) = engines(Duration::ZERO).await;

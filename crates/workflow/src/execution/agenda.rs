@@ -31,6 +31,16 @@ impl Execution {
         agenda
     }
 
+    /// The newest call of a task, as long as some operation of the ledger would count as failed if its request were turned away.
+    pub fn newest_call_to_account_for(&self) -> Option<TaskId> {
+        self.ledger.iter().find(|operation| operation.sent.is_some() && !operation.is_in_doubt())?;
+        let attempts = self.branches.values().filter_map(|branch| match &branch.phase {
+            Phase::Attempting(attempt) if attempt.stage == Stage::Calling => Some(attempt.task),
+            _ => None,
+        });
+        attempts.max()
+    }
+
     /// What a worker gets for a task that is offered or claimed.
     pub fn activity(&self, task: TaskId) -> Option<ActivityTask> {
         self.branches.values().find_map(|branch| {
