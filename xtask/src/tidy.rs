@@ -47,7 +47,7 @@ const BANS: &[Ban] = &[
     Ban {
         text: ".breaking(",
         within: &["crates"],
-        except: &["crates/check/tests", "crates/workflow/tests"],
+        except: &["crates/check/tests", "crates/workflow/tests", "crates/herd-simulation/tests"],
         why: "only tests make mutants",
     },
     Ban {

@@ -4,6 +4,7 @@
 
 mod balancing;
 mod check;
+mod herd;
 mod simulate;
 mod trace;
 

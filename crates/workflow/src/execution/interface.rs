@@ -422,4 +422,6 @@ pub enum Mutant {
     RedrivesCompensated,
     /// A state that is aborted keeps its lock.
     KeepsLock,
+    /// A stop parks an execution that compensates.
+    ParksOnRepeatedStop,
 }

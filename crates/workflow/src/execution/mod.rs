@@ -147,6 +147,12 @@ impl Execution {
     /// # Errors
     /// If the input does not apply. Nothing has changed then.
     pub fn on(&mut self, input: Input, step: &mut Step) -> Result<(), Refusal> {
+        let input = match input {
+            Input::Stop { error: None, .. } if self.breaks(Mutant::ParksOnRepeatedStop) && self.is_compensating() => {
+                Input::Park { reason: None }
+            }
+            input => input,
+        };
         let may_park = self.is_parked() || matches!(input, Input::Park { .. });
         let mut run = Run::new(self, step);
         match input {

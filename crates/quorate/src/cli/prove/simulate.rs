@@ -11,6 +11,7 @@ use quorate_check::simulate::Report;
 use serde::Serialize;
 
 use super::balancing::{BALANCING, BalancingArgs, simulate_balancing};
+use super::herd::{HERD, HerdArgs, simulate_herd};
 use super::{ALL, draw_to, examples, progress_bar, subcommand, threads};
 use crate::cli::{Output, say};
 use quorate_node::duration::seconds;
@@ -24,6 +25,8 @@ pub enum SimulateCommand {
     All(SeedArgs),
     /// The policies of the load balancer.
     Balancing(BalancingArgs),
+    /// The workflow engine.
+    Herd(HerdArgs),
 }
 
 /// Which histories, and what to draw.
@@ -66,7 +69,7 @@ impl Subcommand for SimulateCommand {
         };
         // The arguments bring a description of their own.
         let all = SeedArgs::augment_args(Command::new(ALL)).about("All protocols; prints a table");
-        command.subcommands(PROTOCOLS.iter().map(one)).subcommand(all).subcommand(BalancingArgs::command())
+        command.subcommands(PROTOCOLS.iter().map(one)).subcommands([all, HerdArgs::command(), BalancingArgs::command()])
     }
 
     fn augment_subcommands_for_update(command: Command) -> Command {
@@ -74,7 +77,7 @@ impl Subcommand for SimulateCommand {
     }
 
     fn has_subcommand(name: &str) -> bool {
-        name == ALL || name == BALANCING || Protocol::named(name).is_some()
+        [ALL, BALANCING, HERD].contains(&name) || Protocol::named(name).is_some()
     }
 }
 
@@ -84,6 +87,7 @@ impl FromArgMatches for SimulateCommand {
         Ok(match Protocol::named(name) {
             Some(protocol) => Self::One(protocol, SimulateArgs::from_arg_matches(arguments)?),
             None if name == BALANCING => Self::Balancing(BalancingArgs::from_arg_matches(arguments)?),
+            None if name == HERD => Self::Herd(HerdArgs::from_arg_matches(arguments)?),
             None => Self::All(SeedArgs::from_arg_matches(arguments)?),
         })
     }
@@ -95,7 +99,7 @@ impl FromArgMatches for SimulateCommand {
 }
 
 impl SeedArgs {
-    fn range(&self) -> Range<u64> {
+    pub(super) fn range(&self) -> Range<u64> {
         match self.lasting {
             Some(_) => self.first..u64::MAX,
             None => self.first..self.first.saturating_add(self.seeds),
@@ -103,7 +107,7 @@ impl SeedArgs {
     }
 
     /// How long each of so many simulations may take.
-    fn time_max(&self, simulations: usize) -> Duration {
+    pub(super) fn time_max(&self, simulations: usize) -> Duration {
         self.lasting.map_or(Duration::MAX, |lasting| lasting / simulations as u32)
     }
 }
@@ -148,6 +152,7 @@ pub fn simulate_command(command: SimulateCommand, output: Output) -> anyhow::Res
         SimulateCommand::One(protocol, args) => simulate_one(protocol, &args, output),
         SimulateCommand::All(seeds) => simulate_all(&seeds, output),
         SimulateCommand::Balancing(args) => simulate_balancing(&args, output),
+        SimulateCommand::Herd(args) => simulate_herd(&args, output),
     }
 }
 
