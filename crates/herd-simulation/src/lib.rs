@@ -254,6 +254,8 @@ impl Seeds<'_> {
 #[must_use]
 pub fn run(seed: u64, settings: Settings) -> History {
     let _time = VirtualTime::begin();
+    // The warnings of simulated nodes would read like those of real ones.
+    let _silence = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::new());
     let world = Arc::new(World::new(seed, settings));
     let panic = scheduler::run(live(Arc::clone(&world)), || world.state().log.flaw.is_some());
     world.finish(panic)
