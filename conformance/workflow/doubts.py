@@ -9,7 +9,7 @@ import socket
 import sys
 import threading
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
 from typing import Any
 
@@ -22,10 +22,11 @@ ACCOUNT = {"from": 1, "to": 1}
 
 
 class Relay:
-    """The way to a server. A connection that sends `cut` is closed instead."""
+    """The way to a server. A connection that sends `cut` is closed instead. `before` is a text, and what to do once before it passes."""
 
     def __init__(self, port: int, database: Database) -> None:
         self.cut: bytes | None = None
+        self.before: tuple[bytes, Callable[[], None]] | None = None
         self.has_cut = threading.Event()
         self.database = database
         self.listener = socket.create_server(("127.0.0.1", port))
@@ -46,6 +47,9 @@ class Relay:
     def copy(self, source: socket.socket, sink: socket.socket) -> None:
         with suppress(OSError):
             while data := source.recv(65536):
+                if (before := self.before) and before[0] in data:
+                    self.before = None
+                    before[1]()
                 if self.cut and self.cut in data:
                     self.on_cut()
                     break
@@ -182,6 +186,63 @@ def restore(bank: Bank) -> Iterator[str]:
     yield "after a restore a person decides a prepared branch, and its execution does not repeat the transfer"
 
 
+def late_executions(bank: Bank) -> Iterator[str]:
+    """The snapshot has one transaction that is preparing, and two executions that come to theirs only after a person has decided."""
+    nodes = bank.nodes
+    approve = {"Type": "Task", "Resource": f"{ARN}:activity:approve", "ResultPath": None}
+    executions, tokens = {}, {}
+    for name, account in (("late", 2), ("keyed", 3)):
+        move = {field: value for field, value in by_commit()["States"]["S0"].items() if field != "End"}
+        if name == "keyed":
+            move["Parameters"]["Branches"].append({"Keys": {"Then": [{"Put": {"Key": "credit", "Value": "1"}}]}})
+        executions[name] = nodes.begin(nodes.create(name, sequence(approve, move)), name, {"from": account, "to": account})
+        tokens[name] = nodes.call("GetActivityTask", activityArn=approve["Resource"])["taskToken"]
+
+    def save() -> None:
+        bank.command("snapshot", "save", str(nodes.home / "late.db"))
+
+    bank.relay.before = (b"PREPARE TRANSACTION", save)
+    credit = by_commit()
+    del credit["States"]["S0"]["Parameters"]["Branches"][0]  # a branch that is prepared during a slow snapshot would be aborted
+    preparing = nodes.begin(nodes.create("preparing", credit), "preparing", ACCOUNT)
+    assert nodes.ended(preparing)["status"] == "SUCCEEDED"
+    bank.relay.cut_at(b"COMMIT PREPARED")
+    for token in tokens.values():
+        nodes.call("SendTaskSuccess", taskToken=token, output="{}")
+    bank.half_commit([-5, 4])
+    nodes.kill(0)
+    shutil.rmtree(nodes.data(0))
+    bank.begin_again("snapshot", "restore", str(nodes.home / "late.db"))
+
+    assert nodes.ended(preparing)["error"] == "Quorate.Commit.InDoubt"
+    [unknown] = [it["id"] for it in bank.listed() if it["state"] == "unknown"]
+    bank.refuses("commit or abort the transaction first", "commit", "resolve", unknown, "--repaired")
+    bank.command("commit", "resolve", unknown, "--commit")
+    bank.command("commit", "resolve", unknown, "--repaired")
+    nodes.call("RedriveExecution", executionArn=preparing)
+    assert nodes.ended(preparing)["status"] == "SUCCEEDED"
+    yield "a person decides a transaction whose branches have all ended since the snapshot"
+
+    until("both prepared branches are listed", lambda: len(bank.listed()) == 2)
+    for branch in bank.listed():
+        bank.command("commit", "resolve", branch["id"], "--commit")
+    until("the branches leave the list", lambda: not bank.listed())
+    for token in tokens.values():
+        nodes.call("SendTaskSuccess", taskToken=token, output="{}")
+    assert nodes.ended(executions["late"])["status"] == "SUCCEEDED"
+    assert nodes.ended(executions["keyed"]).get("error") == "Quorate.Commit.InDoubt"
+    assert bank.changes() == [-5, 6]
+    yield "an execution does not repeat a transfer that a person has decided before it came to it"
+
+    [branch] = bank.listed()
+    assert (branch["state"], branch["execution"]) == ("unknown", executions["keyed"]) and "`Keys`" in branch["reason"], branch
+    bank.command("commit", "resolve", branch["id"], "--repaired")
+    nodes.call("RedriveExecution", executionArn=executions["keyed"])
+    assert nodes.ended(executions["keyed"])["status"] == "SUCCEEDED"
+    assert (bank.listed(), bank.changes()) == ([], [-5, 6])
+    yield "a task whose keys a restore has lost succeeds only after a person has repaired them"
+
+
 def recovery(bank: Bank) -> Iterator[str]:
     nodes, definition = bank.nodes, by_commit()
     keys = {"Then": [{"Put": {"Key": "paid", "Value": "yes"}}, {"Put": {"Key": "sent", "Value": "yes"}}]}
@@ -218,6 +279,7 @@ def story(nodes: Nodes) -> Iterator[str]:
         yield from before_any_workflow(bank)
         yield from broken_connections(bank)
         yield from restore(bank)
+        yield from late_executions(bank)
         yield from recovery(bank)
 
 

@@ -4,6 +4,7 @@
 //! |------|------|
 //! | `request` | the parameters of a task: branches and their statements |
 //! | `transaction` | one call: runs until there is an outcome, then the wait for all branches |
+//! | `loss` | after a restore: finds the runs of the lost cluster, so that none is repeated |
 //! | `run` | one try of a transaction: the work, then the commit protocol |
 //! | `session` | the statements of two-phase commit |
 //! | `statement`, `value` | a user's statements, with their parameters and rows |
@@ -23,6 +24,7 @@
 mod connection;
 mod database;
 mod fault;
+mod loss;
 mod origin;
 mod pool;
 mod record;
@@ -38,7 +40,7 @@ mod tests;
 mod transaction;
 mod value;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -50,6 +52,7 @@ use serde_json::Value;
 use tokio::sync::{Notify, OnceCell, Semaphore};
 
 use database::Database;
+use loss::Heard;
 pub use request::keys_of;
 
 /// How many transactions a node works on at once. Further calls wait.
@@ -120,6 +123,9 @@ pub trait Engine: Send + Sync {
     /// Whether the outcome of a transaction may still be asked for; `None` if that cannot be told now. Once the answer is false it must
     /// stay false, and an answer of true must come from a linearizable read.
     fn is_pending<'a>(&'a self, id: &'a TransactionId) -> BoxFuture<'a, Option<bool>>;
+
+    /// When the transaction's execution started, in milliseconds since 1970; `None` if that cannot be told now.
+    fn started_at_ms<'a>(&'a self, id: &'a TransactionId) -> BoxFuture<'a, Option<u64>>;
 }
 
 /// Coordinates transactions over the configured databases. Clones share their connections.
@@ -132,14 +138,16 @@ struct Shared {
     decisions: OnceCell<Decisions>,
     /// See [`Decisions::identity`].
     identity: OnceCell<String>,
+    /// See [`Decisions::lost_at_ms`].
+    lost_at_ms: OnceCell<Option<u64>>,
     databases: BTreeMap<String, Database>,
     engine: Arc<dyn Engine>,
     admitted: Arc<Semaphore>,
     audit_is_due: Notify,
     /// Whether this node has written or seen a roster since recovery last looked here.
     has_young_rosters: AtomicBool,
-    /// The databases that were seen to have no branch of another identity.
-    without_strangers: Mutex<BTreeSet<String>>,
+    /// The databases that were seen to have no branch of another identity, and at how many of their hosts.
+    without_strangers: Mutex<BTreeMap<String, Heard>>,
 }
 
 impl Committer {
@@ -174,6 +182,7 @@ impl Committer {
             frontend,
             decisions: OnceCell::new_with(decisions),
             identity: OnceCell::new(),
+            lost_at_ms: OnceCell::new(),
             databases: databases.collect::<Result<_, String>>()?,
             engine,
             admitted: Arc::new(Semaphore::new(TRANSACTIONS_MAX)),
@@ -191,6 +200,14 @@ impl Committer {
         outcome.unwrap_or_else(|error| Outcome::Unknown(format!("the decisions do not answer: {error}")))
     }
 
+    /// Creates the decisions if there are databases, and tries until that works. A restore marks the decisions, so a snapshot that has
+    /// executions needs them even before the first commit.
+    pub async fn create_decisions(&self) {
+        while !self.0.databases.is_empty() && self.0.decisions().await.is_err() {
+            tokio::time::sleep(recovery::IN_DOUBT_MAX).await;
+        }
+    }
+
     /// Finishes this cluster's branches whose coordinator is gone, and forgets old decisions. Every node runs it, until the node stops.
     pub async fn recover(self) {
         recovery::run(&self.0).await;
@@ -206,7 +223,7 @@ impl Shared {
         self.identity.get_or_try_init(async || self.decisions().await?.identity().await).await
     }
 
-    fn without_strangers(&self) -> MutexGuard<'_, BTreeSet<String>> {
+    fn without_strangers(&self) -> MutexGuard<'_, BTreeMap<String, Heard>> {
         self.without_strangers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

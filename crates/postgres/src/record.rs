@@ -38,9 +38,14 @@ impl<'n> Name<'n> {
         gid.bytes().all(|byte| is_plain(byte) || byte == b'/').then_some(name)
     }
 
+    /// The execution and the operation, each with a slash after it.
+    pub fn operation(&self) -> &str {
+        self.rest.trim_end_matches(|letter| letter != '/')
+    }
+
     /// Whether the branch belongs to any attempt of this transaction's operation.
     pub fn is_of(&self, id: &TransactionId) -> bool {
-        self.rest.starts_with(&id.operation_in_a_name())
+        self.operation() == id.operation_in_a_name()
     }
 }
 
@@ -57,7 +62,11 @@ impl TransactionId {
         Kind::Claims.key(&self.hash())
     }
 
-    fn operation_in_a_name(&self) -> String {
+    pub(crate) fn execution_arn(&self) -> Option<String> {
+        self.execution.rsplit(' ').next().map(str::to_owned)
+    }
+
+    pub(crate) fn operation_in_a_name(&self) -> String {
         let end_of = |text: &str| {
             let end = &text.as_bytes()[text.len().saturating_sub(PART_BYTES_MAX)..];
             end.iter().map(|byte| if is_plain(*byte) { char::from(*byte) } else { '_' }).collect::<String>()

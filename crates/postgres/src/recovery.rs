@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::Shared;
 use crate::database::Database;
+use crate::loss::{KEYS, record_sighting};
 use crate::record::{Name, Recorded};
 use crate::roster::{self, Roster, Standing, Waited, outcome_of};
 
@@ -80,6 +81,9 @@ async fn resolve_one(shared: &Shared, database: &Database, host: usize, gid: &st
     let Some(name) = Name::of(gid) else { return Ok(()) };
     let (decisions, key) = (shared.decisions().await?, Kind::Databases.key(name.run.as_bytes()));
     let is_ours = name.identity == shared.identity().await?;
+    if !is_ours && decisions.read(&key).await?.is_none() {
+        record_sighting(decisions, &name).await?;
+    }
     let outcome = if is_ours {
         outcome_of(decisions, name.run).await?
     } else {
@@ -146,7 +150,7 @@ pub(crate) struct Prepared {
     /// Each with the index of its host.
     pub gids: Vec<(usize, String)>,
     /// Whether all hosts have answered.
-    is_whole: bool,
+    pub is_whole: bool,
 }
 
 impl Prepared {
@@ -231,19 +235,24 @@ async fn outcome_after(decisions: &Decisions, run: &str, waited: Waited) -> Resu
     Ok(decisions.known(&Kind::Databases.key(run.as_bytes())).await?.as_ref().map(Decision::outcome))
 }
 
-/// Withdraws the reports about undecided branches that no host has any more.
+/// Withdraws the reports about undecided branches that no host has any more, and about waits for hosts that answer again.
 async fn withdraw_ended(shared: &Shared, reports: &[Report]) -> Result<(), Error> {
-    let is_undecided_in =
-        |report: &Report, name: &String| report.state == Trouble::Undecided && report.database.as_ref() == Some(name);
+    let is_wait = |report: &Report| report.state == Trouble::Waiting && report.gid.is_none();
     for (name, database) in &shared.databases {
-        let undecided: Vec<_> = reports.iter().filter(|report| is_undecided_in(report, name)).collect();
-        if undecided.is_empty() {
+        let mut passing: Vec<_> = reports.iter().filter(|report| report.database.as_ref() == Some(name)).collect();
+        passing.retain(|report| report.state == Trouble::Undecided || is_wait(report));
+        if passing.is_empty() {
             continue;
         }
         let Some(prepared) = prepared_anywhere(database).await else { continue };
-        for report in undecided {
-            // If a silent host still has the branch, it is reported again when that host answers.
-            if prepared.gids.iter().all(|(_, gid)| report.gid.as_ref() != Some(gid)) {
+        for report in passing {
+            let has_passed = if is_wait(report) {
+                prepared.is_whole && prepared.of_run(&Run::name_in(report.run.as_bytes())).is_empty()
+            } else {
+                // If a silent host still has the branch, it is reported again when that host answers.
+                prepared.gids.iter().all(|(_, gid)| report.gid.as_ref() != Some(gid))
+            };
+            if has_passed {
                 shared.decisions().await?.withdraw(&report.id).await?;
             }
         }
@@ -283,7 +292,9 @@ pub(crate) async fn forget_runs(shared: &Shared, decisions: &Decisions, up_to: R
     let unfinished = audit(shared, up_to, Waited::Long).await?;
     decisions.forget(Kind::Databases, up_to, |old| finished(shared, &unfinished, old)).await?;
     let is_needless = |report: Report| {
-        report.state == Trouble::Repaired && !unfinished.contains(&Run::name_in(report.run.as_bytes()))
+        // Nothing else tells a late redrive that the keys were repaired.
+        let is_needed = report.id.ends_with(KEYS) || unfinished.contains(&Run::name_in(report.run.as_bytes()));
+        report.state == Trouble::Repaired && !is_needed
     };
     let needless = |mut old: Vec<Entry>| {
         old.retain(|(_, value)| Report::decode(value).is_some_and(is_needless));

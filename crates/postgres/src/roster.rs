@@ -16,7 +16,9 @@ use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::{Decision, Decisions, Kind, Outcome, Report, Run, Trouble};
 use quorate_model::{Wire, wire_struct};
 
+use crate::loss::record_sighting;
 use crate::origin::{Fate, Origin};
+use crate::record::Name;
 use crate::{Shared, TransactionId};
 
 /// The feature level from which rosters are stored. Below it, a node might forget a decision before its roster.
@@ -133,6 +135,9 @@ impl Found<'_> {
     async fn conclude(&self, shared: &Shared, reports: &[Report], waited: Waited) -> Result<Standing, Error> {
         let (decisions, report) = (shared.decisions().await?, self.roster.report(self.index));
         let listed = reports.iter().find(|listed| listed.id == report.id);
+        if let Some(name) = Name::of(&self.branch().gid).filter(|_| self.outcome.is_none()) {
+            record_sighting(decisions, &name).await?;
+        }
         let standing = self.standing(shared, waited).await;
         let is_prepared = matches!(self.fate, Fate::Prepared(_));
         let holds_up = waited == Waited::InATask || (waited == Waited::Long && is_prepared);
@@ -198,7 +203,7 @@ impl Roster {
         Report {
             id: format!("{}:{index}", self.run),
             run: String::from_utf8_lossy(&Kind::Databases.key(self.run.as_bytes())).into_owned(),
-            execution: self.id.execution.rsplit(' ').next().map(str::to_owned),
+            execution: self.id.execution_arn(),
             database: Some(database.clone()),
             gid: Some(gid.clone()),
             server: Some(origin.server.system.clone()),

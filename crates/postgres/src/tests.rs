@@ -16,6 +16,8 @@ use serde_json::json;
 
 use super::*;
 
+mod loss;
+
 /// A server with the databases `a` and `b`, which listens only on a socket in its folder.
 struct Server {
     programs: PathBuf,
@@ -158,6 +160,11 @@ impl Store for Memory {
 impl Engine for Memory {
     fn is_pending<'a>(&'a self, _: &'a TransactionId) -> BoxFuture<'a, Option<bool>> {
         async { Some(!self.is_settled.load(Ordering::Relaxed)) }.boxed()
+    }
+
+    /// Only the execution `new` has started after the loss.
+    fn started_at_ms<'a>(&'a self, id: &'a TransactionId) -> BoxFuture<'a, Option<u64>> {
+        async { Some(if id.execution == "new" { 2 } else { 0 }) }.boxed()
     }
 }
 

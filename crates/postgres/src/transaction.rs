@@ -1,19 +1,16 @@
 //! One call for a transaction: it starts runs until the transaction has a claim, and answers when all branches have ended as decided.
-//!
-//! After a restore, an execution may repeat a transaction that the lost cluster had begun. If a roster or a prepared branch shows such a run,
-//! the call starts no other. It writes a claim that *holds* the transaction: the outcome is whatever a person decides about that run.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_frontend::Error;
-use quorate_frontend::two_phase_commit::{self as protocol, Decision, Decisions, Kind, Run};
+use quorate_frontend::two_phase_commit::{Decision, Decisions, Kind, Report, Run, Trouble};
+use quorate_kv::Txn;
 use quorate_model::Wire as _;
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::record::{Name, Recorded};
+use crate::record::Recorded;
 use crate::recovery::{IN_DOUBT_MAX, prepared_anywhere};
 use crate::request::{Branch, Request};
 use crate::roster::{self, Roster, Standing, Waited, outcome_of};
@@ -24,7 +21,9 @@ use crate::{Failure, Outcome, Reason, Shared, TransactionId, run};
 const RUNS_MAX: usize = 3;
 /// How long a call waits for a branch before it tells a person.
 const PATIENCE: Duration = Duration::from_secs(10);
-const ASK_INTERVAL: Duration = Duration::from_millis(200);
+/// The same for a host that may have a branch which no roster names.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const ASK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs a transaction until it has an outcome.
 pub(crate) async fn transaction(
@@ -32,14 +31,15 @@ pub(crate) async fn transaction(
     id: &TransactionId,
     request: Result<Request, Reason>,
 ) -> Result<Outcome, Error> {
-    let mut call = Call { shared, decisions: shared.decisions().await?, id, unstored: Vec::new() };
+    let request = Arc::new(request);
+    let mut call = Call { shared, decisions: shared.decisions().await?, id, request: &request, unstored: Vec::new() };
     let too_slow = (Failure::Unavailable, "a branch took more than a second longer to prepare than another".to_owned());
     let claim = id.claim_key();
-    for request in std::iter::repeat_n(Arc::new(request), RUNS_MAX).chain([Arc::new(Err(too_slow))]) {
+    for request in std::iter::repeat_n(Arc::clone(&request), RUNS_MAX).chain([Arc::new(Err(too_slow))]) {
         let ((run, mut claimed), earlier) =
             tokio::try_join!(call.decisions.begin(Kind::Databases, Some(&claim)), call.rosters())?;
         if claimed.is_none() {
-            claimed = call.hold_after_loss(&earlier, &request).await?;
+            claimed = call.hold_after_loss(&earlier).await?;
         }
         if claimed.is_none() && !earlier.is_empty() {
             if let Some(trouble) = call.settle(earlier).await? {
@@ -64,10 +64,12 @@ pub(crate) async fn transaction(
     Ok(Outcome::Unknown("each run was so slow that it was aborted".to_owned()))
 }
 
-struct Call<'c> {
-    shared: &'c Shared,
-    decisions: &'c Decisions,
-    id: &'c TransactionId,
+/// See the module.
+pub(crate) struct Call<'c> {
+    pub shared: &'c Shared,
+    pub decisions: &'c Decisions,
+    pub id: &'c TransactionId,
+    request: &'c Result<Request, Reason>,
     /// The rosters of this call's own runs, below the feature level that stores them.
     unstored: Vec<Roster>,
 }
@@ -83,99 +85,131 @@ impl Call<'_> {
         Ok(rosters)
     }
 
-    /// Holds the transaction if it has a run whose decision may be lost. Returns its claim in that case.
-    async fn hold_after_loss(
-        &self,
-        rosters: &[Roster],
-        request: &Result<Request, Reason>,
-    ) -> Result<Option<Bytes>, Error> {
-        let identity = self.shared.identity().await?;
-        let mut runs: Vec<String> = rosters.iter().map(|roster| roster.run.clone()).collect();
-        runs.retain(|run| !Run::is_under(run, identity));
-        for branch in request.iter().flat_map(|Request(branches)| branches) {
-            if let Branch::Database(branch) = branch {
-                runs.extend(self.runs_of_strangers(&branch.database, identity).await);
+    /// The names of the request's databases, as far as this node knows them.
+    pub fn databases(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for branch in self.request.iter().flat_map(|Request(branches)| branches) {
+            if let Branch::Database(branch) = branch
+                && self.shared.databases.contains_key(&branch.database)
+            {
+                names.push(branch.database.clone());
             }
         }
-        for run in runs {
-            let decided = self.decisions.read(&Kind::Databases.key(run.as_bytes())).await?;
-            if decided != Some(Decision::Abort.to_bytes()) {
-                let held = Recorded::held(self.id.clone(), run).to_bytes();
-                return self.decisions.write_once(&self.id.claim_key(), held).await.map(Some);
-            }
-        }
-        Ok(None)
+        names
     }
 
-    /// The runs of this operation that are prepared in a database under another identity.
-    async fn runs_of_strangers(&self, name: &str, identity: &str) -> Vec<String> {
-        let Some(database) = self.shared.databases.get(name) else { return Vec::new() };
-        if self.shared.without_strangers().contains(name) {
-            return Vec::new();
-        }
-        let Some(prepared) = prepared_anywhere(database).await else { return Vec::new() };
-        let mut strangers: Vec<_> = prepared.gids.iter().filter_map(|(_, gid)| Name::of(gid)).collect();
-        strangers.retain(|name| name.identity != identity);
-        if strangers.is_empty() {
-            self.shared.without_strangers().insert(name.to_owned()); // a lost cluster prepares no more
-        }
-        strangers.iter().filter(|name| name.is_of(self.id)).map(|name| name.run.to_owned()).collect()
+    /// The request's `Keys` branch.
+    pub fn keys(&self) -> Option<&Txn> {
+        let mut branches = self.request.iter().flat_map(|Request(branches)| branches);
+        branches.find_map(|branch| if let Branch::Keys(txn) = branch { Some(txn) } else { None })
     }
 
     /// The outcome that a claim says, once its branches have ended.
     async fn answer(&self, mut recorded: Recorded) -> Result<Outcome, Error> {
-        if let Some(trouble) = self.settle(self.rosters().await?).await? {
+        let rosters = self.rosters().await?;
+        let is_on_roster = rosters.iter().any(|roster| roster.run == recorded.run);
+        if let Some(trouble) = self.settle(rosters).await? {
             return Ok(trouble);
         }
-        let key = Kind::Databases.key(recorded.run.as_bytes());
-        let decision = self.decisions.known(&key).await?;
-        let is_held = recorded.is_held();
-        if is_held {
-            recorded.databases = self.shared.databases.keys().cloned().collect();
-            recorded.result = match &decision {
-                Some(Decision::Commit { .. }) => Ok(json!({ "Branches": [] }).to_string()),
-                Some(Decision::Abort) => Err((Failure::Unavailable, "a person has aborted the transaction".to_owned())),
-                None => return Ok(Outcome::InDoubt(held_cause(&recorded.run))),
+        let run = recorded.run.clone();
+        let decision = self.decisions.known(&Kind::Databases.key(run.as_bytes())).await?;
+        if recorded.is_held() {
+            let Some(decision) = decision else { return self.ask_for_decision(&run).await };
+            if !is_on_roster {
+                self.finish_in_databases(&run, &self.databases(), &decision).await?;
+            }
+            if let Some(txn) = self.keys()
+                && let Some(trouble) = self.commit_held_keys(&run, txn, &decision).await?
+            {
+                return Ok(trouble);
+            }
+            recorded.result = match decision {
+                Decision::Commit { .. } => Ok(json!({ "Branches": [] }).to_string()),
+                Decision::Abort => Err((Failure::Unavailable, "a person has aborted the transaction".to_owned())),
             };
-        }
-        let is_checked =
-            Run::has_roster(&recorded.run) || self.unstored.iter().any(|roster| roster.run == recorded.run);
-        if let Some(decision) = decision.filter(|decision| is_held || *decision != Decision::Abort) {
-            let names = if is_checked && !is_held { &[] } else { recorded.databases.as_slice() };
-            while !self.finish_unlisted(&recorded.run, names, &decision).await {
-                sleep(ASK_INTERVAL).await;
+        } else if let Some(decision) = decision.filter(|decision| *decision != Decision::Abort) {
+            self.finish_in_keyspaces(&run, &decision).await?;
+            if !is_on_roster && !Run::has_roster(&run) {
+                self.finish_in_databases(&run, &recorded.databases, &decision).await?;
             }
         }
-        // Below the level of rosters, only a report tells what an earlier call has found.
-        let reports = self.decisions.reports(&format!("{}:", recorded.run)).await?;
+        // Without a roster, only a report tells what an earlier call has found.
+        let reports = self.decisions.reports(&format!("{run}:")).await?;
         let trouble = reports.iter().find_map(|report| {
             let cause = format!("{}. See `quorate commit show {}`", report.reason, report.id);
             match report.state {
-                protocol::Trouble::Mixed => Some(Outcome::Mixed(cause)),
-                protocol::Trouble::Unknown => Some(Outcome::InDoubt(cause)),
+                Trouble::Mixed => Some(Outcome::Mixed(cause)),
+                Trouble::Unknown => Some(Outcome::InDoubt(cause)),
                 _ => None,
             }
         });
         Ok(trouble.unwrap_or_else(|| recorded.outcome()))
     }
 
-    /// Ends the branches that no roster lists: those in keyspaces, and those in these databases. Returns whether none is left.
-    async fn finish_unlisted(&self, run: &str, databases: &[String], decision: &Decision) -> bool {
-        let Ok(identity) = self.shared.identity().await else { return false };
-        let mut is_finished = true;
-        if let (Some(frontend), Decision::Commit { keys, .. }) = (&self.shared.frontend, decision) {
-            let key = Kind::Databases.key(run.as_bytes());
-            // A restore numbers the keyspaces anew, so those of an older run may not exist.
-            is_finished = frontend.commit_in_keyspaces(&key, keys.clone()).await || !Run::is_under(run, identity);
+    /// Waits until the keyspaces have committed a run.
+    async fn finish_in_keyspaces(&self, run: &str, decision: &Decision) -> Result<(), Error> {
+        let (Some(frontend), Decision::Commit { keys, .. }) = (&self.shared.frontend, decision) else { return Ok(()) };
+        let key = Kind::Databases.key(run.as_bytes());
+        // A restore numbers the keyspaces anew, so those of an older run may not exist.
+        let is_ours = Run::is_under(run, self.shared.identity().await?);
+        while !frontend.commit_in_keyspaces(&key, keys.clone()).await && is_ours {
+            sleep(ASK_INTERVAL).await;
         }
-        for name in databases {
-            let Some(database) = self.shared.databases.get(name) else { return false };
-            let Some(prepared) = prepared_anywhere(database).await else { return false };
-            for (host, gid) in prepared.of_run(run) {
-                is_finished &= database.finish(host, gid, decision.outcome()).await.is_ok();
+        Ok(())
+    }
+
+    /// Waits until the branches of a run without a roster have ended in these databases, or a person has repaired them.
+    async fn finish_in_databases(&self, run: &str, names: &[String], decision: &Decision) -> Result<(), Error> {
+        let began = Instant::now();
+        for name in names {
+            while let Err(reason) = self.finish_in_database(run, name, decision).await {
+                if !self.waits_for(run, name, &reason, began).await? {
+                    break;
+                }
+                sleep(ASK_INTERVAL).await;
             }
+            self.stop_waiting(run, name).await?;
         }
-        is_finished
+        Ok(())
+    }
+
+    /// The error says why the branch may still be prepared.
+    async fn finish_in_database(&self, run: &str, name: &str, decision: &Decision) -> Result<(), String> {
+        let database = self.shared.databases.get(name).ok_or("the node's configuration has no such database")?;
+        let prepared = prepared_anywhere(database).await.ok_or("no primary answers")?;
+        let branches = prepared.of_run(run);
+        if branches.is_empty() && !prepared.is_whole {
+            return Err("a host does not answer, and may be the one that prepared it".to_owned());
+        }
+        for (host, gid) in branches {
+            database.finish(host, gid, decision.outcome()).await.map_err(|(_, cause)| cause)?;
+        }
+        Ok(())
+    }
+
+    /// Whether to go on waiting for a database, which holds until a person calls the wait repaired. A long wait is listed under `run`.
+    pub async fn waits_for(&self, run: &str, database: &str, reason: &str, began: Instant) -> Result<bool, Error> {
+        let id = id_of_wait(run, database);
+        let reports = self.decisions.reports(&id).await?;
+        if reports.iter().any(|report| report.id == id && report.state == Trouble::Repaired) {
+            return Ok(false);
+        }
+        if began.elapsed() >= SILENCE_MAX {
+            let report = self.report(run, id, Trouble::Waiting, reason.to_owned());
+            self.decisions.report(Report { database: Some(database.to_owned()), ..report }).await?;
+        }
+        Ok(true)
+    }
+
+    /// Takes a wait off the list.
+    pub async fn stop_waiting(&self, run: &str, database: &str) -> Result<(), Error> {
+        self.decisions.withdraw(&id_of_wait(run, database)).await
+    }
+
+    /// A report about a run of this transaction.
+    pub fn report(&self, run: &str, id: String, state: Trouble, reason: String) -> Report {
+        let run = String::from_utf8_lossy(&Kind::Databases.key(run.as_bytes())).into_owned();
+        Report { id, state, reason, run, execution: self.id.execution_arn(), ..Report::default() }
     }
 
     /// Waits until the branches on these rosters have ended as decided. Returns the transaction's outcome if one needs a person instead.
@@ -207,8 +241,6 @@ impl Call<'_> {
     }
 }
 
-fn held_cause(run: &str) -> String {
-    format!(
-        "the transaction began before a restore or a recovery, which may have lost its decision. See run {run} in `quorate commit list`"
-    )
+fn id_of_wait(run: &str, database: &str) -> String {
+    format!("{run}:in-{database}")
 }

@@ -6,7 +6,8 @@
 //! | `c/NAME` | a [`Claim`]: which run speaks for a transaction that may be tried several times |
 //! | `b/RUN` | a roster: the branches of a run in databases, with their servers. From feature level 7 on |
 //! | `p/BRANCH`, `h/RUN` | a [`Report`](super::Report) to a person, and the decision that a person made by hand |
-//! | `identity` | a random name of these decisions, which a restore and a recovery replace |
+//! | `s/EXECUTION/OPERATION/RUN` | a sighting: the operation has a run whose decision may be lost |
+//! | `identity`, `lost` | a random name of these decisions, which a restore and a recovery replace, and when they last did |
 //!
 //! **Why decisions can be forgotten.** A run without a key is aborted by whoever finds one of its branches, however late that branch was
 //! prepared. (1) So a commit is kept until none of its branches is prepared; all of them were prepared before it, and none is prepared
@@ -28,7 +29,7 @@ use quorate_kv::{
     Compare, Comparison, Delete, KeyValue, Op, OpDone, Operand, Put, Range, Revision, Span, Txn, TxnDone,
 };
 use quorate_model::{Wire, wire_enum};
-use quorate_node::recovery::decisions::{IDENTITY, KEYSPACE};
+use quorate_node::recovery::decisions::{IDENTITY, KEYSPACE, LOST};
 
 use super::runs::random_name;
 use super::{Outcome, Run};
@@ -76,6 +77,8 @@ pub enum Kind {
     Reports,
     /// Decisions of people.
     ByHand,
+    /// Sightings.
+    Sightings,
 }
 
 impl Kind {
@@ -89,6 +92,7 @@ impl Kind {
             Self::Rosters => b"b/",
             Self::Reports => b"p/",
             Self::ByHand => b"h/",
+            Self::Sightings => b"s/",
         };
         [prefix, name].concat().into()
     }
@@ -239,6 +243,15 @@ impl Decisions {
     pub async fn identity(&self) -> Result<String, Error> {
         let identity = self.write_once(&IDENTITY, random_name()?.into()).await?;
         String::from_utf8(identity.into()).map_err(|_| Error::UnexpectedReply)
+    }
+
+    /// When these decisions were last restored or recovered, in milliseconds since 1970.
+    ///
+    /// # Errors
+    /// When the store does not answer.
+    pub async fn lost_at_ms(&self) -> Result<Option<u64>, Error> {
+        let parse = |text: Bytes| String::from_utf8_lossy(&text).parse().map_err(|_| Error::UnexpectedReply);
+        self.read(&LOST).await?.map(parse).transpose()
     }
 
     /// Writes a key unless it has a value, and returns the value that it then has.

@@ -4,7 +4,7 @@
 //! |-------|----------------------|
 //! | undecided | the branch has ended: by recovery after a person's decision, or by hand |
 //! | waiting | its server has answered, or a person calls it repaired |
-//! | unknown, mixed | a person calls it repaired |
+//! | unknown, mixed | a person calls it repaired, after deciding its run if the decision is lost |
 //!
 //! A person decides a run, not a branch, and the decision is written once. It is never forgotten, since nobody knows how many branches the
 //! run has, and one may appear years later.
@@ -29,7 +29,7 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
-    /// The name of its run, a colon, and its number in the run or `k` and the number of its keyspace.
+    /// The name of its run, a colon, and its number in the run or `k` and the number of its keyspace, or a word.
     pub id: String,
     /// What is wrong with it.
     pub state: Trouble,
@@ -125,7 +125,15 @@ impl Report {
         format!("{}:k{number}", Run::name_in(run))
     }
 
-    pub(super) fn keyspace_number(&self) -> Option<u32> {
+    /// The id of the report about a run that needs a decision, and has no branch on the list.
+    #[must_use]
+    pub fn id_of_run(name: &str) -> String {
+        format!("{name}:all")
+    }
+
+    /// The number of the keyspace in which the branch is prepared.
+    #[must_use]
+    pub fn keyspace_number(&self) -> Option<u32> {
         self.keyspace.as_ref()?;
         self.id.rsplit_once(":k")?.1.parse().ok()
     }
@@ -146,7 +154,8 @@ impl Report {
         let keys = match (self.keyspace_number(), operations) {
             (None, None) => None,
             (None, Some(_)) => return unfit("only a branch in a keyspace has operations: leave them out"),
-            (Some(number), None) if count <= 1 => Some((number, (0..count).collect())),
+            (Some(number), None) if count == 0 => Some((number, Vec::new())),
+            // Even a single operation may depend on a condition in another keyspace.
             (Some(_), None) => {
                 return unfit("the lost decision chose among this branch's operations: name those that are to be done");
             }
@@ -213,7 +222,10 @@ impl Decisions {
             Resolution::Commit(operations) => self.decide_by_hand(report, report.commit(operations)?).await,
             Resolution::Abort => self.decide_by_hand(report, Decision::Abort).await,
             Resolution::Repaired if report.state == Trouble::Undecided => {
-                unfit("the branch is still prepared, and holds its locks: commit or abort it")
+                unfit("the branch is still prepared, or its execution needs a decision: commit or abort it")
+            }
+            Resolution::Repaired if self.lacks_decision(report).await? => {
+                unfit("the decision is lost: commit or abort the transaction first, then call the branch repaired")
             }
             Resolution::Repaired => {
                 let key = Kind::Reports.key(report.id.as_bytes());
@@ -225,6 +237,15 @@ impl Decisions {
         }
     }
 
+    /// Whether a branch has ended, and the decision about it is lost.
+    async fn lacks_decision(&self, report: &Report) -> Result<bool, Error> {
+        let run = Bytes::from(report.run.clone());
+        if report.state != Trouble::Unknown || self.known(&run).await?.is_some() {
+            return Ok(false);
+        }
+        Ok(!Run::is_under(&Run::name_in(&run), &self.identity().await?))
+    }
+
     async fn decide_by_hand(&self, report: &Report, mut wanted: Decision) -> Result<(), Unresolved> {
         let run = Bytes::from(report.run.clone());
         let key = Kind::ByHand.key(Run::name_in(&run).as_bytes());
@@ -234,7 +255,7 @@ impl Decisions {
             let outcome = if known.outcome() == Outcome::Commit { "commit" } else { "abort" };
             return unfit(format!("the decision is to {outcome}, and other branches may have followed it: it stays"));
         }
-        if report.state != Trouble::Undecided {
+        if report.state != Trouble::Undecided && !self.lacks_decision(report).await? {
             return unfit("no decision ends this branch now: see that its data is right, then call it repaired");
         }
         if let (Some(Decision::Commit { keys: earlier, .. }), Decision::Commit { keys, .. }) = (known, &mut wanted) {
@@ -244,7 +265,10 @@ impl Decisions {
             keys.retain(|new| !earlier.contains(new));
             keys.extend(earlier);
         }
-        if self.replace(&key, held, Some(wanted.to_bytes())).await? { Ok(()) } else { changed() }
+        if !self.replace(&key, held, Some(wanted.to_bytes())).await? {
+            return changed();
+        }
+        Ok(self.withdraw(&Report::id_of_run(&Run::name_in(&run))).await?)
     }
 }
 
@@ -346,6 +370,13 @@ mod tests {
         let expected = Decision::Commit { keys: keys.into(), databases: Vec::new() };
         assert_eq!(decisions.resolve(&first.run.into()).await?, Some(expected));
         Ok(())
+    }
+
+    #[tokio::test]
+    async fn even_a_single_operation_is_done_only_if_a_person_chooses_it() -> Result<(), Unresolved> {
+        let (decisions, single) = (decisions(), Report { operations: vec!["put a".to_owned()], ..in_keyspace(1) });
+        assert!(decisions.take(&single, Resolution::Commit(None)).await.is_err());
+        decisions.take(&Report { operations: Vec::new(), ..in_keyspace(2) }, Resolution::Commit(None)).await
     }
 
     #[tokio::test]

@@ -24,6 +24,14 @@ impl Engine for Executions {
             self.0.may_call(arn, run).await.ok()
         })
     }
+
+    fn started_at_ms<'a>(&'a self, id: &'a TransactionId) -> BoxFuture<'a, Option<u64>> {
+        Box::pin(async {
+            let (_, arn) = id.execution.split_once(' ')?;
+            let record = self.0.load(arn).await.ok()??;
+            Some(record.execution.describe().started)
+        })
+    }
 }
 
 pub(super) fn committer(frontend: Frontend, herd: Herd, config: &WorkflowsConfig) -> Result<Committer, String> {
@@ -35,6 +43,10 @@ struct NoExecutions;
 
 impl Engine for NoExecutions {
     fn is_pending<'a>(&'a self, _: &'a TransactionId) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async { None })
+    }
+
+    fn started_at_ms<'a>(&'a self, _: &'a TransactionId) -> BoxFuture<'a, Option<u64>> {
         Box::pin(async { None })
     }
 }

@@ -49,7 +49,7 @@ impl NodeTasks {
 
     /// Does the background work, until the future is dropped.
     pub async fn run(&self) {
-        tokio::join!(self.api.run(), self.committer.clone().recover());
+        tokio::join!(self.api.run(), self.committer.create_decisions(), self.committer.clone().recover());
     }
 
     pub fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {

@@ -16,19 +16,26 @@ use crate::mounts::LogStart;
 pub const KEYSPACE: &str = "@decisions";
 /// The key of their identity, which has 16 characters.
 pub const IDENTITY: Bytes = Bytes::from_static(b"identity");
+/// The key that says when they were last restored or recovered, in decimal milliseconds since 1970.
+pub const LOST: Bytes = Bytes::from_static(b"lost");
 /// What an identity begins with if decisions may have been lost before it. Any other has only hexadecimal digits.
 pub const AFTER_LOSS: char = 'r';
 
 /// Gives the decisions in `kv` a new identity. No alarm refuses that.
 pub(super) fn renew_identity(kv: &mut Kv) {
+    overwrite(kv, LOST, quorate_runtime::clock::wall_ms().to_string());
+    overwrite(kv, IDENTITY, format!("{AFTER_LOSS}{:015x}", rand::random::<u64>() >> 4));
+}
+
+fn overwrite(kv: &mut Kv, key: Bytes, value: String) {
     let revision = Revision(kv.view().revision().0 + 1);
-    let old = kv.view().get(&IDENTITY);
+    let old = kv.view().get(&key);
     let new = KeyValue {
-        key: IDENTITY,
+        key,
         create_revision: old.as_ref().map_or(revision, |old| old.create_revision),
         mod_revision: revision,
         version: old.map_or(1, |old| old.version + 1),
-        value: format!("{AFTER_LOSS}{:015x}", rand::random::<u64>() >> 4).into(),
+        value: value.into(),
         lease: Default::default(),
     };
     kv.import(HistoryEntry { index: 0, kind: EventKind::Put, kv: new });

@@ -67,8 +67,8 @@ pub async fn commit(target: &Target, command: CommitCommand) -> anyhow::Result<(
         }
         CommitCommand::Resolve { id, commit, abort, operations, .. } => {
             let (resolved, done) = match (commit, abort) {
-                (true, _) => (Resolved::Commit, "is to commit, and leaves the list when it has"),
-                (_, true) => (Resolved::Abort, "is to be aborted, and leaves the list when it is"),
+                (true, _) => (Resolved::Commit, "is to commit. If it stays on the list, `show` says what to do"),
+                (_, true) => (Resolved::Abort, "is to be aborted. If it stays on the list, `show` says what to do"),
                 _ => (Resolved::Repaired, "is off the list"),
             };
             let body = serde_json::to_vec(&Resolve { resolved, operations })?;
@@ -91,13 +91,17 @@ fn table(branches: &[Report]) -> Vec<String> {
 fn place(branch: &Report) -> String {
     match (&branch.database, &branch.keyspace) {
         (Some(name), _) => format!("database {name}"),
-        (_, name) => format!("keyspace {}", name.as_deref().unwrap_or_default()),
+        (_, Some(name)) => format!("keyspace {name}"),
+        (None, None) => "its transaction".to_owned(),
     }
 }
 
 fn details(ShownBranch { branch, decision, others }: &ShownBranch) -> Vec<String> {
     let advice = match branch.state {
         Trouble::Undecided => "find out how the other branches have ended, then resolve it with --commit or --abort",
+        Trouble::Unknown if decision.is_none() => {
+            "look at the data of all branches, resolve it with --commit or --abort, put the data right, then use --repaired"
+        }
         Trouble::Waiting => {
             "bring its server back. If that is gone for good, put the data right, then resolve it with --repaired"
         }
