@@ -7,13 +7,21 @@ impl Run<'_, '_> {
     /// Checks an execution that is about to end.
     pub fn assert_may_end(&self, status: Status) {
         assert!(
-            self.execution.ledger.iter().all(|operation| operation.state == OperationState::Compensated),
-            "an execution ends only when each of its operations has failed, is confirmed or is undone"
-        );
-        assert!(
             status == Status::Succeeded || !self.execution.has_children_to_stop(),
             "no child outlives a parent that was stopped, failed or timed out"
         );
+    }
+
+    /// Checks a compensation that is about to end, before the operations that it has left are confirmed.
+    pub fn assert_all_undone(&self) {
+        for operation in &self.execution.ledger {
+            assert!(
+                operation.state == OperationState::Compensated || self.task_named(&operation.name).is_pivot,
+                "a compensation ends only when each step is undone, and '{}' is {:?}",
+                operation.name,
+                operation.state
+            );
+        }
     }
 
     /// Checks an operation that is about to count as undone.

@@ -95,6 +95,7 @@ impl Run<'_, '_> {
         let Some(index) = self.next_operation() else {
             let previous = self.execution.branch(id).previous;
             self.execution.branches.remove(&id);
+            self.assert_all_undone();
             self.confirm_operations();
             let compensation = self.execution.compensation.take().expect("the branch belongs to a compensation");
             return self.close(compensation.end, previous);
