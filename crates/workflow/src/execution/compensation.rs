@@ -27,8 +27,8 @@ use super::fault::{DATA_LIMIT_EXCEEDED, Fault};
 use super::operation::{Operation, Undo};
 use super::run::Run;
 use super::task::waits_for_token;
-use super::verdict::may_mean_other_arguments;
-use super::{End, Execution, Mutant, OperationState, Refusal, Status, TaskId, Verdict};
+use super::verdict::{may_be_final_answer, may_mean_other_arguments};
+use super::{End, Execution, Mutant, OperationState, Refusal, Status, TaskId, Verdict, Version};
 use crate::definition::{Resource, Retrier, Unknown};
 use crate::json::{self, DATA_BYTES_MAX};
 
@@ -39,6 +39,8 @@ pub const SKIP: &str = "Quorate.Skip";
 const WORKER_SECONDS_MAX: u64 = 3600;
 /// The longest pause between attempts, without a `Retry`.
 const PAUSE_SECONDS_MAX: u64 = 300;
+/// Without a `Retry`, how often a resolution takes the same answer that settles nothing. The pauses add up to about an hour.
+const SAME_ANSWERS_MAX: u64 = 20;
 /// How many of the children that a compensation waits for its description names.
 const CHILDREN_NAMED_MAX: usize = 10;
 
@@ -54,6 +56,9 @@ pub(super) struct Compensation {
     /// Why a person is needed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub parked: Option<String>,
+    /// The error of the current task's last attempt, and how many attempts in a row have had it. From the second version on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    failing: Option<(String, u64)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
@@ -82,12 +87,13 @@ impl Run<'_, '_> {
     pub fn start_compensation(&mut self, end: End, previous: u64) {
         let branch = self.execution.next_id();
         self.execution.branches.insert(branch, Branch { previous, ..Branch::default() });
-        self.execution.compensation = Some(Compensation { end, branch, current: None, parked: None });
+        self.execution.compensation = Some(Compensation { end, branch, current: None, parked: None, failing: None });
         self.choose_next(branch);
     }
 
     /// Enters the next task of the compensation, or ends the execution.
     fn choose_next(&mut self, id: BranchId) {
+        self.compensation().failing = None;
         if self.execution.has_children_to_stop() {
             self.compensation().current = None;
             return self.suspend(id, Phase::Halted);
@@ -135,6 +141,7 @@ impl Run<'_, '_> {
 
     fn take_up(&mut self, id: BranchId, purpose: Purpose, index: usize) {
         self.compensation().current = Some((purpose, index));
+        self.compensation().failing = None;
         if purpose == Purpose::Undo {
             // Arms an operation that is undone although its outcome is unknown. A flaw shows in the entry.
             let _ = self.arm(id, index, &Value::Null);
@@ -258,16 +265,31 @@ impl Run<'_, '_> {
 
     fn retry_or_park(&mut self, id: BranchId, index: usize, fault: &Fault) {
         let name = self.execution.ledger[index].name.clone();
+        let error = fault.error.as_deref().unwrap_or("an error");
+        let count = self.count_failure(error);
+        let is_stalled = self.execution.is_resending() && may_be_final_answer(error) && count >= SAME_ANSWERS_MAX;
         let retries = match self.task_named(&name).compensate.as_ref().filter(|it| !it.retriers.is_empty()) {
             _ if self.execution.breaks(Mutant::NeverRetriesUndo) => {
                 return self.execution.branch_mut(id).phase = Phase::Halted;
             }
             Some(compensate) => self.retry(id, &compensate.retriers, fault),
+            None if is_stalled => false,
             None => self.retry(id, &[for_ever()], &Fault::reported(None, None)),
         };
         if !retries {
             self.park_after(id, fault);
         }
+    }
+
+    /// Returns how many attempts in a row have failed with this error.
+    fn count_failure(&mut self, error: &str) -> u64 {
+        if self.step.version < Version::SECOND {
+            return 0;
+        }
+        let failing = &mut self.compensation().failing;
+        let count = failing.take().filter(|(last, _)| last == error).map_or(1, |(_, count)| count + 1);
+        *failing = Some((error.into(), count));
+        count
     }
 
     fn park_after(&mut self, id: BranchId, fault: &Fault) {
@@ -402,7 +424,10 @@ impl Execution {
         let done = self.ledger.iter().filter(|operation| operation.state == OperationState::Compensated).count();
         let mut description =
             json!({"status": status, "done": done, "total": operations.len(), "operations": operations});
-        if let Some(Compensation { end, parked, .. }) = &self.compensation {
+        if let Some(Compensation { end, parked, failing, .. }) = &self.compensation {
+            if let Some((error, count)) = failing {
+                description["failing"] = json!({"error": error, "attempts": count});
+            }
             description["endsAs"] = end.status.name().into();
             for (name, text) in [("error", &end.error), ("cause", &end.cause), ("reason", parked)] {
                 if let Some(text) = text {

@@ -154,3 +154,9 @@ impl CallFailure {
 pub(super) fn may_mean_other_arguments(error: &str) -> bool {
     ["States.Http.StatusCode.400", "States.Http.StatusCode.422"].contains(&error)
 }
+
+/// Whether a server that is working has chosen this answer, and so may give it to every repetition.
+pub(super) fn may_be_final_answer(error: &str) -> bool {
+    let status = error.strip_prefix("States.Http.StatusCode.");
+    status.is_some_and(|status| !status.starts_with('5') && !["408", "429"].contains(&status))
+}

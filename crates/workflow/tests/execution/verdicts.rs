@@ -145,3 +145,22 @@ fn a_refusal_that_may_be_about_changed_arguments_needs_a_person() {
     driver.answer(Err(failure("States.Http.StatusCode.422")));
     assert!(is_parked(&driver));
 }
+
+#[test]
+fn a_resolution_parks_after_an_hour_of_the_same_answer_but_outlasts_an_outage() {
+    let mut driver = saga(HTTP, json!({}));
+    driver.answer(Err(lost()));
+    for (error, attempts) in [("States.Http.StatusCode.503", 30), ("States.Http.StatusCode.409", 19)] {
+        for _ in 0..attempts {
+            driver.answer(Err(failure(error)));
+            driver.tick();
+        }
+        let compensation = driver.describe().compensation.unwrap_or_default();
+        assert_eq!(compensation["failing"], json!({"error": error, "attempts": attempts}));
+    }
+    driver.answer(Err(failure("States.Http.StatusCode.409")));
+    assert!(is_parked(&driver));
+    driver.apply(Input::Redrive);
+    driver.answer(Err(failure("States.Http.StatusCode.409")));
+    assert!(!is_parked(&driver));
+}

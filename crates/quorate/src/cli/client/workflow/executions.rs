@@ -123,12 +123,15 @@ pub(super) async fn show(service: &Service<'_>, arn: &str) -> anyhow::Result<()>
     let execution = service.call("DescribeExecution", json!({"executionArn": arn})).await?;
     let compensation = &execution["compensation"];
     let progress = |status: &str| format!("{status}, {} of {} undone", compensation["done"], compensation["total"]);
+    let failing = &compensation["failing"];
+    let attempts = |error: &str| format!("{error} (attempts in a row: {})", failing["attempts"]);
     let states: Vec<_> = execution["activeStates"].as_array().into_iter().flatten().map(word).collect();
     let facts = [
         ("execution", short(&execution["executionArn"])),
         ("status", word(&execution["status"])),
         ("at", states.join(", ")),
         ("compensation", compensation["status"].as_str().map(progress).unwrap_or_default()),
+        ("failing", failing["error"].as_str().map(attempts).unwrap_or_default()),
         ("waits for", children(compensation)),
         ("parked", word(&compensation["reason"])),
         ("started", date(&execution["startDate"])),
