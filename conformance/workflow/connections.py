@@ -118,6 +118,7 @@ def like_libpq(nodes: Nodes) -> Iterator[str]:
             assert got == expected, (string, ended, expected)
             assert got or ended["error"] == "Invalid", (string, ended)
             assert "cr'et" not in str(ended), ended
+            assert "--c" not in ended.get("cause", ""), ended  # the flags of Quorate's own clients
             arrived += got is not None
         assert 0 < arrived < len(compared)
         yield f"{arrived} connection strings lead where they lead libpq, and {len(compared) - arrived} fail for both"

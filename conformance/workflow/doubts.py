@@ -148,6 +148,7 @@ def broken_connections(bank: Bank) -> Iterator[str]:
     assert nodes.ended(execution)["error"] == "Quorate.Commit.Mixed"
     [branch] = bank.listed()
     assert (branch["state"], branch["gid"], branch["execution"]) == ("mixed", gid, execution), branch
+    assert f"127.0.0.1:{nodes.base + 5}" in nodes.quorate("commit", "show", branch["id"]).stdout
     assert gid in nodes.log(0).read_text()
     bank.until_metric_is(1)
     bank.refuses("the decision is to commit", "commit", "resolve", branch["id"], "--abort")

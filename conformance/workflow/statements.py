@@ -94,6 +94,7 @@ def rows(sql: Sql, database: Database) -> Iterator[str]:
     assert sql.run("direct", update, returning) == {"Rows": [2, 1], "Records": [None, [{"id": 3, "id_2": 4}]]}
     large = "SELECT repeat('x', 100000)"
     assert sql.run("direct", large, large)["Records"][1] is None
+    assert sql.run("direct", "SELECT repeat('x', 200000)") == {"Rows": [1], "Records": [None]}
     assert sql.run("direct", {"Sql": large, "ReturnRows": False}) == {"Rows": [1]}
     assert sql.run("direct", "DELETE FROM account", large, {"Sql": large, "ReturnRows": True})["error"] == "Rejected"
     assert database.ask("SELECT count(*) FROM account")

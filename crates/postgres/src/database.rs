@@ -2,14 +2,20 @@
 //!
 //! A branch keeps its connection from `BEGIN` to its end, and each host has a spare connection besides. So ending a branch never waits for
 //! a pool that is full of transactions that wait for this branch's locks. Every `BEGIN` asks whether the host still takes writes.
+//! An old primary gets no branch.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::future::join_all;
 
 use crate::connection::{Connection, Rows};
 use crate::fault::Fault;
+use crate::origin::Server;
 use crate::pool::{Lease, Pool};
 use crate::request::Isolation;
 use crate::settings::{Settings, Target};
+use crate::timeline::Timelines;
 use crate::{Failure, Reason};
 
 /// How many branches a node has open in one database. Further ones wait.
@@ -31,6 +37,9 @@ pub(crate) struct Database {
     branches: Pool,
     /// One for each host.
     spares: Vec<Pool>,
+    /// For each host: whether this node has asked it which server it is, with or without an answer.
+    pub was_asked: Vec<AtomicBool>,
+    pub timelines: Timelines,
 }
 
 impl Database {
@@ -41,6 +50,8 @@ impl Database {
             name: name.to_owned(),
             branches: Pool::new(BRANCHES_MAX),
             spares: settings.hosts.iter().map(|_| Pool::new(1)).collect(),
+            was_asked: settings.hosts.iter().map(|_| AtomicBool::new(false)).collect(),
+            timelines: Timelines::new(name, &settings.timeline_reset),
             settings: Arc::new(settings),
         })
     }
@@ -54,17 +65,31 @@ impl Database {
         self.settings.hosts[host].to_string()
     }
 
-    /// Begins a branch at a host that takes writes.
-    pub async fn begin(&self, isolation: Option<Isolation>) -> Result<Lease<'_>, Reason> {
+    /// Begins a branch at a host that takes writes. `learn_timelines` runs only if a host has to be chosen.
+    pub async fn begin(
+        &self,
+        isolation: Option<Isolation>,
+        learn_timelines: impl Future<Output = Result<(), Reason>>,
+    ) -> Result<Lease<'_>, Reason> {
         let place = self.branches.place().await;
         if let Some(mut pooled) = place.reuse() {
-            if self.begin_on(&mut pooled, isolation).await.is_ok() {
+            let is_current = pooled.server.as_ref().is_some_and(|server| self.timelines.check(server).is_ok());
+            if is_current && self.begin_on(&mut pooled, isolation).await.is_ok() {
                 return Ok(place.lease(pooled));
             }
-            self.branches.clear(); // the server has been restarted, or has become read-only
+            self.branches.clear(); // the server has been restarted or replaced, or has become read-only
         }
+        learn_timelines.await?;
+        self.ask_new_hosts().await;
         let connection = self.begin_anew(isolation).await.map_err(|fault| self.reason(fault))?;
         Ok(place.lease(connection))
+    }
+
+    /// Takes note of the server that has answered on the connection of a branch. Fails for an old primary.
+    pub fn admit(&self, connection: &mut Connection, server: &Server) -> Result<(), Fault> {
+        connection.server = Some(server.clone());
+        self.timelines.note(server, self.host_name(connection.host), None);
+        self.timelines.check(server).map_err(|why| Fault::new(Failure::Unavailable, why))
     }
 
     /// The spare connection to one host, even if that host takes no writes.
@@ -89,6 +114,13 @@ impl Database {
         (fault.failure, format!("database {}: {}", self.name, fault.text))
     }
 
+    /// A node that has just started hears every host once, since a later one may have been promoted while no node ran.
+    async fn ask_new_hosts(&self) {
+        let is_new = |host: &usize| self.host_count() > 1 && !self.was_asked[*host].load(Ordering::Relaxed);
+        let asked: Vec<_> = (0..self.host_count()).filter(is_new).map(|host| self.prepared(host)).collect();
+        join_all(asked).await;
+    }
+
     /// Tries the hosts in their order. As in libpq, a host that refuses the login ends the search.
     async fn begin_anew(&self, isolation: Option<Isolation>) -> Result<Connection, Fault> {
         let mut causes = Vec::new();
@@ -97,7 +129,9 @@ impl Database {
             let mut is_chosen = false;
             let begun = async {
                 let mut connection = Connection::open(&self.settings, host).await?;
-                is_chosen = self.settings.target == Target::Primary && is_primary(&mut connection).await?;
+                let server = Server::behind(&mut connection).await?;
+                self.admit(&mut connection, &server)?;
+                is_chosen = self.settings.target == Target::Primary && !server.is_standby();
                 self.begin_on(&mut connection, isolation).await?;
                 Ok::<_, Fault>(connection)
             };
@@ -143,8 +177,4 @@ impl Database {
         connection.query("ROLLBACK").await?;
         Err(fault)
     }
-}
-
-async fn is_primary(connection: &mut Connection) -> Result<bool, Fault> {
-    Ok(connection.column("SELECT pg_catalog.pg_is_in_recovery()").await? == ["f"])
 }

@@ -13,6 +13,7 @@
 //! | `connection`, `fault` | PostgreSQL's protocol, and the kinds of its errors |
 //! | `record` | the name of a branch in PostgreSQL, and the outcome as it is stored |
 //! | `origin`, `roster` | which server prepared a branch, and the check that it has ended there as decided |
+//! | `timeline` | keeps branches away from an old primary |
 //! | `recovery` | finishes branches in doubt, and forgets old decisions |
 //!
 //! **Why a transaction has its effect at most once.** Each call is a run with branches of its own, since PostgreSQL does not remember that
@@ -37,6 +38,7 @@ mod settings;
 mod statement;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod transaction;
 mod value;
 
@@ -221,6 +223,16 @@ impl Shared {
 
     async fn identity(&self) -> Result<&String, Error> {
         self.identity.get_or_try_init(async || self.decisions().await?.identity().await).await
+    }
+
+    /// Whether the feature level allows rosters and timelines in the decisions.
+    fn stores_rosters(&self) -> bool {
+        self.frontend.as_ref().is_none_or(|frontend| frontend.known_level() >= roster::LEVEL)
+    }
+
+    /// Whether the decisions can be used without creating them.
+    fn has_decisions(&self) -> bool {
+        self.frontend.as_ref().is_none_or(|frontend| frontend.existing_decisions().is_some())
     }
 
     fn without_strangers(&self) -> MutexGuard<'_, BTreeMap<String, Heard>> {

@@ -2,23 +2,27 @@
 //!
 //! | the server that answers | what it can tell |
 //! |-------------------------|------------------|
-//! | has another system identifier or database, is a standby, or is on an earlier timeline | nothing |
+//! | has another system identifier or database, is a standby or an old primary, or is on an earlier timeline | nothing |
 //! | is on the branch's timeline | `pg_xact_status` |
 //! | is on a later timeline, which forked after the branch's work | `pg_xact_status` |
 //! | is on a later timeline, which forked before | the branch is lost, and its transaction id may be another transaction's |
 //!
 //! Of several hosts the one with the latest timeline counts, since an old primary may still run. The fork is in the timeline's history
-//! file. Few users may read that, but a server that has not restarted since its promotion also tells where its replay ended.
+//! file. Few users may read that, but a server that has not restarted since its promotion also tells where its replay ended, and the
+//! cluster remembers that.
 //!
 //! Rejected: a row for each branch in a table of our own. It would be exact, but needs a table in every database, and vacuuming.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_model::{Wire, wire_struct};
 use tokio::time::timeout;
 
+use crate::connection::Connection;
 use crate::database::Database;
+use crate::fault::Fault;
 use crate::record::PREFIX;
 use crate::session::Session;
 use crate::{Failure, Reason};
@@ -47,7 +51,7 @@ type Row = Vec<Option<String>>;
 pub(crate) struct Server {
     pub system: String,
     database: String,
-    timeline: u32,
+    pub timeline: u32,
     /// Changes with each crash.
     life: String,
 }
@@ -56,6 +60,8 @@ pub(crate) struct Server {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Origin {
     pub server: Server,
+    /// Its host with the port, for people.
+    pub host: String,
     pub xid: u64,
     /// A position in the write-ahead log after the branch's statements, and before its `PREPARE TRANSACTION`.
     position: u64,
@@ -95,11 +101,20 @@ impl Session<'_> {
     /// Identifies the branch. Call it after its statements.
     pub async fn origin(&mut self) -> Result<Origin, Reason> {
         let sql = format!("SELECT {SERVER}, pg_catalog.pg_current_xact_id(), pg_catalog.pg_current_wal_insert_lsn()");
+        let host = self.database.host_name(self.lease.host);
         let origin = self.ask(&sql).await?.first().and_then(|row| {
             let [Some(xid), Some(at)] = row.get(SERVER_COLUMN_COUNT..)? else { return None };
-            Some(Origin { server: Server::of(row)?, xid: xid.parse().ok()?, position: position(at)? })
+            Some(Origin { server: Server::of(row)?, host, xid: xid.parse().ok()?, position: position(at)? })
         });
-        origin.ok_or_else(|| (Failure::Unavailable, "a database does not say which server it is".to_owned()))
+        let origin = origin.ok_or_else(|| (Failure::Unavailable, self.database.is_not_understood()))?;
+        self.admit(&origin)?;
+        Ok(origin)
+    }
+
+    /// Fails if the branch is at an old primary, by all that this node knows now.
+    pub fn admit(&mut self, origin: &Origin) -> Result<(), Reason> {
+        let admitted = self.database.admit(&mut self.lease, &origin.server);
+        admitted.map_err(|fault| self.database.reason(fault.at(&origin.host)))
     }
 }
 
@@ -107,15 +122,22 @@ impl Database {
     /// Which server a host is, and the names of the branches of all clusters that are prepared there. `None` for a standby.
     pub async fn prepared(&self, host: usize) -> Result<Option<(Server, Vec<String>)>, String> {
         let sql = format!(
-            "SELECT {SERVER}, gid FROM (SELECT) one LEFT JOIN ({PREPARED} AND gid LIKE '{PREFIX}%') ours ON true"
+            "SELECT {SERVER}, {PROMOTED_AT}, gid FROM (SELECT) one LEFT JOIN ({PREPARED} AND gid LIKE '{PREFIX}%') ours ON true"
         );
         let (server, rows) = self.ask_server(host, &sql).await?;
-        Ok((!server.is_standby()).then(|| (server, rows.into_iter().flatten().flatten().collect())))
+        self.note_fork(host, &server, &rows[0]);
+        let gids = rows.into_iter().flat_map(|row| row.into_iter().skip(1)).flatten().collect();
+        Ok((!server.is_standby()).then_some((server, gids)))
     }
 
     /// What has become of these branches, which are given by name and origin.
     pub async fn fates(&self, branches: &[(&str, &Origin)]) -> Vec<Fate> {
-        let sights = join_all((0..self.host_count()).map(|host| self.sight(host, branches))).await;
+        let mut sights = join_all((0..self.host_count()).map(|host| self.sight(host, branches))).await;
+        for (host, sight) in sights.iter_mut().enumerate() {
+            if let Some(why) = sight.as_ref().ok().and_then(|sight| self.timelines.check(&sight.server).err()) {
+                *sight = Err(format!("database {}: {}: {why}", self.name, self.host_name(host)));
+            }
+        }
         branches.iter().enumerate().map(|(index, (_, origin))| origin.fate(&sights, index)).collect()
     }
 
@@ -140,10 +162,19 @@ impl Database {
         let forks = if has_history {
             self.history(host, &server).await?
         } else {
-            position(&text(&rows[0], 0)).map(|end| (server.timeline.saturating_sub(1), end)).into_iter().collect()
+            let told = self.note_fork(host, &server, &rows[0]);
+            let fork = told.or_else(|| self.timelines.fork(&server, &self.host_name(host)));
+            fork.map(|end| (server.timeline.saturating_sub(1), end)).into_iter().collect()
         };
         let branches = rows.iter().map(|row| (text(row, 2) == "t", text(row, 3))).collect();
         Ok(Sight { server, forks, has_history, branches })
+    }
+
+    /// Remembers and returns [`PROMOTED_AT`], which is the first column of `row`.
+    fn note_fork(&self, host: usize, server: &Server, row: &Row) -> Option<u64> {
+        let fork = position(row.first()?.as_deref()?);
+        self.timelines.note(server, self.host_name(host), fork);
+        fork
     }
 
     async fn history(&self, host: usize, server: &Server) -> Result<Vec<(u32, u64)>, String> {
@@ -160,9 +191,14 @@ impl Database {
     /// Runs a query whose first columns are [`SERVER`], and returns the rows without them.
     async fn ask_server(&self, host: usize, sql: &str) -> Result<(Server, Vec<Row>), String> {
         let answer = timeout(ANSWER_WITHIN, self.ask(host, sql)).await;
-        let rows =
-            answer.map_err(|_| format!("database {} does not answer", self.name))?.map_err(|(_, cause)| cause)?;
-        let server = rows.first().and_then(Server::of).ok_or_else(|| self.is_not_understood())?;
+        let server = answer.iter().flatten().find_map(|rows| Server::of(rows.first()?));
+        if let Some(server) = &server {
+            self.timelines.note(server, self.host_name(host), None);
+        }
+        self.was_asked[host].store(true, Ordering::Relaxed);
+        let silent = |_| format!("database {}: {} does not answer", self.name, self.host_name(host));
+        let rows = answer.map_err(silent)?.map_err(|(_, cause)| cause)?;
+        let server = server.ok_or_else(|| self.is_not_understood())?;
         Ok((server, rows.into_iter().map(|row| row.into_iter().skip(SERVER_COLUMN_COUNT).collect()).collect()))
     }
 
@@ -172,6 +208,13 @@ impl Database {
 }
 
 impl Server {
+    /// Asks a connection that is outside of a transaction.
+    pub async fn behind(connection: &mut Connection) -> Result<Self, Fault> {
+        let rows = connection.query(&format!("SELECT {SERVER}")).await?;
+        let server = rows.first().and_then(Self::of);
+        server.ok_or_else(|| Fault::new(Failure::Unavailable, "it does not say which server it is"))
+    }
+
     fn of(row: &Row) -> Option<Self> {
         let [Some(system), Some(database), Some(timeline), life, ..] = row.as_slice() else { return None };
         Some(Self {
@@ -187,7 +230,7 @@ impl Server {
         self.system == other.system && self.database == other.database
     }
 
-    fn is_standby(&self) -> bool {
+    pub fn is_standby(&self) -> bool {
         self.timeline == 0
     }
 }
@@ -199,14 +242,14 @@ impl Origin {
         let latest = answers
             .filter(|(_, sight)| sight.server.is_of(&self.server))
             .max_by_key(|(_, sight)| sight.server.timeline);
-        let silence = sights.iter().find_map(|sight| sight.as_ref().err());
-        let (host, sight) = match (latest, silence) {
-            (Some((host, sight)), _) if sight.server.timeline >= self.server.timeline => (host, sight),
-            (_, Some(silence)) => return Fate::Open(silence.clone()),
-            (Some(_), None) => {
-                return Fate::Open("only a standby or an earlier primary of its server answers".to_owned());
-            }
-            (None, None) => return Fate::Elsewhere,
+        let silences: Vec<&str> = sights.iter().filter_map(|sight| sight.as_ref().err()).map(String::as_str).collect();
+        let open =
+            |why: &str| Fate::Open(format!("it was prepared at {}, and its end is not confirmed: {why}", self.host));
+        let (host, sight) = match latest {
+            Some((host, sight)) if sight.server.timeline >= self.server.timeline => (host, sight),
+            _ if !silences.is_empty() => return open(&silences.join("; ")),
+            Some(_) => return open("only a standby or an earlier primary of its server answers"),
+            None => return Fate::Elsewhere,
         };
         let fork = sight.forks.iter().find(|(timeline, _)| *timeline == self.server.timeline);
         // Whether the transaction id is the branch's own at this server.
@@ -220,7 +263,7 @@ impl Origin {
             _ if *is_prepared => Fate::Prepared(host),
             ("future", _) | (_, Some(false)) => Fate::Lost,
             ("aborted", _) => Fate::RolledBack,
-            ("in progress", _) => Fate::Open("its transaction is still in progress".to_owned()),
+            ("in progress", _) => open("its transaction is still in progress"),
             ("committed", Some(true)) if sight.server == self.server => Fate::Committed,
             ("committed", Some(true)) => Fate::CommittedIfPrepared,
             ("committed", None) => {
@@ -244,7 +287,7 @@ impl Wire for Server {
 }
 
 impl Wire for Origin {
-    wire_struct!(server, xid, position);
+    wire_struct!(server, host, xid, position);
 }
 
 #[cfg(test)]
@@ -263,7 +306,7 @@ mod tests {
 
     #[test]
     fn only_a_history_that_has_the_branch_can_say_that_it_has_committed() {
-        let origin = Origin { server: server("ours", 2), xid: 7, position: 100 };
+        let origin = Origin { server: server("ours", 2), host: String::new(), xid: 7, position: 100 };
         let fate = |sights: Vec<Sight>| origin.fate(&sights.into_iter().map(Ok).collect::<Vec<_>>(), 0);
         assert_eq!(fate(vec![committed("other", 9, &[]), committed("ours", 2, &[])]), Fate::Committed);
         assert_eq!(fate(vec![committed("ours", 4, &[(2, 100), (3, 200)])]), Fate::CommittedIfPrepared);

@@ -49,6 +49,7 @@ pub(crate) async fn run(shared: &Shared) {
 async fn watch(shared: &Shared, database: &Database, host: usize) {
     let (mut doubts, mut reported) = (Doubts::default(), None);
     let (mut last_server, mut overdue) = (None, Vec::new());
+    let (mut exchanged, mut warned) = (Vec::new(), None);
     loop {
         let (server, trouble) = match database.prepared(host).await {
             Ok(Some((server, gids))) => {
@@ -64,7 +65,16 @@ async fn watch(shared: &Shared, database: &Database, host: usize) {
         if let Some(trouble) = trouble.as_ref().filter(|_| trouble != reported) {
             tracing::warn!("prepared transactions in {} cannot be recovered for now: {trouble}", database.name);
         }
-        (last_server, reported) = (server, trouble);
+        let known = database.timelines.all();
+        let is_due = known != exchanged && shared.has_decisions() && shared.stores_rosters();
+        if is_due && shared.exchange(&database.timelines).await.is_ok() {
+            exchanged = known;
+        }
+        let warning = server.as_ref().and_then(|server| database.timelines.check(server).err());
+        if let Some(warning) = warning.as_ref().filter(|_| warning != warned) {
+            tracing::warn!("database {}: {}: {warning}", database.name, database.host_name(host));
+        }
+        (last_server, reported, warned) = (server, trouble, warning);
         sleep(LOOK_INTERVAL).await;
     }
 }
@@ -177,8 +187,9 @@ pub(crate) async fn prepared_anywhere(database: &Database) -> Option<Prepared> {
 async fn audit_when_prompted(shared: &Shared) {
     loop {
         shared.audit_is_due.notified().await;
-        let exist = shared.frontend.as_ref().is_none_or(|frontend| frontend.existing_decisions().is_some());
-        if exist && let Err(error) = audit(shared, Revision(u64::MAX), Waited::Briefly).await {
+        if shared.has_decisions()
+            && let Err(error) = audit(shared, Revision(u64::MAX), Waited::Briefly).await
+        {
             tracing::debug!(%error, "the rosters are checked later");
             shared.audit_is_due.notify_one();
         }

@@ -114,7 +114,10 @@ async fn fates<'r>(shared: &Shared, runs: &'r [(Roster, Option<Outcome>)]) -> BT
             all().filter(|it| it.database == *name).map(|it| (it.gid.as_str(), &it.origin)).collect();
         asked.push(async move {
             let fates = match shared.databases.get(name) {
-                Some(database) => database.fates(&branches).await,
+                Some(database) => match shared.exchange(&database.timelines).await {
+                    Ok(()) => database.fates(&branches).await,
+                    Err(error) => vec![Fate::Open(format!("the decisions do not answer: {error}")); branches.len()],
+                },
                 None => vec![Fate::Open(format!("the node's configuration has no database {name}")); branches.len()],
             };
             branches.into_iter().zip(fates)
@@ -206,6 +209,7 @@ impl Roster {
             execution: self.id.execution_arn(),
             database: Some(database.clone()),
             gid: Some(gid.clone()),
+            host: Some(origin.host.clone()),
             server: Some(origin.server.system.clone()),
             xid: Some(origin.xid),
             ..Report::default()

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::{
     self as protocol, Branches, Claim, Decision, Decisions, KeyBranches, Run, Vote,
@@ -18,9 +18,10 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use crate::database::Database;
 use crate::record::{Recorded, gid};
 use crate::request::{Branch, DatabaseBranch, Request};
-use crate::roster::{self, Listed, Roster};
+use crate::roster::{Listed, Roster};
 use crate::session::Session;
 use crate::statement::{self, RECORDS_BYTES_MAX};
 use crate::{Failure, Reason, Shared, TransactionId};
@@ -48,7 +49,7 @@ pub(crate) async fn to_its_end(
 ) -> Result<Ended, String> {
     let permit = Arc::clone(&shared.admitted).acquire_owned().await.expect("it is never closed");
     let (shared, id) = (Arc::clone(shared), id.clone());
-    if shared.frontend.as_ref().is_none_or(|frontend| frontend.known_level() >= roster::LEVEL) {
+    if shared.stores_rosters() {
         run = run.with_roster(&id.hash());
     }
     // A task of its own releases the locks at once, even if the caller leaves.
@@ -130,7 +131,8 @@ impl<'r> Running<'r> {
         Ok(Ended { run: self.run.name, claimed, roster, is_finished })
     }
 
-    /// Asks each branch in a database for its origin, and stores the roster if the run's name promises one.
+    /// Asks each branch in a database for its origin, and stores the roster if the run's name promises one. Fails if a branch
+    /// is at an old primary.
     async fn write_roster(&mut self) -> Result<Roster, Reason> {
         let asked: Vec<_> = self.sessions.iter_mut().map(|session| session.get_mut().origin()).collect();
         let origins = join_all(asked).await;
@@ -142,12 +144,22 @@ impl<'r> Running<'r> {
                 origin: origin?,
             });
         }
+        let databases = self.databases.iter().map(|name| &self.shared.databases[name]);
+        let exchanges: Vec<_> = databases.map(|database| exchange(self.shared, database)).collect();
+        tokio::try_join!(self.store(&roster), try_join_all(exchanges))?;
+        for (session, branch) in self.sessions.iter_mut().zip(&roster.branches) {
+            session.get_mut().admit(&branch.origin)?;
+        }
+        Ok(roster)
+    }
+
+    async fn store(&self, roster: &Roster) -> Result<(), Reason> {
         if Run::has_roster(&roster.run) {
             self.shared.has_young_rosters.store(true, Ordering::Relaxed);
             let written = self.decisions.replace(&Roster::key(&roster.run), None, Some(roster.to_bytes())).await;
             written.map_err(|error| (Failure::Unavailable, format!("the branches cannot be recorded: {error}")))?;
         }
-        Ok(roster)
+        Ok(())
     }
 
     async fn work(&mut self, request: &Result<Request, Reason>) -> Result<(), Reason> {
@@ -185,7 +197,7 @@ impl<'r> Running<'r> {
             (Failure::Invalid, format!("the node's configuration has no database {name:.100} in [workflows.databases]"))
         };
         let database = self.shared.databases.get(name).ok_or_else(unknown)?;
-        let lease = database.begin(*isolation_level).await?;
+        let lease = database.begin(*isolation_level, exchange(self.shared, database)).await?;
         self.databases.push(name.clone());
         self.sessions.push(Mutex::new(Session::new(database, lease)));
         let session = self.sessions.last_mut().expect("it was just added").get_mut();
@@ -252,6 +264,11 @@ impl Branches for Running<'_> {
         self.finished_count.fetch_add(usize::from(is_finished), Ordering::Relaxed);
         true // the caller finds out what has become of a branch that does not confirm its end
     }
+}
+
+async fn exchange(shared: &Shared, database: &Database) -> Result<(), Reason> {
+    let unchecked = |error| format!("the timeline of database {} cannot be checked: {error}", database.name);
+    shared.exchange(&database.timelines).await.map_err(|error| (Failure::Unavailable, unchecked(error)))
 }
 
 fn of_keys(error: Error) -> Reason {

@@ -8,7 +8,7 @@ use crate::database::Database;
 use crate::pool::Lease;
 
 pub(crate) struct Session<'d> {
-    database: &'d Database,
+    pub database: &'d Database,
     pub lease: Lease<'d>,
     may_be_prepared: bool,
 }

@@ -35,11 +35,12 @@ pub(crate) async fn run_all(
     Ok(json!({ "Rows": counts, "Records": records }))
 }
 
+/// Returns the number of rows, and the entry in `Records` if the statement asks for one. That is `null` if the rows do not fit.
 async fn run(
     connection: &mut Connection,
     statement: &Statement,
     room_bytes: &mut usize,
-) -> Result<(u64, Option<Vec<Value>>), Fault> {
+) -> Result<(u64, Option<Value>), Fault> {
     let parameters = parameters(connection, statement).await?;
     let answer = connection.execute(&statement.sql, &parameters).await?;
     let count = answer.count;
@@ -51,7 +52,8 @@ async fn run(
     }
     match (records(connection, &answer, room_bytes).await?, statement.return_rows) {
         (Err(why), Some(true)) => Err(Fault::new(Failure::Rejected, why)),
-        (records, _) => Ok((count, records.ok())),
+        (Err(_), _) => Ok((count, answer.columns.is_some().then_some(Value::Null))),
+        (Ok(records), _) => Ok((count, Some(records.into()))),
     }
 }
 

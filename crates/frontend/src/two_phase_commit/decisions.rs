@@ -7,6 +7,7 @@
 //! | `b/RUN` | a roster: the branches of a run in databases, with their servers. From feature level 7 on |
 //! | `p/BRANCH`, `h/RUN` | a [`Report`](super::Report) to a person, and the decision that a person made by hand |
 //! | `s/EXECUTION/OPERATION/RUN` | a sighting: the operation has a run whose decision may be lost |
+//! | `t/DATABASE/RESET` | the latest timeline of a PostgreSQL database. From feature level 7 on |
 //! | `identity`, `lost` | a random name of these decisions, which a restore and a recovery replace, and when they last did |
 //!
 //! **Why decisions can be forgotten.** A run without a key is aborted by whoever finds one of its branches, however late that branch was
@@ -79,6 +80,8 @@ pub enum Kind {
     ByHand,
     /// Sightings.
     Sightings,
+    /// The latest timelines of databases.
+    Timelines,
 }
 
 impl Kind {
@@ -93,6 +96,7 @@ impl Kind {
             Self::Reports => b"p/",
             Self::ByHand => b"h/",
             Self::Sightings => b"s/",
+            Self::Timelines => b"t/",
         };
         [prefix, name].concat().into()
     }

@@ -48,6 +48,9 @@ pub struct Report {
     /// Its name in `pg_prepared_xacts`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gid: Option<String>,
+    /// The host that prepared it, with its port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     /// The system identifier of the server that prepared it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server: Option<String>,

@@ -27,6 +27,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::Failure;
 use crate::fault::Fault;
+use crate::origin::Server;
 use crate::settings::Settings;
 use login::{CancelKey, log_in};
 use socket::{Address, Socket};
@@ -60,6 +61,8 @@ pub(crate) struct Connection {
     pub opened: Instant,
     /// Whether the other end is a pooler.
     pub has_pooler: bool,
+    /// The server that has last answered on it, if it is used for branches.
+    pub server: Option<Server>,
     settings: Arc<Settings>,
     address: Address,
     key: CancelKey,
@@ -106,6 +109,7 @@ impl Connection {
             host,
             opened: Instant::now(),
             has_pooler: true, // until the first answer, which may have to wait in its queue
+            server: None,
             settings: Arc::clone(settings),
             address,
             key,

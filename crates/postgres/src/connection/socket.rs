@@ -158,10 +158,23 @@ impl Socket {
     }
 }
 
+/// What the advice about TLS says to Quorate's own clients, and what that is in a connection string.
+const ADVICE: [(&str, &str); 5] = [
+    ("--cacert for clients", "`sslrootcert`"),
+    ("--cert and --key", "`sslcert` and `sslkey`"),
+    ("http:// or https://", "`sslmode`"),
+    ("our certificate", "the certificate in `sslcert`"),
+    ("give it ours", "add our CA to its `ssl_ca_file`"),
+];
+
 /// See [`quorate_tls::Connector::handshake`] for the kind of error that is a refusal.
 fn of_stream(error: io::Error) -> Fault {
     if error.kind() != io::ErrorKind::InvalidData {
         return error.into();
     }
-    Fault::new(Failure::Invalid, format!("TLS: {error}. Here the files are `sslrootcert`, `sslcert` and `sslkey`"))
+    let mut advice = error.to_string();
+    for (for_clients, for_databases) in ADVICE {
+        advice = advice.replace(for_clients, for_databases);
+    }
+    Fault::new(Failure::Invalid, format!("TLS: {advice}"))
 }

@@ -50,6 +50,8 @@ pub(crate) struct Settings {
     pub tcp_user_timeout: Option<Duration>,
     pub tls: Tls,
     pub channel_binding: ChannelBinding,
+    /// Our own keyword: a new value makes the cluster forget the timelines that it has seen.
+    pub timeline_reset: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -109,6 +111,7 @@ impl Settings {
             tcp_user_timeout: positive(&mut given, "tcp_user_timeout")?.map(|ms| Duration::from_millis(ms.into())),
             tls: Tls::parse(&mut given, &hosts)?,
             channel_binding: given.choice("channel_binding", &bindings)?.unwrap_or(ChannelBinding::Prefer),
+            timeline_reset: given.text("timeline_reset").unwrap_or_default(),
             hosts,
         };
         if given.text("client_encoding").is_some_and(|name| !is_utf8(&name)) {

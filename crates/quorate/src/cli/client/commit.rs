@@ -103,7 +103,7 @@ fn details(ShownBranch { branch, decision, others }: &ShownBranch) -> Vec<String
             "look at the data of all branches, resolve it with --commit or --abort, put the data right, then use --repaired"
         }
         Trouble::Waiting => {
-            "bring its server back. If that is gone for good, put the data right, then resolve it with --repaired"
+            "bring back the host that prepared it or its promoted standby, never an old primary. If both are gone for good, put the data right, then resolve it with --repaired"
         }
         _ => "look at the data of all branches, put it right, then resolve it with --repaired",
     };
@@ -115,6 +115,7 @@ fn details(ShownBranch { branch, decision, others }: &ShownBranch) -> Vec<String
         ("in", Some(place(branch))),
         ("execution", branch.execution.clone()),
         ("gid", branch.gid.clone()),
+        ("host", branch.host.clone()),
         ("server", branch.server.clone()),
         ("xid", branch.xid.map(|xid| xid.to_string())),
     ];
