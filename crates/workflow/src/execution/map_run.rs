@@ -376,7 +376,7 @@ impl Run<'_, '_> {
 
     fn transfer(&mut self, id: BranchId, resource: &Resource, arguments: &Value) -> Transfer {
         let call = self.execution.next_id();
-        let operation_id = format!("{}:{call}", self.default_operation_id(self.execution.branch(id).entered));
+        let operation_id = format!("{}:{call}", self.default_operation_id(id));
         self.execution.branch_mut(id).operation_id = Some(operation_id);
         let arguments = text(arguments);
         self.spend(arguments.len());

@@ -15,7 +15,7 @@ use super::branch::{Attempt, BranchId, Phase, Timeouts, text, value};
 use super::fault::Fault;
 use super::flow::Frame;
 use super::run::{Extra, Run, checked_name};
-use super::{CallFailure, Mutant, Rule};
+use super::{CallFailure, Mutant, Rule, Version};
 use crate::definition::{Combines, Kind, Pattern, Resource, Task};
 
 /// The evaluated fields of a task.
@@ -72,7 +72,7 @@ impl<'s> Run<'_, 's> {
                     checked_name(frame.string(template, "OperationId", &*frame.data()?)?, "OperationId")
                 })?,
                 None if self.execution.breaks(Mutant::ChangesIdOnRetry) => format!("attempt-{task_id}"),
-                None => self.default_operation_id(self.execution.branch(id).entered),
+                None => self.default_operation_id(id),
             };
             self.execution.branch_mut(id).operation_id = Some(operation_id);
         }
@@ -92,8 +92,15 @@ impl<'s> Run<'_, 's> {
     }
 
     /// An id for the visit to a state. Workers see it, so it must not reveal the prefix of tokens.
-    pub fn default_operation_id(&self, entered: u64) -> String {
-        let seed = format!("operation {entered} of {}", self.execution.start.token_prefix);
+    pub fn default_operation_id(&self, id: BranchId) -> String {
+        let entered = self.execution.branch(id).entered;
+        let mut seed = format!("operation {entered} of {}", self.execution.start.token_prefix);
+        // After a restore, branches may take their turns in another order, and one would get the id that another had.
+        if self.step.version >= Version::SECOND {
+            for branch in self.execution.lineage(id) {
+                seed += &format!(" in {} at {:?}", branch.index, branch.state);
+            }
+        }
         let digest = Sha256::digest(seed.as_bytes());
         format!("{:032x}", digest.iter().take(16).fold(0, |number, byte| number << 8 | u128::from(*byte)))
     }

@@ -109,3 +109,19 @@ fn a_lock_gives_its_fence_and_is_released_even_if_that_fails_at_first() {
     assert_eq!(driver.answer(Ok(Value::Null)), Call::Unlock { name: "door".into(), owner: 1 });
     assert_eq!(driver.load().agenda(), Default::default());
 }
+
+#[test]
+fn branches_that_take_their_turns_in_another_order_after_a_restore_do_not_swap_operation_ids() {
+    let processor = sequence([task("check", json!({})), task("pay", json!({}))]);
+    let machine = sequence([state("All", json!({"Type": "Map", "ItemProcessor": processor}))]);
+    let id_of_first_payment = |item: usize| {
+        let mut driver = Driver::new(&machine, &json!([1, 2]));
+        let (task, _) = driver.load().agenda().activities[item];
+        driver.apply(Input::Claim { task, worker: None });
+        driver.apply(Input::Succeed { task, output: "0".into() });
+        let (task, _) = driver.claim("pay");
+        driver.load().activity(task).expect("it is claimed").operation_id
+    };
+    assert_eq!(id_of_first_payment(0), id_of_first_payment(0));
+    assert_ne!(id_of_first_payment(0), id_of_first_payment(1));
+}
