@@ -16,7 +16,7 @@
 //! |       | marks of commits, resuming from them, and probes of a joiner |
 //! |       | settings in the cluster; announcements of the term; range tombstones for leases and for large values |
 //! | 6     | a join is offered to one epoch of its node              |
-//! | 7     | the second version of executions and their agendas; rosters of two-phase commit |
+//! | 7     | the second version of executions and their agendas; rosters of two-phase commit; timelines of PostgreSQL |
 
 /// The highest level that this build supports. It supports all below, too.
 pub const LEVEL_MAX: u32 = 7;

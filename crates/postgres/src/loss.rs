@@ -63,9 +63,7 @@ impl Call<'_> {
                 }
             }
             // After the look, since a branch is sighted before it is ended.
-            for (_, run) in self.decisions.entries(Kind::Sightings, &self.id.operation_in_a_name()).await? {
-                runs.push(String::from_utf8_lossy(&run).into_owned());
-            }
+            runs.extend(self.sighted_runs().await?);
             if is_old && self.keys().is_some() {
                 runs.extend(self.runs_known_to_people().await?);
             }
@@ -89,13 +87,33 @@ impl Call<'_> {
 
     /// Holds the transaction for the first of these runs that is not aborted.
     async fn hold(&self, runs: Vec<String>) -> Result<Option<Bytes>, Error> {
+        let Some(run) = self.first_not_aborted(runs).await? else { return Ok(None) };
+        let held = Recorded::held(self.id.clone(), run).to_bytes();
+        self.decisions.write_once(&self.id.claim_key(), held).await.map(Some)
+    }
+
+    /// The run that decides a held transaction. If the run of its claim is aborted, another one of the lost cluster may have committed.
+    pub async fn deciding_run(&self, held: &str, rosters: &[Roster]) -> Result<String, Error> {
+        let identity = self.shared.identity().await?;
+        let mut others: Vec<String> = rosters.iter().map(|roster| roster.run.clone()).collect();
+        others.extend(self.sighted_runs().await?);
+        others.retain(|run| !Run::is_under(run, identity));
+        let runs = [vec![held.to_owned()], others].concat();
+        Ok(self.first_not_aborted(runs).await?.unwrap_or_else(|| held.to_owned()))
+    }
+
+    async fn first_not_aborted(&self, runs: Vec<String>) -> Result<Option<String>, Error> {
         for run in runs {
             if self.decisions.known(&Kind::Databases.key(run.as_bytes())).await? != Some(Decision::Abort) {
-                let held = Recorded::held(self.id.clone(), run).to_bytes();
-                return self.decisions.write_once(&self.id.claim_key(), held).await.map(Some);
+                return Ok(Some(run));
             }
         }
         Ok(None)
+    }
+
+    async fn sighted_runs(&self) -> Result<Vec<String>, Error> {
+        let sightings = self.decisions.entries(Kind::Sightings, &self.id.operation_in_a_name()).await?;
+        Ok(sightings.iter().map(|(_, run)| String::from_utf8_lossy(run).into_owned()).collect())
     }
 
     async fn is_from_before_the_loss(&self) -> Result<bool, Error> {

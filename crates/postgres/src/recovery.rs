@@ -161,6 +161,8 @@ pub(crate) struct Prepared {
     pub gids: Vec<(usize, String)>,
     /// Whether all hosts have answered.
     pub is_whole: bool,
+    /// The hosts that a promoted standby has replaced. What they commit does not count.
+    pub old_primaries: Vec<usize>,
 }
 
 impl Prepared {
@@ -173,10 +175,14 @@ impl Prepared {
 /// Asks all hosts. `None` if no primary answers.
 pub(crate) async fn prepared_anywhere(database: &Database) -> Option<Prepared> {
     let answers = join_all((0..database.host_count()).map(|host| database.prepared(host))).await;
-    let mut prepared = Prepared { gids: Vec::new(), is_whole: answers.iter().all(Result::is_ok) };
+    let is_whole = answers.iter().all(Result::is_ok);
+    let mut prepared = Prepared { gids: Vec::new(), is_whole, old_primaries: Vec::new() };
     let mut has_primary = false;
     for (host, answer) in answers.into_iter().enumerate() {
-        if let Ok(Some((_, gids))) = answer {
+        if let Ok(Some((server, gids))) = answer {
+            if database.timelines.check(&server).is_err() {
+                prepared.old_primaries.push(host);
+            }
             has_primary = true;
             prepared.gids.extend(gids.into_iter().map(|gid| (host, gid)));
         }
@@ -302,9 +308,11 @@ async fn forget(shared: &Shared) {
 pub(crate) async fn forget_runs(shared: &Shared, decisions: &Decisions, up_to: Revision) -> Result<(), Error> {
     let unfinished = audit(shared, up_to, Waited::Long).await?;
     decisions.forget(Kind::Databases, up_to, |old| finished(shared, &unfinished, old)).await?;
+    let identity = shared.identity().await?;
     let is_needless = |report: Report| {
-        // Nothing else tells a late redrive that the keys were repaired.
-        let is_needed = report.id.ends_with(KEYS) || unfinished.contains(&Run::name_in(report.run.as_bytes()));
+        let run = Run::name_in(report.run.as_bytes());
+        // Nothing else tells a late task that the keys were repaired, or that a host was given up after a restore.
+        let is_needed = report.id.ends_with(KEYS) || run == *identity || unfinished.contains(&run);
         report.state == Trouble::Repaired && !is_needed
     };
     let needless = |mut old: Vec<Entry>| {

@@ -107,6 +107,9 @@ impl Call<'_> {
     /// The outcome that a claim says, once its branches have ended.
     async fn answer(&self, mut recorded: Recorded) -> Result<Outcome, Error> {
         let rosters = self.rosters().await?;
+        if recorded.is_held() {
+            recorded.run = self.deciding_run(&recorded.run, &rosters).await?;
+        }
         let is_on_roster = rosters.iter().any(|roster| roster.run == recorded.run);
         if let Some(trouble) = self.settle(rosters).await? {
             return Ok(trouble);
@@ -177,7 +180,8 @@ impl Call<'_> {
     async fn finish_in_database(&self, run: &str, name: &str, decision: &Decision) -> Result<(), String> {
         let database = self.shared.databases.get(name).ok_or("the node's configuration has no such database")?;
         let prepared = prepared_anywhere(database).await.ok_or("no primary answers")?;
-        let branches = prepared.of_run(run);
+        let mut branches = prepared.of_run(run);
+        branches.retain(|(host, _)| !prepared.old_primaries.contains(host));
         if branches.is_empty() && !prepared.is_whole {
             return Err("a host does not answer, and may be the one that prepared it".to_owned());
         }

@@ -74,7 +74,8 @@ async fn kernel_a_silent_host_holds_up_old_executions_until_a_person_gives_it_up
     let folder = server.folder.path().display();
     let with_dead_host = format!("host={folder},{folder}/none user=postgres dbname=b");
     let databases = [("a".to_owned(), server.address("a")), ("b".to_owned(), with_dead_host)].into();
-    let node = Committer::with(None, Some(decisions.clone()), &databases, memory).expect("the strings are right");
+    let node =
+        Committer::with(None, Some(decisions.clone()), &databases, memory.clone()).expect("the strings are right");
     let new = TransactionId { execution: "new".to_owned(), operation: "read".to_owned(), attempt: 0 };
     let read = json!({"Branches": [{"Database": "b", "Statements": [{"Sql": "SELECT 1"}]}]});
     assert!(matches!(node.commit(new, &read, None).await, Outcome::Committed(_)));
@@ -90,4 +91,38 @@ async fn kernel_a_silent_host_holds_up_old_executions_until_a_person_gives_it_up
     let (held, old, ()) = tokio::join!(transfer(&node, 1, 1, 1), transfer(&node, 2, 2, 1), person);
     assert_eq!((held, old), (Outcome::Committed(json!({"Branches": []})), committed()));
     assert_eq!(server.state().await, [2, 2, 0]);
+    memory.forget(&node).await;
+    let later = tokio::time::timeout(Duration::from_secs(60), transfer(&node, 3, 3, 1)).await;
+    assert_eq!(later, Ok(committed()), "the host stays given up");
+}
+
+#[tokio::test]
+async fn kernel_a_held_transaction_is_aborted_only_if_all_its_lost_runs_are() {
+    let Some(server) = Server::start(64).await else { return };
+    // Both look for strangers before either prepares, so neither holds the transfer.
+    let mut lost = Vec::new();
+    for account in [1, 2] {
+        let memory = Arc::<Memory>::default();
+        let node = server.committer(&memory);
+        assert_eq!(transfer(&node, 99, 99, 0).await, committed());
+        lost.push((memory, node, account));
+    }
+    for (memory, node, account) in lost {
+        memory.stop_at(Stop::BeforeDecision, transfer(&node, 1, account, 1)).await;
+    }
+    let (memory, decisions) = restored();
+    let node = server.committer(&memory);
+    tokio::spawn(node.clone().recover());
+    until(async || listed(&decisions, Trouble::Undecided).await.len() == 4).await;
+    let Outcome::InDoubt(cause) = transfer(&node, 1, 1, 1).await else { panic!("the transfer is not held") };
+    for report in listed(&decisions, Trouble::Undecided).await {
+        if cause.contains(&report.run[2..]) {
+            let key = Kind::ByHand.key(&report.run.as_bytes()[2..]);
+            decisions.write_once(&key, Decision::Abort.to_bytes()).await.expect("it is in memory");
+        } else {
+            commit_by_hand(&decisions, &report).await;
+        }
+    }
+    assert_eq!(transfer(&node, 1, 1, 1).await, Outcome::Committed(json!({"Branches": []})));
+    until(async || server.state().await == [1, 1, 0]).await;
 }
