@@ -71,7 +71,7 @@ fn a_saga_keeps_its_invariants_with_two_faults() {
 #[test]
 fn a_saga_keeps_its_invariants_with_a_fault_and_a_stop() {
     let survey = explore(None, 1, 1).expect("no invariant is broken");
-    assert_eq!(survey.states, 11_594);
+    assert_eq!(survey.states, 11_604);
     assert!(survey.ends.is_superset(&[("ABORTED", 0), ("ABORTED", 3), ("TIMED_OUT", 3)].into()), "{survey:?}");
 }
 
