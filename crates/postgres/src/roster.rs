@@ -86,7 +86,8 @@ pub(crate) async fn check(
     reports: &[Report],
     waited: Waited,
 ) -> Result<Vec<Standing>, Error> {
-    let (decisions, identity) = (shared.decisions().await?, shared.identity().await?);
+    let decisions = shared.decisions().await?;
+    let identity = shared.identity().await?;
     let fates = fates(shared, runs).await;
     let mut standings = Vec::new();
     for (roster, outcome) in runs {
