@@ -32,7 +32,7 @@ pub struct Effect {
     pub kind: Kind,
     /// The executions that asked for it. Only with `OperationId` can they be several.
     pub owners: BTreeSet<String>,
-    /// Who has undone it, and with which operation id.
+    /// The party that has undone it, and the operation id of that undo.
     pub undone: Option<(String, String)>,
 }
 

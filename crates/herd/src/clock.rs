@@ -3,7 +3,7 @@
 //! A wall clock that is wrong for a few seconds would end every wait and every timeout, remove old executions, and leave timers and
 //! schedules in the future. So the time goes on with the monotonic clock while the wall clock is off, and follows a jump only once it has
 //! lasted. The longer the wall clock was steady before, the longer that is: a clock that is corrected soon after a start was probably wrong.
-//! A wall clock that jumps back to where it was is followed as soon as the first jump was, so the time is wrong no longer than the clock.
+//! The end of a jump is followed with the same delay as its beginning, so the time is wrong for as long as the wall clock was.
 //!
 //! A node may also start with a wrong clock, or keep one. `board` and the schedules let nothing wait for a time that came from there.
 

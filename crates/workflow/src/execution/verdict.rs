@@ -36,7 +36,7 @@ pub enum Verdict {
     Unknown,
 }
 
-/// Who has reported a failure.
+/// The kind of worker or service that has reported a failure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Callee {
     /// The worker of an activity, or the holder of a task token.
@@ -106,7 +106,7 @@ const TABLE: &[Row] = &[
 ];
 
 impl Callee {
-    /// Who answers a call of this resource.
+    /// The callee that answers a call of this resource.
     pub fn of(resource: &Resource) -> Self {
         match resource {
             Resource::Activity(_) => Worker,
