@@ -46,7 +46,7 @@ def stop(lab: Lab) -> None:
 def program(lab: Lab) -> Iterator[str]:
     rows = []
     for count, katran in KATRAN.items():
-        timed = frames(lab, "time", ROOT / "crates/datapath/bpf/jlb.bpf.o", count)
+        timed = frames(lab, "time", ROOT / "crates/jlb/datapath/bpf/jlb.bpf.o", count)
         own = timed["both"] - timed["driver"]
         rows.append([f"{count:,}", own, timed["driver"], katran, f"{own / katran:.2f}"])
     yield table(["flows", "ns for a packet", "the driver's, subtracted", "Katran's, from another machine", "ratio"], rows)

@@ -17,11 +17,11 @@ from rig import OK, PATIENCE_S, ROOT, Nodes
 Answers = Generator[dict[str, Any], None, None]
 
 # The table from which the server routes: for each RPC its service, its method and its JSON paths.
-TABLE = (ROOT / "crates/proto/src/rpc.rs").read_text().split("\ntable! {")[1].split("\n}")[0]
+TABLE = (ROOT / "crates/core/etcd-messages/src/rpc.rs").read_text().split("\ntable! {")[1].split("\n}")[0]
 RPCS = {name: (service, method, json.loads(paths)) for name, service, method, paths in re.findall(r'(\w+):.*?"(.+?)" "(\w+)" (\[.*\]);', TABLE)}
 assert len(RPCS) == TABLE.count("];"), "a row of the table was not understood"
 
-PROTOS = ROOT / "crates/proto/proto"
+PROTOS = ROOT / "crates/core/etcd-messages/proto"
 POOL = descriptor_pool.Default()
 FILES = subprocess.check_output(["protoc", f"-I{PROTOS}", "--include_imports", "-o/dev/stdout", *PROTOS.glob("*.proto")])
 for file in descriptor_pb2.FileDescriptorSet.FromString(FILES).file:

@@ -63,7 +63,7 @@ def until(what: str, is_so: Callable[[], T], patience_s: float = 60) -> T:
 
 
 def compile_bpf(source: pathlib.Path, out: pathlib.Path) -> None:
-    headers = f"-I{HERE.parents[1]}/crates/datapath/bpf -I/usr/include/$(uname -m)-linux-gnu"
+    headers = f"-I{HERE.parents[1]}/crates/jlb/datapath/bpf -I/usr/include/$(uname -m)-linux-gnu"
     shell(f"clang-14 -O2 -g -Wall -Wextra -Werror -target bpfel {headers} -c {source} -o {out}")
 
 

@@ -13,7 +13,7 @@ const FLAGS: &str =
 
 /// Builds the object, and returns where it is checked in.
 fn build(root: &Path) -> anyhow::Result<(std::path::PathBuf, Vec<u8>)> {
-    let folder = root.join("crates/datapath/bpf");
+    let folder = root.join("crates/jlb/datapath/bpf");
     let mut clang = Command::new(CLANG);
     clang.args(FLAGS.split(' ')).arg(format!("-I/usr/include/{}-linux-gnu", std::env::consts::ARCH));
     let built = clang.args(["-c", "jlb.bpf.c", "-o", "-"]).current_dir(&folder).stderr(Stdio::inherit()).output();

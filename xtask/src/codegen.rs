@@ -1,7 +1,7 @@
 //! Writes the Rust of the wire formats: `cargo run -p xtask --features codegen -- codegen`.
 //!
 //! The output is checked in, so that building the product takes neither protoc nor the two dozen crates that this takes.
-//! Run it after a change of `crates/proto/proto`, and commit both.
+//! Run it after a change of `crates/core/etcd-messages/proto`, and commit both.
 
 use std::error::Error;
 use std::fs;
@@ -24,8 +24,8 @@ const HEADER: &str = "// Written by `cargo run -p xtask --features codegen -- co
 /// Generates messages, services and the JSON mapping from the proto files of the workspace.
 pub fn run() -> Result<(), Box<dyn Error>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().ok_or("xtask lies in the workspace")?;
-    let protos = root.join("crates/proto/proto");
-    let out = root.join("crates/proto/src/generated");
+    let protos = root.join("crates/core/etcd-messages/proto");
+    let out = root.join("crates/core/etcd-messages/src/generated");
     fs::create_dir_all(&out)?;
 
     let descriptors = protox::compile(FILES, [&protos])?;
@@ -33,7 +33,7 @@ pub fn run() -> Result<(), Box<dyn Error>> {
     for file in &mut for_reflection.file {
         file.source_code_info = None;
     }
-    fs::write(root.join("crates/http/src/generated/descriptors.bin"), for_reflection.encode_to_vec())?;
+    fs::write(root.join("crates/api/gateway/src/generated/descriptors.bin"), for_reflection.encode_to_vec())?;
     pbjson_build::Builder::new()
         .register_descriptors(&descriptors.encode_to_vec())?
         .preserve_proto_field_names()

@@ -1,4 +1,4 @@
-//! The rooms of the node's crate: each file or folder below `crates/node/src` is one. ARCHITECTURE.md lists them in layers, and a room
+//! The rooms of the node's crate: each file or folder below `crates/store/node/src` is one. ARCHITECTURE.md lists them in layers, and a room
 //! uses only rooms of lower layers, so that there are no cycles.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::Context;
 
-const CRATE: &str = "crates/node/src";
+const CRATE: &str = "crates/store/node/src";
 /// ARCHITECTURE.md has the block after these words.
 const HEADING: &str = "The layers of rooms";
 

@@ -28,44 +28,48 @@ const LONG_FILES: &[(&str, usize)] = &[];
 const BANS: &[Ban] = &[
     Ban {
         text: "HashMap",
-        within: &["crates/model", "crates/protocols", "crates/control"],
+        within: &["crates/core/model", "crates/core/protocols", "crates/store/control"],
         except: &[],
         why: "its order is chance; processes are deterministic: use BTreeMap",
     },
     Ban {
         text: "SystemTime",
         within: &["crates"],
-        except: &["crates/runtime/src/clock.rs"],
+        except: &["crates/core/runtime/src/clock.rs"],
         why: "the wall clock is read in one place, and nothing that must be right depends on it",
     },
     Ban {
         text: "thread::sleep",
         within: &["crates", "xtask"],
-        except: &["crates/quorate/tests/cluster.rs", "crates/runtime/examples", "crates/storage/examples"],
+        except: &["crates/quorate/tests/cluster.rs", "crates/core/runtime/examples", "crates/store/storage/examples"],
         why: "waiting is for a condition, with a bound; the pause between two looks is in tests/cluster.rs",
     },
     Ban {
         text: ".breaking(",
         within: &["crates"],
-        except: &["crates/check/tests", "crates/workflow/tests", "crates/herd-simulation/tests"],
+        except: &[
+            "crates/check/checker/tests",
+            "crates/workflows/states-language/tests",
+            "crates/check/herd-simulation/tests",
+        ],
         why: "only tests make mutants",
     },
     Ban {
         text: ".ignoring_revisions(",
         within: &["crates"],
-        except: &["crates/check/tests"],
+        except: &["crates/check/checker/tests"],
         why: "only tests make mutants",
     },
     Ban {
         text: "::ignoring_revisions",
         within: &["crates"],
-        except: &["crates/check/tests"],
+        except: &["crates/check/checker/tests"],
         why: "only tests make mutants",
     },
     Ban {
         text: "Quorums::unchecked",
         within: &["crates"],
-        except: &["crates/check/tests"],
+        except: &["crates/check/checker/tests"],
         why: "only tests make mutants",
     },
     Ban { text: "todo!(", within: &["crates", "xtask"], except: &[], why: "what is not there is not called" },
@@ -182,10 +186,18 @@ fn edges(root: &Path, findings: &mut Vec<String>) -> anyhow::Result<()> {
 
 fn manifests(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut manifests = vec![root.join("xtask/Cargo.toml")];
-    for entry in fs::read_dir(root.join("crates"))? {
-        manifests.push(entry?.path().join("Cargo.toml"));
+    let mut folders = vec![root.join("crates")];
+    while let Some(folder) = folders.pop() {
+        let manifest = folder.join("Cargo.toml");
+        if manifest.exists() {
+            manifests.push(manifest);
+        } else if folder.is_dir() {
+            for entry in fs::read_dir(&folder)? {
+                folders.push(entry?.path());
+            }
+        }
     }
-    Ok(manifests.into_iter().filter(|path| path.exists()).collect())
+    Ok(manifests)
 }
 
 /// Each row of the glossary names a file that exists.

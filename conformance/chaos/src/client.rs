@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate::bench::connection::{CallError, Link};
-use quorate_proto::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb as pb;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
@@ -154,7 +154,7 @@ fn revision_of(header: Option<&pb::ResponseHeader>) -> Result<i64, CallError> {
     header.map(|header| header.revision).ok_or(CallError::Malformed("no header"))
 }
 
-fn seen(group: u32, kvs: &[quorate_proto::mvccpb::KeyValue]) -> Result<Seen, CallError> {
+fn seen(group: u32, kvs: &[quorate_etcd_messages::mvccpb::KeyValue]) -> Result<Seen, CallError> {
     let mut seen = Seen::default();
     for kv in kvs {
         match (Key::parse(&kv.key), parse_value(&kv.value)) {

@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_check::linearizable::witness::{self, WitnessError, Witnessed};
-use quorate_check::linearizable::{
+use quorate_checker::linearizable::witness::{self, WitnessError, Witnessed};
+use quorate_checker::linearizable::{
     Condition, Deed, Store, StoreOp, StoreRet, Timed, Verdict as Order, Write, check_differentiated_within,
 };
 

@@ -20,7 +20,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use quorate_check::linearizable::{Deed, check_differentiated_within};
+use quorate_checker::linearizable::{Deed, check_differentiated_within};
 use serde::Deserialize;
 
 /// The most steps of a search for an order. The search takes about three steps per operation.

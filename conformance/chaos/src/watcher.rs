@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use pb::watch_request::RequestUnion;
 use quorate::bench::connection::{CallError, Connection};
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::mvccpb::event::EventType;
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::mvccpb::event::EventType;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::parse_value;

@@ -3,7 +3,7 @@
 use std::process::{Output, Stdio};
 
 use crate::support::{Server, soon, start};
-use quorate_proto::etcdserverpb::LeaseGrantRequest;
+use quorate_etcd_messages::etcdserverpb::LeaseGrantRequest;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 

@@ -1,8 +1,8 @@
 //! etcd's calls as a client sees them: their answers and their errors.
 
 use crate::support::{Server, soon, start, start_with};
+use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_frontend::Limits;
-use quorate_proto::etcdserverpb as pb;
 use tonic::{Code, Status};
 
 fn op(request: pb::request_op::Request) -> pb::RequestOp {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_frontend::{Call, Cluster, Error, Frontend, Limits, Listener, WatchRequest, WatchSpec, WatchStream};
 use quorate_kv::Span;
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use crate::support::{PATIENCE, Watching, of_key, soon, start, store};
 

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{Server, soon, start};
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::v3electionpb::election_client::ElectionClient;
-use quorate_proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
-use quorate_proto::v3lockpb::lock_client::LockClient;
-use quorate_proto::v3lockpb::{LockRequest, UnlockRequest};
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::v3electionpb::election_client::ElectionClient;
+use quorate_etcd_messages::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
+use quorate_etcd_messages::v3lockpb::lock_client::LockClient;
+use quorate_etcd_messages::v3lockpb::{LockRequest, UnlockRequest};
 
 async fn grant(server: &Server) -> i64 {
     let request = pb::LeaseGrantRequest { ttl: 600, id: 0 };

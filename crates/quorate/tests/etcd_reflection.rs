@@ -1,6 +1,6 @@
 //! gRPC reflection.
 
-use quorate_proto::rpc::Rpc;
+use quorate_etcd_messages::rpc::Rpc;
 use tonic_reflection::pb::v1::ServerReflectionRequest;
 use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;

@@ -5,9 +5,9 @@ mod long_answers;
 use std::time::Duration;
 
 use crate::support::{Server, fill, of_all, of_key, soon, start, start_with};
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::mvccpb::event::EventType;
 use quorate_frontend::Limits;
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::mvccpb::event::EventType;
 
 /// The revisions of the events in `answer`.
 fn revisions(answer: &pb::WatchResponse) -> Vec<i64> {

@@ -101,7 +101,7 @@ async fn a_watch_ends_when_its_client_closes() {
 #[tokio::test]
 async fn a_lease_is_kept_alive_message_by_message() {
     let server = start().await;
-    let request = quorate_proto::etcdserverpb::LeaseGrantRequest { ttl: 60, id: 5 };
+    let request = quorate_etcd_messages::etcdserverpb::LeaseGrantRequest { ttl: 60, id: 5 };
     soon(server.lease().lease_grant(request)).await.expect("a lease");
     let mut talk = Talk::open(&server, "/v3/lease/keepalive").await;
     for _ in 0..3 {

@@ -116,7 +116,7 @@ async fn any_key_can_be_written_as_a_path() {
     ] {
         assert_eq!(call(&server, &format!("PUT /v1/kv/{path}"), &[], key).await.status, 200, "{path}");
         assert_eq!(get(&server, &format!("/v1/kv/{path}")).await.body, key, "{path}");
-        let request = quorate_proto::etcdserverpb::RangeRequest { key: key.into(), ..Default::default() };
+        let request = quorate_etcd_messages::etcdserverpb::RangeRequest { key: key.into(), ..Default::default() };
         let found = soon(server.kv().range(request)).await.expect("a range").into_inner();
         assert_eq!(found.kvs[0].value, key, "{path} is that key to other clients, too");
     }
@@ -325,7 +325,7 @@ async fn a_page_of_long_values_ends_early_and_none_is_left_out() {
 }
 
 async fn compact(server: &Server, revision: i64) {
-    let request = quorate_proto::etcdserverpb::CompactionRequest { revision, physical: false };
+    let request = quorate_etcd_messages::etcdserverpb::CompactionRequest { revision, physical: false };
     soon(server.kv().compact(request)).await.expect("a compaction");
 }
 

@@ -4,8 +4,8 @@ use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
-use quorate_proto::etcdserverpb::{kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient};
+use quorate_etcd_messages::etcdserverpb::{self as pb, watch_request::RequestUnion};
+use quorate_etcd_messages::etcdserverpb::{kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient};
 use rustix::process::{Resource, Signal, getrlimit};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};

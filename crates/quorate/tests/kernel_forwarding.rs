@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_etcd_messages::etcdserverpb::{self as pb, kv_client::KvClient};
+use quorate_etcd_messages::v3lockpb::{LockRequest, UnlockRequest, lock_client::LockClient};
 use quorate_model::LEVEL_MAX;
-use quorate_proto::etcdserverpb::{self as pb, kv_client::KvClient};
-use quorate_proto::v3lockpb::{LockRequest, UnlockRequest, lock_client::LockClient};
 use rustix::process::Signal;
 use tokio::time::timeout;
 

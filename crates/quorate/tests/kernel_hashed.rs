@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::cluster::{Cluster, Node, PATIENCE, program, quorate, run, until};
 use futures_util::future::join_all;
-use quorate_http::v1::KeyspaceList;
-use quorate_proto::etcdserverpb::{self as pb, kv_client::KvClient};
+use quorate_etcd_messages::etcdserverpb::{self as pb, kv_client::KvClient};
+use quorate_gateway::v1::KeyspaceList;
 
 /// The output of a command, retried until the node serves the keyspace. A busy node may drop out of its chain for a moment.
 fn said(node: &Node, arguments: &[&str]) -> Vec<String> {

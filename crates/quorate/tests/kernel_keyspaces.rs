@@ -2,10 +2,10 @@
 
 use crate::cluster::{Cluster, Node, quorate, run, until};
 use crate::support::{Watching, of_key};
-use quorate_http::v1::{ChainList, ChainRow, KeyspaceList};
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::watch_client::WatchClient;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb::watch_client::WatchClient;
+use quorate_etcd_messages::etcdserverpb::watch_request::RequestUnion;
+use quorate_gateway::v1::{ChainList, ChainRow, KeyspaceList};
 
 /// The value of a key at a node, once the node serves the key.
 fn value(node: &Node, key: &str) -> String {

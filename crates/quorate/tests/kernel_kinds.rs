@@ -1,9 +1,9 @@
 //! Keyspaces of every kind, as a user creates them: what each kind does while a node is down, and which requests it refuses.
 
 use crate::cluster::{Cluster, Node, exchange, quorate, run, until};
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::v3lockpb::lock_client::LockClient;
-use quorate_proto::v3lockpb::{LockRequest, UnlockRequest};
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::v3lockpb::lock_client::LockClient;
+use quorate_etcd_messages::v3lockpb::{LockRequest, UnlockRequest};
 
 fn refused(node: &Node, arguments: &[&str], why: &str) {
     let (succeeds, said) = run(node, arguments);

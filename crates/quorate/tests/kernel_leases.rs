@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, Node, PATIENCE};
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::mvccpb::{Event, event};
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::mvccpb::{Event, event};
 use tokio::time::{interval, timeout};
 use tonic::{Code, Status, Streaming};
 

@@ -1,10 +1,10 @@
 //! Changes of a chain's members: real nodes are killed, added and removed as a user would do it.
 
 use crate::cluster::{Cluster, Node, Settings, addresses, program, quorate, run, until};
-use quorate_http::v1::{ChainList, ChainRow};
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb::cluster_client::ClusterClient;
+use quorate_gateway::v1::{ChainList, ChainRow};
 use quorate_model::LEVEL_MAX;
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use rustix::process::Signal;
 
 /// What a node knows of the chain.

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
 use crate::cluster::{Cluster, Node, PATIENCE, quorate, run, until};
-use quorate_http::v1::{KeyspaceList, KeyspaceRow};
-use quorate_proto::etcdserverpb::PutRequest;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_etcd_messages::etcdserverpb::PutRequest;
+use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
+use quorate_gateway::v1::{KeyspaceList, KeyspaceRow};
 use tonic::transport::Endpoint;
 
 /// Writes one key after the other at a node, until it is stopped.

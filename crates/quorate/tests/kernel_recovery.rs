@@ -144,7 +144,7 @@ async fn a_new_cluster_starts_from_a_snapshot_and_a_damaged_snapshot_creates_not
     let file = cluster.folder.path().join("backup.db").display().to_string();
     let said = quorate(node, &["snapshot", "save", &file]);
     assert!(said.contains(&format!("revision {revision}, 51 keys")), "{said}");
-    let request = quorate_proto::etcdserverpb::SnapshotRequest {};
+    let request = quorate_etcd_messages::etcdserverpb::SnapshotRequest {};
     let mut pieces = node.maintenance().snapshot(request).await.expect("a stream").into_inner();
     let mut left = std::fs::metadata(&file).expect("it was written").len();
     while let Some(piece) = pieces.message().await.expect("no error") {

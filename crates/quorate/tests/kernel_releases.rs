@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::cluster::{Cluster, Node, addresses, until};
 use bytes::BytesMut;
-use quorate_http::v1::ChainList;
+use quorate_gateway::v1::ChainList;
 use quorate_model::LEVEL_MAX;
 use quorate_model::codec::put_frame;
 use quorate_runtime::net::{Hello, Release, take_frame};

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, Instant};
 
-use quorate_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
+use quorate_etcd_messages::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 use quorate_storage::{Store, StoreOptions};
 
 use crate::cluster::{Cluster, Node, quorate, run, until};

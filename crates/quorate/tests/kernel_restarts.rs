@@ -1,7 +1,7 @@
 //! A restarted node never serves stale data, and receives only what it missed.
 
+use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_model::LEVEL_MAX;
-use quorate_proto::etcdserverpb as pb;
 
 use crate::cluster::{Cluster, Node, until};
 use crate::kernel_members::chain;

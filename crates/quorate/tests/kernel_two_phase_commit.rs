@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
-use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::request_op::Request as Op;
-use quorate_proto::etcdserverpb::response_op::Response as Done;
-use quorate_proto::etcdserverpb::{self as pb, Compare, RequestOp, TxnRequest, TxnResponse};
-use quorate_proto::mvccpb::KeyValue;
+use quorate_etcd_messages::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
+use quorate_etcd_messages::etcdserverpb::request_op::Request as Op;
+use quorate_etcd_messages::etcdserverpb::response_op::Response as Done;
+use quorate_etcd_messages::etcdserverpb::{self as pb, Compare, RequestOp, TxnRequest, TxnResponse};
+use quorate_etcd_messages::mvccpb::KeyValue;
 use tonic::Status;
 use tonic::transport::Channel;
 

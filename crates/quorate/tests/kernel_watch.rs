@@ -6,11 +6,11 @@ use std::net::TcpStream;
 use crate::cluster::{Cluster, Node, PATIENCE, quorate, run, until};
 use crate::kernel_members::{chain, members};
 use crate::support::{Watching, fill, of_all, of_key, of_prefix, soon};
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::v3electionpb::election_client::ElectionClient;
-use quorate_proto::v3electionpb::{CampaignRequest, LeaderRequest, ResignRequest};
-use quorate_proto::v3lockpb::lock_client::LockClient;
-use quorate_proto::v3lockpb::{LockRequest, UnlockRequest};
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::v3electionpb::election_client::ElectionClient;
+use quorate_etcd_messages::v3electionpb::{CampaignRequest, LeaderRequest, ResignRequest};
+use quorate_etcd_messages::v3lockpb::lock_client::LockClient;
+use quorate_etcd_messages::v3lockpb::{LockRequest, UnlockRequest};
 
 /// Waits until the chain has `count` members and no joiner, and returns the members.
 fn settled(node: &Node, count: usize) -> Vec<usize> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use quorate_http::v1::ChainList;
+use quorate_gateway::v1::ChainList;
 use quorate_node::config::GossipKey;
 use quorate_node::config::{Bounds, Config, MemberConfig};
 use rand_chacha::ChaCha8Rng;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use quorate::bench::connection::Link;
-use quorate_proto::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb as pb;
 use rand::{Rng, RngExt};
 use rustix::process::Signal;
 use serde::Serialize;

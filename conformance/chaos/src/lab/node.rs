@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use quorate::cli::DIE_WITH_PARENT;
-use quorate_http::v1::{CHAINS_PATH, ChainList};
+use quorate_gateway::v1::{CHAINS_PATH, ChainList};
 use quorate_node::bootstrap;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -19,7 +19,7 @@ use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue, Method, Request, Uri, header};
 use prost::Message;
-use quorate_proto::etcdserverpb::AuthenticateResponse;
+use quorate_etcd_messages::etcdserverpb::AuthenticateResponse;
 use tokio::time::timeout;
 
 use super::plan::AUTHENTICATE;

@@ -16,7 +16,7 @@ use super::connection::{CallError, Link};
 use super::plan::{AUTHENTICATE, PUT, Plan, RANGE, TXN, compare_and_set, get, put, revision_after};
 use super::report::{Kind, Report, Tally};
 use super::{BenchArgs, BenchError, Workload};
-use quorate_proto::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb as pb;
 
 /// The CPU time that this process has used since it started.
 pub(super) fn cpu_used() -> Duration {

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::connection::{CallError, Link};
 use super::{BenchArgs, BenchError};
-use quorate_proto::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb as pb;
 
 /// How many keys one transaction writes while the store is filled. etcd accepts 128 operations in a transaction.
 const FILL_BATCH: u64 = 100;

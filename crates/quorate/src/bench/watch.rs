@@ -18,7 +18,7 @@ use super::load::{links, on_threads};
 use super::plan::{PUT, Plan, WATCH, put};
 use super::report::{Kind, Report, Tally};
 use super::{BenchArgs, BenchError};
-use quorate_proto::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb as pb;
 
 /// Writes per second without `--rate`: so few that no server is saturated, and the delay is that of the watch alone.
 const RATE_DEFAULT: f64 = 200.0;

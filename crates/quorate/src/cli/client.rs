@@ -40,10 +40,10 @@ use pb::kv_client::KvClient;
 use quorate_etcd::call::OPERATION_ID;
 use quorate_etcd::errors::{ADVICE, ASK_ANOTHER};
 use quorate_etcd::{client, convert};
+use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_frontend::compare_and_set;
 use quorate_node::duration::some_seconds;
 use quorate_node::parse::{self, Fence, prefix_end};
-use quorate_proto::etcdserverpb as pb;
 
 pub use chain::{ChainCommand, chain, places};
 pub use commit::{CommitCommand, commit};

@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 use anyhow::{Context, bail};
 use quorate_client::Security;
-use quorate_proto::etcdserverpb::AuthenticateRequest;
+use quorate_etcd_messages::etcdserverpb::AuthenticateRequest;
 use quorate_tls::{ClientOptions, Connector, H2, Stream};
 
 /// etcd's answers after which a client logs in again. Its API has no codes for them, so all of its clients compare these texts.

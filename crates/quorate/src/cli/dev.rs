@@ -32,11 +32,11 @@ use certificates::DevCertificates;
 pub use jlb::greet;
 use launcher::Launcher;
 use quorate_client::http::Connections;
-use quorate_integration::Workflows;
 use quorate_node::bootstrap;
 use quorate_node::config::{Bounds, Config, GossipKey, KeyspaceConfig, MemberConfig, PeerTlsConfig, WorkflowsConfig};
 use quorate_node::duration::milliseconds;
 use quorate_node::folder;
+use quorate_workflow_host::Workflows;
 
 /// The distance between the ports of two nodes.
 const PORT_STEP: u16 = 10_000;

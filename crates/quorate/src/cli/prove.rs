@@ -1,6 +1,6 @@
 //! `quorate check`, `quorate simulate` and `quorate trace`: anyone can check the protocols again, with the code that ships.
 //!
-//! All three offer the protocols of [`quorate_check::protocols`]: each protocol is a subcommand, and `all` runs one after the other.
+//! All three offer the protocols of [`quorate_checker::protocols`]: each protocol is a subcommand, and `all` runs one after the other.
 
 mod balancing;
 mod check;
@@ -14,7 +14,7 @@ use anyhow::Context;
 pub use check::{CheckCommand, check};
 use clap::Command;
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate_check::protocols::Protocol;
+use quorate_checker::protocols::Protocol;
 use quorate_model::trace::Trace;
 pub use simulate::{SimulateCommand, simulate_command};
 pub use trace::{TraceCommand, trace};
@@ -44,6 +44,6 @@ fn progress_bar(template: &str) -> ProgressBar {
 }
 
 fn draw_to(path: &Path, trace: &Trace) -> anyhow::Result<()> {
-    let svg = quorate_check::space_time_diagram::svg(trace);
+    let svg = quorate_checker::space_time_diagram::svg(trace);
     std::fs::write(path, svg).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -28,8 +28,7 @@ use quorate_frontend::auth::Auth;
 use quorate_frontend::forward::{self, ClientPorts, Peers};
 use quorate_frontend::snapshot::back_up_regularly;
 use quorate_frontend::{Cluster, Frontend, Limits, Member, move_keys};
-use quorate_http::{ClientTls, serve as serve_gateway, serve_metrics};
-use quorate_integration::Workflows;
+use quorate_gateway::{ClientTls, serve as serve_gateway, serve_metrics};
 use quorate_node::bootstrap;
 use quorate_node::config::GossipKey;
 use quorate_node::config::{AuthConfig, Config, KeyspaceConfig, PeerTlsConfig};
@@ -43,6 +42,7 @@ use quorate_node::node::{Node, OutOfRoom};
 use quorate_node::peer_tls::PeerTls;
 use quorate_node::recovery;
 use quorate_node::repair::{self, SetAside};
+use quorate_workflow_host::Workflows;
 
 /// How long calls may go on after the node was told to stop.
 const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);

@@ -18,13 +18,13 @@ use super::client::Target;
 use super::{Output, say};
 use quorate_backup::{Backup, Checksum, Destination, SavedKeyspace, Snapshot, Totals};
 use quorate_etcd::WITHOUT_KEYSPACE;
-use quorate_http::v1::{KEYSPACES_PATH, KeyspaceList};
+use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
+use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_etcd_messages::etcdserverpb::{PutRequest, SnapshotRequest};
+use quorate_gateway::v1::{KEYSPACES_PATH, KeyspaceList};
 use quorate_node::config::Config;
 use quorate_node::recovery::{Bump, CONFIG_NAME, NewCluster, Restored};
 use quorate_node::{folder, snapshot};
-use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_proto::etcdserverpb::{PutRequest, SnapshotRequest};
 
 /// How long a node may take to assemble a snapshot, before it sends the first byte.
 const ASSEMBLY_MAX: Duration = Duration::from_secs(3_600);

@@ -3,9 +3,9 @@
 use std::sync::mpsc;
 
 use futures_util::{SinkExt as _, StreamExt as _, stream};
+use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_frontend::{Call, Listener, WatchRequest, WatchSpec, WatchStream};
 use quorate_kv::{Revision, Span};
-use quorate_proto::etcdserverpb as pb;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;

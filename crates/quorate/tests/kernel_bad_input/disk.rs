@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_http::v1::ChainList;
-use quorate_proto::etcdserverpb::{PutRequest, kv_client::KvClient};
+use quorate_etcd_messages::etcdserverpb::{PutRequest, kv_client::KvClient};
+use quorate_gateway::v1::ChainList;
 use tokio::task::JoinSet;
 use tonic::Code;
 use tonic::transport::Channel;

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use quorate_proto::etcdserverpb::{self as pb, range_request::SortTarget};
+use quorate_etcd_messages::etcdserverpb::{self as pb, range_request::SortTarget};
 use rustix::process::Resource;
 
 use crate::cluster::{Cluster, PATIENCE};

@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use crate::cluster::{Cluster, Node, addresses, exchange, run, until};
-use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_etcd_messages::etcdserverpb::RangeRequest;
+use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
 use tonic::Code;
 use tonic::transport::Endpoint;
 

@@ -1,7 +1,7 @@
 //! Requests that are too large: the node refuses them with etcd's error text where there is one, and keeps running.
 
-use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{self as pb, DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest};
+use quorate_etcd_messages::etcdserverpb::request_op::Request;
+use quorate_etcd_messages::etcdserverpb::{self as pb, DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest};
 use tonic::{Code, Status};
 
 use crate::cluster::{Cluster, Node};

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate_http::v1::{NodeList, NodeRow};
+use quorate_gateway::v1::{NodeList, NodeRow};
 use quorate_node::membership::Standing;
 
 use crate::cluster::{Cluster, Node, until};

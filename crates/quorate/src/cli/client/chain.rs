@@ -12,7 +12,9 @@ use serde::Serialize;
 use super::{Target, emit};
 use crate::cli::endpoints::Endpoints;
 use crate::cli::{Output, place, say};
-use quorate_http::v1::{CHAINS_PATH, ChainList, ChainRow, Copies, Head, KEYSPACES_PATH, KeyspaceList, Length, OwnRow};
+use quorate_gateway::v1::{
+    CHAINS_PATH, ChainList, ChainRow, Copies, Head, KEYSPACES_PATH, KeyspaceList, Length, OwnRow,
+};
 
 /// Looks at chains, and changes how long they are.
 #[derive(clap::Subcommand, Debug)]

@@ -2,7 +2,7 @@
 
 use http::Method;
 use quorate_frontend::two_phase_commit::{Report, Trouble};
-use quorate_http::v1::{BranchList, COMMITS_PATH, Resolve, Resolved, ShownBranch};
+use quorate_gateway::v1::{BranchList, COMMITS_PATH, Resolve, Resolved, ShownBranch};
 use serde_json::Value;
 
 use super::user::{encoded, say};

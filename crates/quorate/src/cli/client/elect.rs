@@ -8,8 +8,8 @@ use clap::builder::NonEmptyStringValueParser;
 
 use super::lock::{client, lock_duration, run_while_held};
 use super::{RETRY_PAUSE, Target, print};
-use quorate_proto::v3electionpb::LeaderRequest;
-use quorate_proto::v3electionpb::election_client::ElectionClient;
+use quorate_etcd_messages::v3electionpb::LeaderRequest;
+use quorate_etcd_messages::v3electionpb::election_client::ElectionClient;
 
 /// Leads when it is its turn, or observes who does.
 #[derive(clap::Args, Debug)]

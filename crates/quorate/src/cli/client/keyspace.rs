@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::chain::node_number;
 use super::{Target, emit};
 use crate::cli::{Output, say};
-use quorate_http::v1::{
+use quorate_gateway::v1::{
     CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceRow, KeyspaceWish, Places, Revision, Shards,
 };
 

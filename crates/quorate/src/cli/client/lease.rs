@@ -8,9 +8,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Target, emit, print};
 use pb::lease_client::LeaseClient;
+use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_node::duration::some_seconds;
 use quorate_node::parse;
-use quorate_proto::etcdserverpb as pb;
 
 /// Works with leases.
 #[derive(clap::Subcommand, Debug)]

@@ -12,7 +12,7 @@ use super::chain::node_number;
 use super::{Target, emit};
 use crate::cli::{Output, say};
 use join::{JoinArgs, join};
-use quorate_http::v1::{NODES_PATH, NodeList, NodeRow};
+use quorate_gateway::v1::{NODES_PATH, NodeList, NodeRow};
 use trust::{CaCommand, TicketArgs};
 
 /// Looks at the nodes of a cluster, and changes which there are.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::mvccpb::Event;
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::mvccpb::Event;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;

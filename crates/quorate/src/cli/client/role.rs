@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use http::Method;
 use quorate_etcd::client;
+use quorate_etcd_messages::authpb::Permission;
+use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_kv::Span;
-use quorate_proto::authpb::Permission;
-use quorate_proto::etcdserverpb as pb;
 use serde_json::json;
 
 use super::user::{encoded, list, say, text, v1, v3};

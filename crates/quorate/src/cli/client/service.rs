@@ -14,8 +14,8 @@ use std::fmt::Write as _;
 
 use anyhow::{Context, bail};
 use http::Method;
-use quorate_services::check_name;
-use quorate_services::stored::{Changed, ServiceList, ServiceRow};
+use quorate_service_catalog::check_name;
+use quorate_service_catalog::stored::{Changed, ServiceList, ServiceRow};
 use serde_json::Value;
 
 use super::{Target, print};

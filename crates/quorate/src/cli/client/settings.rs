@@ -1,7 +1,7 @@
 //! `quorate settings`: shows and changes the settings that concern a keyspace or the cluster.
 
 use http::Method;
-use quorate_http::v1::{NewValue, SETTINGS_PATH};
+use quorate_gateway::v1::{NewValue, SETTINGS_PATH};
 use quorate_node::config::settings::NAMES;
 use quorate_node::settings::Overview;
 use serde_json::Value;

@@ -7,14 +7,14 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use anyhow::bail;
-use quorate_http::v1::{CHAINS_PATH, ChainList, SETTINGS_PATH};
+use quorate_gateway::v1::{CHAINS_PATH, ChainList, SETTINGS_PATH};
 use quorate_node::settings::Overview;
 use serde::Serialize;
 
 use super::{START, Target, chain, emit, places, read_refusal, settings};
 use crate::cli::{Output, say};
 use pb::maintenance_client::MaintenanceClient;
-use quorate_proto::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb as pb;
 
 /// How long a node that has told its status may take to say what it knows of its cluster.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);

@@ -15,7 +15,7 @@ use quorate_runtime::clock;
 use serde::Serialize;
 
 use super::{Bytes, Target, print};
-use quorate_http::v1::{TIME_PATH, TimeRow};
+use quorate_gateway::v1::{TIME_PATH, TimeRow};
 use quorate_node::duration::duration;
 
 /// How often to read a clock. The reading with the shortest request counts.

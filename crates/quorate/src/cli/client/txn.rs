@@ -7,8 +7,8 @@ use quorate_kv::Txn;
 use super::{Target, lines, print};
 use pb::kv_client::KvClient;
 use quorate_etcd::client;
+use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_node::parse::{condition, operation, operation_id};
-use quorate_proto::etcdserverpb as pb;
 
 /// Reads and writes several keys at one revision, if all conditions hold.
 #[derive(clap::Args, Debug)]

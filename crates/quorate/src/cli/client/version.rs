@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Bytes, Target, emit, value};
 use crate::cli::Output;
-use quorate_http::v1::VERSIONS_PATH;
+use quorate_gateway::v1::VERSIONS_PATH;
 
 /// An example that explains versions.
 pub const STORY: &str = "Example: prices change, but who has ordered pays what he saw.

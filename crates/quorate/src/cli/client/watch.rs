@@ -11,8 +11,8 @@ use tonic::{Code, Status};
 
 use super::{KeyArgs, RETRY_PAUSE, Target, lines, print};
 use pb::watch_client::WatchClient;
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::mvccpb::Event;
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::mvccpb::Event;
 
 /// Prints changes as they come.
 #[derive(clap::Args, Debug)]

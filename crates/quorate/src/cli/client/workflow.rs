@@ -14,7 +14,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use quorate_workflow::definition::DEFINITION_BYTES_MAX;
+use quorate_states_language::definition::DEFINITION_BYTES_MAX;
 use serde_json::Value;
 
 use super::Target;
@@ -283,14 +283,17 @@ fn word(value: &Value) -> String {
 
 /// The API counts seconds since 1970.
 pub(super) fn date(seconds: &Value) -> String {
-    seconds.as_f64().map(|seconds| quorate_workflow::time::text((seconds * 1000.0).round() as u64)).unwrap_or_default()
+    seconds
+        .as_f64()
+        .map(|seconds| quorate_states_language::time::text((seconds * 1000.0).round() as u64))
+        .unwrap_or_default()
 }
 
 /// A name that nobody else has.
 fn unique_name() -> String {
-    use quorate_workflow::Host;
+    use quorate_states_language::Host;
     let mut host = quorate_jsonata::Unconfined;
-    quorate_workflow::expression::uuid(host.random(), host.random())
+    quorate_states_language::expression::uuid(host.random(), host.random())
 }
 
 /// Reads a file, or standard input for `-`. Editors and shells of Windows write a byte order mark, and sometimes UTF-16.
@@ -316,7 +319,7 @@ fn read_text(file: &Path) -> anyhow::Result<String> {
 /// The input of an execution, from an argument.
 fn read_input(argument: &str) -> anyhow::Result<String> {
     let input = if argument == "-" { read_text(Path::new("-"))? } else { argument.into() };
-    match quorate_workflow::json::parse(&input) {
+    match quorate_states_language::json::parse(&input) {
         Ok(_) => Ok(input.trim().into()),
         Err(reason) => bail!("the input is not JSON ({reason}). To read it from a file, say: - < FILE"),
     }

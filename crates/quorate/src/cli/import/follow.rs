@@ -19,13 +19,13 @@ use anyhow::{Context as _, bail, ensure};
 use futures_util::{StreamExt as _, stream};
 use quorate_backup::{Checksum, Snapshot, entry};
 use quorate_etcd::convert;
+use quorate_etcd_messages::etcdserverpb::{
+    self as pb, kv_client::KvClient, maintenance_client::MaintenanceClient, watch_client::WatchClient,
+};
+use quorate_etcd_messages::mvccpb::{self, event::EventType};
 use quorate_frontend::snapshot::STALL_MAX;
 use quorate_kv::{EventKind, LeaseId, Revision};
 use quorate_node::recovery::{NewCluster, Restored};
-use quorate_proto::etcdserverpb::{
-    self as pb, kv_client::KvClient, maintenance_client::MaintenanceClient, watch_client::WatchClient,
-};
-use quorate_proto::mvccpb::{self, event::EventType};
 use rustix::process::{Signal, getpid, kill_process};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand, value_parser};
-use quorate_check::Exploration;
-use quorate_check::protocols::{Instance, PROTOCOLS, Protocol, Setting, Settings, Values};
+use quorate_checker::Exploration;
+use quorate_checker::protocols::{Instance, PROTOCOLS, Protocol, Setting, Settings, Values};
 use serde::Serialize;
 
 use super::{ALL, draw_to, examples, progress_bar, subcommand, threads};
@@ -207,7 +207,7 @@ const DIAGRAM_WIDTH: usize = 120;
 
 fn print_counterexample(run: &Exploration, output: Output) -> anyhow::Result<()> {
     if output == Output::Text && !run.trace.is_empty() {
-        say!("\n{}", quorate_check::space_time_diagram::text(&run.trace, DIAGRAM_WIDTH));
+        say!("\n{}", quorate_checker::space_time_diagram::text(&run.trace, DIAGRAM_WIDTH));
     }
     Ok(())
 }

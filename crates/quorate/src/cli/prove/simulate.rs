@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
-use quorate_check::protocols::{PROTOCOLS, Protocol, Simulation};
-use quorate_check::simulate::Report;
+use quorate_checker::protocols::{PROTOCOLS, Protocol, Simulation};
+use quorate_checker::simulate::Report;
 use serde::Serialize;
 
 use super::balancing::{BALANCING, BalancingArgs, simulate_balancing};

@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use quorate_check::protocols::{PROTOCOLS, Protocol};
+use quorate_checker::protocols::{PROTOCOLS, Protocol};
 use quorate_model::time::{Order, happens_before, message_path};
 use quorate_model::trace::{Step, Trace, What};
 use serde::Serialize;

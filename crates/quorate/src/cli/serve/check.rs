@@ -10,11 +10,11 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use quorate_frontend::auth::Auth;
-use quorate_http::Certificates;
-use quorate_integration::Workflows;
+use quorate_gateway::Certificates;
 use quorate_node::config::{Config, GossipKey};
 use quorate_node::folder;
 use quorate_tls::host_of;
+use quorate_workflow_host::Workflows;
 use serde::Serialize;
 
 use super::exposure;

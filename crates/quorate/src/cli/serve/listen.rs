@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Context;
-use quorate_http::ClientTls;
+use quorate_gateway::ClientTls;
 use quorate_node::config::Config;
 use tokio::net::{TcpListener, TcpSocket};
 

@@ -1,9 +1,9 @@
 //! Gives a node its workflow engine.
 
 use anyhow::Context as _;
-use quorate_integration::Workflows;
 use quorate_jsonata::Sandbox;
 use quorate_node::config::Config;
+use quorate_workflow_host::Workflows;
 
 use super::GatewayParts;
 

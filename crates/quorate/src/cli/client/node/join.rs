@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use http::Method;
-use quorate_http::v1::{NODES_PATH, Newcomer, Welcome};
+use quorate_gateway::v1::{NODES_PATH, Newcomer, Welcome};
 use quorate_node::bootstrap::note_new;
 use quorate_node::config::{Bounds, ClientTlsConfig, Config, MemberConfig, PeerTlsConfig};
 use quorate_node::folder;

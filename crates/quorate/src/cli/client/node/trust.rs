@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use http::Method;
-use quorate_http::v1::{AcceptedTicket, CaStatus, NewTicket};
+use quorate_gateway::v1::{AcceptedTicket, CaStatus, NewTicket};
 use quorate_node::duration::some_seconds;
 use quorate_node::hex;
 use quorate_node::peer_tls::Ticket;

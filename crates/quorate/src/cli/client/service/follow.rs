@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::mvccpb::KeyValue;
 use quorate_node::parse::prefix_end;
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::mvccpb::KeyValue;
-use quorate_services::stored::{Mirror, SERVICES_PREFIX};
+use quorate_service_catalog::stored::{Mirror, SERVICES_PREFIX};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;

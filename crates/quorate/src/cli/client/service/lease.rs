@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::mvccpb::KeyValue;
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::mvccpb::KeyValue;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;

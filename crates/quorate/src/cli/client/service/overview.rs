@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_services::experiment::{Comparison, Difference, REQUESTS_MIN, Verdict};
-use quorate_services::report::Counts;
+use quorate_service_catalog::experiment::{Comparison, Difference, REQUESTS_MIN, Verdict};
+use quorate_service_catalog::report::Counts;
 use serde::Serialize;
 use serde_json::Value;
 

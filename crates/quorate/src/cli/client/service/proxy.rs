@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use quorate_proxy::{Options, Proxy};
-use quorate_services::stored::{PROXIES_PREFIX, RunningProxy};
-use quorate_services::{ListenAddress, Problem, split_address};
+use quorate_service_catalog::stored::{PROXIES_PREFIX, RunningProxy};
+use quorate_service_catalog::{ListenAddress, Problem, split_address};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

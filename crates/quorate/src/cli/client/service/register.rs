@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use http::Method;
 use quorate_node::duration::{duration, some_seconds};
-use quorate_services::stored::{ServiceRow, target_key};
+use quorate_service_catalog::stored::{ServiceRow, target_key};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 use tokio::net::TcpStream;

@@ -11,10 +11,10 @@ use http::{Request, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use quorate_client::http::error_in;
+use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_node::parse::prefix_end;
-use quorate_proto::etcdserverpb as pb;
-use quorate_services::live::{ProxyReport, TOKEN_VARIABLE};
-use quorate_services::stored::{PROXIES_PREFIX, RunningProxy};
+use quorate_service_catalog::live::{ProxyReport, TOKEN_VARIABLE};
+use quorate_service_catalog::stored::{PROXIES_PREFIX, RunningProxy};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use quorate_services::FILE_BYTES_MAX;
+use quorate_service_catalog::FILE_BYTES_MAX;
 use serde_json::{Value, json};
 
 /// How many tables a key of `--set` may lead through.

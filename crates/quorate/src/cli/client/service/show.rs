@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use anyhow::bail;
 use quorate_node::duration::some_seconds;
-use quorate_services::DEFAULT_GROUP;
-use quorate_services::experiment::compare;
-use quorate_services::live::{ProxyReport, ServedReport, Window};
-use quorate_services::stored::ServiceRow;
+use quorate_service_catalog::DEFAULT_GROUP;
+use quorate_service_catalog::experiment::compare;
+use quorate_service_catalog::live::{ProxyReport, ServedReport, Window};
+use quorate_service_catalog::stored::ServiceRow;
 use tokio::time::{Instant, sleep};
 
 use super::overview::{Experiment, Figures, GroupLine, Overview, ProxyLine, TargetLine};

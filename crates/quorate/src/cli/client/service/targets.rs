@@ -3,7 +3,7 @@
 use anyhow::bail;
 use http::Method;
 use quorate_client::api::encoded;
-use quorate_services::split_address;
+use quorate_service_catalog::split_address;
 use serde_json::{Value, json};
 
 use super::register::{RegisterArgs, register};

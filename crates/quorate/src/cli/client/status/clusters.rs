@@ -5,7 +5,7 @@
 //! | have different cluster ids | the old nodes return after `quorate recover` |
 //! | have one id, and contradict each other about the nodes | they were founded under one name with different lists of members |
 
-use quorate_http::v1::ChainList;
+use quorate_gateway::v1::ChainList;
 
 /// What an endpoint says about its cluster.
 pub(super) struct Claim<'a> {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use quorate_workflow::execution::SKIP;
+use quorate_states_language::execution::SKIP;
 use serde_json::{Value, json};
 
 use super::history::{Reader, is_parked};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_workflow::Mark;
+use quorate_states_language::Mark;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::{anyhow, bail};
 use quorate_jsonata::Sandbox;
-use quorate_workflow::definition::{Kind, Resource, Unknown};
-use quorate_workflow::{Definition, Diagnostic};
+use quorate_states_language::definition::{Kind, Resource, Unknown};
+use quorate_states_language::{Definition, Diagnostic};
 use serde_json::{Value, json};
 
 use super::service::{Service, note};
@@ -106,7 +106,7 @@ pub(super) async fn graph(service: &Service<'_>, source: &str) -> anyhow::Result
         )
     };
     let definition = parse(described["definition"].as_str().unwrap_or_default(), Type::Standard);
-    let svg = quorate_workflow::graph(&definition.map_err(|flaws| invalid(source, &flaws))?, &marks);
+    let svg = quorate_states_language::graph(&definition.map_err(|flaws| invalid(source, &flaws))?, &marks);
     service.print(&json!({"svg": svg}), [svg.trim_end().into()])
 }
 

@@ -1,0 +1,210 @@
+//! The Maintenance service: status, alarms, snapshots, checksums, and changing the leader.
+
+use std::time::Duration;
+
+use quorate_backup::entry::hash_kv;
+use quorate_control::swami::{self, Answer, Refusal};
+use quorate_kv::{Alarm, AlarmKind, Revision};
+use quorate_model::NodeId;
+use quorate_protocols::chain::ChangeError;
+use quorate_protocols::paxos::log::Request as LogRequest;
+use tonic::{Request, Response, Status};
+
+use super::convert::{self, header, header_without_revision};
+use super::{CLUSTER_VERSION, VERSION, call};
+use crate::errors::{self, EtcdError, OrStatus};
+use quorate_etcd_messages::etcdserverpb::{self as pb, maintenance_server};
+use quorate_frontend::auth::Action;
+use quorate_frontend::snapshot::{STALL_MAX, SnapshotError};
+use quorate_frontend::{Answers, Error, Frontend, offload};
+use quorate_node::keyspace::{Hindrance, Refusal as Refused, View};
+
+/// The metadata of a Snapshot call that names a keyspace to leave out. It may be repeated.
+pub const WITHOUT_KEYSPACE: &str = "quorate-without-keyspace";
+
+/// How often to check whether this node knows the new leader.
+const MOVED_LOOK: Duration = Duration::from_millis(5);
+
+/// How often to check whether all compacted data has been freed.
+const SWEPT_LOOK: Duration = Duration::from_millis(50);
+
+/// The Maintenance service.
+#[derive(Clone, Debug)]
+pub struct Maintenance(pub Frontend);
+
+#[tonic::async_trait]
+impl maintenance_server::Maintenance for Maintenance {
+    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
+        use pb::alarm_request::AlarmAction;
+        let call = call::with_caller(&self.0, &request).or_status()?;
+        self.0.check_leader(&call).or_status()?;
+        let request = request.into_inner();
+        let action = if request.action() == AlarmAction::Get { Action::Use } else { Action::Administer("Alarm") };
+        self.0.authorize(&call, action).await.or_status()?;
+        let (id, kind) = (request.member_id, kind(request.alarm()));
+        let is_wanted = |alarm: &Alarm| (id == 0 || alarm.member == id) && kind.is_none_or(|kind| alarm.kind == kind);
+        let (revision, alarms) = match (request.action(), kind) {
+            (AlarmAction::Get, _) => self.0.alarms(is_wanted).await.or_status()?,
+            (AlarmAction::Activate, Some(kind)) => self.0.raise_alarm(Alarm { member: id, kind }).await.or_status()?,
+            (AlarmAction::Deactivate, Some(_)) => self.0.lower_alarms(is_wanted).await.or_status()?,
+            (AlarmAction::Activate | AlarmAction::Deactivate, None) => (self.0.revision(), Vec::new()),
+        };
+        let alarms = alarms.into_iter().map(member).collect();
+        Ok(Response::new(pb::AlarmResponse { header: Some(header(&self.0, revision)), alarms }))
+    }
+
+    async fn status(&self, _: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
+        let status = self.0.status().await.or_status()?;
+        // The data with which a node starts may be outdated, so the node reports nothing about the data before it has
+        // caught up.
+        let (view, mut errors) = match self.0.keyspace.peek().await {
+            Err(refusal @ Refused::Behind) => {
+                let hindrance = self.0.decided().await.ok().and_then(|cluster| cluster.hindrance());
+                match hindrance.filter(Hindrance::is_trouble) {
+                    Some(trouble) => (None, vec![format!("quorate: {trouble}")]),
+                    None if status.has_part => (None, vec![format!("quorate: {refusal}")]),
+                    None => (None, Vec::new()), // a node that is not a member has nothing to catch up with, and is healthy
+                }
+            }
+            view => (Some(view.map_err(Error::from).or_status()?), Vec::new()),
+        };
+        let alarms = view.as_ref().map_or_else(Vec::new, View::alarms);
+        errors.extend(alarms.into_iter().map(text));
+        if status.head == 0 {
+            errors.push(errors::text(&Error::NoLeader));
+        }
+        // At least 1, because etcdctl divides by it.
+        let bytes = convert::wire(view.as_ref().map_or(0, View::bytes_in_use)).max(1);
+        let revision = view.as_ref().map_or(Revision(0), View::revision);
+        let header = header(&self.0, revision);
+        Ok(Response::new(pb::StatusResponse {
+            header: Some(header),
+            version: VERSION.to_owned(),
+            db_size: bytes,
+            leader: status.head,
+            raft_index: status.log_index,
+            raft_term: header.raft_term,
+            raft_applied_index: status.applied_index,
+            errors,
+            db_size_in_use: bytes,
+            is_learner: !status.has_part,
+            storage_version: CLUSTER_VERSION.to_owned(),
+            db_size_quota: convert::wire(self.0.mounts.quota_bytes().unwrap_or(self.0.limits.quota_bytes)),
+            downgrade_info: None,
+        }))
+    }
+
+    async fn defragment(&self, _: Request<pb::DefragmentRequest>) -> Result<Response<pb::DefragmentResponse>, Status> {
+        // Compacted data is freed piece by piece in the background. As in etcd, this call returns when all of it has
+        // been freed.
+        while self.0.local_view().await.or_status()?.is_sweeping() {
+            tokio::time::sleep(SWEPT_LOOK).await;
+        }
+        // etcd sends no header in this answer, and its Rust client relies on that.
+        Ok(Response::new(pb::DefragmentResponse { header: None }))
+    }
+
+    async fn hash(&self, _: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
+        let view = self.0.local_view().await.or_status()?;
+        let header = Some(header(&self.0, view.revision()));
+        Ok(Response::new(pb::HashResponse { header, hash: fold(view.digest()) }))
+    }
+
+    async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
+        let view = self.0.local_view().await.or_status()?;
+        let at = convert::revision(request.into_inner().revision);
+        let (newest, compacted) = (view.revision(), view.compacted());
+        let at = if at == Revision(0) { newest } else { at };
+        Ok(Response::new(pb::HashKvResponse {
+            header: Some(header(&self.0, newest)),
+            hash: offload(move || hash_kv(&view, at, None)).await.or_status()?.or_status()?,
+            compact_revision: if compacted == Revision(0) { -1 } else { convert::wire(compacted.0) },
+            hash_revision: convert::wire(at.0),
+        }))
+    }
+
+    type SnapshotStream = Answers<pb::SnapshotResponse, Status>;
+
+    async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+        // Once more, since the message may arrive long after the headers that were checked.
+        let call = call::with_caller(&self.0, &request).or_status()?;
+        self.0.authorize(&call, Action::Administer("Snapshot")).await.or_status()?;
+        let without = request.metadata().get_all(WITHOUT_KEYSPACE).into_iter();
+        let without: Vec<_> = without.filter_map(|name| name.to_str().ok()).map(str::to_owned).collect();
+        let frontend = self.0.clone();
+        Ok(Response::new(Answers::of(|sender| async move {
+            let mut file = frontend.snapshot(&without).await.map_err(snapshot_status)?;
+            let header = Some(header(&frontend, file.revision));
+            while file.remaining_bytes > 0 {
+                let (blob, remaining_bytes) = (file.read().await.map_err(snapshot_status)?, file.remaining_bytes);
+                let response = pb::SnapshotResponse { header, remaining_bytes, blob, version: VERSION.to_owned() };
+                let sent = tokio::time::timeout(STALL_MAX, sender.send(response)).await;
+                sent.map_err(|_| Error::AnswerNotRead).or_status()?.or_status()?;
+            }
+            Ok(())
+        })))
+    }
+
+    async fn move_leader(
+        &self,
+        request: Request<pb::MoveLeaderRequest>,
+    ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
+        let target = request.into_inner().target_id;
+        let node = u32::try_from(target).map_err(|_| EtcdError::BadTransferee)?;
+        let command = swami::Command::Lead { chain: 0, node: NodeId(node) };
+        match self.0.decide(LogRequest::Command(command)).await.or_status()? {
+            Answer::Refused(Refusal::Unfit(ChangeError::Leads(_))) => {} // the node is the leader already
+            Answer::Refused(_) => return Err(EtcdError::BadTransferee.into()),
+            _ => {}
+        }
+        let moved = async {
+            while self.0.keyspace.status().await.is_ok_and(|status| status.head != target) {
+                tokio::time::sleep(MOVED_LOOK).await;
+            }
+        };
+        tokio::time::timeout(self.0.leases.patience(), moved).await.map_err(|_| Error::TimedOut).or_status()?;
+        Ok(Response::new(pb::MoveLeaderResponse { header: Some(header_without_revision(&self.0)) }))
+    }
+
+    async fn downgrade(&self, _: Request<pb::DowngradeRequest>) -> Result<Response<pb::DowngradeResponse>, Status> {
+        Err(Status::unimplemented("etcdserver: there is no older version to go back to"))
+    }
+}
+
+/// Only the cluster's own errors may be `Unavailable`: etcd's client repeats such a call many times before it shows the reason.
+fn snapshot_status(error: SnapshotError) -> Status {
+    match error {
+        SnapshotError::Cluster(error) => errors::status(&error),
+        error => Status::failed_precondition(format!("quorate: {error}")),
+    }
+}
+
+fn kind(kind: pb::AlarmType) -> Option<AlarmKind> {
+    match kind {
+        pb::AlarmType::None => None,
+        pb::AlarmType::Nospace => Some(AlarmKind::NoSpace),
+        pb::AlarmType::Corrupt => Some(AlarmKind::Corrupt),
+    }
+}
+
+fn member(alarm: Alarm) -> pb::AlarmMember {
+    let kind = match alarm.kind {
+        AlarmKind::NoSpace => pb::AlarmType::Nospace,
+        AlarmKind::Corrupt => pb::AlarmType::Corrupt,
+    };
+    pb::AlarmMember { member_id: alarm.member, alarm: kind as i32 }
+}
+
+/// The text of an alarm, as etcd prints it.
+fn text(alarm: Alarm) -> String {
+    let kind = match alarm.kind {
+        AlarmKind::NoSpace => "NOSPACE",
+        AlarmKind::Corrupt => "CORRUPT",
+    };
+    format!("memberID:{} alarm:{kind} ", alarm.member)
+}
+
+/// Folds a hash of 64 bits to 32 bits.
+fn fold(hash: u64) -> u32 {
+    u32::try_from((hash >> 32) ^ (hash & u64::from(u32::MAX))).expect("both halves have 32 bits")
+}

@@ -1,0 +1,144 @@
+//! Requests between nodes over their client ports, in etcd's messages.
+//!
+//! Nodes of the previous release forward requests in this way, with additional metadata. While such a node may be in
+//! the cluster, this node understands that metadata and sends it. From feature level 2 on, nodes use their node ports
+//! (`frontend/forward`), and a request with such metadata is refused. To ignore the metadata would be wrong: a node that
+//! has not heard of the new level yet would take all keys for those of one shard, or write twice. A node that was removed
+//! is refused at the node ports, so it forwards its clients' ordinary requests to the client ports, without metadata.
+//!
+//! | metadata | meaning |
+//! |----------|---------|
+//! | `quorate-passed-on` | the keyspace for which the request was forwarded |
+//! | `quorate-passed-as` | the operation id that the forwarding node gave to a write |
+//! | `quorate-shard` | the one shard that the request is for, and of how many; the value of such a put is a resharder's request |
+//! | `quorate-page-bytes` | after how many bytes the answer to a range ends |
+//! | `quorate-term-ms` | the term of a lease; an existing lease is extended to at least this term |
+//! | `quorate-claim-bin`, `quorate-fence` | the options of a lock request, and the fence in its answer |
+
+mod reserving;
+mod send;
+
+use crate::errors;
+use quorate_kv::Revision;
+use quorate_kv::lock::Mode;
+use quorate_kv::once::ForwardedId;
+use quorate_model::Wire;
+use serde::{Deserialize, Serialize};
+use tonic::metadata::{KeyRef, MetadataMap};
+use tonic::{Request, Response, Status};
+
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::{mvccpb, v3lockpb};
+use quorate_frontend::{Call, Error, Frontend, LockRequest, Reply, ReshardRequest, Shard, TERM_MS_MIN};
+pub use send::{error, nodes};
+
+const FORWARDED_FOR: &str = "quorate-passed-on";
+const FORWARDED_ID: &str = "quorate-passed-as";
+const SHARD: &str = "quorate-shard";
+const PAGE_BYTES: &str = "quorate-page-bytes";
+const TERM_MS: &str = "quorate-term-ms";
+const CLAIM: &str = "quorate-claim-bin";
+const FENCE: &str = "quorate-fence";
+
+/// The metadata value `name`, if a node of the previous release may have sent it.
+fn metadata_value<T: std::str::FromStr>(frontend: &Frontend, metadata: &MetadataMap, name: &str) -> Option<T> {
+    let value = metadata.get(name).filter(|_| frontend.may_have_previous_release())?;
+    value.to_str().ok()?.parse().ok()
+}
+
+/// The options of a call that another node may have forwarded.
+///
+/// # Errors
+/// When there is metadata of nodes, and no node of the previous release can be in the cluster.
+pub(super) fn call(frontend: &Frontend, metadata: &MetadataMap) -> Result<Call, Error> {
+    let is_of_nodes = |key: KeyRef<'_>| match key {
+        KeyRef::Ascii(key) => [FORWARDED_FOR, FORWARDED_ID, SHARD, PAGE_BYTES, TERM_MS].contains(&key.as_str()),
+        KeyRef::Binary(key) => key.as_str() == CLAIM,
+    };
+    if !frontend.may_have_previous_release() && metadata.keys().any(is_of_nodes) {
+        return Err(Error::NodesOnly);
+    }
+    let id = |text: String| {
+        let mut numbers = text.split('/').map_while(|number| number.parse().ok());
+        Some(ForwardedId { session: numbers.next()?, number: numbers.next()?, finished_below: numbers.next()? }.id())
+    };
+    Ok(Call {
+        operation_id: metadata_value(frontend, metadata, FORWARDED_ID).and_then(id),
+        forwarded_for: metadata_value(frontend, metadata, FORWARDED_FOR),
+        ..Call::default()
+    })
+}
+
+fn shard(frontend: &Frontend, metadata: &MetadataMap) -> Option<Shard> {
+    let text: String = metadata_value(frontend, metadata, SHARD)?;
+    let (number, count) = text.split_once('/')?;
+    Some(Shard { number: number.parse().ok()?, count: count.parse().ok()? })
+}
+
+/// After how many bytes the answer to a range ends, and the one shard that the request is for.
+pub(super) fn range(frontend: &Frontend, metadata: &MetadataMap) -> (Option<u64>, Option<Shard>) {
+    (metadata_value(frontend, metadata, PAGE_BYTES), shard(frontend, metadata))
+}
+
+/// The exact term of a lease, which need not be in whole seconds.
+pub(super) fn term_ms(frontend: &Frontend, metadata: &MetadataMap) -> Option<i64> {
+    metadata_value(frontend, metadata, TERM_MS).map(|term_ms| i64::max(term_ms, TERM_MS_MIN))
+}
+
+/// Answers a put if it contains a resharder's request.
+pub(super) async fn reshard(
+    frontend: &Frontend,
+    request: &Request<pb::PutRequest>,
+) -> Option<Result<Response<pb::PutResponse>, Status>> {
+    let shard = shard(frontend, request.metadata())?;
+    let call = match call(frontend, request.metadata()) {
+        Ok(call) => call,
+        Err(error) => return Some(Err(errors::status(&error))),
+    };
+    let Ok(wanted) = ReshardRequest::from_bytes(request.get_ref().value.clone()) else {
+        return Some(Err(errors::status(&Error::UnexpectedReply)));
+    };
+    let value = match frontend.answer_or_forward(&call, quorate_frontend::Request::Reshard(shard, wanted)).await {
+        Ok(Reply::Resharded(answer)) => answer.to_bytes(),
+        Ok(Reply::Leaving(page)) => page.to_bytes(),
+        Ok(_) => return Some(Err(errors::status(&Error::UnexpectedReply))),
+        Err(error) => return Some(Err(errors::status(&error))),
+    };
+    let answer = mvccpb::KeyValue { value, ..Default::default() };
+    Some(Ok(Response::new(pb::PutResponse { header: None, prev_kv: Some(answer) })))
+}
+
+/// The options of a lock request. The field names are part of the encoding.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claim {
+    is_shared: bool,
+    value: String,
+    is_within: bool,
+    is_named: bool,
+    wait_ms: Option<u64>,
+}
+
+pub(super) fn claim(frontend: &Frontend, metadata: &MetadataMap) -> Option<Claim> {
+    let claim = metadata.get_bin(CLAIM).filter(|_| frontend.may_have_previous_release())?;
+    serde_json::from_slice(&claim.to_bytes().ok()?).ok()
+}
+
+impl Claim {
+    pub fn of(self, request: LockRequest) -> LockRequest {
+        let Self { is_shared, value, is_within, is_named, wait_ms } = self;
+        let mode = if is_shared { Mode::Shared } else { Mode::Exclusive };
+        LockRequest {
+            mode,
+            value: value.into(),
+            has_other_locks: is_within,
+            is_resumable: is_named,
+            wait_ms,
+            ..request
+        }
+    }
+}
+
+/// Adds the lock's fence to the answer.
+pub(super) fn set_fence(response: &mut Response<v3lockpb::LockResponse>, fence: Revision) {
+    response.metadata_mut().insert(FENCE, fence.0.into());
+}

@@ -1,0 +1,421 @@
+//! Sends requests to the client ports of other nodes, as nodes of the previous release expect them.
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::errors::{self, OrStatus};
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::future::{BoxFuture, FutureExt as _};
+use http::uri::PathAndQuery;
+use prost::Message;
+use quorate_etcd_messages::codec::Codec;
+use quorate_etcd_messages::rpc::Rpc;
+use quorate_kv::lock::{Mode, Place, queue_of};
+use quorate_kv::once::ForwardedId;
+use quorate_kv::{Answer, Command, Done, Event, EventKind, LeaseId, Revision};
+use quorate_model::Wire;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::client::Grpc;
+use tonic::metadata::BinaryMetadataValue;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{ConnectError, Request, Response, Status};
+
+use super::super::call::{HAS_LEADER, OPERATION_ID};
+use super::super::{client, convert, election};
+use super::reserving::Reserving;
+use super::{CLAIM, Claim, FENCE, FORWARDED_FOR, FORWARDED_ID, PAGE_BYTES, SHARD, TERM_MS};
+use pb::watch_create_request::FilterType;
+use pb::watch_request::RequestUnion;
+use quorate_etcd_messages::etcdserverpb::{self as pb, watch_client::WatchClient};
+use quorate_etcd_messages::v3electionpb::{self, election_client::ElectionClient};
+use quorate_etcd_messages::{mvccpb, v3lockpb};
+use quorate_frontend::forward::{AnswerStream, ClientPorts, Outcome, Peer, RequestStream};
+use quorate_frontend::http2::NODE_SILENCE_MAX;
+use quorate_frontend::{
+    Call, Error, LeaderEvent, Listener, LockRequest, MemoryPermit, RangeReply, RangeRequest, Reply, ReshardRequest,
+    Shard, TxnReply, WatchAnswer, WatchEnd, WatchRequest, WholeRange,
+};
+
+/// How long to wait for a connection to another node.
+const CONNECT_WITHIN: Duration = Duration::from_millis(500);
+
+/// Sends requests to the client ports of other nodes.
+#[derive(Default)]
+pub struct PreviousNodes {
+    /// The connections by client address.
+    channels: Mutex<BTreeMap<String, Channel>>,
+}
+
+impl PreviousNodes {
+    fn channel(&self, peer: &Peer) -> Option<Channel> {
+        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(channel) = channels.get(&peer.client) {
+            return Some(channel.clone());
+        }
+        let endpoint = Endpoint::from_shared(format!("http://{}", peer.client)).ok()?.connect_timeout(CONNECT_WITHIN);
+        let endpoint = endpoint.http2_keep_alive_interval(NODE_SILENCE_MAX).keep_alive_timeout(NODE_SILENCE_MAX);
+        let channel = crate::with_http2_limits(endpoint).tcp_nodelay(true).connect_lazy();
+        channels.insert(peer.client.clone(), channel.clone()); // the map stays small: one entry per node
+        Some(channel)
+    }
+}
+
+impl ClientPorts for PreviousNodes {
+    fn send(&self, peer: &Peer, call: &Call, request: &quorate_frontend::Request) -> BoxFuture<'static, Outcome> {
+        let (channel, call, request) = (self.channel(peer), call.clone(), request.clone());
+        async move {
+            let Some(channel) = channel else { return Outcome::Unsent };
+            match send_in_etcd_messages(OutgoingCall { channel, call }, request).await {
+                Ok(reply) => Outcome::Answered(Ok(reply)),
+                Err(status) if was_not_sent(&status) => Outcome::Unsent,
+                // The connection failed: this error is not from the node.
+                Err(status) if status.source().is_some() => Outcome::Unknown,
+                Err(status) => Outcome::Answered(Err(error(&status))),
+            }
+        }
+        .boxed()
+    }
+
+    fn watch(
+        &self,
+        peer: &Peer,
+        listener: Listener,
+        requests: RequestStream<WatchRequest>,
+    ) -> BoxFuture<'static, Result<AnswerStream<WatchAnswer>, Error>> {
+        let Listener { requires_leader, forwarded_for } = listener;
+        let call = Call { requires_leader, forwarded_for, ..Call::default() };
+        let (sender, receiver) = mpsc::channel(1);
+        tokio::spawn(async move {
+            let mut requests = requests.map(watch_request);
+            while let Some(request) = requests.next().await
+                && sender.send(request).await.is_ok()
+            {}
+        });
+        let (channel, request) = (self.channel(peer), with_call(&call, ReceiverStream::new(receiver)));
+        async move {
+            let mut client = WatchClient::new(channel.ok_or(Error::NoLeader)?);
+            let answers = client.watch(request).await.map_err(|status| error(&status))?.into_inner();
+            Ok(answers.map(watch_answer).boxed())
+        }
+        .boxed()
+    }
+
+    fn observe(
+        &self,
+        peer: &Peer,
+        call: &Call,
+        name: &Bytes,
+    ) -> BoxFuture<'static, Result<AnswerStream<LeaderEvent>, Error>> {
+        let (channel, request) =
+            (self.channel(peer), with_call(call, v3electionpb::LeaderRequest { name: name.clone() }));
+        async move {
+            let mut client = ElectionClient::new(channel.ok_or(Error::NoLeader)?);
+            let answers = client.observe(request).await.map_err(|status| error(&status))?;
+            Ok(answers.into_inner().map(|answer| leader(answer.map_err(|status| error(&status))?)).boxed())
+        }
+        .boxed()
+    }
+}
+
+/// Builds a gRPC request, with the options of its call in the metadata.
+fn with_call<M>(call: &Call, message: M) -> Request<M> {
+    let mut request = Request::new(message);
+    let metadata = request.metadata_mut();
+    if let Some(number) = call.forwarded_for {
+        metadata.insert(FORWARDED_FOR, number.into());
+    }
+    if call.requires_leader {
+        metadata.insert(HAS_LEADER, "true".parse().expect("it is text"));
+    }
+    match call.operation_id.as_ref().map(|id| (id, ForwardedId::of(id))) {
+        Some((_, Some(ForwardedId { session, number, finished_below }))) => {
+            metadata.insert(FORWARDED_ID, format!("{session}/{number}/{finished_below}").parse().expect("it is text"));
+        }
+        // This id came from a client's metadata, so it is valid there.
+        Some((id, None)) => drop(id[..].try_into().map(|id| metadata.insert(OPERATION_ID, id))),
+        None => {}
+    }
+    request
+}
+
+fn with_shard<M>(mut request: Request<M>, shard: Option<Shard>) -> Result<Request<M>, Error> {
+    if let Some(Shard { number, count }) = shard {
+        check_node(&request)?;
+        request.metadata_mut().insert(SHARD, format!("{number}/{count}").parse().expect("it is text"));
+    }
+    Ok(request)
+}
+
+/// Refuses a request that needs metadata, if this node was removed: no other node accepts metadata from it.
+fn check_node<M>(request: &Request<M>) -> Result<(), Error> {
+    if request.metadata().contains_key(FORWARDED_FOR) { Ok(()) } else { Err(Error::Removed) }
+}
+
+/// Whether the connection failed before the request was sent.
+fn was_not_sent(status: &Status) -> bool {
+    let mut cause = status.source();
+    while let Some(error) = cause {
+        if error.is::<ConnectError>() {
+            return true;
+        }
+        cause = error.source();
+    }
+    false
+}
+
+/// Translates the code and the text of a node's error back to an [`Error`].
+#[must_use]
+pub fn error(status: &Status) -> Error {
+    let is_it = |error: &&Error| errors::code(error) == status.code() && errors::text(error) == status.message();
+    let known = Error::PLAIN.iter().find(is_it).cloned();
+    known.unwrap_or_else(|| Error::Other { code: status.code() as u32, text: status.message().to_owned() })
+}
+
+/// A call to another node that has yet to be sent.
+struct OutgoingCall {
+    channel: Channel,
+    call: Call,
+}
+
+impl OutgoingCall {
+    async fn send<Q, A>(self, rpc: Rpc, request: Request<Q>) -> Result<Response<A>, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let mut client = Grpc::new(self.channel).max_decoding_message_size(usize::MAX);
+        client.ready().await.map_err(|error| Status::from_error(Box::new(error)))?;
+        client.unary(request, path(rpc), Codec::default()).await
+    }
+
+    /// Sends a read, and returns its answer with the memory that the answer takes.
+    async fn read<Q, A>(self, rpc: Rpc, request: Request<Q>) -> Result<(A, Option<MemoryPermit>), Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let mut client = Grpc::new(Reserving(self.channel)).max_decoding_message_size(usize::MAX);
+        client.ready().await.map_err(Status::from_error)?;
+        let (_, answer, mut extensions) = client.unary(request, path(rpc), Codec::default()).await?.into_parts();
+        Ok((answer, extensions.remove()))
+    }
+
+    async fn unary<Q, A>(self, rpc: Rpc, message: Q) -> Result<A, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let request = with_call(&self.call, message);
+        self.send(rpc, request).await.map(Response::into_inner)
+    }
+}
+
+fn path(rpc: Rpc) -> PathAndQuery {
+    let (package, method) = rpc.names();
+    PathAndQuery::try_from(format!("/{package}/{method}")).expect("names are letters and dots")
+}
+
+async fn send_in_etcd_messages(outgoing: OutgoingCall, request: quorate_frontend::Request) -> Result<Reply, Status> {
+    use quorate_frontend::Request as FrontendRequest;
+    let unexpected = || errors::status(&Error::UnexpectedReply);
+    Ok(match request {
+        FrontendRequest::Range(RangeRequest { range, serializable, page_bytes, shard, .. }) => {
+            let mut request =
+                with_shard(with_call(&outgoing.call, client::range(&range, serializable)), shard).or_status()?;
+            if let Some(bytes) = page_bytes.filter(|_| outgoing.call.forwarded_for.is_some()) {
+                request.metadata_mut().insert(PAGE_BYTES, bytes.into());
+            }
+            let (answer, permit): (pb::RangeResponse, _) = outgoing.read(Rpc::Range, request).await?;
+            let whole = WholeRange::received(client::at(answer.header), client::found(answer));
+            Reply::Range(RangeReply::Whole(WholeRange { permit, ..whole }))
+        }
+        FrontendRequest::Read(txn, serializable) => {
+            let request = with_call(&outgoing.call, client::txn(txn, serializable));
+            let (answer, permit): (pb::TxnResponse, _) = outgoing.read(Rpc::Txn, request).await?;
+            let (revision, done) = (client::at(answer.header), client::txn_done(answer));
+            Reply::Read(TxnReply { revision, done, is_slow_to_encode: permit.is_some(), permit })
+        }
+        FrontendRequest::Change(command) => change(outgoing, command).await?,
+        FrontendRequest::GrantLease { id, term_ms, prolongs } => {
+            let mut request = with_call(&outgoing.call, pb::LeaseGrantRequest { id: id.0, ttl: term_ms / 1_000 });
+            if prolongs || term_ms % 1_000 > 0 {
+                check_node(&request).or_status()?;
+            }
+            if (prolongs || id == LeaseId(0)) && outgoing.call.forwarded_for.is_some() {
+                request.metadata_mut().insert(TERM_MS, term_ms.into());
+            }
+            let answer: pb::LeaseGrantResponse = outgoing.send(Rpc::LeaseGrant, request).await?.into_inner();
+            Reply::Granted(client::at(answer.header), LeaseId(answer.id), 1_000 * answer.ttl)
+        }
+        FrontendRequest::RevokeLease(LeaseId(id)) => {
+            let answer: pb::LeaseRevokeResponse =
+                outgoing.unary(Rpc::LeaseRevoke, pb::LeaseRevokeRequest { id }).await?;
+            Reply::At(client::at(answer.header))
+        }
+        FrontendRequest::TimeToLive(LeaseId(id), keys) => {
+            let request = pb::LeaseTimeToLiveRequest { id, keys };
+            let answer: pb::LeaseTimeToLiveResponse = outgoing.unary(Rpc::LeaseTimeToLive, request).await?;
+            let time = (answer.ttl >= 0).then_some((1_000 * answer.granted_ttl, 1_000 * answer.ttl));
+            Reply::TimeToLive(client::at(answer.header), time, answer.keys)
+        }
+        FrontendRequest::Leases => {
+            let answer: pb::LeaseLeasesResponse = outgoing.unary(Rpc::LeaseLeases, pb::LeaseLeasesRequest {}).await?;
+            Reply::Leases(client::at(answer.header), answer.leases.iter().map(|lease| LeaseId(lease.id)).collect())
+        }
+        FrontendRequest::Lock(LockRequest {
+            name,
+            lease,
+            mode,
+            value,
+            has_other_locks: is_within,
+            is_resumable: is_named,
+            wait_ms,
+        }) => {
+            let value = String::from_utf8_lossy(&value).into_owned();
+            let claim = Claim { is_shared: mode == Mode::Shared, value, is_within, is_named, wait_ms };
+            let queue = queue_of(&name);
+            let mut request = with_call(&outgoing.call, v3lockpb::LockRequest { name, lease: lease.0 });
+            if claim != Claim::default() {
+                check_node(&request).or_status()?;
+            }
+            if outgoing.call.forwarded_for.is_some() {
+                let claim = serde_json::to_vec(&claim).expect("plain fields can be written");
+                request.metadata_mut().insert_bin(CLAIM, BinaryMetadataValue::from_bytes(&claim));
+            }
+            let answer: Response<v3lockpb::LockResponse> = outgoing.send(Rpc::Lock, request).await?;
+            let fence = answer.metadata().get(FENCE).and_then(|fence| fence.to_str().ok()?.parse().ok());
+            let created = Revision(fence.ok_or_else(unexpected)?);
+            let answer = answer.into_inner();
+            Reply::Holds(client::at(answer.header), Place { queue, key: answer.key, created, lease })
+        }
+        FrontendRequest::Unlock(key) => {
+            let answer: v3lockpb::UnlockResponse = outgoing.unary(Rpc::Unlock, v3lockpb::UnlockRequest { key }).await?;
+            Reply::At(client::at(answer.header))
+        }
+        FrontendRequest::Campaign { name, lease, value } => {
+            let request = v3electionpb::CampaignRequest { name, lease: lease.0, value };
+            let answer: v3electionpb::CampaignResponse = outgoing.unary(Rpc::Campaign, request).await?;
+            Reply::Holds(client::at(answer.header), election::place(answer.leader.ok_or_else(unexpected)?))
+        }
+        FrontendRequest::Proclaim(place, value) => {
+            let request = v3electionpb::ProclaimRequest { leader: Some(leader_key(place)), value };
+            let answer: v3electionpb::ProclaimResponse = outgoing.unary(Rpc::Proclaim, request).await?;
+            Reply::At(client::at(answer.header))
+        }
+        FrontendRequest::Leader(name) => {
+            let answer = outgoing.unary(Rpc::Leader, v3electionpb::LeaderRequest { name }).await?;
+            let LeaderEvent { revision, leader } = leader(answer).or_status()?;
+            Reply::Leader(revision, leader)
+        }
+        FrontendRequest::Resign(place) => {
+            let request = v3electionpb::ResignRequest { leader: Some(leader_key(place)) };
+            let answer: v3electionpb::ResignResponse = outgoing.unary(Rpc::Resign, request).await?;
+            Reply::At(client::at(answer.header))
+        }
+        // The previous release has no such requests.
+        FrontendRequest::CorruptAlarms(_)
+        | FrontendRequest::LowerAlarm(..)
+        | FrontendRequest::RefreshUsers
+        | FrontendRequest::Branch(..)
+        | FrontendRequest::Internal(..)
+        | FrontendRequest::CheckLease(_) => return Err(unexpected()),
+        FrontendRequest::Reshard(shard, wanted) => {
+            let put = pb::PutRequest { value: wanted.to_bytes(), ..Default::default() };
+            let request = with_shard(with_call(&outgoing.call, put), Some(shard)).or_status()?;
+            let answer: pb::PutResponse = outgoing.send(Rpc::Put, request).await?.into_inner();
+            let value = answer.prev_kv.ok_or_else(unexpected)?.value;
+            match wanted {
+                ReshardRequest::Order(..) => Reply::Resharded(Answer::from_bytes(value).map_err(|_| unexpected())?),
+                ReshardRequest::Leaving(..) => Reply::Leaving(Wire::from_bytes(value).map_err(|_| unexpected())?),
+            }
+        }
+    })
+}
+
+async fn change(outgoing: OutgoingCall, command: Command) -> Result<Reply, Status> {
+    Ok(match command {
+        Command::Put(put) => {
+            let answer: pb::PutResponse = outgoing.unary(Rpc::Put, client::put(put)).await?;
+            Reply::Changed(client::at(answer.header), Done::Put(answer.prev_kv.map(client::key_value)))
+        }
+        Command::Delete(delete) => {
+            let answer: pb::DeleteRangeResponse = outgoing.unary(Rpc::DeleteRange, client::delete(&delete)).await?;
+            let prev_kvs = answer.prev_kvs.into_iter().map(client::key_value).collect();
+            Reply::Changed(client::at(answer.header), Done::Delete(answer.deleted.unsigned_abs(), prev_kvs))
+        }
+        Command::Txn(txn) => {
+            let answer: pb::TxnResponse = outgoing.unary(Rpc::Txn, client::txn(txn, false)).await?;
+            Reply::Changed(client::at(answer.header), Done::Txn(client::txn_done(answer)))
+        }
+        Command::Compact(revision) => {
+            let request = pb::CompactionRequest { revision: convert::wire(revision.0), physical: false };
+            let answer: pb::CompactionResponse = outgoing.unary(Rpc::Compact, request).await?;
+            Reply::Changed(client::at(answer.header), Done::Compacted)
+        }
+        _ => return Err(errors::status(&Error::UnexpectedReply)), // no client can send such a command
+    })
+}
+
+fn leader_key(place: Place) -> v3electionpb::LeaderKey {
+    let name = Bytes::copy_from_slice(place.name());
+    v3electionpb::LeaderKey { name, key: place.key, rev: convert::wire(place.created.0), lease: place.lease.0 }
+}
+
+fn leader(answer: v3electionpb::LeaderResponse) -> Result<LeaderEvent, Error> {
+    let leader = client::key_value(answer.kv.ok_or(Error::UnexpectedReply)?);
+    Ok(LeaderEvent { revision: client::at(answer.header), leader })
+}
+
+fn watch_request(request: WatchRequest) -> pb::WatchRequest {
+    let union = match request {
+        WatchRequest::Create(spec) => {
+            let (key, range_end) = client::span(&spec.span);
+            let filters = [(spec.puts, FilterType::Noput), (spec.deletes, FilterType::Nodelete)];
+            RequestUnion::CreateRequest(pb::WatchCreateRequest {
+                key,
+                range_end,
+                start_revision: spec.start.map_or(0, |start| convert::wire(start.0)),
+                filters: filters.iter().filter(|(wanted, _)| !wanted).map(|(_, filter)| *filter as i32).collect(),
+                prev_kv: spec.prev_kv,
+                watch_id: spec.watch_id,
+                ..Default::default()
+            })
+        }
+        WatchRequest::Cancel(watch_id) => RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }),
+        WatchRequest::Progress | WatchRequest::Refuse(_) => RequestUnion::ProgressRequest(pb::WatchProgressRequest {}),
+    };
+    pb::WatchRequest { request_union: Some(union) }
+}
+
+fn watch_answer(answer: Result<pb::WatchResponse, Status>) -> Result<WatchAnswer, Error> {
+    let answer = answer.map_err(|status| error(&status))?;
+    let end = match (answer.canceled, answer.compact_revision, &*answer.cancel_reason) {
+        (false, ..) => None,
+        (true, 0, "") => Some(WatchEnd::Cancelled),
+        (true, 0, reason) => Some(WatchEnd::Refused(error(&Status::unavailable(reason)))),
+        (true, compacted, _) => Some(WatchEnd::Compacted(convert::revision(compacted))),
+    };
+    let event = |event: mvccpb::Event| {
+        let kind =
+            if event.r#type == mvccpb::event::EventType::Put as i32 { EventKind::Put } else { EventKind::Delete };
+        Some(Event { kind, kv: client::key_value(event.kv?), prev_kv: event.prev_kv.map(client::key_value) })
+    };
+    Ok(WatchAnswer {
+        watch_id: answer.watch_id,
+        revision: client::at(answer.header),
+        created: answer.created,
+        end,
+        events: answer.events.into_iter().filter_map(event).collect(),
+        splits: false,
+    })
+}
+
+/// The connections to client ports, which all threads of a node share.
+#[must_use]
+pub fn nodes() -> Arc<dyn ClientPorts> {
+    Arc::new(PreviousNodes::default())
+}

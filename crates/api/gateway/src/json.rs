@@ -1,0 +1,462 @@
+//! The JSON gateway: every call of the gRPC API as a POST, mapped as grpc-gateway maps them for etcd.
+//!
+//! Fields have the names of the proto files; camelCase is accepted, too. 64-bit numbers are strings, and bytes are base64. Unset fields are
+//! left out; in a request they may also be null. A stream's answers are lines of `{"result":…}`. A stream of requests is a sequence of JSON
+//! values in the body. An error has the fields that clients of every etcd version look for.
+
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Bytes, BytesMut};
+use futures_core::Stream;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body::{Body as _, Frame};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::timeout;
+use tonic::body::Body;
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Status};
+
+use super::offload::{LongBody, encode_slow_items_offloaded, hold_share};
+use super::pages::{self, JSON};
+use super::permission;
+use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
+use quorate_etcd::errors::OrStatus;
+use quorate_etcd::rpc::{Kind, Rpc};
+use quorate_etcd::{
+    AcceptsStream, Auth, ClusterService, Election, Form, Kv, Lease, Lock, Maintenance, SlowToEncode, StreamedResponse,
+    call, errors, keep_alive, watch,
+};
+use quorate_etcd_messages::etcdserverpb::{
+    auth_server::Auth as _, cluster_server::Cluster as _, kv_server::Kv as _, lease_server::Lease as _,
+    maintenance_server::Maintenance as _,
+};
+use quorate_etcd_messages::{v3electionpb::election_server::Election as _, v3lockpb::lock_server::Lock as _};
+use quorate_frontend::auth::Caller;
+use quorate_frontend::{Call as CallContext, Error, Frontend, MemoryPermit, offload_message};
+
+/// The headers that carry gRPC metadata, named as in grpc-gateway.
+const HAS_LEADER: &str = "grpc-metadata-hasleader";
+const OPERATION_ID: &str = "grpc-metadata-quorate-operation-id";
+
+/// Answers a request over plain HTTP.
+pub(super) async fn respond(services: &Services, rpc: Rpc, request: Request<Incoming>) -> Response<Body> {
+    match *request.method() {
+        Method::POST => {
+            let (head, body) = request.into_parts();
+            call(services, rpc, head.headers, Body::new(body), Framing::Values).await
+        }
+        Method::OPTIONS => pages::response(StatusCode::OK, JSON, ""),
+        _ => pages::response(StatusCode::METHOD_NOT_ALLOWED, "text/plain; charset=utf-8", "Method Not Allowed\n"),
+    }
+}
+
+/// How the messages of a stream are separated in its body.
+pub(super) enum Framing {
+    /// JSON values, one after the other. A frame may end in the middle of a value.
+    Values,
+    /// Each frame is one message.
+    Frames,
+}
+
+/// Answers the call whose request is in `body`. Each frame of a streamed answer is a whole line.
+pub(super) async fn call(
+    services: &Services,
+    rpc: Rpc,
+    headers: HeaderMap,
+    body: Body,
+    framing: Framing,
+) -> Response<Body> {
+    let frontend = services.frontend();
+    let mut call = Call { caller: services.call().caller, headers, body, framing, bytes_max: bytes_max(frontend) };
+    // A unary request arrives before its call is counted, so a client that never sends it takes no other client's place.
+    let buffered = if rpc.kind() == Kind::Unary { call.buffer_body().await } else { Ok(()) };
+    frontend.metrics.started(rpc);
+    if let Err(status) = buffered {
+        frontend.metrics.handled(rpc, status.code());
+        return error_response(&status);
+    }
+    let Some(permit) = services.admit(rpc) else {
+        frontend.metrics.handled(rpc, Code::ResourceExhausted);
+        return error_response(&errors::status(&Error::TooManyRequests));
+    };
+    let mut outcome = CallOutcome::of(permit, rpc);
+    match answer(services, rpc, call, &mut outcome).await {
+        Ok(response) => response,
+        Err(status) => {
+            outcome.record(status.code());
+            error_response(&status)
+        }
+    }
+}
+
+/// The longest request. JSON needs more bytes than gRPC, because it encodes bytes as base64.
+pub(super) fn bytes_max(frontend: &Frontend) -> usize {
+    2 * frontend.limits.message_bytes_max()
+}
+
+async fn answer(
+    services: &Services,
+    rpc: Rpc,
+    call: Call,
+    outcome: &mut CallOutcome,
+) -> Result<Response<Body>, Status> {
+    if let Some(action) = permission::action(rpc) {
+        services.authorize(action).await.or_status()?;
+    }
+    let frontend = services.frontend().clone();
+    macro_rules! unary {
+        ($service:ident.$method:ident) => {{ encode($service(frontend).$method(call.message().await?).await?, outcome).await }};
+    }
+    match rpc {
+        Rpc::Range => range(frontend, call, outcome).await,
+        Rpc::Put => unary!(Kv.put),
+        Rpc::DeleteRange => unary!(Kv.delete_range),
+        Rpc::Txn => unary!(Kv.txn),
+        Rpc::Compact => unary!(Kv.compact),
+        Rpc::LeaseGrant => unary!(Lease.lease_grant),
+        Rpc::LeaseRevoke => unary!(Lease.lease_revoke),
+        Rpc::LeaseTimeToLive => unary!(Lease.lease_time_to_live),
+        Rpc::LeaseLeases => unary!(Lease.lease_leases),
+        Rpc::MemberAdd => unary!(ClusterService.member_add),
+        Rpc::MemberRemove => unary!(ClusterService.member_remove),
+        Rpc::MemberUpdate => unary!(ClusterService.member_update),
+        Rpc::MemberList => unary!(ClusterService.member_list),
+        Rpc::MemberPromote => unary!(ClusterService.member_promote),
+        Rpc::Alarm => unary!(Maintenance.alarm),
+        Rpc::Status => unary!(Maintenance.status),
+        Rpc::Defragment => unary!(Maintenance.defragment),
+        Rpc::Hash => unary!(Maintenance.hash),
+        Rpc::HashKv => unary!(Maintenance.hash_kv),
+        Rpc::MoveLeader => unary!(Maintenance.move_leader),
+        Rpc::Downgrade => unary!(Maintenance.downgrade),
+        Rpc::AuthEnable => unary!(Auth.auth_enable),
+        Rpc::AuthDisable => unary!(Auth.auth_disable),
+        Rpc::AuthStatus => unary!(Auth.auth_status),
+        Rpc::Authenticate => unary!(Auth.authenticate),
+        Rpc::UserAdd => unary!(Auth.user_add),
+        Rpc::UserGet => unary!(Auth.user_get),
+        Rpc::UserList => unary!(Auth.user_list),
+        Rpc::UserDelete => unary!(Auth.user_delete),
+        Rpc::UserChangePassword => unary!(Auth.user_change_password),
+        Rpc::UserGrantRole => unary!(Auth.user_grant_role),
+        Rpc::UserRevokeRole => unary!(Auth.user_revoke_role),
+        Rpc::RoleAdd => unary!(Auth.role_add),
+        Rpc::RoleGet => unary!(Auth.role_get),
+        Rpc::RoleList => unary!(Auth.role_list),
+        Rpc::RoleDelete => unary!(Auth.role_delete),
+        Rpc::RoleGrantPermission => unary!(Auth.role_grant_permission),
+        Rpc::RoleRevokePermission => unary!(Auth.role_revoke_permission),
+        Rpc::Lock => unary!(Lock.lock),
+        Rpc::Unlock => unary!(Lock.unlock),
+        Rpc::Campaign => unary!(Election.campaign),
+        Rpc::Proclaim => unary!(Election.proclaim),
+        Rpc::Leader => unary!(Election.leader),
+        Rpc::Resign => unary!(Election.resign),
+        Rpc::Watch => {
+            let context = call.context();
+            let (answers, slow_item) = watch(&frontend, &context, call.messages()).await.or_status()?;
+            Ok(stream(answers, outcome).map(|body| encode_slow_items_offloaded(body, slow_item)))
+        }
+        Rpc::LeaseKeepAlive => {
+            let context = call.context();
+            Ok(stream(keep_alive(&frontend, &context, call.messages()), outcome))
+        }
+        Rpc::Snapshot => Ok(stream(Maintenance(frontend).snapshot(call.message().await?).await?.into_inner(), outcome)),
+        Rpc::Observe => Ok(stream(Election(frontend).observe(call.message().await?).await?.into_inner(), outcome)),
+        // These calls have no path on the gateway.
+        Rpc::RangeStream | Rpc::HealthCheck | Rpc::HealthWatch => Err(Status::unimplemented("only for gRPC")),
+    }
+}
+
+/// Answers a range request, which may find many keys.
+async fn range(frontend: Frontend, call: Call, outcome: &mut CallOutcome) -> Result<Response<Body>, Status> {
+    // Over a WebSocket each frame is a whole message, so only plain HTTP takes the answer in parts.
+    let takes_long = matches!(call.framing, Framing::Values).then_some(AcceptsStream(Form::Json));
+    let mut request = call.message().await?;
+    if let Some(takes_long) = takes_long {
+        request.extensions_mut().insert(takes_long);
+    }
+    let answer = Kv(frontend).range(request).await?;
+    if let Some(range) = answer.extensions().get::<StreamedResponse>().and_then(StreamedResponse::take) {
+        outcome.record(Code::Ok);
+        let mut response = Response::new(Body::new(LongBody::new(range)));
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+        return Ok(response);
+    }
+    encode(answer, outcome).await
+}
+
+/// Encodes an answer as JSON, on another thread if the answer is long.
+async fn encode<M>(mut answer: tonic::Response<M>, outcome: &mut CallOutcome) -> Result<Response<Body>, Status>
+where
+    M: Serialize + Send + 'static,
+{
+    let share = answer.extensions_mut().remove::<MemoryPermit>();
+    let is_long = answer.extensions().get::<SlowToEncode>().is_some();
+    let write = move || serde_json::to_vec(answer.get_ref());
+    let body = if is_long { offload_message(write).await.or_status()? } else { write() };
+    let response = pages::response(StatusCode::OK, JSON, body.map_err(no_json_form)?);
+    outcome.record(Code::Ok);
+    Ok(response.map(|body| hold_share(body, share)))
+}
+
+/// Parses JSON. As in protobuf's JSON mapping, a null field counts as left out. Hardly any request has one, so null fields are removed only
+/// when the JSON cannot be parsed with them.
+pub(super) fn read<M: DeserializeOwned>(json: &[u8]) -> Result<M, serde_json::Error> {
+    serde_json::from_slice(json).or_else(|error| {
+        let mut value = serde_json::from_slice(json)?;
+        if leave_out_nulls(&mut value) { M::deserialize(value) } else { Err(error) }
+    })
+}
+
+/// Removes all fields that are null, and returns whether there were any. Recursion is bounded, because serde_json reads at most 128 levels.
+fn leave_out_nulls(value: &mut Value) -> bool {
+    let within = |found, value| leave_out_nulls(value) || found;
+    match value {
+        Value::Object(fields) => {
+            let len = fields.len();
+            fields.retain(|_, field| !field.is_null());
+            let has_lost = fields.len() < len;
+            fields.values_mut().fold(has_lost, within)
+        }
+        Value::Array(items) => items.iter_mut().fold(false, within),
+        _ => false,
+    }
+}
+
+fn no_json_form(error: serde_json::Error) -> Status {
+    Status::internal(format!("the answer has no JSON form: {error}"))
+}
+
+/// A request to the gateway.
+struct Call {
+    caller: Caller,
+    headers: HeaderMap,
+    body: Body,
+    framing: Framing,
+    bytes_max: usize,
+}
+
+impl Call {
+    /// What the headers say about a streaming call.
+    fn context(&self) -> CallContext {
+        let requires_leader = self.headers.get(HAS_LEADER).is_some_and(|wanted| wanted.as_bytes() == b"true");
+        CallContext { caller: self.caller.clone(), requires_leader, ..CallContext::default() }
+    }
+
+    /// Waits until the whole body has arrived.
+    async fn buffer_body(&mut self) -> Result<(), Status> {
+        let body = Limited::new(std::mem::take(&mut self.body), self.bytes_max);
+        let Ok(body) = timeout(BODY_TIMEOUT, body.collect()).await else {
+            return Err(Status::deadline_exceeded(TOO_SLOW));
+        };
+        let body = body.map_err(|_| {
+            errors::status(&Error::RequestTooLarge) // or the connection broke, and nobody reads the answer
+        })?;
+        self.body = Body::new(Full::new(body.to_bytes()));
+        Ok(())
+    }
+
+    /// The single message in the body. An empty body is an empty message.
+    async fn message<M: DeserializeOwned>(mut self) -> Result<tonic::Request<M>, Status> {
+        let mut metadata = MetadataMap::new();
+        for (header, name) in [(HAS_LEADER, "hasleader"), (OPERATION_ID, call::OPERATION_ID)] {
+            if let Some(value) = self.headers.get(header).and_then(|value| value.as_bytes().try_into().ok()) {
+                metadata.insert(name, value);
+            }
+        }
+        self.buffer_body().await?; // returns at once if the body is already here
+        let body = self.body.collect().await?.to_bytes();
+        let body = if body.iter().all(u8::is_ascii_whitespace) { &b"{}"[..] } else { &body[..] };
+        let message = read(body).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let mut extensions = tonic::Extensions::default();
+        extensions.insert(self.caller);
+        Ok(tonic::Request::from_parts(metadata, extensions, message))
+    }
+
+    /// The messages in the body, as they arrive.
+    fn messages<M>(self) -> Messages<M> {
+        Messages {
+            body: self.body,
+            framing: self.framing,
+            read: BytesMut::new(),
+            scanner: ObjectScanner::default(),
+            bytes_max: self.bytes_max,
+            ended: false,
+            message: PhantomData,
+        }
+    }
+}
+
+/// Parses the messages in a body of JSON values.
+struct Messages<M> {
+    body: Body,
+    framing: Framing,
+    read: BytesMut,
+    scanner: ObjectScanner,
+    bytes_max: usize,
+    ended: bool,
+    message: PhantomData<fn() -> M>,
+}
+
+impl<M: DeserializeOwned> Messages<M> {
+    /// The next message in the bytes that were read, or `None` if it is incomplete.
+    fn take(&mut self) -> Result<Option<M>, serde_json::Error> {
+        let end = match self.framing {
+            Framing::Frames => self.read.len(),
+            Framing::Values => match self.scanner.end(&self.read) {
+                Some(end) => end,
+                None if self.ended => self.read.len(),
+                None => return Ok(None),
+            },
+        };
+        let value = self.read.split_to(end);
+        self.scanner = ObjectScanner::default();
+        if value.iter().all(u8::is_ascii_whitespace) { Ok(None) } else { read(&value).map(Some) }
+    }
+}
+
+/// Finds the end of a JSON object. It looks at each byte only once, because a client may send the bytes one by one.
+#[derive(Default)]
+struct ObjectScanner {
+    seen: usize,
+    depth: usize,
+    in_text: bool,
+    is_escaped: bool,
+}
+
+impl ObjectScanner {
+    /// Where the first object ends, or where something begins that is no object. `None` if the object is incomplete.
+    fn end(&mut self, bytes: &[u8]) -> Option<usize> {
+        while let Some(&byte) = bytes.get(self.seen) {
+            self.seen += 1;
+            match byte {
+                _ if self.is_escaped => self.is_escaped = false,
+                b'\\' if self.in_text => self.is_escaped = true,
+                b'"' if self.depth > 0 => self.in_text = !self.in_text,
+                _ if self.in_text => {}
+                b'{' => self.depth += 1,
+                b'}' if self.depth > 1 => self.depth -= 1,
+                _ if self.depth > 0 && byte != b'}' || byte.is_ascii_whitespace() => {}
+                _ => return Some(self.seen),
+            }
+        }
+        None
+    }
+}
+
+impl<M: DeserializeOwned> Stream for Messages<M> {
+    type Item = Result<M, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        loop {
+            match self.take() {
+                Ok(Some(message)) => return Poll::Ready(Some(Ok(message))),
+                Ok(None) if self.ended => return Poll::Ready(None),
+                Ok(None) if self.read.len() > self.bytes_max => {
+                    return Poll::Ready(Some(Err(errors::status(&Error::RequestTooLarge))));
+                }
+                Ok(None) => {}
+                Err(error) => return Poll::Ready(Some(Err(Status::invalid_argument(error.to_string())))),
+            }
+            match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+                Some(Ok(frame)) => {
+                    if let Some(bytes) = frame.data_ref() {
+                        self.read.extend_from_slice(bytes);
+                    }
+                }
+                Some(Err(error)) => return Poll::Ready(Some(Err(Status::cancelled(error.to_string())))),
+                None => self.ended = true,
+            }
+        }
+    }
+}
+
+fn stream<S, T>(answers: S, outcome: &mut CallOutcome) -> Response<Body>
+where
+    S: Stream<Item = Result<T, Status>> + Send + 'static,
+    T: Serialize,
+{
+    let lines = JsonLines { answers: Some(Box::pin(answers)), outcome: outcome.hand_over() };
+    let mut response = Response::new(Body::new(lines));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+    response
+}
+
+/// A stream's answers as lines of JSON.
+struct JsonLines<S> {
+    answers: Option<Pin<Box<S>>>,
+    outcome: CallOutcome,
+}
+
+#[derive(Serialize)]
+struct Line<T> {
+    result: T,
+}
+
+impl<S, T> http_body::Body for JsonLines<S>
+where
+    S: Stream<Item = Result<T, Status>>,
+    T: Serialize,
+{
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Some(answers) = &mut self.answers else { return Poll::Ready(None) };
+        let answer = ready!(answers.as_mut().poll_next(cx));
+        let line = match answer {
+            None => {
+                self.answers = None;
+                self.outcome.record(Code::Ok);
+                return Poll::Ready(None);
+            }
+            Some(Ok(result)) => serde_json::to_vec(&Line { result }).map_err(no_json_form),
+            Some(Err(status)) => Err(status),
+        };
+        let mut line = line.unwrap_or_else(|status| {
+            self.answers = None;
+            self.outcome.record(status.code());
+            let (code, reason) = (http_status(status.code()), http_status(status.code()).canonical_reason());
+            let error = serde_json::json!({"error": {
+                "grpc_code": status.code() as i32, "http_code": code.as_u16(), "http_status": reason,
+                "code": status.code() as i32, "message": status.message(), "details": [],
+            }});
+            error.to_string().into_bytes()
+        });
+        line.push(b'\n');
+        Poll::Ready(Some(Ok(Frame::data(line.into()))))
+    }
+}
+
+/// An error with the fields that any version of etcd's gateway has used.
+fn error_response(status: &Status) -> Response<Body> {
+    let body = serde_json::json!({
+        "code": status.code() as i32, "details": [], "error": status.message(), "message": status.message(),
+    });
+    pages::response(http_status(status.code()), JSON, body.to_string())
+}
+
+/// The HTTP status to which grpc-gateway maps a gRPC code.
+pub(super) fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::Ok => StatusCode::OK,
+        Code::Cancelled => StatusCode::from_u16(499).unwrap_or(StatusCode::REQUEST_TIMEOUT), // nginx's, not registered
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}

@@ -1,0 +1,276 @@
+//! Client connections: the server accepts them, limits their number, and lets their calls finish when it stops.
+//!
+//! One call of [`serve`] is the work of one gateway thread, and is made for a `current_thread` runtime. With several threads, each has a
+//! listener of its own on the same port (`SO_REUSEPORT`), and the kernel spreads the connections over them. A request then crosses threads
+//! only with its one message to the keyspace's loop. [`serve`] also works on a multi-threaded runtime, but then a call costs two to three
+//! times as much.
+
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+use std::{fmt, io};
+
+use futures_util::future::BoxFuture;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use quorate_workflow_host::Workflows;
+use rustix::net::sockopt;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+
+use super::authority::AuthorityRewriter;
+use super::connection_limit::{ConnectionLimit, ConnectionPermit};
+use super::idle_timeout::IdleClock;
+use super::service::{ConnectionService, Services};
+use super::tls::ClientTls;
+use super::websocket::Websocket;
+use quorate_frontend::http2::{SHUTDOWN_GRACE, server_for_clients};
+use quorate_frontend::{Connection, Frontend};
+use quorate_node::metrics::Metrics;
+use quorate_tls::Stream;
+
+/// How many calls of one connection are served at once; further calls wait. This is a small part of what a gateway serves, so that one
+/// client does not lock out the others.
+const CALLS_MAX: usize = 2_048;
+/// How the kernel probes a silent client, which HTTP/1.1 cannot ping: the time before the first probe, the time between probes, and their number.
+const KERNEL_KEEP_ALIVE: (Duration, Duration, u32) = (Duration::from_secs(120), Duration::from_secs(20), 6);
+/// How long a client may take to show which protocol it speaks. The head of an HTTP/1.1 request may take up to twice as long once it has
+/// begun.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the server waits before it accepts again when the machine has run out of sockets.
+pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+/// How often the server may log that it turns clients away.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Serves the clients of `listener` until `shutdown`, then lets their calls finish.
+///
+/// # Errors
+/// When the listener fails.
+pub fn serve(
+    listener: TcpListener,
+    frontend: Frontend,
+    workflows: Option<Workflows>,
+    tls: Option<ClientTls>,
+    shutdown: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(accept(listener, frontend, workflows, tls, shutdown)) // boxed, so that the server is compiled here, and not again in each crate that calls it
+}
+
+async fn accept(
+    listener: TcpListener,
+    frontend: Frontend,
+    workflows: Option<Workflows>,
+    tls: Option<ClientTls>,
+    mut shutdown: BoxFuture<'static, ()>,
+) -> io::Result<()> {
+    // Response headers contain the configuration, so the gateway asks for it first. A keyspace that cannot answer yet is served all the
+    // same, because serializable reads and health checks do not need the configuration.
+    if let Err(error) = frontend.status().await {
+        tracing::debug!(?error, "the keyspace does not answer yet");
+    }
+    let mut background = JoinSet::new();
+    let running = frontend.clone();
+    background.spawn(async move { running.run().await });
+
+    let metrics = frontend.metrics.clone();
+    let limit = ConnectionLimit::new(metrics.clone(), &frontend.limits);
+    let mut turned_away = TurnedAway::default();
+    let (closing, closed) = watch::channel(false);
+    let gateway =
+        Gateway { server: server(), services: Services::new(frontend, workflows), limit: limit.clone(), tls, closed };
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = &mut shutdown => break,
+            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
+            accepted = listener.accept() => accepted,
+        };
+        match accepted {
+            Ok((socket, address)) => match limit.acquire() {
+                Ok(permit) => {
+                    connections.spawn(admit(gateway.clone(), permit, socket, address));
+                }
+                Err(full) => turned_away.record(&full, &metrics),
+            },
+            Err(error) if is_aborted_connection(&error) => {}
+            Err(error) if is_out_of_resources(&error) => {
+                turned_away.record(&error, &metrics);
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    closing.send_replace(true);
+    let all_ended = async { while connections.join_next().await.is_some() {} };
+    if tokio::time::timeout(SHUTDOWN_GRACE, all_ended).await.is_err() {
+        tracing::debug!("calls that did not end in time are cut");
+    }
+    Ok(()) // connections and background tasks that are left end when their sets are dropped
+}
+
+/// Whether the connection failed before the server accepted it.
+fn is_aborted_connection(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset | io::ErrorKind::Interrupted
+    )
+}
+
+/// Whether the machine is out of file descriptors or memory, which may be free again later.
+fn is_out_of_resources(error: &io::Error) -> bool {
+    const ENOMEM: i32 = 12;
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+    const ENOBUFS: i32 = 105;
+    matches!(error.raw_os_error(), Some(ENOMEM | ENFILE | EMFILE | ENOBUFS))
+}
+
+fn server() -> auto::Builder<TokioExecutor> {
+    let mut server = server_for_clients();
+    server.http1().header_read_timeout(HEAD_TIMEOUT);
+    server
+}
+
+/// Lets the kernel detect that a client is gone when the server has nothing to send to it. A socket that refuses these options works, but
+/// may stay open for ever.
+fn keep_alive(socket: &TcpStream) -> io::Result<()> {
+    let (idle, interval, count) = KERNEL_KEEP_ALIVE;
+    sockopt::set_tcp_keepidle(socket, idle)?;
+    sockopt::set_tcp_keepintvl(socket, interval)?;
+    sockopt::set_tcp_keepcnt(socket, count)?;
+    Ok(sockopt::set_socket_keepalive(socket, true)?)
+}
+
+/// Clients that were turned away. They are logged at intervals, not one by one.
+#[derive(Default)]
+struct TurnedAway {
+    count: u64,
+    logged_at: Option<Instant>,
+}
+
+impl TurnedAway {
+    fn record(&mut self, reason: &impl fmt::Display, metrics: &Metrics) {
+        metrics.turned_away.add(1);
+        self.count += 1;
+        if self.logged_at.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
+            tracing::warn!("{} clients were turned away: {reason}", self.count);
+            *self = Self { count: 0, logged_at: Some(Instant::now()) };
+        }
+    }
+}
+
+/// What each connection of a gateway needs.
+#[derive(Clone)]
+struct Gateway {
+    server: auto::Builder<TokioExecutor>,
+    services: Services,
+    limit: ConnectionLimit,
+    tls: Option<ClientTls>,
+    closed: watch::Receiver<bool>,
+}
+
+/// Does the handshake if the port has TLS, and serves the client for as long as its certificate is trusted.
+async fn admit(mut gateway: Gateway, _permit: ConnectionPermit, socket: TcpStream, address: SocketAddr) {
+    // Without `TCP_NODELAY`, small answers wait for the client's acknowledgements. A socket that refuses the option works, but more slowly.
+    let _ = (socket.set_nodelay(true), keep_alive(&socket));
+    let Some(tls) = &gateway.tls else {
+        let connection = Connection { address, is_tls: false, common_name: None };
+        return serve_connection(gateway, Stream::Plain(socket), connection).await;
+    };
+    let accepted = tokio::select! {
+        accepted = tls.accept(socket, address) => accepted,
+        _ = gateway.closed.changed() => None,
+    };
+    let Some((stream, mut session)) = accepted else { return };
+    tokio::select! {
+        () = serve_connection(gateway, stream, session.connection.clone()) => {}
+        () = session.distrusted() => {}
+    }
+}
+
+async fn serve_connection(gateway: Gateway, socket: Stream, connection: Connection) {
+    let Gateway { mut server, services, limit, mut closed, .. } = gateway;
+    let idle_clock = IdleClock::new(limit.clone());
+    server.http1().timer(idle_clock.clone());
+    let metered = Metered { socket, metrics: services.metrics(), idle_clock };
+    let socket = TokioIo::new(AuthorityRewriter::new(metered, HEAD_TIMEOUT));
+    let websocket = Websocket::new(closed.clone());
+    let calls = Arc::new(Semaphore::new(CALLS_MAX));
+    let last_request = Mutex::new(Instant::now());
+    let service = ConnectionService { services, connection, websocket: websocket.clone(), limit, calls, last_request };
+    let connection = server.serve_connection_with_upgrades(socket, service);
+    let mut connection = pin!(connection);
+    let closing = async { closed.wait_for(|closed| *closed).await.is_ok() };
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        _ = closing => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    match ended {
+        Ok(()) => websocket.run().await,
+        Err(error) => tracing::debug!(%error, "a connection ended early"),
+    }
+}
+
+/// A socket that counts its bytes.
+struct Metered {
+    socket: Stream,
+    metrics: Arc<Metrics>,
+    idle_clock: IdleClock,
+}
+
+impl AsyncRead for Metered {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let polled = Pin::new(&mut self.socket).poll_read(cx, buffer);
+        let received = buffer.filled().len() - before;
+        self.metrics.received_bytes.add(received as u64);
+        self.idle_clock.on_received(received);
+        polled
+    }
+}
+
+impl AsyncWrite for Metered {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.socket).poll_write(cx, bytes);
+        self.sent(&polled);
+        polled
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.socket).poll_write_vectored(cx, parts);
+        self.sent(&polled);
+        polled
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+impl Metered {
+    fn sent(&self, polled: &Poll<io::Result<usize>>) {
+        if let Poll::Ready(Ok(bytes)) = polled {
+            self.metrics.sent_bytes.add(*bytes as u64);
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The JSON protocol of AWS Step Functions: `POST /`, with the operation in `X-Amz-Target`. A request proves its sender by a signature, a
+//! token or a certificate.
+
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use quorate_frontend::Error;
+use quorate_sigv4 as sigv4;
+use quorate_workflow_host::{Exception, REQUEST_BYTES_MAX, Workflows, exception};
+use tonic::body::Body;
+
+use crate::service::Services;
+use crate::v1::read_body;
+
+const TARGET: &str = "x-amz-target";
+const INVOCATION_ID: &str = "amz-sdk-invocation-id";
+const INVOCATION_ID_BYTES_MAX: usize = 64;
+/// The region of a request without a signature.
+const REGION: &str = "us-east-1";
+const REGION_BYTES_MAX: usize = 32;
+
+pub(super) fn is_call<B>(request: &Request<B>) -> bool {
+    request.method() == Method::POST && request.uri().path() == "/" && request.headers().contains_key(TARGET)
+}
+
+pub(super) async fn respond(services: &Services, workflows: &Workflows, request: Request<Incoming>) -> Response<Body> {
+    let (status, body) = match answer(services, workflows, request).await {
+        Ok(body) => (StatusCode::OK, body),
+        Err(refused) => (StatusCode::from_u16(refused.status).unwrap_or(StatusCode::BAD_REQUEST), refused.body()),
+    };
+    let mut response = Response::new(Body::new(body));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-amz-json-1.0"));
+    response
+}
+
+async fn answer(services: &Services, workflows: &Workflows, request: Request<Incoming>) -> Result<String, Exception> {
+    let (head, body) = request.into_parts();
+    let body = read_body(Body::new(body), REQUEST_BYTES_MAX).await;
+    let body = body.map_err(|refused| Exception::new(refused.0.as_u16(), "ValidationException", refused.1))?;
+    let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let (frontend, authorization) = (services.frontend(), text(AUTHORIZATION.as_str()));
+    let (mut caller, signature) = (services.call().caller, sigv4::Authorization::parse(authorization));
+    if authorization.starts_with(sigv4::ALGORITHM) && !frontend.auth.is_off() {
+        // Otherwise the same signature would do for another operation.
+        if !signature.as_ref().is_some_and(|signature| signature.signed_headers.iter().any(|name| name == TARGET)) {
+            return Err(exception(&Error::InvalidSignature));
+        }
+        let payload_hash = &sigv4::sha256_hex(&body);
+        let signed = sigv4::Request { method: &head.method, uri: &head.uri, headers: &head.headers, payload_hash };
+        caller = frontend.verify_signature(&caller, authorization, &signed).await.map_err(|error| exception(&error))?;
+    }
+    let region = signature.map_or_else(|| REGION.to_owned(), |signature| signature.region);
+    let is_plain = region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    if !is_plain || !(1..=REGION_BYTES_MAX).contains(&region.len()) {
+        return Err(Exception::new(400, "ValidationException", format!("name a region such as {REGION}")));
+    }
+    let target = text(TARGET).to_owned();
+    let invocation_id = Some(text(INVOCATION_ID)).filter(|id| (1..=INVOCATION_ID_BYTES_MAX).contains(&id.len()));
+    let invocation_id = invocation_id.map(str::to_owned);
+    workflows.respond(quorate_workflow_host::Request { target, region, caller, invocation_id, body }).await
+}

@@ -1,0 +1,228 @@
+//! A node: the engine and its API on a simulated cluster. A crash drops all that the node has in memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use quorate_checker::simulate::Draw;
+use quorate_herd::time::sleep;
+use quorate_herd::{Cluster, Error, FIRST_SHARD, Herd, Invocation, Store};
+use quorate_states_language::execution::{CallFailure, Execution};
+use quorate_states_language::time::Millis;
+use quorate_stepfunctions::{Api, Caller, Exception, Need};
+use serde_json::Value;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+use crate::Mutant;
+use crate::faults::{LATE_MS_MAX, Mishap, Way};
+use crate::store::{Connection, SHARD_COUNT};
+use crate::world::World;
+
+pub const NODE_COUNT: usize = 3;
+/// What all ARNs begin with.
+pub const HOME: &str = "arn:aws:states:here:000000000000";
+/// Where the wall clocks begin: in the year 2027.
+pub const EPOCH_MS: Millis = 1_800_000_000_000;
+/// How far clocks differ while none has jumped.
+const SKEW_MS_MAX: u64 = 50;
+/// The last feature level at which records have their first version.
+const OLD_LEVEL: u32 = 6;
+const RETENTION: Duration = Duration::from_secs(90 * 86_400);
+/// How often a client sends a request that gets no answer, or an error of the server.
+const SENDS_MAX: usize = 5;
+
+pub struct Node {
+    /// `None` while it is down.
+    pub process: Option<Process>,
+    /// How often it has crashed.
+    life: u64,
+    pub is_cut_off: bool,
+    skew_ms: u64,
+    pub jump_ms: i64,
+    /// The shards whose head it takes itself for.
+    pub leads: [bool; SHARD_COUNT],
+}
+
+pub struct Process {
+    pub api: Api,
+    tasks: JoinSet<()>,
+}
+
+/// One life of a node, as its engine sees it.
+#[derive(Clone)]
+pub struct Life {
+    pub world: Arc<World>,
+    pub node: usize,
+    number: u64,
+}
+
+/// A user who may do everything.
+#[derive(Clone, Copy, Default)]
+pub struct Anybody {
+    invocation_id: Option<usize>,
+}
+
+impl Node {
+    pub fn draw(draw: &mut Draw) -> Self {
+        let skew_ms = draw.below(SKEW_MS_MAX);
+        Self { process: None, life: 0, is_cut_off: false, skew_ms, jump_ms: 0, leads: [false; SHARD_COUNT] }
+    }
+}
+
+impl World {
+    pub fn start_node(self: &Arc<Self>, node: usize) {
+        let life = Life { world: Arc::clone(self), node, number: self.state().nodes[node].life };
+        let herd = Herd::new(Arc::new(life.clone()), None, RETENTION);
+        herd.set_tasks(Arc::new(life));
+        let api = Api::new(herd.clone());
+        let background = api.clone();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async move { herd.run().await });
+        tasks.spawn(async move { background.run().await });
+        {
+            let mut state = self.state();
+            state.nodes[node].process = Some(Process { api, tasks });
+            state.log.note(format_args!("node {node} starts"));
+            if state.nodes[node].jump_ms != 0 {
+                state.timers.on_start_within_jump();
+            }
+        }
+        self.tell_heads(node);
+    }
+
+    pub fn crash_node(&self, index: usize) {
+        let mut state = self.state();
+        state.log.fault("crashes", format_args!("node {index}"));
+        let node = &mut state.nodes[index];
+        node.life += 1;
+        node.leads = [false; SHARD_COUNT];
+        node.process = None;
+    }
+
+    /// Sends a request to one node. `None` says that the node is down, or crashed before it answered.
+    pub async fn ask_node(
+        &self,
+        node: usize,
+        operation: &str,
+        request: &Value,
+        caller: Anybody,
+    ) -> Option<Result<Value, Exception>> {
+        let target = Api::TARGETS.iter().find(|target| target.rsplit('.').next() == Some(operation));
+        let target = *target.expect("the simulation sends only operations that exist");
+        let body = request.to_string();
+        let (answer, answered) = oneshot::channel();
+        {
+            let mut state = self.state();
+            let Process { api, tasks } = state.nodes[node].process.as_mut()?;
+            let api = api.clone();
+            tasks.spawn(async move {
+                let _ = answer.send(api.call(target, body.as_bytes(), &caller).await); // the client may be gone
+            });
+        }
+        let answer = answered.await.ok()?;
+        Some(answer.map(|text| serde_json::from_str(&text).expect("an answer is JSON")))
+    }
+
+    /// Sends a request as an SDK does: again, and to any node, until it gets an answer that is no error of the server.
+    pub async fn ask(&self, operation: &str, request: &Value) -> Option<Result<Value, Exception>> {
+        let caller = Anybody { invocation_id: Some(self.below(usize::MAX)) };
+        for _ in 0..SENDS_MAX {
+            let mishap = self.state().mishap(Way::Call, operation);
+            if matches!(mishap, Some(Mishap::Slow | Mishap::Overdue)) {
+                sleep(self.millis(20..LATE_MS_MAX)).await;
+            }
+            let answer = match mishap {
+                Some(Mishap::Unsent | Mishap::Lost) => None,
+                _ => self.ask_node(self.below(NODE_COUNT), operation, request, caller).await,
+            };
+            match answer {
+                _ if matches!(mishap, Some(Mishap::AnswerLost | Mishap::Repeated)) => {}
+                Some(Err(exception)) if exception.status >= 500 => {}
+                Some(answer) => return Some(answer),
+                None => {}
+            }
+            sleep(self.millis(10..500)).await;
+        }
+        None
+    }
+}
+
+impl Life {
+    /// Never returns after the node's crash. So a task that the engine has detached does nothing more.
+    pub async fn go_on(&self) {
+        let is_over = self.world.state().nodes[self.node].life != self.number;
+        if is_over {
+            std::future::pending().await
+        }
+    }
+}
+
+impl Cluster for Life {
+    fn open<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, Error>> {
+        let number = name.strip_prefix(FIRST_SHARD).and_then(|rest| rest.strip_prefix('-')?.parse().ok());
+        let store: Arc<dyn Store> = Arc::new(Connection::new(self.clone(), number.unwrap_or(0)));
+        Box::pin(async { Ok(store) })
+    }
+
+    fn until_exists<'a>(&'a self, _: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
+    fn shard_count(&self) -> u32 {
+        SHARD_COUNT as u32
+    }
+
+    fn now(&self) -> Millis {
+        let node = &self.world.state().nodes[self.node];
+        (EPOCH_MS + self.world.elapsed().as_millis() as u64 + node.skew_ms).saturating_add_signed(node.jump_ms)
+    }
+
+    fn monotonic_ms(&self) -> Millis {
+        match self.world.settings.mutant {
+            Some(Mutant::TrustsWallClock) => self.now(),
+            _ => self.world.elapsed().as_millis() as u64,
+        }
+    }
+
+    fn level(&self) -> u32 {
+        match self.world.settings.mutant {
+            Some(Mutant::LeavesChildren | Mutant::TrustsWallClock) => OLD_LEVEL,
+            _ if self.world.state().faults.is_before_upgrade => OLD_LEVEL,
+            _ => quorate_model::LEVEL_MAX,
+        }
+    }
+
+    fn before_step(&self, execution: Execution) -> Execution {
+        match self.world.settings.mutant {
+            Some(Mutant::Interpreter(mutate)) => mutate(execution),
+            _ => execution,
+        }
+    }
+
+    fn random(&self) -> u64 {
+        self.world.state().draw.below(u64::MAX)
+    }
+}
+
+impl Caller for Anybody {
+    fn region(&self) -> &str {
+        "here"
+    }
+
+    fn user(&self) -> Option<String> {
+        None
+    }
+
+    fn invocation_id(&self) -> Option<String> {
+        self.invocation_id.map(|id| id.to_string())
+    }
+
+    fn check<'a>(&'a self, _: Need<'a>) -> BoxFuture<'a, Result<(), Exception>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn invoke(&self, _: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        unreachable!("the simulation never sends TestState")
+    }
+}

@@ -1,0 +1,205 @@
+//! The shards. Each is one real store, which is linearizable, as the simulations of chains show. The way to it has faults, and nodes
+//! learn late who its head is, so that two may lead at once, or none.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use quorate_checker::simulate::Draw;
+use quorate_herd::time::{sleep, timeout};
+use quorate_herd::{Changes, Error, Store};
+use quorate_kv::{Command, Done, Kv, MemoryTable, Op, Reply, Revision, Span, Txn, TxnDone};
+use quorate_model::Machine as _;
+use tokio::sync::Notify;
+
+use crate::faults::{Mishap, Way};
+use crate::node::{Life, NODE_COUNT};
+use crate::world::{State, World};
+
+pub const SHARD_COUNT: usize = 2;
+/// How late a node learns that it has become a head, and that it no longer is one, in milliseconds.
+const PROMOTION_MS_MAX: u64 = 300;
+const DEMOTION_MS_MAX: u64 = 900;
+/// How long a node waits for news before it is told that there are none.
+const QUIET_TIME_MAX: Duration = Duration::from_secs(5);
+/// The first bytes of the keys of records and of events, in `herd/layout`.
+const RECORD: u8 = b'e';
+const EVENTS: u8 = b'h';
+
+pub struct Shard {
+    kv: Kv<MemoryTable>,
+    head: usize,
+    changed: Arc<Notify>,
+}
+
+/// The way from one node to one shard.
+pub struct Connection {
+    life: Life,
+    shard: usize,
+    /// What [`Store::orders_here`] answered last.
+    was_head: AtomicBool,
+}
+
+impl Shard {
+    pub fn draw(draw: &mut Draw) -> Self {
+        Self { kv: Kv::default(), head: draw.below(NODE_COUNT as u64) as usize, changed: Arc::default() }
+    }
+}
+
+impl World {
+    pub fn move_head(self: &Arc<Self>, shard: usize, head: usize) {
+        self.state().log.fault("new heads", format_args!("node {head} for shard {shard}"));
+        self.state().shards[shard].head = head;
+        for node in 0..NODE_COUNT {
+            self.tell_head(node, shard);
+        }
+    }
+
+    /// Gives the shards that this node leads to the next one.
+    pub fn replace_as_head(self: &Arc<Self>, node: usize) {
+        for shard in 0..SHARD_COUNT {
+            let head = self.state().shards[shard].head;
+            if head == node {
+                self.move_head(shard, (node + 1) % NODE_COUNT);
+            }
+        }
+    }
+
+    pub fn tell_heads(self: &Arc<Self>, node: usize) {
+        for shard in 0..SHARD_COUNT {
+            self.tell_head(node, shard);
+        }
+    }
+
+    fn tell_head(self: &Arc<Self>, index: usize, shard: usize) {
+        let is_head = self.state().shards[shard].head == index;
+        let delay = self.millis(0..if is_head { PROMOTION_MS_MAX } else { DEMOTION_MS_MAX });
+        let world = Arc::clone(self);
+        tokio::spawn(async move {
+            sleep(delay).await;
+            let state = &mut *world.state();
+            let is_head = state.shards[shard].head == index;
+            let node = &mut state.nodes[index];
+            if !node.is_cut_off && node.leads[shard] != is_head {
+                node.leads[shard] = is_head;
+                state.log.note(format_args!("node {index} leads shard {shard}: {is_head}"));
+                world.heads.notify_waiters();
+            }
+        });
+    }
+}
+
+impl State {
+    /// Applies a command, and shows the judge the step that it commits.
+    fn apply(&mut self, node: usize, shard: usize, command: &Command) -> Result<(Revision, Done), Error> {
+        let shard = &mut self.shards[shard];
+        let Reply::Done(answer) = shard.kv.apply(0, command) else { unreachable!("only a query gets a view") };
+        let done = answer.outcome.map_err(|refused| Error::Refused(format!("{refused:?}")))?;
+        if let (Command::Txn(txn), Done::Txn(TxnDone { succeeded: true, .. })) = (command, &done)
+            && !txn.is_read_only()
+        {
+            shard.changed.notify_waiters();
+            let pages: Vec<_> = written(txn, EVENTS).map(String::from_utf8_lossy).collect();
+            for record in written(txn, RECORD) {
+                let record = serde_json::from_slice(record).expect("the engine stores records that it can read");
+                self.on_step(node, &record, &pages.concat());
+            }
+        }
+        Ok((answer.revision, done))
+    }
+}
+
+fn written(txn: &Txn, kind: u8) -> impl Iterator<Item = &[u8]> {
+    txn.success.iter().filter_map(move |op| match op {
+        Op::Put(put) if put.key.first() == Some(&kind) => Some(&put.value[..]),
+        _ => None,
+    })
+}
+
+impl Connection {
+    pub fn new(life: Life, shard: usize) -> Self {
+        Self { life, shard, was_head: false.into() }
+    }
+
+    async fn send<T: Send + 'static>(
+        &self,
+        request: &str,
+        arrive: impl Fn(&mut State) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let Life { world, node, .. } = &self.life;
+        self.life.go_on().await;
+        let mishap = {
+            let mut state = world.state();
+            if state.nodes[*node].is_cut_off {
+                Some(*state.draw.pick(&[Mishap::Unsent, Mishap::Lost]))
+            } else {
+                state.mishap(Way::Store, format_args!("{request} of node {node} at shard {}", self.shard))
+            }
+        };
+        let answer = world.carry(mishap, arrive).await;
+        self.life.go_on().await;
+        match (answer, mishap) {
+            (Some(answer), _) => answer,
+            (None, Some(Mishap::Unsent)) => Err(Error::Unavailable("the shard has no head".to_owned())),
+            (None, _) => Err(Error::Unknown("the shard did not answer".to_owned())),
+        }
+    }
+
+    async fn command(&self, request: &str, command: Command) -> Result<(Revision, Done), Error> {
+        let (node, shard) = (self.life.node, self.shard);
+        self.send(request, move |state| state.apply(node, shard, &command)).await
+    }
+
+    fn leads(&self) -> bool {
+        self.life.world.state().nodes[self.life.node].leads[self.shard]
+    }
+}
+
+impl Store for Connection {
+    fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
+        Box::pin(async move {
+            let request = if txn.is_read_only() { "a read" } else { "a write" };
+            match self.command(request, Command::Txn(txn)).await? {
+                (revision, Done::Txn(done)) => Ok((revision, done)),
+                _ => unreachable!("a transaction is answered as one"),
+            }
+        })
+    }
+
+    fn changes(&self, span: Span, from: Revision) -> BoxFuture<'_, Result<Option<Changes>, Error>> {
+        let shard = self.shard;
+        let read = move |state: &mut State| {
+            let view = state.shards[shard].kv.view();
+            let Ok(changes) = view.changes(from) else { return Ok(None) };
+            let events = changes.flat_map(|change| change.events).filter(|event| span.contains(&event.kv.key));
+            Ok(Some((view.revision(), events.collect())))
+        };
+        Box::pin(async move {
+            let awaited = {
+                let shard = &self.life.world.state().shards[shard];
+                (shard.kv.view().revision() < from).then(|| Arc::clone(&shard.changed))
+            };
+            if let Some(changed) = awaited {
+                timeout(QUIET_TIME_MAX, changed.notified()).await;
+            }
+            self.send("a watch", read).await
+        })
+    }
+
+    fn compact(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { self.command("a compaction", Command::Compact(revision)).await.map(drop) })
+    }
+
+    fn orders_here(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            // The driver asks twenty times a second. To answer only with news spares most of the work of a history.
+            if self.leads() == self.was_head.load(Ordering::Relaxed) {
+                timeout(QUIET_TIME_MAX, self.life.world.heads.notified()).await;
+            }
+            let is_head = self.leads();
+            self.was_head.store(is_head, Ordering::Relaxed);
+            is_head
+        })
+    }
+}

@@ -1,0 +1,136 @@
+//! All that a history consists of, under one lock. Only one task runs at a time, so nobody ever waits for that lock.
+
+use std::fmt::Display;
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use quorate_checker::simulate::Draw;
+use quorate_herd::time::Instant;
+use tokio::sync::Notify;
+
+use crate::faults::Faults;
+use crate::judge::Judge;
+use crate::node::{NODE_COUNT, Node};
+use crate::services::Services;
+use crate::store::{SHARD_COUNT, Shard};
+use crate::timers::Timers;
+use crate::{Claim, Flaw, History, Settings, Totals, lock};
+
+pub struct World {
+    pub settings: Settings,
+    begun: Instant,
+    state: Mutex<State>,
+    /// Told when a node has learned who the head of a shard is.
+    pub heads: Notify,
+    /// Told when a lock is released.
+    pub unlocked: Notify,
+}
+
+pub struct State {
+    pub draw: Draw,
+    pub faults: Faults,
+    pub nodes: Vec<Node>,
+    pub shards: Vec<Shard>,
+    pub services: Services,
+    pub judge: Judge,
+    pub timers: Timers,
+    pub log: Log,
+}
+
+/// What is reported of a history.
+pub struct Log {
+    begun: Instant,
+    lines: Option<Vec<String>>,
+    claim: Option<Claim>,
+    pub totals: Totals,
+    pub flaw: Option<Flaw>,
+}
+
+impl World {
+    pub fn new(seed: u64, settings: Settings) -> Self {
+        let begun = Instant::now();
+        let mut draw = Draw::seeded(seed, 0);
+        let lines = settings.is_traced.then(Vec::new);
+        let state = State {
+            faults: Faults::draw(&mut draw),
+            nodes: (0..NODE_COUNT).map(|_| Node::draw(&mut draw)).collect(),
+            shards: (0..SHARD_COUNT).map(|_| Shard::draw(&mut draw)).collect(),
+            services: Services::default(),
+            judge: Judge::default(),
+            timers: Timers::default(),
+            log: Log { begun, lines, claim: settings.claim, totals: Totals::default(), flaw: None },
+            draw,
+        };
+        Self { settings, begun, state: Mutex::new(state), heads: Notify::new(), unlocked: Notify::new() }
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    /// The true time since the history began.
+    pub fn elapsed(&self) -> Duration {
+        self.begun.elapsed()
+    }
+
+    pub fn below(&self, bound: usize) -> usize {
+        self.state().draw.below(bound as u64) as usize
+    }
+
+    pub fn one_in(&self, count: usize) -> bool {
+        self.below(count) == 0
+    }
+
+    /// A time within a range of milliseconds.
+    pub fn millis(&self, range: Range<u64>) -> Duration {
+        Duration::from_millis(range.start + self.state().draw.below(range.end - range.start))
+    }
+
+    pub fn note(&self, line: impl Display) {
+        self.state().log.note(line);
+    }
+
+    /// Ends the history.
+    pub fn finish(&self, panic: Option<String>) -> History {
+        let mut state = self.state();
+        if let Some(words) = panic {
+            state.log.refute(Claim::Assertions, words);
+        }
+        for node in &mut state.nodes {
+            node.process = None; // it refers to the world
+        }
+        let totals = Totals { simulated: self.elapsed(), ..state.log.totals.clone() };
+        History { flaw: state.log.flaw.take(), totals, trace: state.log.lines.take().unwrap_or_default() }
+    }
+}
+
+impl Log {
+    pub fn elapsed(&self) -> Duration {
+        self.begun.elapsed()
+    }
+
+    pub fn note(&mut self, line: impl Display) {
+        if let Some(lines) = &mut self.lines {
+            lines.push(format!("{:8.3}  {line}", self.begun.elapsed().as_secs_f64()));
+        }
+    }
+
+    pub fn fault(&mut self, kind: &'static str, detail: impl Display) {
+        *self.totals.faults.entry(kind).or_default() += 1;
+        self.note(format_args!("FAULT {kind}: {detail}"));
+    }
+
+    pub fn reach(&mut self, outcome: &'static str) {
+        *self.totals.outcomes.entry(outcome).or_default() += 1;
+    }
+
+    pub fn refute(&mut self, claim: Claim, reason: String) {
+        if self.claim.is_some_and(|only| only != claim) && claim != Claim::Assertions {
+            return;
+        }
+        let flaw = Flaw { claim, reason };
+        self.note(format_args!("REFUTED {flaw}"));
+        self.flaw.get_or_insert(flaw);
+    }
+}

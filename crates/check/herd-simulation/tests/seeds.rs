@@ -1,0 +1,75 @@
+//! A few seeds, and the mutants that the claims must refute. `quorate simulate herd` runs thousands.
+
+use std::time::Duration;
+
+use quorate_herd_simulation::{Claim, Mutant, Report, Seeds, Settings, run};
+use quorate_states_language::execution::Mutant as Rule;
+
+fn simulate(seeds: std::ops::Range<u64>, settings: Settings) -> Report {
+    Seeds { range: seeds, settings, threads: 2, time_max: Duration::MAX, progress: &|| () }.run()
+}
+
+#[test]
+fn herd_keeps_its_claims_and_reaches_every_outcome() {
+    let report = simulate(0..60, Settings::default());
+    assert!(report.failure.is_none(), "{report}");
+    assert_eq!(report.never_happened(), [""; 0]);
+}
+
+#[test]
+fn a_seed_gives_the_same_history_twice_also_on_another_thread() {
+    let settings = Settings { is_traced: true, ..Settings::default() };
+    for seed in 0..8 {
+        let again = std::thread::spawn(move || run(seed, settings));
+        let history = run(seed, settings);
+        assert!(history.trace.len() > 10);
+        assert_eq!(history, again.join().expect("a run catches its panics"));
+        assert_eq!(history.totals, run(seed, Settings::default()).totals, "tracing changes the history");
+    }
+}
+
+/// Any change to the engine changes the histories, so this searches for a seed instead of naming one.
+fn assert_refuted(claim: Claim, mutant: Mutant) {
+    let report = simulate(0..300, Settings { mutant: Some(mutant), claim: Some(claim), ..Settings::default() });
+    assert_eq!(report.failure.as_ref().map(|(_, flaw)| flaw.claim), Some(claim), "{report}");
+}
+
+#[test]
+fn a_parent_that_leaves_its_children_is_refuted() {
+    assert_refuted(Claim::Children, Mutant::LeavesChildren);
+}
+
+#[test]
+fn a_repeated_stop_that_parks_is_refuted() {
+    assert_refuted(Claim::Parking, Mutant::Interpreter(|execution| execution.breaking(Rule::ParksOnRepeatedStop)));
+}
+
+#[test]
+fn trust_in_the_wall_clock_is_refuted() {
+    assert_refuted(Claim::Timers, Mutant::TrustsWallClock);
+}
+
+#[test]
+fn an_unknown_outcome_that_counts_as_failed_is_refuted() {
+    assert_refuted(Claim::Steps, Mutant::Interpreter(|execution| execution.breaking(Rule::TakesUnknownForFailed)));
+}
+
+#[test]
+fn a_stop_that_undoes_nothing_is_refuted() {
+    assert_refuted(Claim::Steps, Mutant::Interpreter(|execution| execution.breaking(Rule::CompensatesOnlyFailures)));
+}
+
+#[test]
+fn an_undo_after_the_pivot_is_refuted() {
+    assert_refuted(Claim::Steps, Mutant::Interpreter(|execution| execution.breaking(Rule::IgnoresPivot)));
+}
+
+#[test]
+fn an_undo_that_is_not_retried_is_refuted() {
+    assert_refuted(Claim::Ending, Mutant::Interpreter(|execution| execution.breaking(Rule::NeverRetriesUndo)));
+}
+
+#[test]
+fn an_assertion_that_a_runner_survives_is_noticed() {
+    assert_refuted(Claim::Assertions, Mutant::Interpreter(|_| panic!("on purpose")));
+}

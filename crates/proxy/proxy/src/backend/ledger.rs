@@ -1,0 +1,146 @@
+//! Which target has which slot of the balancer, and what each has answered.
+//!
+//! A request is counted once, at its target. The counts of a group are summed when a report is made; so that they never fall, a target
+//! that is removed leaves its counts to its group.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use quorate_balance::{Balancer, Outcome, Place, Refusal, Slot, State};
+use quorate_service_catalog::Service;
+use quorate_service_catalog::report::{Counts, ServiceReport, TargetReport, TargetState};
+
+use super::{Backend, Grant, Target};
+
+/// The targets and counters of one service.
+#[derive(Default)]
+pub(super) struct Ledger {
+    accounts: Vec<Option<Account>>,
+    /// The slots, in the order of the configuration.
+    order: Vec<Slot>,
+    /// The counters of the whole service, and for each group those of its removed targets.
+    pub totals: ServiceReport,
+}
+
+struct Account {
+    target: Arc<Target>,
+    counts: Counts,
+    /// What the latest health check said.
+    why: String,
+}
+
+impl Ledger {
+    pub fn configure(&mut self, service: &Service, slots: &[Slot], backend: &Weak<Backend>) {
+        let mut previous = std::mem::take(&mut self.accounts);
+        self.accounts.resize_with(slots.iter().max().map_or(0, |slot| slot.index() + 1), || None);
+        self.order.clear();
+        for (&slot, wanted) in slots.iter().zip(&service.targets) {
+            if self.accounts[slot.index()].is_some() {
+                continue; // the balancer ignores the second target with one address, too
+            }
+            let is_same = |Account { target, .. }: &mut Account| {
+                target.address == wanted.address && &*target.group == wanted.group()
+            };
+            let account = previous.get_mut(slot.index()).and_then(|account| account.take_if(is_same));
+            let account = account.unwrap_or_else(|| Account {
+                target: Arc::new(Target::new(wanted, slot, backend.clone())),
+                counts: Counts::default(),
+                why: String::new(),
+            });
+            account.target.set_weight(wanted.weight);
+            self.accounts[slot.index()] = Some(account);
+            self.order.push(slot);
+        }
+
+        let mut groups = BTreeMap::new();
+        for name in service.groups.keys().map(String::as_str).chain(service.targets.iter().map(|target| target.group()))
+        {
+            if !groups.contains_key(name) {
+                groups.insert(name.to_owned(), self.totals.groups.remove(name).unwrap_or_default());
+            }
+        }
+        for Account { target, counts, .. } in previous.into_iter().flatten() {
+            target.remove();
+            if let Some(group) = groups.get_mut(&*target.group) {
+                group.merge(&counts);
+            }
+        }
+        self.totals.groups = groups;
+    }
+
+    pub fn grant(&self, place: Place) -> Grant {
+        let account = self.accounts[place.slot().index()].as_ref();
+        (place, Arc::clone(&account.expect("the balancer gives places only on configured targets").target))
+    }
+
+    pub fn on_outcome(&mut self, target: &Target, outcome: Outcome, latency: Duration) {
+        let counts = match self.account(target) {
+            Some(account) => Some(&mut account.counts),
+            None => self.totals.groups.get_mut(&*target.group),
+        };
+        let Some(counts) = counts else { return }; // the whole group is gone
+        counts.requests += 1;
+        match outcome {
+            Outcome::Success => counts.latency.record(latency),
+            Outcome::Error | Outcome::Unreachable => counts.errors += 1,
+        }
+    }
+
+    pub fn on_refusal(&mut self, refusal: Refusal) {
+        match refusal {
+            Refusal::NoTarget => self.totals.refused_no_target += 1,
+            Refusal::Full { .. } => self.totals.refused_full += 1,
+            Refusal::TimedOut => self.totals.refused_timed_out += 1,
+        }
+    }
+
+    pub fn on_health(&mut self, target: &Target, why: &str) {
+        if let Some(account) = self.account(target) {
+            why.clone_into(&mut account.why);
+        }
+    }
+
+    pub fn targets(&self) -> Vec<Arc<Target>> {
+        self.in_order().map(|account| Arc::clone(&account.target)).collect()
+    }
+
+    pub fn report(&self, balancer: &Balancer) -> ServiceReport {
+        let mut report = ServiceReport { queued: balancer.queued() as u64, ..self.totals.clone() };
+        for Account { target, counts, why } in self.in_order() {
+            let status = balancer.status(target.id.slot);
+            let (state, reason) = match status.state {
+                State::Up => (TargetState::Up, ""),
+                State::Starting => (TargetState::Starting, ""),
+                State::Unchecked => (TargetState::Unchecked, ""),
+                State::Draining => (TargetState::Draining, ""),
+                State::NotReady => (TargetState::NotReady, "it announced that it takes no requests"),
+                State::Ejected => (TargetState::Ejected, "too many requests in a row failed"),
+                State::Down => (TargetState::Down, why.as_str()),
+            };
+            if let Some(group) = report.groups.get_mut(&*target.group) {
+                group.merge(counts);
+            }
+            report.targets.push(TargetReport {
+                address: target.address.clone(),
+                group: target.group.to_string(),
+                weight: target.weight(),
+                state,
+                reason: reason.to_owned(),
+                in_flight: status.in_flight.into(),
+                limit: status.limit.map(u64::from),
+                ejections: status.ejections,
+                counts: counts.clone(),
+            });
+        }
+        report
+    }
+
+    fn in_order(&self) -> impl Iterator<Item = &Account> {
+        self.order.iter().filter_map(|slot| self.accounts[slot.index()].as_ref())
+    }
+
+    fn account(&mut self, target: &Target) -> Option<&mut Account> {
+        self.accounts.get_mut(target.id.slot.index())?.as_mut().filter(|account| account.target.id == target.id)
+    }
+}

@@ -1,0 +1,254 @@
+//! The live state of one service's targets. All threads share it, and it outlives configurations.
+//!
+//! The decisions are those of [`quorate_balance::Balancer`]. This module adds the clock, a lock, the counters, and the waking of requests
+//! that wait. Taking a place, noting its outcome and freeing it each hold the lock briefly, and allocate nothing.
+//!
+//! Rejected: a balancer for each thread, which needs no lock. Its limits would hold for a thread instead of the proxy, a request could
+//! wait on one thread while another has a free place, and each thread would have to find out for itself that a target fails.
+
+mod ledger;
+mod target;
+#[cfg(test)]
+mod tests;
+mod ticket;
+mod waiting;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use quorate_balance::{self as balance, Admitted, Balancer, Place, RetryBudget, Slot};
+pub use quorate_balance::{Announcement, Announcer, GroupId, Health, Outcome, Refusal};
+use quorate_service_catalog::report::ServiceReport;
+use quorate_service_catalog::{DEFAULT_GROUP, Policy, Service};
+
+use self::ledger::Ledger;
+pub use self::target::{Target, TargetId};
+pub use self::ticket::Ticket;
+use self::waiting::{Mailboxes, Waiting};
+
+/// The response header with which a target announces itself.
+pub const ADMISSION_HEADER: &str = "quorate-admission";
+/// A request avoids at most so many targets, which is as often as it can be retried.
+const AVOIDED_MAX: usize = 10;
+
+/// The hash of a request's key. Every proxy of every release computes the same.
+pub fn hash(key: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(key)
+}
+
+/// What a request asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct Wish<'a> {
+    /// Its group. If that has no usable target, the heaviest group that has one stands in.
+    pub group: GroupId,
+    /// The [`hash`] of its key. Only the policy `hash` looks at it.
+    pub hash: u64,
+    /// Targets that have failed it. They are chosen only if no other has a free place.
+    pub avoid: &'a [TargetId],
+}
+
+/// The targets of one service.
+pub struct Backend {
+    state: Mutex<State>,
+    /// Lets a service without an experiment name its group without the lock.
+    has_groups: AtomicBool,
+    first_group: AtomicU64,
+    start: Instant,
+    this: Weak<Self>,
+}
+
+struct State {
+    balancer: Balancer,
+    budget: RetryBudget,
+    ledger: Ledger,
+    mailboxes: Mailboxes,
+    /// The groups that have a weight.
+    groups: Vec<(GroupId, Arc<str>)>,
+}
+
+/// A place, and the target on which it is.
+type Grant = (Place, Arc<Target>);
+
+impl Backend {
+    /// The backend of a new service.
+    pub fn new(service: &Service) -> Arc<Self> {
+        let state = State {
+            balancer: Balancer::new(rand::random()),
+            budget: RetryBudget::default(),
+            ledger: Ledger::default(),
+            mailboxes: Mailboxes::default(),
+            groups: Vec::new(),
+        };
+        let backend = Arc::new_cyclic(|this| Self {
+            state: Mutex::new(state),
+            has_groups: AtomicBool::new(false),
+            first_group: AtomicU64::new(0),
+            start: Instant::now(),
+            this: this.clone(),
+        });
+        backend.configure(service);
+        backend
+    }
+
+    /// Follows a change of the service. A target keeps its state while it keeps its address, and its counters and id while it also keeps
+    /// its group.
+    pub fn configure(&self, service: &Service) {
+        let mut groups: Vec<_> = service.groups.iter().map(|(name, &weight)| (name.as_str(), weight)).collect();
+        groups.retain(|&(_, weight)| weight > 0);
+        if groups.is_empty() {
+            groups.push((DEFAULT_GROUP, 1));
+        }
+        let settings = settings(service, &groups);
+        let now = self.now();
+        self.with_state(|state| {
+            let slots = state.balancer.configure(settings, now);
+            state.ledger.configure(service, &slots, &self.this);
+            state.groups = groups.iter().map(|&(name, _)| (group_id(name), name.into())).collect();
+            self.first_group.store(state.groups[0].0.0, Ordering::Relaxed);
+            self.has_groups.store(groups.len() > 1, Ordering::Relaxed);
+        });
+    }
+
+    /// A group, by weight. The same `sticky` hash gives the same group on every proxy.
+    pub fn group(&self, sticky: Option<u64>) -> GroupId {
+        if self.has_groups.load(Ordering::Relaxed) {
+            self.with_state(|state| state.balancer.group(sticky))
+        } else {
+            GroupId(self.first_group.load(Ordering::Relaxed))
+        }
+    }
+
+    /// The group that a cookie names; `None` if it is gone or has no weight.
+    pub fn group_named(&self, name: &str) -> Option<GroupId> {
+        self.with_state(|state| state.groups.iter().find(|group| &*group.1 == name).map(|group| group.0))
+    }
+
+    /// A place on a target, after a wait in the surge queue if need be. Dropping the future leaves the queue.
+    ///
+    /// # Errors
+    /// Why no target takes the request.
+    pub async fn acquire(self: &Arc<Self>, wish: Wish<'_>) -> Result<Ticket, Refusal> {
+        let admitted = self.ask(wish, |state, wish, now| {
+            Ok(match state.balancer.acquire(wish, now)? {
+                Admitted::Placed(place) => Ok(state.ledger.grant(place)),
+                Admitted::Queued(waiter) => {
+                    state.mailboxes.open(waiter);
+                    Err((waiter, state.balancer.now().saturating_add(state.balancer.settings().queue.wait_max)))
+                }
+            })
+        })?;
+        let grant = match admitted {
+            Ok(grant) => grant,
+            // On the heap, so that the futures of requests that do not wait have no room for a timer.
+            Err((waiter, deadline)) => Box::pin(Waiting::new(self, waiter).decision(deadline)).await?,
+        };
+        Ok(Ticket::new(self, grant))
+    }
+
+    /// Takes one retry from the budget, if it has one.
+    pub fn may_retry(&self) -> bool {
+        let now = self.now();
+        self.with_state(|state| {
+            let is_allowed = state.budget.withdraw(now);
+            let totals = &mut state.ledger.totals;
+            *(if is_allowed { &mut totals.retries } else { &mut totals.retries_denied }) += 1;
+            is_allowed
+        })
+    }
+
+    /// The targets, in the order of the configuration.
+    pub fn targets(&self) -> Vec<Arc<Target>> {
+        self.with_state(|state| state.ledger.targets())
+    }
+
+    /// The counters, and the state of each target.
+    pub fn report(&self) -> ServiceReport {
+        let now = self.now();
+        self.with_state(|state| {
+            state.balancer.advance(now);
+            state.ledger.report(&state.balancer)
+        })
+    }
+
+    /// Counts an attempt, and its refusal.
+    fn ask<T>(
+        &self,
+        wish: Wish<'_>,
+        ask: impl FnOnce(&mut State, &balance::Wish, Duration) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let mut slots = [Slot::default(); AVOIDED_MAX];
+        let avoided = slots.iter_mut().zip(wish.avoid).map(|(slot, id)| *slot = id.slot).count();
+        let wish = balance::Wish { group: wish.group, hash: wish.hash, avoid: &slots[..avoided] };
+        let now = self.now();
+        self.with_state(|state| {
+            state.budget.on_attempt(now);
+            ask(state, &wish, now).inspect_err(|&refusal| state.ledger.on_refusal(refusal))
+        })
+    }
+
+    /// The only way to the state. So no decision about a waiting request can stay undelivered.
+    fn with_state<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+        // A panic under the lock is a bug of ours. It should cost one request, and not every later one.
+        let mut guard = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = &mut *guard;
+        let result = work(state);
+        let Some(first) = state.balancer.next_decision() else { return result };
+        let mut wakers = Vec::new();
+        for (waiter, decision) in std::iter::once(first).chain(std::iter::from_fn(|| state.balancer.next_decision())) {
+            let decision = decision.inspect_err(|&refusal| state.ledger.on_refusal(refusal));
+            wakers.push(state.mailboxes.deliver(waiter, decision.map(|place| state.ledger.grant(place))));
+        }
+        drop(guard);
+        wakers.into_iter().for_each(std::task::Waker::wake);
+        result
+    }
+
+    fn now(&self) -> Duration {
+        self.start.elapsed()
+    }
+}
+
+impl std::fmt::Debug for Backend {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Backend").finish_non_exhaustive()
+    }
+}
+
+fn group_id(name: &str) -> GroupId {
+    GroupId(hash(name.as_bytes()))
+}
+
+fn settings(service: &Service, groups: &[(&str, u32)]) -> balance::Settings {
+    let target = |target: &quorate_service_catalog::Target| balance::TargetSettings {
+        key: hash(target.address.as_bytes()),
+        // Until the groups have weights, they only label the counters.
+        group: group_id(if service.groups.is_empty() { DEFAULT_GROUP } else { target.group() }),
+        weight: target.weight,
+        in_flight_max: target.connections_max.or(service.connections_max),
+        is_draining: target.draining,
+    };
+    let Service { queue, outliers, .. } = service;
+    balance::Settings {
+        policy: match service.policy {
+            Policy::RoundRobin => balance::Policy::RoundRobin,
+            Policy::Random => balance::Policy::Random,
+            Policy::MaxConnections => balance::Policy::MaxConnections,
+            Policy::LeastConnections => balance::Policy::LeastConnections,
+            Policy::TwoChoices => balance::Policy::TwoChoices,
+            Policy::Hash => balance::Policy::Hash,
+        },
+        targets: service.targets.iter().map(target).collect(),
+        groups: groups.iter().map(|&(name, weight)| (group_id(name), weight)).collect(),
+        queue: balance::Queue { length_max: queue.length_max, wait_max: queue.wait_max },
+        outliers: balance::Outliers {
+            errors: outliers.errors,
+            ejection: outliers.ejection,
+            ejection_max: outliers.ejection_max,
+            panic_percent: outliers.panic_percent,
+        },
+        slow_start: service.slow_start,
+        is_checked: service.health.is_some(),
+        has_agent: service.agent.is_some(),
+    }
+}

@@ -1,0 +1,142 @@
+//! What the proxy does for its targets beside the requests: health checks, questions to agents, and keeping certificates and names fresh.
+//!
+//! Each target has a task for its check and one for its agent. A new table only starts and stops the tasks whose target or settings have
+//! changed, so frequent changes neither delay checks nor repeat them.
+
+mod agent;
+mod check;
+mod probe;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_service_catalog::{Agent, Health};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::sleep;
+
+use crate::backend::{Announcement, Announcer, Target, TargetId};
+use crate::transport::Dialer;
+use crate::{Served, Table};
+
+/// The most checks and questions to agents that run at once.
+const AT_ONCE_MAX: usize = 512;
+/// The most for one service, so that a service whose targets hang does not hold up the checks of the others.
+const AT_ONCE_PER_SERVICE_MAX: usize = 128;
+/// How often certificate files are read, and names are tested for their age.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+static TURNS: Semaphore = Semaphore::const_new(AT_ONCE_MAX);
+
+/// Follows the tables until the future is dropped or their sender is gone.
+pub async fn run(tables: watch::Receiver<Arc<Table>>) {
+    tokio::select! {
+        () = watch_targets(tables.clone()) => {}
+        () = refresh(tables) => {}
+    }
+}
+
+async fn watch_targets(mut tables: watch::Receiver<Arc<Table>>) {
+    let mut services = BTreeMap::<String, Watches>::new();
+    loop {
+        let table = Arc::clone(&tables.borrow_and_update());
+        services.retain(|name, _| table.services.contains_key(name));
+        for (name, served) in &table.services {
+            match services.get_mut(name) {
+                Some(watches) if Arc::ptr_eq(&watches.served, served) => {}
+                Some(watches) => watches.update(served),
+                None => services.entry(name.clone()).or_insert(Watches::new(served)).update(served),
+            }
+        }
+        drop(table);
+        if tables.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn refresh(tables: watch::Receiver<Arc<Table>>) {
+    loop {
+        let table = Arc::clone(&tables.borrow());
+        table.services.values().for_each(|served| look_up_names(served));
+        let reload = move || {
+            for (name, served) in &table.services {
+                served.dialer.reload(name);
+                served.acceptor.iter().for_each(|acceptor| acceptor.reload(name));
+            }
+        };
+        let _ = spawn_blocking(reload).await; // it fails only when the runtime shuts down
+        sleep(REFRESH_INTERVAL).await;
+    }
+}
+
+fn look_up_names(served: &Served) {
+    served.service.targets.iter().for_each(|target| drop(served.dialer.known_addresses(&target.address)));
+}
+
+/// The tasks of one service. Dropping a `JoinSet` stops its task.
+struct Watches {
+    served: Arc<Served>,
+    turns: Arc<Semaphore>,
+    checks: BTreeMap<TargetId, JoinSet<()>>,
+    agents: BTreeMap<TargetId, JoinSet<()>>,
+}
+
+impl Watches {
+    fn new(served: &Arc<Served>) -> Self {
+        let turns = Arc::new(Semaphore::new(AT_ONCE_PER_SERVICE_MAX));
+        Self { served: Arc::clone(served), turns, checks: BTreeMap::new(), agents: BTreeMap::new() }
+    }
+
+    fn update(&mut self, served: &Arc<Served>) {
+        look_up_names(served);
+        let (before, targets) = (std::mem::replace(&mut self.served, Arc::clone(served)), served.backend.targets());
+        let (old, new) = (&before.service, &served.service);
+        let is_same_way = before.dialer.id() == served.dialer.id() && old.timeouts.connect == new.timeouts.connect;
+        let (mut checks, mut agents) = (std::mem::take(&mut self.checks), std::mem::take(&mut self.agents));
+        checks.retain(|_, _| is_same_way && old.health == new.health && old.protocol == new.protocol);
+        agents.retain(|_, _| old.agent == new.agent);
+        for target in targets {
+            let subject = || Subject {
+                service: Arc::clone(&served.name),
+                target: Arc::clone(&target),
+                dialer: served.dialer.clone(),
+                turns: Arc::clone(&self.turns),
+            };
+            let start_check = |health: &Health| {
+                JoinSet::from_iter([check::run(subject(), health.clone(), health.kind_for(new.protocol))])
+            };
+            let start_agent = |agent: Agent| JoinSet::from_iter([agent::run(subject(), agent)]);
+            let check = checks.remove(&target.id).or_else(|| new.health.as_ref().map(start_check));
+            let agent = agents.remove(&target.id).or_else(|| new.agent.map(start_agent));
+            self.checks.extend(check.map(|task| (target.id, task)));
+            self.agents.extend(agent.map(|task| (target.id, task)));
+            if old.agent.is_some() && new.agent.is_none() {
+                target.announce(Announcer::Agent, Announcement::default());
+            }
+        }
+    }
+}
+
+/// A target, and the way to it.
+struct Subject {
+    service: Arc<str>,
+    target: Arc<Target>,
+    dialer: Dialer,
+    turns: Arc<Semaphore>,
+}
+
+impl Subject {
+    /// Waits until it may be asked.
+    async fn turn(&self) -> [SemaphorePermit<'_>; 2] {
+        [self.turns.acquire().await, TURNS.acquire().await].map(|turn| turn.expect("the semaphores are never closed"))
+    }
+}
+
+/// The pauses between questions. The first is a random part of the interval, which spreads the questions to targets that were added
+/// together. Later ones vary by a tenth, which keeps proxies out of step.
+fn pauses(interval: Duration) -> impl Iterator<Item = Duration> {
+    let shares = std::iter::once(0.1..1.0).chain(std::iter::repeat(0.9..1.1));
+    shares.map(move |share| interval.mul_f64(rand::random_range(share)))
+}

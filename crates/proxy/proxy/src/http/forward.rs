@@ -1,0 +1,228 @@
+//! The way of one request: validation, route, group, target, and retries.
+//!
+//! A request is sent again only if that cannot repeat its effect:
+//!
+//! | what happened                                   | which requests            | where to        | budget |
+//! |-------------------------------------------------|---------------------------|-----------------|--------|
+//! | a pooled connection did not accept it           | all                       | the same target | no     |
+//! | a pooled connection closed without an answer    | idempotent                | the same target | no     |
+//! | no connection, or a new one did not accept it   | all                       | another target  | yes    |
+//! | a new connection closed, or the stream is reset | idempotent, body not read | another target  | yes    |
+//!
+//! In each case, all of the body that was read must still be here. The first two rows are no fault of the target,
+//! which may close an idle connection at any time. A response, even a 503, is the target's word and is passed on. A
+//! timeout is not retried, since the target may still be at work, and more work makes an overload worse.
+
+use std::future::poll_fn;
+
+use http::header::{self, HeaderMap, HeaderValue};
+use http::{Response, StatusCode, request, response};
+use quorate_service_catalog::{Key, Policy};
+
+use super::headers::{self, Outgoing};
+use super::record::Record;
+use super::refusal::Refusal;
+use super::request_body::RequestBody;
+use super::response_body::ResponseBody;
+use super::session::{InFlight, Session};
+use super::target::{Attempt, Exchange, Failure, Reuse};
+use super::{route, validate};
+use crate::backend::{self, Announcement, Announcer, GroupId, Outcome, Ticket, Wish};
+use crate::{Served, Table};
+
+/// How often one attempt may find its pooled connection closed.
+const STALE_CONNECTIONS_MAX: u32 = 3;
+
+/// The response to `request`: a target's, or the proxy's own. Dropping the future gives the request up.
+pub(super) async fn answer(
+    request: &request::Parts,
+    body: &RequestBody,
+    in_flight: InFlight,
+) -> Response<ResponseBody> {
+    let session = &in_flight.0;
+    let table = session.worker.table();
+    let entry = table.service_of(&session.client);
+    let head = Outgoing::new(request, session, entry.map_or(&[], |entry| &entry.service.trusted_proxies));
+    let mut record = Record::begin(session, &head, body);
+    let refusal = match choose_service(&table, entry.map(|entry| &**entry), &head) {
+        Err(refusal) => refusal,
+        Ok(served) => match forward(session, served, &head, body, &mut record).await {
+            Err(refusal) => refusal,
+            Ok((parts, exchange, ticket)) => {
+                if let Some(record) = &mut record {
+                    record.status = Some(parts.status);
+                }
+                let mut body = ResponseBody::of_target(exchange, ticket, record, in_flight);
+                body.tunnel_timeout = served.service.timeouts.tunnel;
+                return Response::from_parts(parts, body);
+            }
+        },
+    };
+    if let Some(record) = &mut record {
+        (record.status, record.error) = (Some(refusal.status), Some(refusal.why.clone()));
+    }
+    let mut response = refusal.response(request);
+    if let Ok(id) = HeaderValue::from_bytes(head.id()) {
+        response.headers_mut().insert(&headers::X_REQUEST_ID, id);
+    }
+    response.map(|text| ResponseBody::of_refusal(text, refusal, record, in_flight))
+}
+
+/// The service whose targets get the request. `entry` is the one that the client connected to.
+fn choose_service<'a>(table: &'a Table, entry: Option<&'a Served>, head: &Outgoing<'_>) -> Result<&'a Served, Refusal> {
+    validate::request(head.request)?;
+    // The connection may be older than the configuration. Closing it sends the client to whoever listens now.
+    let removed = || Refusal::closing(StatusCode::SERVICE_UNAVAILABLE, "the service has been removed");
+    let entry = entry.filter(|entry| entry.service.protocol.is_http()).ok_or_else(removed)?;
+    let routes = &entry.service.routes;
+    if routes.is_empty() {
+        return Ok(entry);
+    }
+    match route::find(routes, head.host, head.request.uri.path(), |name, value| head.has_field(name, value))? {
+        Some(route) => {
+            let served = table.services.get(&route.to).filter(|served| served.service.protocol.is_http());
+            Ok(served.ok_or(backend::Refusal::NoTarget)?)
+        }
+        None if entry.service.targets.is_empty() => Err(Refusal::new(StatusCode::NOT_FOUND, "no route matches")),
+        None => Ok(entry),
+    }
+}
+
+async fn forward(
+    session: &Session,
+    served: &Served,
+    head: &Outgoing<'_>,
+    body: &RequestBody,
+    record: &mut Option<Box<Record>>,
+) -> Result<(response::Parts, Exchange, Ticket), Refusal> {
+    if let Some(record) = record {
+        record.service = served.name.clone();
+    }
+    let (group, new_cookie) = choose_group(session, served, head);
+    let hash = match (&served.service.policy, &served.service.hash_by) {
+        (Policy::Hash, key) => {
+            let value = key.as_ref().and_then(|key| value_of(key, session, head));
+            backend::hash(value.unwrap_or(session.address.as_bytes()))
+        }
+        _ => 0,
+    };
+    let mut tried = Vec::new();
+    let mut ticket = served.backend.acquire(Wish { group, hash, avoid: &[] }).await?;
+    loop {
+        if let Some(record) = record {
+            (record.target, record.retries) = (Some(ticket.target().clone()), tried.len() as u32);
+        }
+        let failure = match exchange(&Attempt { session, served, target: ticket.target(), head, body }).await {
+            Ok((mut parts, exchange)) => {
+                ticket.excuse(body.waited());
+                on_response(&mut parts, &mut ticket);
+                if let Some(name) = new_cookie {
+                    set_cookie(&mut parts.headers, name, &ticket.target().group, session);
+                }
+                return Ok((parts, exchange, ticket));
+            }
+            Err(failure) => failure,
+        };
+        match failure {
+            Failure::RequestBody | Failure::ClientTimeout | Failure::Untranslatable => {}
+            // The target may have given up on a slow client, which must not get it ejected.
+            Failure::Closed | Failure::Reset if body.is_wanted() && !body.is_complete() => {}
+            Failure::Unreachable => ticket.answered(Outcome::Unreachable),
+            _ => ticket.answered(Outcome::Error),
+        }
+        let is_safe = match failure {
+            Failure::Unreachable | Failure::NotAccepted => true,
+            Failure::Closed | Failure::Reset => head.is_idempotent() && !body.is_consumed(),
+            _ => false,
+        };
+        tried.push(ticket.target().id);
+        drop(ticket);
+        if !(is_safe && tried.len() <= served.service.retries as usize && body.rewind() && served.backend.may_retry()) {
+            return Err(failure.into());
+        }
+        ticket = served.backend.acquire(Wish { group, hash, avoid: &tried }).await.map_err(|_| failure)?;
+    }
+}
+
+/// Sends the request to one target, and waits for the head of the response.
+async fn exchange(attempt: &Attempt<'_>) -> Result<(response::Parts, Exchange), Failure> {
+    let mut stale_count = 0;
+    loop {
+        let reuse = if stale_count == 0 { Reuse::Allowed } else { Reuse::Never };
+        let (failure, is_reused) = match Exchange::start(attempt, reuse).await {
+            Err(failure) => (failure, true),
+            Ok(mut exchange) => match poll_fn(|cx| exchange.poll_head(cx)).await {
+                Ok(parts) if switches_unasked(&parts, attempt) => return Err(Failure::Malformed),
+                Ok(parts) => return Ok((parts, exchange)),
+                Err(failure) => (failure, exchange.is_reused()),
+            },
+        };
+        let is_safe = failure == Failure::NotAccepted || (failure == Failure::Closed && attempt.head.is_idempotent());
+        stale_count += 1;
+        if !(is_reused && is_safe && stale_count <= STALE_CONNECTIONS_MAX && attempt.body.rewind()) {
+            return Err(failure);
+        }
+    }
+}
+
+/// A tunnel that the client did not ask for would carry requests that the proxy never sees.
+fn switches_unasked(response: &response::Parts, attempt: &Attempt<'_>) -> bool {
+    response.status == StatusCode::SWITCHING_PROTOCOLS && {
+        let asked = attempt.head.upgrade().filter(|_| attempt.body.is_empty()).map_or(&[][..], HeaderValue::as_bytes);
+        let given = response.headers.get(header::UPGRADE).map_or(&[][..], HeaderValue::as_bytes);
+        !headers::members(asked).any(|protocol| protocol.eq_ignore_ascii_case(given))
+    }
+}
+
+/// The group, and the name of a cookie to set if the client has no valid one.
+fn choose_group<'a>(session: &Session, served: &'a Served, head: &Outgoing<'_>) -> (GroupId, Option<&'a str>) {
+    let backend = &served.backend;
+    let Some(key) = &served.service.sticky else { return (backend.group(None), None) };
+    let value = value_of(key, session, head);
+    let Key::Cookie(name) = key else { return (backend.group(value.map(backend::hash)), None) };
+    match value.and_then(|value| backend.group_named(str::from_utf8(value).ok()?)) {
+        Some(group) => (group, None),
+        None => (backend.group(None), Some(name)),
+    }
+}
+
+fn value_of<'a>(key: &Key, session: &'a Session, head: &Outgoing<'a>) -> Option<&'a [u8]> {
+    match key {
+        Key::Client => Some(session.address.as_bytes()),
+        Key::Path => Some(head.request.uri.path().as_bytes()),
+        Key::Header(name) if name.eq_ignore_ascii_case("host") => Some(head.host),
+        Key::Header(name) => head.request.headers.get(name).map(HeaderValue::as_bytes),
+        Key::Cookie(name) => headers::cookie(&head.request.headers, name),
+    }
+}
+
+fn set_cookie(fields: &mut HeaderMap, name: &str, group: &str, session: &Session) {
+    let secure = if session.is_tls() { "; Secure" } else { "" };
+    if let Ok(cookie) = HeaderValue::try_from(format!("{name}={group}; Path=/; HttpOnly; SameSite=Lax{secure}")) {
+        fields.append(header::SET_COOKIE, cookie);
+    }
+}
+
+/// Tells the balancer what the head of a response says about its target.
+fn on_response(response: &mut response::Parts, ticket: &mut Ticket) {
+    let (mut has_admission, mut has_grpc_failed) = (false, false);
+    for (name, value) in &response.headers {
+        match name.as_str() {
+            "quorate-admission" => has_admission = true,
+            // UNKNOWN, DEADLINE_EXCEEDED, INTERNAL, UNAVAILABLE and DATA_LOSS: what gRPC's gateways give a 5xx for.
+            "grpc-status" => has_grpc_failed = matches!(value.as_bytes(), b"2" | b"4" | b"13" | b"14" | b"15"),
+            _ => {}
+        }
+    }
+    if has_admission
+        && let Some(value) = response.headers.remove(backend::ADMISSION_HEADER)
+        && let Some(announcement) = Announcement::parse(value.as_bytes())
+    {
+        ticket.target().announce(Announcer::Header, announcement);
+    }
+    // Any client can cause these two.
+    let is_unsupported =
+        matches!(response.status, StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED);
+    let has_failed = has_grpc_failed || (response.status.is_server_error() && !is_unsupported);
+    ticket.answered(if has_failed { Outcome::Error } else { Outcome::Success });
+}

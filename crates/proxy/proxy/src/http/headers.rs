@@ -1,0 +1,227 @@
+//! Which header fields are passed on, and which the proxy adds.
+//!
+//! The client's fields are never changed or copied: [`Outgoing`] is a view of them that each attempt writes out anew.
+//! Fields that describe one connection stay on it (RFC 9110, 7.6.1). Fields that describe the client are believed only
+//! from `trusted_proxies`, since a target cannot tell who wrote them.
+
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::request::Parts;
+use http::{Method, Version};
+
+use super::session::Session;
+
+static FORWARDED: HeaderName = header::FORWARDED;
+static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+static X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+static X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) static X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// A longer request id of a trusted proxy is replaced.
+const REQUEST_ID_BYTES_MAX: usize = 128;
+
+/// The head of a request as a target gets it.
+pub(super) struct Outgoing<'a> {
+    pub request: &'a Parts,
+    /// The authority of the URI, or else `Host`. Empty if an HTTP/1.0 client sent neither.
+    pub host: &'a [u8],
+    session: &'a Session,
+    is_trusted: bool,
+    /// Whether `Connection` names fields of the client's own choice.
+    has_connection_options: bool,
+    new_id: [u8; 32],
+}
+
+impl<'a> Outgoing<'a> {
+    pub fn new(request: &'a Parts, session: &'a Session, trusted_proxies: &[quorate_service_catalog::Network]) -> Self {
+        let host = match request.uri.authority() {
+            Some(authority) => authority.as_str().as_bytes(),
+            None => request.headers.get(header::HOST).map_or(&[][..], HeaderValue::as_bytes),
+        };
+        let address = session.client.peer.ip().to_canonical();
+        let is_trusted = trusted_proxies.iter().any(|network| network.contains(address));
+        let has_connection_options =
+            tokens(&request.headers, header::CONNECTION).any(|token| !token.eq_ignore_ascii_case(b"keep-alive"));
+        let mut new_id = [0; 32];
+        for (digits, byte) in new_id.chunks_exact_mut(2).zip(rand::random::<u128>().to_le_bytes()) {
+            digits[0] = b"0123456789abcdef"[usize::from(byte >> 4)];
+            digits[1] = b"0123456789abcdef"[usize::from(byte & 15)];
+        }
+        Self { request, host, session, is_trusted, has_connection_options, new_id }
+    }
+
+    /// The request id: a trusted proxy's, or 128 random bits in hexadecimal.
+    pub fn id(&self) -> &[u8] {
+        let given = self.is_trusted.then(|| self.request.headers.get(&X_REQUEST_ID)).flatten();
+        given
+            .map(HeaderValue::as_bytes)
+            .filter(|id| (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()))
+            .unwrap_or(&self.new_id)
+    }
+
+    /// The path and the query, in pieces.
+    pub fn path_and_query(&self) -> [&str; 3] {
+        let uri = &self.request.uri;
+        uri.query().map_or([uri.path(), "", ""], |query| [uri.path(), "?", query])
+    }
+
+    /// The protocols that the client asks to switch to. Never h2c: requests inside it would get round the routes.
+    pub fn upgrade(&self) -> Option<&HeaderValue> {
+        let fields = &self.request.headers;
+        let is_asked = self.has_connection_options
+            && self.request.version == Version::HTTP_11
+            && has_token(fields, header::CONNECTION, b"upgrade")
+            && !tokens(fields, header::UPGRADE).any(is_http);
+        is_asked.then(|| fields.get(header::UPGRADE)).flatten()
+    }
+
+    pub fn accepts_trailers(&self) -> bool {
+        has_token(&self.request.headers, header::TE, b"trailers")
+    }
+
+    /// Whether sending the request twice has the effect of sending it once (RFC 9110, 9.2.2).
+    pub fn is_idempotent(&self) -> bool {
+        self.request.method.is_idempotent()
+    }
+
+    pub fn is_head(&self) -> bool {
+        self.request.method == Method::HEAD
+    }
+
+    /// The client's fields that are passed on as they are. The sender of the request writes the host and the framing.
+    pub fn kept(&self) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
+        self.request.headers.iter().filter(|(name, _)| match name.as_str() {
+            "host" | "content-length" | "expect" | "forwarded" | "x-forwarded-for" | "x-request-id" => false,
+            name if is_hop_by_hop(name) => false,
+            name if describes_client(name) => self.is_trusted,
+            name => {
+                !(self.has_connection_options && has_token(&self.request.headers, header::CONNECTION, name.as_bytes()))
+            }
+        })
+    }
+
+    /// Whether the request has this field, in a way that a route may rely on.
+    pub fn has_field(&self, name: &str, value: &str) -> bool {
+        let fields = &self.request.headers;
+        fields.get_all(name).iter().any(|given| given == value)
+            && (self.is_trusted || !describes_client(&name.to_ascii_lowercase()))
+            && (name.eq_ignore_ascii_case("upgrade") || !has_token(fields, header::CONNECTION, name.as_bytes()))
+    }
+
+    /// Whether the request logs in the connection that carries it, for all later requests.
+    pub fn authenticates_connection(&self) -> bool {
+        self.request.headers.get_all(header::AUTHORIZATION).iter().any(|value| {
+            let scheme = value.as_bytes().split(u8::is_ascii_whitespace).next().unwrap_or_default();
+            scheme.eq_ignore_ascii_case(b"ntlm") || scheme.eq_ignore_ascii_case(b"negotiate")
+        })
+    }
+
+    /// Whether servers expect a body with this method. With any other, many would read it as the next request.
+    pub fn usually_has_body(&self) -> bool {
+        matches!(self.request.method, Method::POST | Method::PUT | Method::PATCH)
+    }
+
+    /// Calls `add` with each field that the proxy adds. The value comes in pieces.
+    pub fn added(&self, mut add: impl FnMut(&'static HeaderName, &[&[u8]])) {
+        let earlier = |name: &HeaderName| -> Vec<u8> {
+            if !self.is_trusted {
+                return Vec::new();
+            }
+            self.request
+                .headers
+                .get_all(name)
+                .iter()
+                .flat_map(|value| [value.as_bytes(), b", "])
+                .flatten()
+                .copied()
+                .collect()
+        };
+        let is_given = |name: &HeaderName| self.is_trusted && self.request.headers.contains_key(name);
+        let (address, scheme) = (self.session.address.as_bytes(), self.session.scheme().as_bytes());
+        add(&X_FORWARDED_FOR, &[&earlier(&X_FORWARDED_FOR), address]);
+        if !is_given(&X_FORWARDED_PROTO) {
+            add(&X_FORWARDED_PROTO, &[scheme]);
+        }
+        if !is_given(&X_FORWARDED_HOST) && !self.host.is_empty() {
+            add(&X_FORWARDED_HOST, &[self.host]);
+        }
+        // RFC 7239, 4 and 6: a value with a colon is quoted, and an IPv6 address is in brackets.
+        let (before, after): (&[u8], &[u8]) =
+            if address.contains(&b':') { (b"for=\"[", b"]\";proto=") } else { (b"for=", b";proto=") };
+        let pieces = [&earlier(&FORWARDED), before, address, after, scheme, b";host=\"", self.host, b"\""];
+        let can_quote_host = !self.host.is_empty() && !self.host.iter().any(|byte| matches!(byte, b'"' | b'\\'));
+        add(&FORWARDED, if can_quote_host { &pieces } else { &pieces[..5] });
+        add(&X_REQUEST_ID, &[self.id()]);
+    }
+}
+
+/// Whether the client waits for `100 Continue` before it sends the body.
+pub(super) fn expects_continue(request: &Parts) -> bool {
+    request.version != Version::HTTP_10 && has_token(&request.headers, header::EXPECT, b"100-continue")
+}
+
+/// Whether a protocol in `Upgrade` is a version of HTTP, or leads to one.
+pub(super) fn is_http(protocol: &[u8]) -> bool {
+    let name = protocol.split(|&byte| byte == b'/').next().unwrap_or_default();
+    [&b"h2c"[..], b"h2", b"http", b"tls"].iter().any(|known| name.eq_ignore_ascii_case(known))
+}
+
+/// Whether a field of this name, in lower case, always describes one connection.
+pub(super) fn is_hop_by_hop(name: &str) -> bool {
+    matches!(
+        name,
+        "connection"
+            | "keep-alive"
+            | "proxy-connection"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+            | "http2-settings"
+    )
+}
+
+/// Whether targets take this field as a proxy's word. CGI and its heirs read `_` in a name as `-`.
+fn describes_client(name: &str) -> bool {
+    let begins = |prefix: &str| {
+        name.len() >= prefix.len() && name.bytes().zip(prefix.bytes()).all(|(a, b)| a == b || (a, b) == (b'_', b'-'))
+    };
+    let is = |whole: &str| name.len() == whole.len() && begins(whole);
+    name == "forwarded" || begins("x-forwarded-") || is("x-real-ip") || is("x-request-id")
+}
+
+/// Removes what must not hide in trailers: some receivers merge them into the head.
+pub(super) fn clean_trailers(trailers: &mut HeaderMap) {
+    let is_forbidden =
+        |name: &str| is_hop_by_hop(name) || describes_client(name) || matches!(name, "host" | "content-length");
+    for name in trailers.keys().filter(|name| is_forbidden(name.as_str())).cloned().collect::<Vec<_>>() {
+        trailers.remove(name);
+    }
+}
+
+/// The members of a list with commas.
+pub(super) fn members(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii).filter(|member| !member.is_empty())
+}
+
+fn tokens(fields: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+    fields.get_all(name).into_iter().flat_map(|value| members(value.as_bytes()))
+}
+
+fn has_token(fields: &HeaderMap, name: HeaderName, token: &[u8]) -> bool {
+    tokens(fields, name).any(|member| member.eq_ignore_ascii_case(token))
+}
+
+/// The value of the first cookie called `name`.
+pub(super) fn cookie<'a>(fields: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+    let pairs =
+        fields.get_all(header::COOKIE).into_iter().flat_map(|value| value.as_bytes().split(|&byte| byte == b';'));
+    pairs.into_iter().find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+}
+
+/// A number of digits only: no sign, no space.
+pub(super) fn decimal(text: &[u8]) -> Option<u64> {
+    text.first()?;
+    text.iter()
+        .try_fold(0_u64, |number, &byte| number.checked_mul(10)?.checked_add(char::from(byte).to_digit(10)?.into()))
+}

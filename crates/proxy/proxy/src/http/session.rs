@@ -1,0 +1,78 @@
+//! What the requests of one client connection have in common.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate_service_catalog::Timeouts;
+
+use super::target::Slot;
+use crate::backend::Target;
+use crate::transport::Dialer;
+use crate::{Client, Worker};
+
+/// A client's connection. It counts against the listener's limit until its last request is gone.
+pub(super) struct Session {
+    pub client: Client,
+    pub worker: Rc<Worker>,
+    /// The client's IP address as text.
+    pub address: Box<str>,
+    is_tls: bool,
+    owns_connections: Cell<bool>,
+    in_flight: Cell<u32>,
+}
+
+/// Counts a request from its head to the end of its response.
+pub(super) struct InFlight(pub Rc<Session>);
+
+impl Session {
+    pub fn new(client: Client, worker: Rc<Worker>, stream: &crate::transport::Stream) -> Rc<Self> {
+        let address = client.peer.ip().to_canonical().to_string().into();
+        let is_tls = stream.is_tls();
+        Rc::new(Self { client, worker, address, is_tls, owns_connections: Cell::new(false), in_flight: Cell::new(0) })
+    }
+
+    pub fn is_tls(&self) -> bool {
+        self.is_tls
+    }
+
+    pub fn scheme(&self) -> &'static str {
+        if self.is_tls { "https" } else { "http" }
+    }
+
+    /// The current timeouts of the service that the client connected to.
+    pub fn timeouts(&self) -> Timeouts {
+        let table = self.worker.table();
+        table.service_of(&self.client).map(|served| served.service.timeouts).unwrap_or_default()
+    }
+
+    pub fn begin_request(self: &Rc<Self>) -> InFlight {
+        self.in_flight.set(self.in_flight.get() + 1);
+        InFlight(self.clone())
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.in_flight.get() == 0
+    }
+
+    /// The connections to `target` that this client may use.
+    pub fn slot(&self, target: &Arc<Target>, dialer: &Dialer) -> Rc<Slot> {
+        let owner = if dialer.is_per_client() { std::ptr::from_ref(self).addr() } else { 0 };
+        self.owns_connections.set(self.owns_connections.get() || owner != 0);
+        self.worker.http.pool.slot(owner, target, dialer.id())
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        if self.owns_connections.get() {
+            self.worker.http.pool.forget(std::ptr::from_ref(self).addr());
+        }
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.0.in_flight.set(self.0.in_flight.get() - 1);
+    }
+}

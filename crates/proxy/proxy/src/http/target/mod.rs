@@ -1,0 +1,155 @@
+//! The side towards the targets: pooled connections, and one exchange of a request and its response on them.
+//!
+//! An exchange runs in the task of the client's request, so nothing crosses a channel. It sends and receives at the
+//! same time, and has one timer for whatever it waits for:
+//!
+//! | request sent | response head received | limit           | on expiry                              |
+//! |--------------|------------------------|-----------------|----------------------------------------|
+//! | no           | no                     | `body`          | 408 if the client is slow, else 504    |
+//! | yes          | no                     | `response_head` | 504                                    |
+//! | either       | yes                    | `body`          | the response is cut off                |
+
+mod decode;
+mod http1;
+mod http2;
+mod pool;
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http::response::Parts;
+use http_body::Frame;
+use quorate_service_catalog::TargetProtocol;
+
+pub(super) use self::pool::{Pool, Slot};
+use super::headers::Outgoing;
+use super::pipe::Source;
+use super::request_body::RequestBody;
+use super::session::Session;
+use crate::backend::Target;
+use crate::table::Served;
+use crate::transport::Stream;
+
+/// One request to one target, and its response.
+pub(super) enum Exchange {
+    Http1(Box<http1::Exchange>),
+    Http2(Box<http2::Exchange>),
+}
+
+/// Why an exchange failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Failure {
+    /// The target has seen nothing of the request.
+    #[error("the target cannot be reached")]
+    Unreachable,
+    /// The target has not worked on the request: nothing was written, or HTTP/2 says so.
+    #[error("the target did not accept the request")]
+    NotAccepted,
+    /// The target may have worked on the request.
+    #[error("the target closed the connection without an answer")]
+    Closed,
+    #[error("the target reset the stream")]
+    Reset,
+    #[error("the target's response broke off")]
+    Truncated,
+    #[error("the target's response is not valid HTTP, or its head is too large")]
+    Malformed,
+    #[error("the target did not answer in time")]
+    TargetTimeout,
+    /// The client's fault, like the next ones.
+    #[error("the request's body broke off or is malformed")]
+    RequestBody,
+    #[error("the request's body did not arrive in time")]
+    ClientTimeout,
+    #[error("the request cannot be expressed in the target's version of HTTP")]
+    Untranslatable,
+}
+
+/// Whether an HTTP/1 exchange may use a connection that has been used before.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reuse {
+    Allowed,
+    Never,
+}
+
+/// What an exchange is made from.
+pub(super) struct Attempt<'a> {
+    pub session: &'a Session,
+    pub served: &'a Served,
+    pub target: &'a Arc<Target>,
+    pub head: &'a Outgoing<'a>,
+    pub body: &'a RequestBody,
+}
+
+impl Attempt<'_> {
+    async fn dial(&self) -> Result<Stream, Failure> {
+        self.served.dialer.dial(self.target, Some(&self.session.client)).await.map_err(|error| {
+            tracing::debug!(service = %self.served.name, target = self.target.address, %error, "cannot connect");
+            Failure::Unreachable
+        })
+    }
+
+    fn host(&self) -> &[u8] {
+        if self.head.host.is_empty() { self.target.address.as_bytes() } else { self.head.host }
+    }
+}
+
+impl Exchange {
+    /// Finds or opens a connection. The request is sent while the exchange is polled.
+    pub async fn start(attempt: &Attempt<'_>, reuse: Reuse) -> Result<Self, Failure> {
+        let slot = attempt.session.slot(attempt.target, &attempt.served.dialer);
+        Ok(match attempt.served.service.target_protocol {
+            TargetProtocol::Http1 => Self::Http1(http1::Exchange::start(attempt, slot, reuse).await?),
+            TargetProtocol::Http2 => Self::Http2(Box::pin(http2::Exchange::start(attempt, &slot)).await?),
+        })
+    }
+
+    /// Whether the connection was open before. If such a one fails, the target may just have closed it as idle.
+    pub fn is_reused(&self) -> bool {
+        match self {
+            Self::Http1(exchange) => exchange.is_reused,
+            Self::Http2(exchange) => exchange.is_reused,
+        }
+    }
+
+    /// The head of the final response, without the fields that describe the connection.
+    pub fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, Failure>> {
+        match self {
+            Self::Http1(exchange) => exchange.poll_head(cx),
+            Self::Http2(exchange) => exchange.poll_head(cx),
+        }
+    }
+
+    /// Goes on sending the request's body while nobody reads the response.
+    pub fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Http1(exchange) => exchange.poll_upload(cx),
+            Self::Http2(exchange) => exchange.poll_upload(cx),
+        }
+    }
+
+    /// After `101 Switching Protocols`: the connection, and what the target has sent behind the head.
+    pub fn into_tunnel(self) -> Option<(Stream, Bytes)> {
+        match self {
+            Self::Http1(exchange) => exchange.into_tunnel(),
+            Self::Http2(_) => None,
+        }
+    }
+}
+
+impl Source for Exchange {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Failure>>> {
+        match self {
+            Self::Http1(exchange) => exchange.poll_frame(cx),
+            Self::Http2(exchange) => exchange.poll_frame(cx),
+        }
+    }
+
+    fn is_at_end(&self) -> bool {
+        match self {
+            Self::Http1(exchange) => exchange.is_at_end(),
+            Self::Http2(exchange) => exchange.is_at_end(),
+        }
+    }
+}

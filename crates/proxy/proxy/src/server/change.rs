@@ -1,0 +1,90 @@
+//! A change of the configuration, in two steps: everything that can fail (reading certificates, binding ports) is done first and changes
+//! nothing, and then what is left cannot fail. So a refused change leaves no trace.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_service_catalog::{Catalog, Problem};
+
+use super::port::{Port, Sockets};
+use crate::table::Draft;
+use crate::{Served, Table};
+
+/// A change that is ready to be put into force.
+pub(super) struct Change {
+    pub(super) problems: Vec<Problem>,
+    /// The services that stay as they are, because they are unchanged or have a problem.
+    kept: BTreeMap<String, Arc<Served>>,
+    changed: BTreeMap<String, (Draft, Sockets)>,
+}
+
+impl Change {
+    /// `held` has the sockets that this process has, and `reserved` those that no service may have.
+    pub(super) fn prepare(catalog: Catalog, table: &Table, held: &Sockets, reserved: &Sockets) -> Self {
+        let problems = catalog.problems_after(|name| table.services.get(name).map(|served| &served.service));
+        let mut change = Self { problems, kept: BTreeMap::new(), changed: BTreeMap::new() };
+        for (name, service) in catalog.services {
+            let previous = table.services.get(&name).map(Arc::as_ref);
+            if previous.is_some_and(|previous| previous.service == service)
+                || change.problems.iter().any(|problem| problem.service == name)
+            {
+                change.keep(name, table);
+                continue;
+            }
+            let prepared = Draft::new(&name, service, previous).and_then(|draft| {
+                let sockets = Port::of(&draft.service).map(|port| {
+                    if reserved.keys().any(|taken| taken.overlaps(port)) {
+                        return Err(format!("this proxy has {port} for admin or dns: choose another port"));
+                    }
+                    Ok((port, port.open(held)?))
+                });
+                let sockets = sockets.collect::<Result<_, _>>().map_err(|why| Problem::new(&name, "listen", why))?;
+                Ok((draft, sockets))
+            });
+            match prepared {
+                Ok(prepared) => drop(change.changed.insert(name, prepared)),
+                Err(problem) => {
+                    change.problems.push(problem);
+                    change.keep(name, table);
+                }
+            }
+        }
+        // A service that stays as it was keeps its old ports, which the catalog may have given to another.
+        while let Some(problem) = change.clash() {
+            change.changed.remove(&problem.service);
+            change.keep(problem.service.clone(), table);
+            change.problems.push(problem);
+        }
+        change
+    }
+
+    fn keep(&mut self, name: String, table: &Table) {
+        self.kept.extend(table.services.get(&name).map(|served| (name, served.clone())));
+    }
+
+    fn clash(&self) -> Option<Problem> {
+        let mut stuck = self.problems.iter().filter_map(|problem| self.kept.get(&problem.service));
+        stuck.find_map(|served| {
+            Port::of(&served.service).find_map(|taken| {
+                let (name, _) =
+                    self.changed.iter().find(|(_, (_, ports))| ports.keys().any(|port| port.overlaps(taken)))?;
+                let why =
+                    format!("the service {0} still has {taken}: choose another port, or correct {0}", served.name);
+                Some(Problem::new(name, "listen", why))
+            })
+        })
+    }
+
+    /// The new table, and the sockets of its ports.
+    pub(super) fn commit(self, table: &Table, held: &Sockets) -> (Table, Sockets) {
+        let Self { problems, kept: mut services, changed } = self;
+        let kept_ports = services.values().flat_map(|served| Port::of(&served.service));
+        let mut sockets: Sockets = kept_ports.filter_map(|port| Some((port, held.get(&port)?.clone()))).collect();
+        for (name, (draft, ports)) in changed {
+            let served = draft.commit(&name, table.services.get(&name).map(Arc::as_ref));
+            services.insert(name, Arc::new(served));
+            sockets.extend(ports);
+        }
+        (Table::new(services, problems), sockets)
+    }
+}

@@ -1,0 +1,89 @@
+//! The catalog in the form in which it is served.
+//!
+//! A table never changes. A new configuration makes a new table, and each request uses the table that was the newest when it began, so
+//! the request path takes no lock. What has to outlive a configuration (counts in flight, health, TLS sessions) is shared between tables.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_service_catalog::{Problem, Service};
+
+use crate::Client;
+use crate::backend::Backend;
+use crate::server::port::Port;
+use crate::transport::{Acceptor, Dialer};
+
+/// The services in force.
+#[derive(Default)]
+pub struct Table {
+    /// The services, by name.
+    pub services: BTreeMap<String, Arc<Served>>,
+    /// Why some services are not as the catalog has them. Each of those is as it was before, or missing.
+    pub problems: Vec<Problem>,
+    /// Which service listens where.
+    pub(crate) ports: BTreeMap<Port, Arc<Served>>,
+}
+
+impl Table {
+    pub(crate) fn new(services: BTreeMap<String, Arc<Served>>, problems: Vec<Problem>) -> Self {
+        let ports = services.values().flat_map(|served| Port::of(&served.service).map(|port| (port, served.clone())));
+        Self { ports: ports.collect(), services, problems }
+    }
+
+    /// The service of an open connection: the one that now has its port, which may have been renamed, or else the one that accepted it.
+    /// None if that service is gone, or requires client certificates and the client was not asked for one.
+    pub fn service_of(&self, client: &Client) -> Option<&Arc<Served>> {
+        let served = client.port.and_then(|port| self.ports.get(&port)).or_else(|| self.services.get(&*client.service));
+        served.filter(|served| client.has_certificate || !served.requires_certificates())
+    }
+}
+
+/// One service in force.
+pub struct Served {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its configuration.
+    pub service: Service,
+    /// The live state of its targets.
+    pub backend: Arc<Backend>,
+    /// TLS towards clients.
+    pub acceptor: Option<Acceptor>,
+    /// Makes connections to its targets.
+    pub dialer: Dialer,
+}
+
+impl Served {
+    pub(crate) fn requires_certificates(&self) -> bool {
+        self.service.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some())
+    }
+}
+
+/// A service whose files have been read. Making a draft changes nothing that is in force, so a draft can be thrown away.
+pub(crate) struct Draft {
+    pub(crate) service: Service,
+    acceptor: Option<Acceptor>,
+    dialer: Dialer,
+}
+
+impl Draft {
+    pub(crate) fn new(name: &str, service: Service, previous: Option<&Served>) -> Result<Self, Problem> {
+        let acceptor = Acceptor::new(&service, previous.and_then(|previous| previous.acceptor.as_ref()))
+            .map_err(|why| Problem::new(name, "tls", why))?;
+        let dialer = Dialer::new(&service, previous.map(|previous| &previous.dialer))
+            .map_err(|why| Problem::new(name, "target_tls", why))?;
+        Ok(Self { service, acceptor, dialer })
+    }
+
+    /// Puts the draft's targets into force.
+    pub(crate) fn commit(self, name: &str, previous: Option<&Served>) -> Served {
+        let Self { service, acceptor, dialer } = self;
+        let backend = match previous {
+            Some(previous) => {
+                previous.backend.configure(&service);
+                previous.backend.clone()
+            }
+            None => Backend::new(&service),
+        };
+        Served { name: name.into(), service, backend, acceptor, dialer }
+    }
+}

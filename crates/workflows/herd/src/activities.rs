@@ -1,0 +1,164 @@
+//! Tasks for workers. A poll at any node claims a task with a step, so only one poll gets it.
+//!
+//! The node may die between that step and its answer. So a claim is at first *unconfirmed*. The node confirms it shortly after it has
+//! answered, unless the worker has finished by then. A claim that stays unconfirmed is released, and the task is offered again with the
+//! same token and operation id.
+
+use std::time::Duration;
+
+use quorate_states_language::execution::{ActivityTask, Input, Refusal, Step, TaskId};
+use tokio::sync::oneshot;
+
+use crate::layout::Id;
+use crate::time::{Instant, sleep, timeout};
+use crate::{Backoff, Error, Herd, Record};
+
+/// How long after its answer a node confirms a claim.
+const CONFIRM_AFTER: Duration = Duration::from_millis(100);
+/// How long a claim may stay unconfirmed, in milliseconds.
+const UNCONFIRMED_MS_MAX: u64 = 5_000;
+/// Among how many of the first tasks a poll chooses after it has lost one to another node.
+const SPREAD: u64 = 32;
+/// The digits of a token before the id of its task: the execution's id, and a proof of the same length.
+const PREFIX_DIGITS: usize = 2 * Id::DIGITS;
+
+/// A task that a worker has to do.
+#[derive(Clone, Debug)]
+pub struct Claimed {
+    /// What the worker answers with.
+    pub token: String,
+    /// The task's input, as JSON.
+    pub input: String,
+    /// The same for all attempts of the task.
+    pub operation_id: String,
+}
+
+/// The result of a claim. The poll that takes a task signs its receipt.
+type Handover = Result<Option<(Claimed, oneshot::Sender<()>)>, Error>;
+
+/// Why a token was refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TokenError {
+    /// It is no token.
+    Invalid,
+    /// Its execution does not exist.
+    NoExecution,
+    /// Its task has ended.
+    TaskGone,
+}
+
+impl Herd {
+    /// Waits for a task of the activity. Dropping the future loses no task.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn poll(
+        &self,
+        activity_arn: &str,
+        worker: Option<String>,
+        wait: Duration,
+    ) -> Result<Option<Claimed>, Error> {
+        let (until, polling) = (Instant::now() + wait, self.0.board.polling(Id::of(activity_arn)));
+        let (mut skip, mut backoff) = (0, Backoff::new());
+        loop {
+            let Some((id, task)) = polling.take(skip) else {
+                if timeout(until.remaining(), polling.arrival.notified()).await.is_none() {
+                    return Ok(None);
+                }
+                continue;
+            };
+            let (answer, answered) = oneshot::channel();
+            tokio::spawn(self.clone().claim(id, task, worker.clone(), answer));
+            match answered.await {
+                Ok(Ok(Some((claimed, receipt)))) => {
+                    let _ = receipt.send(()); // only a node that stops has nobody waiting for it
+                    return Ok(Some(claimed));
+                }
+                Ok(Ok(None)) => {}
+                Ok(Err(_)) | Err(_) => backoff.pause().await, // other shards may still answer
+            }
+            if Instant::now() >= until {
+                return Ok(None);
+            }
+            skip = (self.random() % SPREAD) as usize;
+        }
+    }
+
+    async fn claim(self, id: Id, task: TaskId, worker: Option<String>, answer: oneshot::Sender<Handover>) {
+        let claim = move |record: &mut Record, step: &mut Step<'_>| {
+            let ActivityTask { input, operation_id } = record.execution.activity(task).ok_or(Refusal::TaskGone)?;
+            record.execution.on(Input::Claim { task, worker: worker.clone() }, step)?;
+            record.unconfirmed.push((task, step.now + UNCONFIRMED_MS_MAX));
+            Ok(Claimed { token: record.execution.token(task), input, operation_id })
+        };
+        let claimed = self.step(id, claim).await.map(|stepped| stepped.and_then(|(_, claimed)| claimed.ok()));
+        if let Ok(shard) = self.shard_of(id).await {
+            self.0.board.end_claim(shard.index, id, task);
+        }
+        let is_claimed = matches!(claimed, Ok(Some(_)));
+        let (receipt, received) = oneshot::channel();
+        // A poll that has left drops the receipt.
+        let _ = answer.send(claimed.map(|claimed| claimed.map(|claimed| (claimed, receipt))));
+        let is_answered = received.await.is_ok();
+        if !is_claimed {
+            return;
+        }
+        if is_answered {
+            sleep(CONFIRM_AFTER).await;
+        }
+        let settle = move |record: &mut Record, step: &mut Step<'_>| {
+            record.confirm(task).then_some(()).ok_or(Refusal::TaskGone)?;
+            if !is_answered {
+                let _ = record.execution.on(Input::Release(task), step); // the task may have timed out
+            }
+            Ok(())
+        };
+        let (until, mut backoff) = (Instant::now() + Duration::from_millis(UNCONFIRMED_MS_MAX), Backoff::new());
+        while self.step(id, settle).await.is_err() && Instant::now() < until {
+            backoff.pause().await;
+        }
+    }
+
+    /// Applies a worker's answer or heartbeat to the task of its token.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn answer(&self, token: &str, input: impl Fn(TaskId) -> Input) -> Result<Result<(), TokenError>, Error> {
+        let Some((id, task)) = parts(token) else { return Ok(Err(TokenError::Invalid)) };
+        let (input, token) = (input(task), Id::of(token));
+        let answer = move |record: &mut Record, step: &mut Step<'_>| {
+            // Hashes are compared, so that the time tells nothing of the secret.
+            if Id::of(record.execution.token(task)) != token {
+                return Err(Refusal::Ended);
+            }
+            record.execution.on(input.clone(), step).map_err(|_| Refusal::TaskGone)?;
+            record.confirm(task);
+            Ok(())
+        };
+        Ok(match self.step(id, answer).await? {
+            Some((_, Ok(()))) => Ok(()),
+            Some((_, Err(Refusal::TaskGone))) => Err(TokenError::TaskGone),
+            _ => Err(TokenError::NoExecution),
+        })
+    }
+}
+
+impl Record {
+    /// Returns whether the claim was unconfirmed.
+    fn confirm(&mut self, task: TaskId) -> bool {
+        self.unconfirmed.extract_if(.., |(known, _)| *known == task).count() > 0
+    }
+
+    /// Offers the tasks again whose claims were not confirmed in time.
+    pub(crate) fn release_unconfirmed(&mut self, step: &mut Step<'_>) {
+        let now = step.now;
+        for (task, _) in self.unconfirmed.extract_if(.., |(_, at)| *at <= now) {
+            let _ = self.execution.on(Input::Release(task), step); // the task may have timed out
+        }
+    }
+}
+
+fn parts(token: &str) -> Option<(Id, TaskId)> {
+    let (prefix, task) = token.split_at_checked(PREFIX_DIGITS)?;
+    Some((Id::parse(prefix.get(..Id::DIGITS)?)?, task.parse().ok()?))
+}

@@ -1,0 +1,139 @@
+//! Starts, stops and awaits the children of an execution. The interpreter's module `children` has the argument.
+//!
+//! A call that was cancelled, or that an earlier head made, may still reach the child of a map run, which a redrive of the parent runs
+//! again. The ids of the parent's calls rise, so the child keeps the largest that it has seen as a *fence*, and ignores smaller ones.
+
+use std::sync::Arc;
+
+use quorate_states_language::execution::{
+    CallFailure, Description, Input, Refusal, Start, Status, Step, TaskId, Version,
+};
+use serde_json::{Value, json};
+
+use crate::layout::Id;
+use crate::step::Role;
+use crate::{Error, Herd, Invocation, Launch, Program, Record};
+
+/// A child of a map run, and the call of its parent that concerns it.
+pub(crate) struct Iteration {
+    pub start: Start,
+    pub program: Arc<Program>,
+    pub map_run_arn: String,
+    pub is_express: bool,
+    pub call: TaskId,
+}
+
+impl Herd {
+    /// Starts the child unless it exists, and waits for its end. With `redrive_token`, a child that did not succeed runs again.
+    pub(crate) async fn run_iteration(
+        &self,
+        child: Iteration,
+        redrive_token: Option<String>,
+    ) -> Result<Result<Value, CallFailure>, Error> {
+        let permit = self.0.background_steps.acquire().await;
+        let (_, is_new) = self.start_in(child.launch(), child.role()).await?;
+        if !is_new && redrive_token.is_some() {
+            let call = child.call;
+            let redrive = move |record: &mut Record, step: &mut Step<'_>| {
+                if record.fence >= call {
+                    return Err(Refusal::TaskGone);
+                }
+                record.redrive(redrive_token.as_deref(), step)?;
+                record.raise_fence(call, step);
+                Ok(())
+            };
+            self.step(Id::of(&child.start.arn), redrive).await?;
+        }
+        drop(permit);
+        self.outcome_of(&child.start.arn).await
+    }
+
+    /// Makes sure that the child has ended, and that no earlier call of its parent runs it again.
+    pub(crate) async fn stop_iteration(&self, child: Iteration) -> Result<Value, Error> {
+        let call = child.call;
+        let stop = move |record: &mut Record, step: &mut Step<'_>| {
+            if record.fence >= call {
+                return Err(Refusal::TaskGone);
+            }
+            let _ = record.execution.on(Input::Stop { error: None, cause: None }, step); // it may have ended
+            record.raise_fence(call, step);
+            Ok(())
+        };
+        let permit = self.0.background_steps.acquire().await;
+        while self.step(Id::of(&child.start.arn), stop).await?.is_none() {
+            self.start_in(child.launch(), Role { is_stopped: true, ..child.role() }).await?;
+        }
+        drop(permit);
+        self.until_settled(&child.start.arn).await
+    }
+
+    /// Makes sure that the child of a task has ended, and does not start later. `arn` is what the task's call returned, if it did.
+    pub(crate) async fn stop_nested(&self, start: Invocation, arn: Option<String>) -> Result<Value, Error> {
+        let permit = self.0.background_steps.acquire().await;
+        let own = self.tasks().cancel_start(start, arn.clone()).await?;
+        let Some(child) = own.as_ref().or(arn.as_ref()) else { return Ok(Value::Null) };
+        self.stop(child).await?;
+        drop(permit);
+        // A task with a fixed name can find an execution that somebody else started, and which may wait for this one.
+        if own.is_none() {
+            return Ok(Value::Null);
+        }
+        self.until_settled(child).await
+    }
+
+    pub(crate) async fn stop(&self, arn: &str) -> Result<(), Error> {
+        self.apply(arn, Input::Stop { error: None, cause: None }).await.map(drop)
+    }
+
+    /// Waits until an execution has ended, and so have the children that it gave up. Returns `{"Status": ...}`.
+    async fn until_settled(&self, arn: &str) -> Result<Value, Error> {
+        let is_settled = |record: &Record| record.has_ended() && !record.execution.has_children_to_stop();
+        let status = self.until(arn, is_settled).await?.map(|record| record.execution.status().name());
+        Ok(json!({ "Status": status }))
+    }
+
+    pub(crate) async fn outcome_of(&self, arn: &str) -> Result<Result<Value, CallFailure>, Error> {
+        let Some(record) = self.ended(arn).await? else {
+            let cause = format!("the execution {arn} has expired");
+            return Ok(Err(CallFailure { error: "States.TaskFailed".to_owned(), cause, is_unknown: true }));
+        };
+        Ok(Ok(described(record.execution.describe())))
+    }
+}
+
+impl Iteration {
+    fn launch(&self) -> Launch {
+        let group = Some(self.map_run_arn.clone());
+        Launch { start: self.start.clone(), program: Arc::clone(&self.program), group, note: None }
+    }
+
+    fn role(&self) -> Role {
+        let map_run_arn = Some(self.map_run_arn.clone());
+        Role { map_run_arn, is_express: self.is_express, fence: self.call, is_stopped: false }
+    }
+}
+
+impl Record {
+    fn raise_fence(&mut self, call: TaskId, step: &Step<'_>) {
+        if step.version >= Version::SECOND {
+            self.fence = call;
+        }
+    }
+}
+
+/// An execution as AWS shows it to the task that waited for it.
+fn described(execution: Description) -> Value {
+    let Description { start, status, started, stopped, output, error, cause, redrive_count, not_redrivable, .. } =
+        execution;
+    let mut described = json!({
+        "Cause": cause, "Error": error, "ExecutionArn": start.arn, "Input": start.input, "InputDetails": { "Included": true },
+        "Name": start.name, "Output": output, "OutputDetails": (status == Status::Succeeded).then(|| json!({ "Included": true })),
+        "RedriveCount": redrive_count, "RedriveStatus": if not_redrivable.is_some() { "NOT_REDRIVABLE" } else { "REDRIVABLE" },
+        "RedriveStatusReason": not_redrivable, "StartDate": started, "StateMachineAliasArn": start.alias_arn,
+        "StateMachineArn": start.machine_arn, "StateMachineVersionArn": start.version_arn, "Status": status.name(), "StopDate": stopped,
+    });
+    if let Some(members) = described.as_object_mut() {
+        members.retain(|_, value| !value.is_null());
+    }
+    described
+}

@@ -1,0 +1,185 @@
+//! The keys of a shard. Names of any length become ids of 16 bytes. Numbers are big-endian, so that keys sort by them. This is a stored
+//! format: a first byte is never used again for something else.
+//!
+//! | key | value |
+//! |-----|-------|
+//! | `e` execution | its record |
+//! | `a` execution | its agenda, until it has ended and has no calls left |
+//! | `h` execution, id of the last event | events of one step, one line each |
+//! | `l` group, start time (descending), execution | its summary |
+//! | `m` map run | the id of its execution |
+//! | `p` program | the program, while a key `u` names it |
+//! | `u` program, age class, time of the end, execution | nothing |
+//! | `c` name | a document of the catalog; this and the following only in the first shard |
+//! | `o` operation | its state and result |
+//! | `r` resource, operation | an unfinished operation that affects the resource |
+//! | `x` time of the end, operation | nothing |
+//! | `s` | the number of shards |
+
+use std::fmt;
+
+use bytes::Bytes;
+use quorate_kv::Span;
+use quorate_states_language::time::Millis;
+use ring::digest;
+use serde::{Deserialize, Serialize};
+
+/// The first 128 bits of the SHA-256 of a name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct Id(u128);
+
+impl Id {
+    pub const DIGITS: usize = 32;
+
+    pub fn of(name: impl AsRef<[u8]>) -> Self {
+        Self::at_end(&digest::digest(&digest::SHA256, name.as_ref()).as_ref()[..16])
+    }
+
+    /// The id with which a key or a value ends.
+    pub fn at_end(bytes: &[u8]) -> Self {
+        Self(u128::from_be_bytes(bytes.last_chunk().copied().unwrap_or_default()))
+    }
+
+    pub fn parse(digits: &str) -> Option<Self> {
+        u128::from_str_radix(digits, 16).ok().map(Self)
+    }
+
+    pub fn bytes(self) -> [u8; 16] {
+        self.0.to_be_bytes()
+    }
+
+    pub fn short(self) -> u64 {
+        self.0 as u64
+    }
+
+    pub fn shard(self, count: usize) -> usize {
+        (self.short() % count as u64) as usize
+    }
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
+impl From<Id> for String {
+    fn from(id: Id) -> Self {
+        id.to_string()
+    }
+}
+
+impl TryFrom<String> for Id {
+    type Error = &'static str;
+
+    fn try_from(digits: String) -> Result<Self, Self::Error> {
+        Self::parse(&digits).ok_or("an id is hexadecimal")
+    }
+}
+
+/// How long an execution is kept.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AgeClass {
+    Standard = 0,
+    Express = 1,
+    Unfinished = 2,
+}
+
+fn key(first: u8, parts: &[&[u8]]) -> Bytes {
+    let mut key = Vec::with_capacity(48);
+    key.push(first);
+    parts.iter().for_each(|part| key.extend_from_slice(part));
+    key.into()
+}
+
+/// The keys of `span` that come after `key`.
+pub(crate) fn after(key: &[u8], span: &Span) -> Span {
+    let start = Bytes::from([key, b"\0"].concat()).max(span.start().clone());
+    if let Span::Range(_, end) = span { Span::Range(start, end.clone()) } else { Span::From(start) }
+}
+
+pub(crate) fn record(execution: Id) -> Bytes {
+    key(b'e', &[&execution.bytes()])
+}
+
+pub(crate) fn agenda(execution: Id) -> Bytes {
+    key(b'a', &[&execution.bytes()])
+}
+
+pub(crate) fn agendas() -> Span {
+    Span::prefix(key(b'a', &[]))
+}
+
+/// The key of a page of events. It has the id of the *last* event, so the first key from an id on has that event.
+pub(crate) fn page(execution: Id, last_event: u64) -> Bytes {
+    key(b'h', &[&execution.bytes(), &last_event.to_be_bytes()])
+}
+
+pub(crate) fn last_event_of(page: &[u8]) -> u64 {
+    u64::from_be_bytes(page.last_chunk().copied().unwrap_or_default())
+}
+
+pub(crate) fn pages(execution: Id) -> Span {
+    Span::prefix(key(b'h', &[&execution.bytes()]))
+}
+
+pub(crate) fn summary(group: Id, started: Millis, execution: Id) -> Bytes {
+    key(b'l', &[&group.bytes(), &(!started).to_be_bytes(), &execution.bytes()])
+}
+
+pub(crate) fn summaries(group: Id) -> Span {
+    Span::prefix(key(b'l', &[&group.bytes()]))
+}
+
+pub(crate) fn map_run(arn: &str) -> Bytes {
+    key(b'm', &[&Id::of(arn).bytes()])
+}
+
+pub(crate) fn program(program: Id) -> Bytes {
+    key(b'p', &[&program.bytes()])
+}
+
+pub(crate) fn programs() -> Span {
+    Span::prefix(key(b'p', &[]))
+}
+
+pub(crate) fn usage(program: Id, class: AgeClass, ended: Millis, execution: Id) -> Bytes {
+    key(b'u', &[&program.bytes(), &[class as u8], &ended.to_be_bytes(), &execution.bytes()])
+}
+
+pub(crate) fn usages(program: Id) -> Span {
+    Span::prefix(key(b'u', &[&program.bytes()]))
+}
+
+pub(crate) fn usages_before(program: Id, class: AgeClass, ended: Millis) -> Span {
+    Span::Range(usage(program, class, 0, Id(0)), usage(program, class, ended, Id(0)))
+}
+
+pub(crate) fn document(name: &str) -> Bytes {
+    key(b'c', &[name.as_bytes()])
+}
+
+pub(crate) fn operation(operation: Id) -> Bytes {
+    key(b'o', &[&operation.bytes()])
+}
+
+pub(crate) fn effect(resource: Id, operation: Id) -> Bytes {
+    key(b'r', &[&resource.bytes(), &operation.bytes()])
+}
+
+pub(crate) fn effects(resource: Id) -> Span {
+    Span::prefix(key(b'r', &[&resource.bytes()]))
+}
+
+pub(crate) fn finished(ended: Millis, operation: Id) -> Bytes {
+    key(b'x', &[&ended.to_be_bytes(), &operation.bytes()])
+}
+
+pub(crate) fn finished_before(ended: Millis) -> Span {
+    Span::Range(finished(0, Id(0)), finished(ended, Id(0)))
+}
+
+pub(crate) fn shard_count() -> Bytes {
+    key(b's', &[])
+}

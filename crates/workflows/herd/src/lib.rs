@@ -1,0 +1,244 @@
+//! Herd runs workflows durably. An execution is a value in a replicated store. A node loads it, lets the pure interpreter take one step up to
+//! the next effects, and commits the new value together with the new events, if no other node has changed it meanwhile.
+//!
+//! 1. Each step is one compare-and-set, so all steps of an execution have one order and its history has no gaps, whichever nodes take them.
+//! 2. Effects are derived from the committed value, its *agenda*. So none happens before its step is durable, and a crash loses none.
+//! 3. An effect may be attempted twice, always with the same operation id. Only the first result is applied: it ends the task.
+//!
+//! Which node fires timers and makes calls is therefore only a matter of speed. It is the head of the execution's shard.
+//!
+//! | file | what |
+//! |------|------|
+//! | `store`, `layout` | what Herd needs from a cluster; the keys of a shard |
+//! | `catalog` | documents of the API: state machines, activities, schedules |
+//! | `program`, `record` | what an execution runs; what is stored of it |
+//! | `step` | load, apply, commit |
+//! | `queries` | histories and lists of executions |
+//! | `board`, `driver` | the agendas in memory; the task that keeps them current |
+//! | `activities`, `runner` | tasks for workers; timers and calls |
+//! | `callers` | which head makes the calls, and which calls two heads may have made |
+//! | `children` | starts, stops and awaits the children of an execution |
+//! | `clock` | the wall clock without its short jumps |
+//! | `operations` | operations with an id or resources, across executions |
+//! | `parking` | finds the compensations that wait for a person |
+//! | `expiry` | removes executions some time after their end |
+//! | `time` | pauses, which are virtual in a simulation |
+//!
+//! A seed of the simulation must give one history. So each `select!` is biased, no hash map is iterated where the order matters, and no
+//! `watch` has several receivers, since it wakes them in a random order.
+//!
+//! Rejected: running the interpreter on every replica as it applies the log. Replicas would differ as soon as two releases or two time
+//! limits do, and an expression that kills a node would kill all of them, again at each restart.
+
+mod activities;
+mod board;
+mod callers;
+mod catalog;
+mod children;
+mod clock;
+mod driver;
+mod expiry;
+mod host;
+mod layout;
+mod memory;
+mod operations;
+mod parking;
+mod program;
+mod queries;
+mod record;
+mod runner;
+mod step;
+mod store;
+#[cfg(test)]
+mod tests;
+pub mod time;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use quorate_jsonata::Sandbox;
+use quorate_states_language::definition::Resource;
+use quorate_states_language::execution::CallFailure;
+use quorate_states_language::time::Millis;
+use serde_json::Value;
+use tokio::sync::{OnceCell, Semaphore};
+
+pub use activities::{Claimed, TokenError};
+pub use board::Counts;
+pub use catalog::Document;
+pub use memory::MemoryCluster;
+pub use parking::Parked;
+pub use program::Program;
+pub use record::{Record, Summary};
+pub use step::Launch;
+pub use store::{Changes, Cluster, FIRST_SHARD, SHARD_COUNT_MAX, Store};
+
+/// How many steps of timers and calls a node takes at once.
+const BACKGROUND_STEPS_MAX: usize = 256;
+
+/// Why Herd could not answer.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Error {
+    /// Nothing happened. Try again, perhaps at another node.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The request may or may not have taken effect.
+    #[error("{0}")]
+    Unknown(String),
+    /// Nothing happened, and trying again does not help.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// Carries out what tasks ask of the world. Each method may be called twice with the same arguments, and dropped at any moment.
+pub trait Tasks: Send + Sync {
+    /// Calls a service or a function.
+    fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>>;
+
+    /// Makes sure that this attempt of `states:startExecution` starts nothing later, and returns the execution that it has started, if any.
+    /// `arn` is what the attempt returned, if it did; it then has no parameters.
+    fn cancel_start(&self, invocation: Invocation, arn: Option<String>)
+    -> BoxFuture<'_, Result<Option<String>, Error>>;
+
+    /// Waits until the holder has the lock, and returns its fence.
+    fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>>;
+
+    /// Releases the lock, or leaves its queue.
+    fn unlock(&self, holder: LockHolder) -> BoxFuture<'_, Result<(), Error>>;
+}
+
+/// One attempt of a task.
+#[derive(Clone, Debug)]
+pub struct Invocation {
+    /// What it calls.
+    pub resource: Resource,
+    /// The evaluated arguments.
+    pub parameters: Value,
+    /// The same for all attempts.
+    pub operation_id: String,
+    /// How many attempts came before.
+    pub attempt: u64,
+    /// The execution.
+    pub execution_arn: String,
+    /// Tells the execution from an earlier one with the same name.
+    pub run: String,
+    /// The user whose rights the task has.
+    pub author: Option<String>,
+}
+
+/// A state that holds a lock, or waits for it.
+#[derive(Clone, Debug)]
+pub struct LockHolder {
+    /// The lock.
+    pub name: String,
+    /// A number that no other holder has, and that nobody can guess.
+    pub id: u64,
+    /// The execution.
+    pub execution_arn: String,
+    /// The user whose rights the state has.
+    pub author: Option<String>,
+}
+
+/// The engine of one node. Clones share everything.
+#[derive(Clone)]
+pub struct Herd(Arc<Shared>);
+
+struct Shared {
+    cluster: Arc<dyn Cluster>,
+    /// Without one, JSONata runs in this process.
+    sandbox: Option<Sandbox>,
+    /// How long an execution is kept after its end, unless the cluster says otherwise.
+    retention: Duration,
+    tasks: OnceLock<Arc<dyn Tasks>>,
+    shards: OnceCell<Vec<store::Shard>>,
+    programs: Mutex<program::Cache>,
+    turns: step::Turns,
+    board: board::Board,
+    clock: Mutex<clock::Clock>,
+    background_steps: Semaphore,
+    leads: AtomicBool,
+}
+
+impl Herd {
+    /// An engine that touches the cluster only when somebody uses workflows. Executions are kept for `retention` after their end.
+    #[must_use]
+    pub fn new(cluster: Arc<dyn Cluster>, sandbox: Option<Sandbox>, retention: Duration) -> Self {
+        Self(Arc::new(Shared {
+            cluster,
+            sandbox,
+            retention,
+            tasks: OnceLock::new(),
+            shards: OnceCell::new(),
+            programs: Mutex::default(),
+            turns: step::Turns::default(),
+            board: board::Board::default(),
+            clock: Mutex::default(),
+            background_steps: Semaphore::new(BACKGROUND_STEPS_MAX),
+            leads: false.into(),
+        }))
+    }
+
+    /// An engine on a store in memory, with JSONata in this process. For tests.
+    #[must_use]
+    pub fn in_memory() -> Self {
+        Self::new(Arc::new(MemoryCluster::default()), None, Duration::from_secs(3_600))
+    }
+
+    /// Says what carries out tasks. Only the first call counts, and it must come before [`Herd::run`].
+    pub fn set_tasks(&self, tasks: Arc<dyn Tasks>) {
+        self.0.tasks.get_or_init(|| tasks);
+    }
+
+    fn tasks(&self) -> &dyn Tasks {
+        &**self.0.tasks.get().expect("the tasks are set before the engine runs")
+    }
+
+    /// The time of this node's wall clock, without its short jumps.
+    #[must_use]
+    pub fn now(&self) -> Millis {
+        let reading = lock(&self.0.clock).read(self.0.cluster.now(), self.0.cluster.monotonic_ms());
+        if let Some(millis) = reading.jumped {
+            tracing::warn!(
+                "the wall clock has jumped by {:+} s and stayed there; workflows follow it now",
+                millis / 1000
+            );
+            self.0.board.retime(reading.now);
+        }
+        reading.now
+    }
+
+    /// Whether this node should do the cluster's background work now. Two nodes may think so for a moment.
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.0.leads.load(Ordering::Relaxed)
+    }
+
+    /// What this node knows of the running executions.
+    #[must_use]
+    pub fn counts(&self) -> Counts {
+        self.0.board.counts()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Pauses that double from a short one up to a long one.
+struct Backoff(Duration);
+
+impl Backoff {
+    const FIRST: Duration = Duration::from_millis(10);
+    const LONGEST: Duration = Duration::from_secs(1);
+
+    fn new() -> Self {
+        Self(Self::FIRST)
+    }
+
+    async fn pause(&mut self) {
+        time::sleep(self.0).await;
+        self.0 = (self.0 * 3 / 2).min(Self::LONGEST);
+    }
+}

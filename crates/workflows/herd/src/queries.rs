@@ -1,0 +1,101 @@
+//! Reads that change nothing: pages of a history, and lists of executions.
+
+use futures_util::future::try_join_all;
+use quorate_kv::{KeyValue, Range, Span};
+use quorate_states_language::execution::Status;
+
+use crate::layout::{self, Id};
+use crate::store::decode;
+use crate::{Error, Herd, Record, Summary};
+
+/// An answer with events ends after so many bytes.
+const HISTORY_BYTES: usize = 1 << 20;
+/// How many pages of events are read at once. Each may have several events of the greatest size.
+const PAGES_AT_ONCE: usize = 16;
+/// How many summaries of each shard one answer looks at, if it has to skip some.
+const SCANNED_MAX: usize = 1_000;
+
+impl Herd {
+    /// Events as JSON from the id `from` on, downwards if `reverse`: at most `limit`, and not much more than 1 MiB.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn history(&self, record: &Record, from: u64, reverse: bool, limit: usize) -> Result<Vec<String>, Error> {
+        let (shard, count) = (self.shard_of(record.id).await?, record.execution.describe().event_count);
+        let (mut next, mut events, mut bytes) = (if reverse { from.min(count) } else { from.max(1) }, Vec::new(), 0);
+        while (1..=count).contains(&next) && events.len() < limit && bytes < HISTORY_BYTES {
+            // Each page has at least one event, so these pages reach `next` also downwards.
+            let first = if reverse { next.saturating_sub(PAGES_AT_ONCE as u64 - 1) } else { next };
+            let span = Span::Range(layout::page(record.id, first), layout::page(record.id, u64::MAX));
+            let pages = shard.first(span, PAGES_AT_ONCE).await?;
+            let mut lines: Vec<_> = pages.iter().flat_map(numbered).collect();
+            if reverse {
+                lines.reverse();
+            }
+            let asked = next;
+            for (id, line) in lines {
+                if id == next && id <= count && events.len() < limit && bytes < HISTORY_BYTES {
+                    events.push(String::from_utf8_lossy(line).into_owned());
+                    (bytes, next) = (bytes + line.len(), if reverse { id - 1 } else { id + 1 });
+                }
+            }
+            if next == asked {
+                break; // the execution has just expired
+            }
+        }
+        Ok(events)
+    }
+
+    /// The executions of a group, newest first, and a cursor if there may be more. A page may be short although more follow.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the cursor is none of this method's; see [`Error`].
+    pub async fn executions(
+        &self,
+        group: &str,
+        status: Option<Status>,
+        cursor: Option<&str>,
+        limit: usize,
+    ) -> Result<(Vec<Summary>, Option<String>), Error> {
+        let (group, limit) = (Id::of(group), limit.max(1));
+        let mut span = layout::summaries(group);
+        if let Some(cursor) = cursor {
+            let place = cursor.split_once('-').and_then(|(started, id)| Some((started.parse().ok()?, Id::parse(id)?)));
+            let (started, id) = place.ok_or_else(|| Error::Refused("Invalid Token: 'Invalid token'".to_owned()))?;
+            span = layout::after(&layout::summary(group, started, id), &span);
+        }
+        let scanned = if status.is_some() { limit.max(SCANNED_MAX) } else { limit };
+        let shards = self.shards().await?.iter().map(|shard| shard.first(span.clone(), scanned + 1));
+        let mut all = try_join_all(shards).await?.concat();
+        all.sort_by(|one, other| one.key.cmp(&other.key));
+        let (mut found, mut cursor) = (Vec::new(), None);
+        for (at, kv) in all.iter().enumerate() {
+            let summary: Summary = decode(&kv.value)?;
+            let is_wanted = status.is_none_or(|status| status == summary.status);
+            if at == scanned || (is_wanted && found.len() == limit) {
+                return Ok((found, cursor));
+            }
+            cursor = Some(format!("{}-{}", summary.started, Id::at_end(&kv.key)));
+            found.extend(is_wanted.then_some(summary));
+        }
+        Ok((found, None))
+    }
+
+    /// The execution that a map run belongs to.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn map_run(&self, map_run_arn: &str) -> Result<Option<Record>, Error> {
+        let range = Range::of(Span::Key(layout::map_run(map_run_arn)));
+        let found = try_join_all(self.shards().await?.iter().map(|shard| shard.range(range.clone()))).await?;
+        let Some(kv) = found.concat().pop() else { return Ok(None) };
+        self.load_by_id(Id::at_end(&kv.value)).await
+    }
+}
+
+/// The events of a page, each with its id.
+fn numbered(page: &KeyValue) -> impl Iterator<Item = (u64, &[u8])> {
+    let lines: Vec<_> = page.value.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).collect();
+    let first = (layout::last_event_of(&page.key) + 1).saturating_sub(lines.len() as u64);
+    (first..).zip(lines)
+}

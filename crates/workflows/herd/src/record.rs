@@ -1,0 +1,252 @@
+//! What is stored of an execution, and the writes that take it from one step to the next.
+
+use bytes::Bytes;
+use quorate_kv::{KeyValue, Op, Revision};
+use quorate_model::{DecodeError, Reader, Wire};
+use quorate_states_language::execution::{Description, Event, Execution, Status, TaskId, Version};
+use quorate_states_language::time::Millis;
+use serde::{Deserialize, Serialize};
+
+use crate::Error;
+use crate::callers::Term;
+use crate::layout::{self, AgeClass, Id};
+use crate::store::{decode, delete, encode, put};
+
+/// A page of events ends after so many bytes.
+const PAGE_BYTES: usize = 64 << 10;
+
+/// The feature level from which records have [`Version::SECOND`].
+const SECOND_VERSION_LEVEL: u32 = 7;
+
+/// An execution as it is stored. A node refuses a record of a later version, since its next step would drop what it does not know.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Record {
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) version: Version,
+    /// The interpreter's state.
+    pub execution: Execution,
+    /// The map run whose child it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub map_run_arn: Option<String>,
+    /// What the API noted at its start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+    pub(crate) id: Id,
+    pub(crate) program: Id,
+    /// The group in which it is listed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) group: Option<Id>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_express: bool,
+    /// The time of its last step. The next step is not earlier, whichever node's clock it reads.
+    pub(crate) stepped: Millis,
+    /// Tasks whose claims may not have reached a worker, and when to offer each of them again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unconfirmed: Vec<(TaskId, Millis)>,
+    /// The client's token of the last redrive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) redrive_token: Option<String>,
+    /// The client's token of the last skip. From the second version on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) skip_token: Option<String>,
+    /// For the child of a map run: the latest call of its parent that it has seen. From the second version on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) fence: TaskId,
+    /// The head that makes its calls. From the second version on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) caller: Option<Term>,
+    /// Several heads may make the calls up to this one. From the second version on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) repeated: TaskId,
+    #[serde(skip)]
+    pub(crate) revision: Revision,
+    #[serde(skip)]
+    pub(crate) stored_bytes: usize,
+}
+
+/// An execution in a list.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Summary {
+    /// Its ARN.
+    pub arn: String,
+    /// Its name.
+    pub name: String,
+    /// Its state machine.
+    pub machine_arn: String,
+    /// The version that it runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version_arn: Option<String>,
+    /// The alias through which it was started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alias_arn: Option<String>,
+    /// Whether and how it has ended.
+    pub status: Status,
+    /// When it started.
+    pub started: Millis,
+    /// When it ended.
+    pub stopped: Option<Millis>,
+    /// How often it was redriven.
+    pub redrive_count: u64,
+    /// When it was last redriven.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redriven: Option<Millis>,
+}
+
+/// What an unfinished execution waits for. Every node keeps all of these in memory, so they are small.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Agenda {
+    pub due: Option<Millis>,
+    /// The tasks that wait for a worker, with their activities.
+    pub activities: Vec<(TaskId, String)>,
+    pub has_calls: bool,
+    pub has_ended: bool,
+    /// The time of the last step. From the second version on.
+    pub stepped: Option<Millis>,
+    /// Whether its compensation waits for a person. From the second version on.
+    pub is_parked: Option<bool>,
+}
+
+impl Wire for Agenda {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.due.encode(out);
+        self.activities.encode(out);
+        self.has_calls.encode(out);
+        self.has_ended.encode(out);
+        if let (Some(stepped), Some(is_parked)) = (self.stepped, self.is_parked) {
+            stepped.encode(out);
+            is_parked.encode(out);
+        }
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            due: Wire::decode(input)?,
+            activities: Wire::decode(input)?,
+            has_calls: Wire::decode(input)?,
+            has_ended: Wire::decode(input)?,
+            stepped: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
+            is_parked: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
+        })
+    }
+}
+
+/// The parts of a record that have keys of their own.
+pub(crate) struct Indexed {
+    pub summary: Summary,
+    /// `None` once the execution has ended and has no calls left.
+    pub agenda: Option<Agenda>,
+    pub usage: Bytes,
+    pub map_runs: Vec<String>,
+}
+
+impl Record {
+    pub(crate) fn of(kv: &KeyValue) -> Result<Self, Error> {
+        #[derive(Deserialize)]
+        struct Head {
+            #[serde(default)]
+            version: Version,
+        }
+        let record = decode::<Self>(&kv.value);
+        let version = match &record {
+            Ok(record) => record.version,
+            Err(_) => decode::<Head>(&kv.value)?.version,
+        };
+        if version > Version::NEWEST {
+            let (Version(stored), Version(known)) = (version, Version::NEWEST);
+            return Err(Error::Unavailable(format!(
+                "the execution is stored in version {stored}, and this node knows only up to {known}: ask an upgraded node"
+            )));
+        }
+        Ok(Self { revision: kv.mod_revision, stored_bytes: kv.value.len(), ..record? })
+    }
+
+    /// The newest version that all nodes of a cluster at this feature level can read.
+    pub(crate) fn version_at(level: u32) -> Version {
+        if level >= SECOND_VERSION_LEVEL { Version::SECOND } else { Version::FIRST }
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.execution.status() != Status::Running
+    }
+
+    /// When its next timer fires.
+    pub(crate) fn due(&self) -> Option<Millis> {
+        self.unconfirmed.iter().map(|(_, at)| *at).chain(self.execution.agenda().due).min()
+    }
+
+    pub(crate) fn indexed(&self) -> Indexed {
+        let Description { start, status, started, stopped, redrive_count, redriven, .. } = self.execution.describe();
+        let (next, has_ended) = (self.execution.agenda(), status != Status::Running);
+        let due = self.unconfirmed.iter().map(|(_, at)| *at).chain(next.due).min();
+        let stepped = (self.version >= Version::SECOND).then_some(self.stepped);
+        let is_parked = (self.version >= Version::SECOND).then(|| self.execution.is_parked());
+        let agenda = Agenda {
+            due,
+            activities: next.activities,
+            has_calls: !next.calls.is_empty(),
+            has_ended,
+            stepped,
+            is_parked,
+        };
+        let agenda = (!has_ended || agenda.has_calls || next.due.is_some()).then_some(agenda);
+        let (class, ended) = match (&agenda, self.is_express) {
+            (Some(_), _) => (AgeClass::Unfinished, 0),
+            (None, true) => (AgeClass::Express, stopped.unwrap_or(started)),
+            (None, false) => (AgeClass::Standard, stopped.unwrap_or(started)),
+        };
+        let summary = Summary {
+            arn: start.arn,
+            name: start.name,
+            machine_arn: start.machine_arn,
+            version_arn: start.version_arn,
+            alias_arn: start.alias_arn,
+            status,
+            started,
+            stopped,
+            redrive_count,
+            redriven,
+        };
+        let map_runs = self.execution.map_runs();
+        let map_runs = map_runs.iter().filter_map(|run| Some(run["mapRunArn"].as_str()?.to_owned())).collect();
+        Indexed { summary, agenda, usage: layout::usage(self.program, class, ended, self.id), map_runs }
+    }
+
+    /// The writes of a step that led from `before` to this record, which has the parts `now`.
+    pub(crate) fn writes(&mut self, before: Option<&Indexed>, now: &Indexed, events: &[Event]) -> Vec<Op> {
+        let (id, bytes) = (self.id, encode(self));
+        self.stored_bytes = bytes.len();
+        let mut writes = vec![put(layout::record(id), bytes)];
+        let mut page = String::new();
+        for (at, event) in events.iter().enumerate() {
+            event.write(&mut page);
+            page.push('\n');
+            if page.len() >= PAGE_BYTES || at + 1 == events.len() {
+                writes.push(put(layout::page(id, event.id), std::mem::take(&mut page)));
+            }
+        }
+        // The agenda is written with each step, so that its revision is that of the record.
+        match &now.agenda {
+            Some(agenda) => writes.push(put(layout::agenda(id), agenda.to_bytes())),
+            None => writes.extend(before.map(|_| delete(layout::agenda(id)))),
+        }
+        if before.is_none_or(|before| before.usage != now.usage) {
+            writes.extend(before.map(|before| delete(before.usage.clone())));
+            writes.push(put(now.usage.clone(), ""));
+        }
+        if let Some(group) = self.group.filter(|_| before.is_none_or(|before| before.summary != now.summary)) {
+            writes.push(put(layout::summary(group, now.summary.started, id), encode(&now.summary)));
+        }
+        let known = before.map_or(&[][..], |before| &before.map_runs);
+        let (new, gone) = (
+            now.map_runs.iter().filter(|arn| !known.contains(arn)),
+            known.iter().filter(|arn| !now.map_runs.contains(arn)),
+        );
+        writes.extend(new.map(|arn| put(layout::map_run(arn), id.bytes().to_vec())));
+        writes.extend(gone.map(|arn| delete(layout::map_run(arn))));
+        writes
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -1,0 +1,337 @@
+//! One step of an execution: load it, apply an input, and commit the result unless another node was faster.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use quorate_kv::{Comparison, Revision, Span};
+use quorate_states_language::execution::{Execution, Input, Refusal, SKIP, Start, Status, Step, TaskId, Version};
+use quorate_states_language::time::Millis;
+use tokio::sync::OwnedMutexGuard;
+
+use crate::host::offload;
+use crate::layout::{self, Id};
+use crate::program::Parsed;
+use crate::store::{is_at, put, written};
+use crate::{Error, Herd, Program, Record, lock};
+
+/// How often a step is tried while other nodes change the execution.
+const TRIES_MAX: usize = 200;
+/// A step on more data than this runs on another thread, so that it delays no other execution.
+const SHORT_STEP_BYTES: usize = 32 << 10;
+
+/// A request to start an execution.
+pub struct Launch {
+    /// Its names and its input. The engine sets the prefix of its tokens.
+    pub start: Start,
+    /// What it runs.
+    pub program: Arc<Program>,
+    /// Under which name [`Herd::executions`] lists it; `None` for an express execution.
+    pub group: Option<String>,
+    /// A short text that its record keeps for the API.
+    pub note: Option<String>,
+}
+
+/// What a new execution is to others.
+#[derive(Default)]
+pub(crate) struct Role {
+    pub map_run_arn: Option<String>,
+    pub is_express: bool,
+    /// The call of its parent that starts it, if it is the child of a map run.
+    pub fence: TaskId,
+    /// Its parent has given it up, so it is stored as aborted.
+    pub is_stopped: bool,
+}
+
+/// When a step happens, and in which version it stores the execution.
+#[derive(Clone, Copy)]
+struct Stamp {
+    now: Millis,
+    version: Version,
+}
+
+/// Lets the steps of one execution at this node take turns, since all but one of them would fail to commit.
+#[derive(Default)]
+pub(crate) struct Turns(Mutex<HashMap<Id, Arc<tokio::sync::Mutex<()>>>>);
+
+struct Turn<'t> {
+    turns: &'t Turns,
+    id: Id,
+    guard: Option<OwnedMutexGuard<()>>,
+}
+
+impl Turns {
+    async fn take(&self, id: Id) -> Turn<'_> {
+        let mut turn = Turn { turns: self, id, guard: None };
+        let queue = Arc::clone(lock(&self.0).entry(id).or_default());
+        turn.guard = Some(queue.lock_owned().await);
+        turn
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.guard = None;
+        let mut queues = lock(&self.turns.0);
+        if queues.get(&self.id).is_some_and(|queue| Arc::strong_count(queue) == 1) {
+            queues.remove(&self.id);
+        }
+    }
+}
+
+/// The result of a step: `None` without such an execution. After a refusal the record is as it was loaded.
+pub(crate) type Stepped<T> = Option<(Record, Result<T, Refusal>)>;
+
+impl Herd {
+    /// Starts an execution, and runs it up to its first effects. If its ARN exists, returns that execution with `false`.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn start(&self, launch: Launch) -> Result<(Record, bool), Error> {
+        let is_express = launch.program.is_express;
+        self.start_in(launch, Role { is_express, ..Role::default() }).await
+    }
+
+    /// Stores an execution as aborted before its first step, so that a start which is still on its way finds it. If its ARN exists,
+    /// returns that execution with `false`.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn start_stopped(&self, launch: Launch) -> Result<(Record, bool), Error> {
+        let is_express = launch.program.is_express;
+        self.start_in(launch, Role { is_express, is_stopped: true, ..Role::default() }).await
+    }
+
+    pub(crate) async fn start_in(
+        &self,
+        Launch { mut start, program, group, note }: Launch,
+        Role { map_run_arn, is_express, fence, is_stopped }: Role,
+    ) -> Result<(Record, bool), Error> {
+        let (id, (program_id, program_bytes)) = (Id::of(&start.arn), program.stored().clone());
+        let shard = self.shard_of(id).await?;
+        let parsed = self.parsed(program).await?;
+        let stamp = Stamp { now: self.now(), version: Record::version_at(self.0.cluster.level()) };
+        start.token_prefix = format!("{id}{:016x}{:016x}", self.random(), self.random());
+        let (token_prefix, bytes) = (start.token_prefix.clone(), start.input.len());
+        let work = move |step: &mut Step<'_>| {
+            let mut record = Record {
+                version: step.version,
+                execution: if is_stopped {
+                    Execution::start_stopped(start, step)
+                } else {
+                    Execution::start(start, step)
+                },
+                map_run_arn,
+                note,
+                id,
+                program: program_id,
+                group: group.map(Id::of),
+                is_express,
+                stepped: step.now,
+                unconfirmed: Vec::new(),
+                redrive_token: None,
+                skip_token: None,
+                fence: if step.version >= Version::SECOND { fence } else { 0 },
+                caller: None,
+                repeated: 0,
+                revision: Revision(0),
+                stored_bytes: 0,
+            };
+            let indexed = record.indexed();
+            let writes = record.writes(None, &indexed, &step.events);
+            (record, indexed.agenda, writes)
+        };
+        let (mut record, agenda, mut writes) = self.evaluate(parsed, stamp, bytes, work).await?;
+        let has_program = written(Span::Key(layout::program(program_id)), Comparison::Greater, Revision(0));
+        let (mut conditions, mut unknown) = (vec![is_at(&layout::record(id), Revision(0)), has_program], None);
+        for _ in 0..TRIES_MAX {
+            match shard.write(conditions.clone(), writes.clone()).await {
+                Ok(Some(revision)) => {
+                    record.revision = revision;
+                    self.0.board.count_step();
+                    self.0.board.note(shard.index, id, revision, agenda, self.now());
+                    return Ok((record, true));
+                }
+                Ok(None) => {}
+                Err(error @ Error::Unknown(_)) if unknown.is_none() => unknown = Some(error),
+                Err(error) => return Err(unknown.unwrap_or(error)),
+            }
+            if let Some(found) = self.load_by_id(id).await.map_err(|error| unknown.clone().unwrap_or(error))? {
+                let is_this = found.execution.describe().start.token_prefix == token_prefix;
+                return Ok((found, is_this));
+            }
+            if conditions.len() > 1 {
+                conditions.pop();
+                writes.push(put(layout::program(program_id), program_bytes.clone()));
+            }
+        }
+        Err(unknown.unwrap_or_else(contended))
+    }
+
+    /// Reads an execution.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn load(&self, arn: &str) -> Result<Option<Record>, Error> {
+        self.load_by_id(Id::of(arn)).await
+    }
+
+    pub(crate) async fn load_by_id(&self, id: Id) -> Result<Option<Record>, Error> {
+        self.shard_of(id).await?.get(&layout::record(id)).await?.as_ref().map(Record::of).transpose()
+    }
+
+    /// Applies an input. Returns `None` if there is no such execution.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn apply(&self, arn: &str, input: Input) -> Result<Option<Result<Record, Refusal>>, Error> {
+        let stepped = self.step(Id::of(arn), move |record, step| record.execution.on(input.clone(), step)).await?;
+        Ok(stepped.map(|(record, outcome)| outcome.map(|()| record)))
+    }
+
+    /// Redrives an execution, unless its last redrive had this token.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn redrive(&self, arn: &str, token: Option<String>) -> Result<Option<Result<Record, Refusal>>, Error> {
+        let redrive = move |record: &mut Record, step: &mut Step<'_>| record.redrive(token.as_deref(), step);
+        Ok(self.step(Id::of(arn), redrive).await?.map(|(record, outcome)| outcome.map(|()| record)))
+    }
+
+    /// Skips the operation at which a compensation is parked, unless the last skip had this token. An execution that does not
+    /// compensate is stopped.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn skip(
+        &self,
+        arn: &str,
+        cause: Option<String>,
+        token: Option<String>,
+    ) -> Result<Option<Result<Record, Refusal>>, Error> {
+        let skip = move |record: &mut Record, step: &mut Step<'_>| {
+            if token.is_some() && record.skip_token == token {
+                return Ok(());
+            }
+            record.execution.on(Input::Stop { error: Some(SKIP.to_owned()), cause: cause.clone() }, step)?;
+            if step.version >= Version::SECOND {
+                record.skip_token.clone_from(&token);
+            }
+            Ok(())
+        };
+        Ok(self.step(Id::of(arn), skip).await?.map(|(record, outcome)| outcome.map(|()| record)))
+    }
+
+    /// Whether a task of this run of the execution may still be attempted. Once that is false, it stays so.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn may_call(&self, arn: &str, run: &str) -> Result<bool, Error> {
+        let Some(record) = self.load(arn).await? else { return Ok(false) };
+        let described = record.execution.describe();
+        // After any other end than a success, a redrive may follow.
+        Ok(Id::of(described.start.token_prefix).to_string() == run && described.status != Status::Succeeded)
+    }
+
+    /// Waits until an execution has ended.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn ended(&self, arn: &str) -> Result<Option<Record>, Error> {
+        self.until(arn, Record::has_ended).await
+    }
+
+    /// Waits for a condition that holds only after the end of an execution.
+    pub(crate) async fn until(&self, arn: &str, holds: fn(&Record) -> bool) -> Result<Option<Record>, Error> {
+        let id = Id::of(arn);
+        loop {
+            let end = self.0.board.end_of(id); // before the read, so that no end is missed
+            match self.load_by_id(id).await? {
+                Some(record) if !holds(&record) => drop(record),
+                found => return Ok(found),
+            }
+            end.wait().await;
+        }
+    }
+
+    /// Loads an execution, changes it and commits it. Repeats that while other nodes are faster. If `change` refuses, it must have changed
+    /// nothing.
+    pub(crate) async fn step<T: Send + 'static>(
+        &self,
+        id: Id,
+        change: impl Fn(&mut Record, &mut Step<'_>) -> Result<T, Refusal> + Send + Sync + 'static,
+    ) -> Result<Stepped<T>, Error> {
+        let (shard, change) = (self.shard_of(id).await?, Arc::new(change));
+        let _turn = self.0.turns.take(id).await;
+        for _ in 0..TRIES_MAX {
+            let Some(mut record) = self.load_by_id(id).await? else { return Ok(None) };
+            record.execution = self.0.cluster.before_step(record.execution);
+            let parsed = self.parsed_for(&record).await?;
+            let version = record.version.max(Record::version_at(self.0.cluster.level()));
+            let stamp = Stamp { now: self.time_of(&record), version };
+            let (change, bytes) = (Arc::clone(&change), record.stored_bytes);
+            let work = move |step: &mut Step<'_>| {
+                let before = record.indexed();
+                let outcome = change(&mut record, step);
+                if outcome.is_err() {
+                    return (record, outcome, before.agenda, Vec::new());
+                }
+                record.stepped = step.now;
+                record.version = step.version;
+                let indexed = record.indexed();
+                let writes = record.writes(Some(&before), &indexed, &step.events);
+                (record, outcome, indexed.agenda, writes)
+            };
+            let (mut record, outcome, agenda, writes) = self.evaluate(parsed, stamp, bytes, work).await?;
+            if outcome.is_ok() {
+                let Some(revision) = shard.write(vec![is_at(&layout::record(id), record.revision)], writes).await?
+                else {
+                    continue;
+                };
+                record.revision = revision;
+                self.0.board.count_step();
+            }
+            self.0.board.note(shard.index, id, record.revision, agenda, self.now());
+            return Ok(Some((record, outcome)));
+        }
+        Err(contended())
+    }
+
+    /// The time of an execution, which never goes back. It is ahead of this node's if a node with a faster clock has taken a step.
+    pub(crate) fn time_of(&self, record: &Record) -> Millis {
+        let now = self.now();
+        let lead = self.0.shards.get().map_or(0, |shards| self.0.board.lead(record.id.shard(shards.len()), record.id));
+        now.saturating_add(lead).max(record.stepped)
+    }
+
+    async fn evaluate<T: Send + 'static>(
+        &self,
+        parsed: Arc<Parsed>,
+        Stamp { now, version }: Stamp,
+        bytes: usize,
+        work: impl FnOnce(&mut Step<'_>) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let is_short = !parsed.uses_jsonata && bytes + parsed.program.definition.len() <= SHORT_STEP_BYTES;
+        let mut host = self.host();
+        let run = move || {
+            let definition = &parsed.definition;
+            let result = work(&mut Step { definition, now, version, host: &mut host, events: Vec::new() });
+            host.vouch(result)
+        };
+        if is_short { run() } else { offload(run).await? }
+    }
+}
+
+impl Record {
+    /// Redrives the execution, unless its last redrive had this token.
+    pub(crate) fn redrive(&mut self, token: Option<&str>, step: &mut Step<'_>) -> Result<(), Refusal> {
+        if token.is_none() || self.redrive_token.as_deref() != token {
+            self.execution.on(Input::Redrive, step)?;
+            self.redrive_token = token.map(str::to_owned);
+        }
+        Ok(())
+    }
+}
+
+fn contended() -> Error {
+    Error::Unavailable("too many requests change this execution at once: try again".to_owned())
+}

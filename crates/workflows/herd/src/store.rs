@@ -1,0 +1,193 @@
+//! What Herd needs from a cluster: a few stores with transactions. Each is a *shard*, and the first one also has the catalog.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, try_join_all};
+use quorate_kv::{
+    Compare, Comparison, Delete, Event, KeyValue, Op, OpDone, Operand, Put, Range, Revision, Span, Txn, TxnDone,
+};
+use quorate_states_language::execution::Execution;
+use quorate_states_language::time::Millis;
+use ring::rand::{SystemRandom, generate};
+use serde::de::DeserializeOwned;
+
+use crate::layout::{self, Id};
+use crate::{Error, Herd};
+
+/// The most shards.
+pub const SHARD_COUNT_MAX: u32 = 64;
+/// The name of the first shard. The others have their number after it.
+pub const FIRST_SHARD: &str = "@workflows";
+
+/// A revision, and the changes up to it.
+pub type Changes = (Revision, Vec<Event>);
+
+/// The cluster, as one node sees it.
+pub trait Cluster: Send + Sync {
+    /// The store with this name, which is created if need be.
+    fn open<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, Error>>;
+
+    /// Waits until some node has created the store with this name.
+    fn until_exists<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()>;
+
+    /// How many shards there should be. Only the answer of the node that first uses workflows counts.
+    fn shard_count(&self) -> u32;
+
+    /// How long an execution is kept after its end, if the cluster has decided that.
+    fn retention(&self) -> Option<std::time::Duration> {
+        None
+    }
+
+    /// The cluster's feature level, as far as this node knows.
+    fn level(&self) -> u32 {
+        quorate_model::LEVEL_MAX
+    }
+
+    /// The wall clock.
+    fn now(&self) -> Millis;
+
+    /// A clock that never jumps, from any beginning.
+    fn monotonic_ms(&self) -> Millis;
+
+    /// Sees each execution before a step. Only a simulation changes it, to break a rule on purpose.
+    fn before_step(&self, execution: Execution) -> Execution {
+        execution
+    }
+
+    /// A number that nobody can guess. Only a simulation has another source than the kernel.
+    fn random(&self) -> u64 {
+        u64::from_ne_bytes(generate(&SystemRandom::new()).expect("a kernel that has booted has randomness").expose())
+    }
+}
+
+/// A linearizable store.
+pub trait Store: Send + Sync {
+    /// Runs a transaction, and returns the revision that it made or read.
+    fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>>;
+
+    /// Waits a moment for the revision `from`. Returns a revision, and all changes of `span` up to it; `None` if they are compacted.
+    fn changes(&self, span: Span, from: Revision) -> BoxFuture<'_, Result<Option<Changes>, Error>>;
+
+    /// Forgets the versions that were superseded at or before the revision.
+    fn compact(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// Whether this node orders the store's writes, as far as it knows.
+    fn orders_here(&self) -> BoxFuture<'_, bool>;
+}
+
+/// A store with its number.
+#[derive(Clone)]
+pub(crate) struct Shard {
+    pub index: usize,
+    pub store: Arc<dyn Store>,
+}
+
+impl Herd {
+    /// All shards, which the first call in the life of a cluster creates.
+    pub(crate) async fn shards(&self) -> Result<&[Shard], Error> {
+        let cluster = &self.0.cluster;
+        let open = async || {
+            let first = Shard { index: 0, store: cluster.open(FIRST_SHARD).await? };
+            let (key, wanted) = (layout::shard_count(), cluster.shard_count().clamp(1, SHARD_COUNT_MAX));
+            if first.get(&key).await?.is_none() {
+                first
+                    .write(vec![is_at(&key, Revision(0))], vec![put(key.clone(), wanted.to_string())])
+                    .await
+                    .map_err(unsent)?;
+            }
+            let count: usize = decode(&first.get(&key).await?.unwrap_or_default().value)?;
+            let others = (1..count)
+                .map(async |index| Ok(Shard { index, store: cluster.open(&format!("{FIRST_SHARD}-{index}")).await? }));
+            Ok([vec![first], try_join_all(others).await?].concat())
+        };
+        Ok(self.0.shards.get_or_try_init(open).await?)
+    }
+
+    pub(crate) async fn until_used(&self) {
+        self.0.cluster.until_exists(FIRST_SHARD).await;
+    }
+
+    pub(crate) async fn first_shard(&self) -> Result<&Shard, Error> {
+        Ok(&self.shards().await?[0])
+    }
+
+    pub(crate) async fn shard_of(&self, id: Id) -> Result<&Shard, Error> {
+        let shards = self.shards().await?;
+        Ok(&shards[id.shard(shards.len())])
+    }
+}
+
+impl Shard {
+    pub async fn get(&self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
+        Ok(self.range(Range::of(Span::Key(key.clone()))).await?.pop())
+    }
+
+    pub async fn first(&self, span: Span, limit: usize) -> Result<Vec<KeyValue>, Error> {
+        self.range(Range { limit: limit.max(1) as u64, ..Range::of(span) }).await
+    }
+
+    pub async fn range(&self, range: Range) -> Result<Vec<KeyValue>, Error> {
+        Ok(self.ranges(vec![range]).await?.1.pop().unwrap_or_default())
+    }
+
+    /// A revision that includes every acknowledged change of an agenda.
+    pub async fn revision(&self) -> Result<Revision, Error> {
+        let any = Range { limit: 1, keys_only: true, ..Range::of(layout::agendas()) };
+        Ok(self.ranges(vec![any]).await?.0)
+    }
+
+    /// Reads several ranges at one revision.
+    pub async fn ranges(&self, ranges: Vec<Range>) -> Result<(Revision, Vec<Vec<KeyValue>>), Error> {
+        let txn = Txn { success: ranges.into_iter().map(Op::Range).collect(), ..Txn::default() };
+        let (revision, done) = self.store.txn(txn).await.map_err(unsent)?;
+        let found = done
+            .answers
+            .into_iter()
+            .map(|answer| if let OpDone::Range(found) = answer { found.kvs } else { Vec::new() });
+        Ok((revision, found.collect()))
+    }
+
+    /// Writes if all conditions hold, and then returns the revision.
+    pub async fn write(&self, compare: Vec<Compare>, success: Vec<Op>) -> Result<Option<Revision>, Error> {
+        let (revision, done) = self.store.txn(Txn { compare, success, failure: Vec::new() }).await?;
+        Ok(done.succeeded.then_some(revision))
+    }
+}
+
+/// For a request whose outcome does not matter to the caller's own.
+fn unsent(error: Error) -> Error {
+    if let Error::Unknown(text) = error { Error::Unavailable(text) } else { error }
+}
+
+/// Holds if the key was last written at this revision; with 0, if it does not exist.
+pub(crate) fn is_at(key: &Bytes, revision: Revision) -> Compare {
+    written(Span::Key(key.clone()), Comparison::Equal, revision)
+}
+
+/// Compares the revision of the last write of each key of the span, or 0 if it has none.
+pub(crate) fn written(span: Span, result: Comparison, revision: Revision) -> Compare {
+    Compare { span, result, operand: Operand::Mod(revision.0.cast_signed()) }
+}
+
+pub(crate) fn put(key: Bytes, value: impl Into<Bytes>) -> Op {
+    Op::Put(Put::new(key, value))
+}
+
+pub(crate) fn delete(key: Bytes) -> Op {
+    delete_all(Span::Key(key))
+}
+
+pub(crate) fn delete_all(span: Span) -> Op {
+    Op::Delete(Delete { span, prev_kv: false })
+}
+
+pub(crate) fn encode(value: &impl serde::Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("records have only plain fields").into()
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(bytes).map_err(|error| {
+        Error::Unavailable(format!("this node cannot read a stored record ({error}): ask an upgraded one"))
+    })
+}

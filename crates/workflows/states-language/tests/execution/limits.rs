@@ -1,0 +1,116 @@
+//! Definitions that loop or grow without end are stopped with a reason, and each step stays small meanwhile.
+
+use quorate_states_language::execution::{Input, Status};
+use serde_json::{Value, json};
+
+use crate::driver::{Driver, activity, sequence, state, task};
+
+/// Ticks until the execution waits or ends. Returns the error and its cause.
+fn run_out(driver: &mut Driver) -> (String, String) {
+    while driver.load().agenda().due.is_some_and(|due| due <= driver.now) {
+        driver.events.clear();
+        driver.tick();
+        assert!(driver.events.len() <= 1100, "a step has written {} events", driver.events.len());
+    }
+    let description = driver.describe();
+    (description.error.unwrap_or_default(), description.cause.unwrap_or_default())
+}
+
+fn endless(first: Value) -> Value {
+    let rule = json!({"Variable": "$.never", "IsPresent": true, "Next": "End"});
+    let again = json!({"Type": "Choice", "Choices": [rule], "Default": "First"});
+    sequence([("First", first), ("Again", again), ("End", json!({"Type": "Succeed"}))])
+}
+
+#[test]
+fn an_endless_loop_yields_at_constant_size_and_is_stopped_after_more_than_a_million_events() {
+    let mut driver = Driver::new(&endless(json!({"Type": "Wait", "Seconds": 0})), &json!({}));
+    assert_eq!(driver.describe().status, Status::Running);
+    let (error, cause) = run_out(&mut driver);
+    assert_eq!(error, "States.Runtime");
+    assert!(cause.contains("seems to loop for ever"), "{cause}");
+    assert!((2_000_000..2_100_000).contains(&driver.describe().event_count));
+    assert!(driver.stored.len() < 1000, "{}", driver.stored);
+}
+
+#[test]
+fn a_wait_that_is_always_aborted_does_not_hide_an_endless_loop() {
+    let branches =
+        [sequence([("W", json!({"Type": "Wait", "Seconds": 9}))]), sequence([("F", json!({"Type": "Fail"}))])];
+    let catch = json!([{"ErrorEquals": ["States.ALL"], "ResultPath": null, "Next": "Again"}]);
+    let mut driver =
+        Driver::new(&endless(json!({"Type": "Parallel", "Branches": branches, "Catch": catch})), &json!({}));
+    // Begins near the limit, which the test above reaches by itself.
+    let mut stored: Value = driver.stored.parse().expect("an execution is JSON");
+    stored["branches"]["0"]["idle_bytes"] = (511 << 20).into();
+    driver.stored = stored.to_string();
+    assert!(run_out(&mut driver).1.contains("seems to loop for ever"));
+}
+
+#[test]
+fn data_that_grows_or_nests_without_end_is_stopped() {
+    for parameters in [json!({"a.$": "$", "b.$": "$"}), json!({"a.$": "$"})] {
+        let mut driver = Driver::new(&endless(json!({"Type": "Pass", "Parameters": parameters})), &json!({}));
+        assert_eq!(run_out(&mut driver).0, "States.DataLimitExceeded");
+    }
+}
+
+#[test]
+fn branches_that_hold_too_much_fail_the_execution_and_it_still_compensates() {
+    let branch = |index| sequence([(format!("W{index}"), json!({"Type": "Wait", "Seconds": 9}))]);
+    let wide = json!({"Type": "Parallel", "Branches": (0..50).map(branch).collect::<Vec<_>>()});
+    let undo = json!({"Compensate": {"Resource": activity("undo"), "Parameters": {}}});
+    let mut driver = Driver::new(&sequence([task("a", undo), state("Wide", wide)]), &json!({}));
+    driver.succeed("a", json!("x".repeat(200_000)));
+    run_out(&mut driver);
+    driver.succeed("undo", json!({}));
+    let description = driver.describe();
+    assert_eq!(description.error.as_deref(), Some("States.DataLimitExceeded"));
+    assert!(driver.stored.len() < 1000);
+}
+
+#[test]
+fn a_full_ledger_fails_the_execution_and_loses_no_compensation() {
+    let (_, first) = task("a", json!({"ResultPath": null, "Compensate": {"Resource": activity("undo")}}));
+    let mut driver = Driver::new(&endless(first), &json!({}));
+    for _ in 0..6 {
+        driver.succeed("a", json!("x".repeat(100_000)));
+    }
+    for _ in 0..6 {
+        driver.succeed("undo", json!({}));
+    }
+    assert!(driver.describe().cause.is_some_and(|cause| cause.contains("may have to be compensated")));
+}
+
+#[test]
+fn nested_maps_hold_iterations_back() {
+    let mut inner = sequence([("Wait", json!({"Type": "Wait", "Seconds": 9}))]);
+    for name in ["C", "B", "A"] {
+        let selector = json!({"items.$": "$.items"});
+        let map = json!({"Type": "Map", "ItemsPath": "$.items", "ItemSelector": selector, "ItemProcessor": inner});
+        inner = sequence([(name, map)]);
+    }
+    let mut driver = Driver::new(&inner, &json!({"items": vec![0; 40]}));
+    assert_eq!(run_out(&mut driver).0, "");
+    driver.apply(Input::Stop { error: None, cause: None });
+    assert_eq!(driver.describe().status, Status::Aborted);
+}
+
+#[test]
+fn a_sleeping_execution_is_small_and_keeps_its_stored_form() {
+    let driver = Driver::new(&sequence([("Sleep", json!({"Type": "Wait", "Seconds": 60}))]), &json!({}));
+    let stored = json!({
+        "start": {
+            "arn": "arn:aws:states:here:0:execution:m:e", "name": "e", "machine_arn": "arn:aws:states:here:0:stateMachine:m",
+            "machine_name": "m", "input": "{}", "token_prefix": "secret-",
+        },
+        "started": 1_800_000_000_000_u64,
+        "events": 2,
+        "branches": {"0": {
+            "state": "Sleep", "input": "{}", "phase": {"waiting": 1_800_000_060_000_u64}, "previous": 2, "entered": 2,
+            "entered_at": 1_800_000_000_000_u64, "idle_bytes": 264,
+        }},
+    });
+    assert_eq!(driver.stored, stored.to_string());
+    assert!(driver.stored.len() < 400);
+}

@@ -1,0 +1,259 @@
+//! Describes, lists, stops, parks and redrives executions, and pages through their histories.
+
+use std::time::Duration;
+
+use quorate_herd::time::timeout;
+use quorate_herd::{Record, Summary};
+use quorate_states_language::execution::{Description, Input, Refusal, SKIP, Status};
+use serde_json::{Value, json};
+
+use crate::arn::Arn;
+use crate::catalog::{Machine, key};
+use crate::exception::Exception;
+use crate::page::Page;
+use crate::shape::Request;
+use crate::start::Note;
+use crate::wire::{answer, date, present};
+use crate::{Answer, Api, Caller};
+
+/// How often one request reads on to fill a page of executions. A filter that few executions pass gives a short page with a token.
+const LIST_READS_MAX: usize = 32;
+
+/// How long `StopExecution` waits for the children of an execution to end.
+const CHILDREN_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The members of an event's details that `includeExecutionData: false` leaves out.
+const EXECUTION_DATA: [&str; 6] =
+    ["input", "inputDetails", "output", "outputDetails", "assignedVariables", "assignedVariablesDetails"];
+
+const STATUSES: [Status; 5] = [Status::Running, Status::Succeeded, Status::Failed, Status::TimedOut, Status::Aborted];
+
+impl Api {
+    pub(crate) async fn describe_execution(&self, request: &Request) -> Answer {
+        let (_, record) = self.execution(request).await?;
+        let described = record.execution.describe();
+        let mut outcome = outcome(&record, &described, request);
+        outcome["mapRunArn"] = json!(record.map_run_arn);
+        outcome["stateMachineVersionArn"] = json!(described.start.version_arn);
+        outcome["stateMachineAliasArn"] = json!(described.start.alias_arn);
+        outcome["redriveCount"] = json!(described.redrive_count);
+        outcome["redriveDate"] = json!(described.redriven.map(date));
+        outcome["redriveStatus"] = json!(match (described.not_redrivable, &record.map_run_arn) {
+            (Some(_), _) => "NOT_REDRIVABLE",
+            (None, Some(_)) if described.status != Status::Running => "REDRIVABLE_BY_MAP_RUN",
+            (None, _) => "REDRIVABLE",
+        });
+        outcome["redriveStatusReason"] = json!(described.not_redrivable);
+        if !described.active_states.is_empty() {
+            outcome["activeStates"] = json!(described.active_states);
+        }
+        outcome["compensation"] = json!(described.compensation);
+        answer(outcome)
+    }
+
+    pub(crate) async fn stop_execution(&self, request: &Request, caller: &dyn Caller) -> Answer {
+        let arn = Arn::execution(request.text("executionArn"))?.text;
+        let (error, cause) = (request.owned("error"), request.owned("cause"));
+        let stopped = match error.as_deref() {
+            Some(SKIP) => self.herd.skip(arn, cause, caller.invocation_id()).await?,
+            _ => self.herd.apply(arn, Input::Stop { error, cause }).await?,
+        };
+        let mut record = match stopped.ok_or_else(|| Exception::no_execution(arn))? {
+            Ok(record) => record,
+            Err(_) => self.execution(request).await?.1,
+        };
+        // Clients expect that an execution without steps to undo has ended when they get the answer.
+        if record.execution.only_waits_for_children()
+            && let Some(Ok(Some(ended))) = timeout(CHILDREN_WAIT_MAX, self.herd.ended(arn)).await
+        {
+            record = ended;
+        }
+        // An execution that compensates has not ended yet.
+        answer(json!({"stopDate": date(record.execution.describe().stopped.unwrap_or_else(|| self.herd.now()))}))
+    }
+
+    pub(crate) async fn park_execution(&self, request: &Request) -> Answer {
+        let arn = Arn::execution(request.text("executionArn"))?.text;
+        let parked = self.herd.apply(arn, Input::Park { reason: request.owned("reason") }).await?;
+        match parked.ok_or_else(|| Exception::no_execution(arn))? {
+            Ok(record) => answer(json!({"compensation": record.execution.describe().compensation})),
+            Err(_) => Err(Exception::client(
+                "ExecutionNotCompensating",
+                format!("Only a compensation can be parked, and '{arn}' does not compensate now"),
+            )),
+        }
+    }
+
+    pub(crate) async fn redrive_execution(&self, request: &Request) -> Answer {
+        let refused =
+            |reason: &str| Exception::client("ExecutionNotRedrivable", format!("Execution Not Redrivable: '{reason}'"));
+        let (arn, record) = self.execution(request).await?;
+        // A child that is still running may have a parked compensation, which only its own redrive resumes.
+        if record.map_run_arn.is_some() && record.execution.describe().status != Status::Running {
+            return Err(refused("Execution was started by a Map Run. Redrive its parent execution."));
+        }
+        if self.read::<Machine>(&key::machine(&arn.machine())).await?.is_none_or(|machine| machine.value.is_deleting)
+            && record.execution.describe().status != Status::Running
+        {
+            return Err(refused("State machine is in DELETING status"));
+        }
+        match self
+            .herd
+            .redrive(arn.text, request.owned("clientToken"))
+            .await?
+            .ok_or_else(|| Exception::no_execution(arn.text))?
+        {
+            Ok(record) => answer(
+                json!({"redriveDate": date(record.execution.describe().redriven.unwrap_or_else(|| self.herd.now()))}),
+            ),
+            Err(Refusal::NotRedrivable(reason)) => Err(refused(reason)),
+            Err(_) => Err(refused("Execution cannot be redriven")),
+        }
+    }
+
+    pub(crate) async fn get_history(&self, request: &Request) -> Answer {
+        let is_reverse = request.is_true("reverseOrder");
+        let (arn, record) = self.execution(request).await?;
+        let page = Page::new(request, &format!("history/{is_reverse}/{}", arn.text))?;
+        let last = record.execution.describe().event_count;
+        let from = page.number()?.unwrap_or(if is_reverse { last } else { 1 });
+        if !(1..=last).contains(&from) {
+            return Err(Exception::invalid_token());
+        }
+        let remaining = if is_reverse { from } else { last - from + 1 };
+        let mut events = self.herd.history(&record, from, is_reverse, remaining.min(page.size as u64) as usize).await?;
+        let count = events.len() as u64;
+        if count == 0 {
+            return Err(Exception::no_execution(arn.text)); // its time was up just now
+        }
+        if request.get("includeExecutionData").is_some_and(|is_wanted| *is_wanted == false) {
+            for event in &mut events {
+                *event = without_data(event).map_err(|error| Exception::unreadable(arn.text, error))?;
+            }
+        }
+        let next = (count < remaining).then(|| if is_reverse { from - count } else { from + count });
+        let token = next.map(|next| format!(r#","nextToken":"{}""#, page.token(&next.to_string()))).unwrap_or_default();
+        Ok(format!(r#"{{"events":[{}]{token}}}"#, events.join(",")))
+    }
+
+    pub(crate) async fn list_executions(&self, request: &Request) -> Answer {
+        let (map_run_arn, status_name) = (request.optional("mapRunArn"), request.optional("statusFilter"));
+        let (group, target) = match map_run_arn {
+            Some(arn) => {
+                self.map_run(arn).await?;
+                (arn.to_owned(), None)
+            }
+            None => {
+                let target = Arn::qualified(request.text("stateMachineArn"))?;
+                let machine = self.machine(&target.machine()).await?.value;
+                if machine.is_express {
+                    return Err(Exception::wrong_machine_type());
+                }
+                if status_name == Some("PENDING_REDRIVE") {
+                    return Err(Exception::validation(
+                        "The status PENDING_REDRIVE can only be listed with a MapRun ARN",
+                    ));
+                }
+                (machine.id, target.qualifier.map(|_| target.text))
+            }
+        };
+        let redrive_filter = request.optional("redriveFilter");
+        let page = Page::new(request, &json!([group, target, status_name, redrive_filter]).to_string())?;
+        let status = STATUSES.into_iter().find(|status| Some(status.name()) == status_name);
+        if status.is_none() && status_name.is_some() {
+            return answer(json!({"executions": []})); // a child keeps its status until it is redriven
+        }
+        let is_wanted = |summary: &Summary| {
+            (target.is_none() || summary.version_arn.as_deref() == target || summary.alias_arn.as_deref() == target)
+                && redrive_filter.is_none_or(|filter| (filter == "REDRIVEN") == (summary.redrive_count > 0))
+        };
+        let (summaries, cursor) = self.fill(&group, status, &page, is_wanted).await?;
+        let reasons = self.herd.parking_reasons(&summaries).await;
+        let described = summaries.iter().zip(&reasons);
+        let items: Value = described.map(|(summary, reason)| item(summary, map_run_arn, reason.as_deref())).collect();
+        answer(json!({"executions": items, "nextToken": cursor.map(|cursor| page.token(&cursor))}))
+    }
+
+    pub(crate) async fn list_operations(&self, request: &Request) -> Answer {
+        answer(json!({"operations": self.herd.operations_on(request.text("resource")).await?}))
+    }
+
+    /// The execution that a request is about.
+    pub(crate) async fn execution<'a>(&self, request: &'a Request) -> Result<(Arn<'a>, Record), Exception> {
+        let arn = Arn::execution(request.text("executionArn"))?;
+        Ok((arn, self.herd.load(arn.text).await?.ok_or_else(|| Exception::no_execution(arn.text))?))
+    }
+
+    /// A page of executions, and the cursor after it. As with AWS, a full page that happens to be the last has no cursor.
+    async fn fill(
+        &self,
+        group: &str,
+        status: Option<Status>,
+        page: &Page,
+        is_wanted: impl Fn(&Summary) -> bool,
+    ) -> Result<(Vec<Summary>, Option<String>), Exception> {
+        let (mut found, mut cursor) = (Vec::new(), page.position.clone());
+        for _ in 0..LIST_READS_MAX {
+            let room = page.size - found.len();
+            let (summaries, next) = self.herd.executions(group, status, cursor.as_deref(), room.max(1)).await?;
+            let mut wanted = summaries.into_iter().filter(&is_wanted);
+            if room == 0 && wanted.next().is_some() {
+                break;
+            }
+            found.extend(wanted);
+            cursor = next;
+            if cursor.is_none() {
+                break;
+            }
+        }
+        Ok((found, cursor))
+    }
+}
+
+/// The members that `DescribeExecution` and `StartSyncExecution` both answer.
+pub fn outcome(record: &Record, described: &Description, request: &Request) -> Value {
+    let is_included = request.wants_data();
+    let data = |text: Option<&String>| json!(text.filter(|_| is_included));
+    json!({
+        "executionArn": described.start.arn,
+        "stateMachineArn": described.start.machine_arn,
+        "name": described.start.name,
+        "status": described.status.name(),
+        "startDate": date(described.started),
+        "stopDate": described.stopped.map(date),
+        "input": data(Some(&described.start.input)),
+        "inputDetails": {"included": is_included},
+        "output": data(described.output.as_ref()),
+        "outputDetails": described.output.as_ref().map(|_| json!({"included": is_included})),
+        "error": data(described.error.as_ref()),
+        "cause": data(described.cause.as_ref()),
+        "traceHeader": Note::of(record).trace_header,
+    })
+}
+
+/// An execution in a list.
+pub fn item(summary: &Summary, map_run_arn: Option<&str>, parking_reason: Option<&str>) -> Value {
+    let parking_reason = parking_reason.filter(|_| summary.status == Status::Running);
+    present(json!({
+        "executionArn": summary.arn,
+        "stateMachineArn": summary.machine_arn,
+        "name": summary.name,
+        "status": summary.status.name(),
+        "startDate": date(summary.started),
+        "stopDate": summary.stopped.map(date),
+        "mapRunArn": map_run_arn,
+        "stateMachineVersionArn": summary.version_arn,
+        "stateMachineAliasArn": summary.alias_arn,
+        "redriveCount": summary.redrive_count,
+        "redriveDate": summary.redriven.map(date),
+        "compensation": parking_reason.map(|reason| json!({"status": "PARKED", "reason": reason})),
+    }))
+}
+
+fn without_data(event: &str) -> serde_json::Result<String> {
+    let mut members: serde_json::Map<String, Value> = serde_json::from_str(event)?;
+    for details in members.values_mut().filter_map(Value::as_object_mut) {
+        details.retain(|name, _| !EXECUTION_DATA.contains(&name.as_str()));
+    }
+    serde_json::to_string(&members)
+}

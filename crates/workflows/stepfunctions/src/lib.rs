@@ -1,0 +1,199 @@
+//! The API of AWS Step Functions on Herd: AWS's JSON protocol, without HTTP and without users.
+//!
+//! Every request takes the same way, also one that a task sends: `operation` names its members, `shape` checks them, `permission` says
+//! what the sender needs, and one handler answers. Handlers keep nothing but a cache: machines, versions, aliases, activities, tags and
+//! schedules are documents in Herd's catalog (`catalog`), so any node answers any request.
+//!
+//! Rejected: types generated from AWS's model, because the model lacks most rules, and the wording of every error.
+//! Source: the API reference of AWS Step Functions, and recorded answers of the service.
+
+mod activities;
+mod aliases;
+mod arn;
+mod catalog;
+mod definitions;
+mod deletion;
+mod exception;
+mod executions;
+mod invoke;
+mod machines;
+mod map_runs;
+mod operation;
+mod page;
+mod parked;
+mod permission;
+mod programs;
+mod schedules;
+mod shape;
+mod start;
+mod tags;
+#[cfg(test)]
+mod tests;
+mod versions;
+mod wire;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use quorate_herd::time::sleep;
+use quorate_herd::{Herd, Invocation};
+use quorate_states_language::execution::CallFailure;
+use serde_json::Value;
+use tokio::sync::{Mutex, Semaphore};
+
+pub use crate::exception::Exception;
+use crate::operation::Operation;
+pub use crate::permission::{Need, Right};
+use crate::programs::Programs;
+use crate::shape::Request;
+
+/// How often the node that leads looks for schedules that are due and for deletions to finish.
+const BACKGROUND_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What a handler returns: the JSON of its answer.
+type Answer = Result<String, Exception>;
+
+/// Answers the requests of Step Functions' clients.
+#[derive(Clone)]
+pub struct Api {
+    herd: Herd,
+    programs: Arc<Programs>,
+    parses: Arc<Semaphore>,
+    state_tests: Arc<Semaphore>,
+}
+
+/// The sender of a request.
+pub trait Caller: Send + Sync {
+    /// The region of new ARNs and of lists.
+    fn region(&self) -> &str;
+    /// The name of its user; `None` while authentication is off.
+    fn user(&self) -> Option<String>;
+    /// What AWS's SDKs send as `amz-sdk-invocation-id`: the same for all attempts of one request.
+    fn invocation_id(&self) -> Option<String> {
+        None
+    }
+    /// Fails unless the sender has what a request needs.
+    fn check<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, Result<(), Exception>>;
+    /// Carries out a task without a mock, for `TestState`.
+    fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>>;
+}
+
+impl Api {
+    /// Every `X-Amz-Target` that [`Api::call`] knows.
+    pub const TARGETS: &[&str] = Operation::TARGETS;
+
+    /// The API of this engine.
+    pub fn new(herd: Herd) -> Self {
+        Self {
+            herd,
+            programs: Arc::default(),
+            parses: Arc::new(Semaphore::new(definitions::PARSES_MAX)),
+            state_tests: Arc::new(Semaphore::new(definitions::STATE_TESTS_MAX)),
+        }
+    }
+
+    /// Answers a request with JSON. `target` is its `X-Amz-Target`: `AWSStepFunctions.OPERATION`, or `Quorate.OPERATION` for our own.
+    pub async fn call(&self, target: &str, body: &[u8], caller: &dyn Caller) -> Result<String, Exception> {
+        let Some(operation) = Operation::of_target(target) else {
+            let message = format!("Unknown operation: '{}'", wire::excerpt(target));
+            return Err(Exception::client("UnknownOperationException", message));
+        };
+        let members = match body {
+            [] => serde_json::Map::new(),
+            _ => serde_json::from_slice(body).map_err(|error| {
+                let reason = wire::excerpt(&error.to_string());
+                Exception::client("SerializationException", format!("The request is not a JSON object: {reason}"))
+            })?,
+        };
+        self.serve(operation, Request::new(members, operation.members())?, caller, None).await
+    }
+
+    /// Does the cluster's background work while this node leads: it starts scheduled executions and finishes deletions. Never returns.
+    pub async fn run(&self) {
+        let last_checked = Mutex::default();
+        tokio::join!(
+            self.repeat("schedules", || self.correct_schedules(&last_checked)),
+            self.repeat("schedules", || self.fire_schedules()),
+            self.repeat("deletions", || self.finish_deletions())
+        );
+    }
+
+    /// Repeats `work`, which returns how long it may wait at most.
+    async fn repeat<F: Future<Output = Result<Duration, Exception>>>(&self, what: &str, work: impl Fn() -> F) {
+        loop {
+            let mut pause = BACKGROUND_INTERVAL;
+            if self.herd.leads() {
+                match work().await {
+                    Ok(pause_max) => pause = pause.min(pause_max),
+                    Err(exception) => tracing::debug!("{what} of workflows have to wait: {exception}"),
+                }
+            }
+            sleep(pause).await;
+        }
+    }
+
+    /// Checks the permission and runs the handler. `origin` identifies a task that may send the same request again.
+    async fn serve(&self, operation: Operation, request: Request, caller: &dyn Caller, origin: Option<u128>) -> Answer {
+        caller.check(permission::need(operation, &request)?).await?;
+        match operation {
+            Operation::StartExecution => self.start_execution(request, origin).await,
+            Operation::StartSyncExecution => self.start_sync_execution(request, origin).await,
+            // The future of all other handlers is large, and starting an execution should not have to move it.
+            _ => Box::pin(self.handle(operation, request, caller)).await,
+        }
+    }
+
+    async fn handle(&self, operation: Operation, request: Request, caller: &dyn Caller) -> Answer {
+        use Operation::*;
+        match operation {
+            CreateActivity => self.create_activity(&request, caller).await,
+            CreateStateMachine => self.create_machine(&request, caller).await,
+            CreateStateMachineAlias => self.create_alias(&request).await,
+            DeleteActivity => self.delete_activity(&request).await,
+            DeleteSchedule => self.delete_schedule(&request).await,
+            DeleteStateMachine => self.delete_machine(&request).await,
+            DeleteStateMachineAlias => self.delete_alias(&request).await,
+            DeleteStateMachineVersion => self.delete_version(&request).await,
+            DescribeActivity => self.describe_activity(&request).await,
+            DescribeExecution => self.describe_execution(&request).await,
+            DescribeMapRun => self.describe_map_run(&request).await,
+            DescribeStateMachine => self.describe_machine(&request).await,
+            DescribeStateMachineAlias => self.describe_alias(&request).await,
+            DescribeStateMachineForExecution => self.describe_machine_for_execution(&request).await,
+            GetActivityTask => self.get_activity_task(&request).await,
+            GetExecutionHistory => self.get_history(&request).await,
+            ListActivities => self.list_activities(&request, caller).await,
+            ListExecutions => self.list_executions(&request).await,
+            ListMapRuns => self.list_map_runs(&request).await,
+            ListOperations => self.list_operations(&request).await,
+            ListParkedExecutions => self.list_parked(&request).await,
+            ListSchedules => self.list_schedules(&request).await,
+            ListStateMachineAliases => self.list_aliases(&request).await,
+            ListStateMachineVersions => self.list_versions(&request).await,
+            ListStateMachines => self.list_machines(&request, caller).await,
+            ListTagsForResource => self.list_tags(&request).await,
+            ParkExecution => self.park_execution(&request).await,
+            PublishStateMachineVersion => self.publish_version(&request).await,
+            PutSchedule => self.put_schedule(&request).await,
+            RedriveExecution => self.redrive_execution(&request).await,
+            SendTaskFailure => self.send_task_failure(&request).await,
+            SendTaskHeartbeat => self.send_task_heartbeat(&request).await,
+            SendTaskSuccess => self.send_task_success(&request).await,
+            StopExecution => self.stop_execution(&request, caller).await,
+            TagResource => self.tag_resource(&request).await,
+            TestState => self.test_state(request, caller).await,
+            UntagResource => self.untag_resource(&request).await,
+            UpdateMapRun => self.update_map_run(&request).await,
+            UpdateStateMachine => self.update_machine(&request, caller).await,
+            UpdateStateMachineAlias => self.update_alias(&request).await,
+            ValidateStateMachineDefinition => self.validate_definition(&request).await,
+            StartExecution | StartSyncExecution => unreachable!("`serve` has handled it"),
+        }
+    }
+
+    /// An id that nobody else has.
+    fn random_id(&self) -> u128 {
+        u128::from(self.herd.random()) << 64 | u128::from(self.herd.random())
+    }
+}

@@ -1,0 +1,96 @@
+//! The sender of a request, or the author of a task, with the cluster's users and roles.
+
+use futures_util::future::BoxFuture;
+use quorate_control::auth::{Resource, Verb};
+use quorate_frontend::auth::{Action, Caller};
+use quorate_frontend::{Call, Error};
+use quorate_herd::Invocation;
+use quorate_states_language::execution::CallFailure;
+use quorate_stepfunctions::{Exception, Need, Right};
+use serde_json::Value;
+
+use crate::tasks::NodeTasks;
+
+pub(crate) struct Sender<'t> {
+    tasks: &'t NodeTasks,
+    call: Call,
+    user: Option<String>,
+    region: String,
+    pub invocation_id: Option<String>,
+}
+
+impl<'t> Sender<'t> {
+    /// Fails unless the caller is a user, or authentication is off.
+    pub async fn identified(tasks: &'t NodeTasks, caller: Caller, region: String) -> Result<Self, Exception> {
+        let user = tasks.frontend.user_of(&caller).await.map_err(|error| exception(&error))?;
+        Ok(Self { tasks, call: Call { caller, ..Call::default() }, user, region, invocation_id: None })
+    }
+
+    pub fn author_of(tasks: &'t NodeTasks, invocation: &Invocation) -> Self {
+        let region = invocation.execution_arn.split(':').nth(3).unwrap_or_default().to_owned();
+        let invocation_id = Some(format!("{}/{}/{}", invocation.run, invocation.operation_id, invocation.attempt));
+        Self {
+            tasks,
+            call: call_of(invocation.author.as_deref()),
+            user: invocation.author.clone(),
+            region,
+            invocation_id,
+        }
+    }
+}
+
+/// The context of a task's requests. An author without a name wrote the definition while authentication was off.
+pub(crate) fn call_of(author: Option<&str>) -> Call {
+    Call { caller: author.map(Caller::named).unwrap_or_default(), ..Call::default() }
+}
+
+impl quorate_stepfunctions::Caller for Sender<'_> {
+    fn region(&self) -> &str {
+        &self.region
+    }
+
+    fn user(&self) -> Option<String> {
+        self.user.clone()
+    }
+
+    fn invocation_id(&self) -> Option<String> {
+        self.invocation_id.clone()
+    }
+
+    fn check<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, Result<(), Exception>> {
+        // Only the pattern `*` matches the empty name.
+        let on = |right, resource, name: Option<&'a str>| {
+            let verb = match right {
+                Right::See => Verb::See,
+                Right::Run => Verb::Run,
+                Right::Change => Verb::Change,
+            };
+            Action::On(verb, resource, name.unwrap_or_default())
+        };
+        let action = match need {
+            Need::User => Action::Use,
+            Need::Machine(right, name) => on(right, Resource::Workflow, name),
+            Need::Activity(right, name) => on(right, Resource::Activity, name),
+        };
+        Box::pin(async move {
+            self.tasks.frontend.authorize(&self.call, action).await.map(drop).map_err(|error| exception(&error))
+        })
+    }
+
+    fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        self.tasks.invoke(Invocation { author: self.user.clone(), ..invocation })
+    }
+}
+
+/// A refusal of credentials or permissions, under the name that AWS's clients know.
+#[must_use]
+pub fn exception(error: &Error) -> Exception {
+    let (status, name) = match error {
+        Error::NoCredentials => (401, "MissingAuthenticationTokenException"),
+        Error::InvalidToken | Error::OldToken => (401, "UnrecognizedClientException"),
+        Error::InvalidSignature => (403, "InvalidSignatureException"),
+        Error::PermissionDenied | Error::Users(_) => (403, "AccessDeniedException"),
+        _ => (503, "ServiceUnavailable"),
+    };
+    Exception::new(status, name, error.to_string())
+}

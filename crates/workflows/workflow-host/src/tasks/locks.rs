@@ -1,0 +1,46 @@
+//! The field `Lock` of a state: one of the cluster's ordinary locks, so programs and `quorate lock` contend for it, too. Its lease never
+//! ends by itself, because the execution outlives every node. The lease's id follows from the holder, so a second call finds the first one's
+//! place.
+
+use bytes::Bytes;
+use quorate_client::api::{FOR_EVER_MS, Saying};
+use quorate_frontend::auth::Action;
+use quorate_frontend::{Call, Error, Frontend, LockRequest};
+use quorate_herd::LockHolder;
+use quorate_kv::LeaseId;
+use quorate_kv::lock::{Claim, Mode};
+use quorate_runtime::clock;
+use quorate_states_language::execution::CallFailure;
+
+use super::insist;
+use crate::caller::call_of;
+
+pub(super) async fn lock(frontend: &Frontend, holder: LockHolder) -> Result<u64, CallFailure> {
+    let (author, lease, name) = (call_of(holder.author.as_deref()), lease_of(&holder), Bytes::from(holder.name));
+    let saying = Saying { owner: holder.execution_arn, since_ms: Some(clock::wall_ms()), ..Saying::default() };
+    let value = serde_json::to_vec(&saying).expect("plain fields can be written").into();
+    let request = LockRequest { value, is_resumable: true, ..LockRequest::new(name.clone(), lease) };
+    let take = || async {
+        let call = frontend.authorize(&author, Action::ChangeBelow(&name)).await?;
+        frontend.grant_lease(&call, lease, FOR_EVER_MS, true).await?;
+        frontend.lock(&call, request.clone()).await
+    };
+    Ok(insist(take).await?.1.created.0)
+}
+
+/// Needs no permission: an author who has lost it must not leave the lock behind.
+pub(super) async fn unlock(frontend: &Frontend, holder: LockHolder) -> Result<(), Error> {
+    let (call, lease) = (Call::of_node(), lease_of(&holder));
+    // In another keyspace than the default one, the key would outlive its lease for a third of the term.
+    let key = Claim::lock(holder.name.as_bytes(), lease, Mode::Exclusive, Bytes::new()).key();
+    let is_over = |error: Error| match crate::stores::classified(error.clone()) {
+        quorate_herd::Error::Refused(_) => Ok(()), // there is no such lease, or there can be no such lock
+        _ => Err(error),
+    };
+    frontend.unlock(&call, key).await.map(drop).or_else(is_over)?;
+    frontend.revoke_lease(&call, lease).await.map(drop).or_else(is_over)
+}
+
+fn lease_of(holder: &LockHolder) -> LeaseId {
+    LeaseId((holder.id >> 1).max(1).cast_signed())
+}

@@ -1,0 +1,144 @@
+//! What the tasks of a workflow can call. Requests to the cluster have the rights of the definition's author. Other servers are reached
+//! only if the node's configuration names them.
+
+mod commit;
+mod keys;
+mod locks;
+mod web;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use quorate_frontend::{Error, Frontend};
+use quorate_herd::{Error as HerdError, Herd, Invocation, LockHolder, Tasks};
+use quorate_node::config::WorkflowsConfig;
+use quorate_postgres::Committer;
+use quorate_states_language::definition::Resource;
+use quorate_states_language::execution::CallFailure;
+use quorate_stepfunctions::Api;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::caller::Sender;
+use crate::stores::classified;
+pub(crate) use commit::watch_databases;
+use web::Web;
+
+/// For how long a task repeats a request that the cluster does not answer, and how long it pauses in between.
+const RETRY_FOR: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+pub(crate) struct NodeTasks {
+    pub frontend: Frontend,
+    pub api: Api,
+    web: Web,
+    committer: Committer,
+}
+
+pub(crate) fn check(config: &WorkflowsConfig) -> Result<(), String> {
+    Committer::check(&config.databases)?;
+    Web::new(config).map(drop)
+}
+
+impl NodeTasks {
+    pub fn new(frontend: Frontend, herd: &Herd, api: Api, config: &WorkflowsConfig) -> Result<Self, String> {
+        let committer = commit::committer(frontend.clone(), herd.clone(), config)?;
+        Ok(Self { frontend, api, web: Web::new(config)?, committer })
+    }
+
+    /// Does the background work, until the future is dropped.
+    pub async fn run(&self) {
+        tokio::join!(self.api.run(), self.committer.create_decisions(), self.committer.clone().recover());
+    }
+
+    pub fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move {
+            if let Some(outcome) = self.api.invoke(&invocation, &Sender::author_of(self, &invocation)).await {
+                return outcome;
+            }
+            let (service, operation) = match &invocation.resource {
+                Resource::Lambda(arn) => return self.web.call_function(arn, &invocation.parameters, &invocation).await,
+                Resource::Activity(_) => ("activity", ""),
+                Resource::Service { service, operation, .. } => (service.as_str(), operation.as_str()),
+            };
+            match (service, operation) {
+                ("http", "invoke") => self.web.invoke_http(&invocation).await,
+                ("lambda", "invoke") => self.web.invoke_lambda(&invocation).await,
+                ("quorate", "txn") => keys::run(&self.frontend, &invocation).await,
+                ("quorate", "commit") => commit::run(&self.frontend, &self.committer, &invocation).await,
+                ("quorate", _) => {
+                    Err(failed("Quorate.Unsupported", "Quorate's own tasks are quorate:txn and quorate:commit"))
+                }
+                _ => {
+                    let cause = format!("Quorate cannot call {service}:{operation}. Let a worker of an activity do it");
+                    Err(failed("Quorate.Unsupported", cause))
+                }
+            }
+        })
+    }
+}
+
+/// The tasks as the engine holds them.
+pub(crate) struct Shared(pub Arc<NodeTasks>);
+
+impl Tasks for Shared {
+    fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        self.0.invoke(invocation)
+    }
+
+    fn cancel_start(
+        &self,
+        invocation: Invocation,
+        arn: Option<String>,
+    ) -> BoxFuture<'_, Result<Option<String>, HerdError>> {
+        Box::pin(
+            async move { self.0.api.cancel_start(&invocation, arn, &Sender::author_of(&self.0, &invocation)).await },
+        )
+    }
+
+    fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {
+        Box::pin(locks::lock(&self.0.frontend, holder))
+    }
+
+    fn unlock(&self, holder: LockHolder) -> BoxFuture<'_, Result<(), HerdError>> {
+        Box::pin(async { locks::unlock(&self.0.frontend, holder).await.map_err(classified) })
+    }
+}
+
+/// A failure whose name tells whether it had an effect, by the table of `quorate_states_language::execution::Callee`.
+fn failed(error: &str, cause: impl ToString) -> CallFailure {
+    CallFailure { error: error.to_owned(), cause: cause.to_string(), is_unknown: false }
+}
+
+fn parameters<T: DeserializeOwned>(value: &Value) -> Result<T, CallFailure> {
+    if !value.is_object() {
+        return Err(failed("States.Runtime", "the task's parameters must be an object"));
+    }
+    T::deserialize(value)
+        .map_err(|error| failed("States.Runtime", format!("the task's parameters are not valid: {error}")))
+}
+
+/// Repeats a request to the cluster that is safe to repeat, while the cluster does not answer.
+async fn insist<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> Result<T, CallFailure> {
+    let (mut since, mut is_unknown) = (None, false);
+    loop {
+        let error = match request().await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => error,
+        };
+        let refusal = if error.is_about_access() { "States.Permissions" } else { "Quorate.Refused" };
+        let (name, cause) = match classified(error) {
+            HerdError::Refused(cause) => return Err(CallFailure { is_unknown, ..failed(refusal, cause) }),
+            HerdError::Unavailable(cause) => ("Quorate.Unavailable", cause),
+            HerdError::Unknown(cause) => {
+                is_unknown = true;
+                ("Quorate.Unavailable", cause)
+            }
+        };
+        if since.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR {
+            return Err(CallFailure { is_unknown, ..failed(name, cause) });
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
