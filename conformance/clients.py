@@ -36,7 +36,7 @@ def queue(name: str) -> tuple[int, int]:
 
 class Blocking(unittest.TestCase):
     def test_the_rust_program_in_the_manual_runs(self) -> None:
-        self.assertIn((ROOT / "crates/clients/client/examples/nightly.rs").read_text(), (ROOT / "docs/clients.md").read_text())
+        self.assertIn((ROOT / "crates/clients/client/examples/nightly.rs").read_text(), (ROOT / "docs/store/clients.md").read_text())
         environment = {**os.environ, "QUORATE_ENDPOINTS": f"https://{NODE}", "SSL_CERT_FILE": str(CA)}
         program = Path(sys.argv[1]).parent / "examples/nightly"
         self.assertTrue(program.exists(), "build it first: cargo build --release --workspace --example nightly")

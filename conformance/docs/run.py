@@ -17,8 +17,8 @@ is in its fences, where readers do not see the second word; fences in HTML comme
 | `# => TEXT`, also on lines of its own | the whole output, where `...` stands for anything and spaces count as one |
 | `# fails: TEXT` | the command ends with another status than 0, and says that |
 
-Links have to lead somewhere, and the pages that list commands, settings and messages have to have those of BINARY. A command whose program is not
-installed is left out.
+Links have to lead somewhere, the index has to have every page, and the pages that list commands, settings and messages have to have those of BINARY.
+A command whose program is not installed is left out.
 """
 
 from __future__ import annotations
@@ -40,7 +40,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", ROOT / "clients/python/README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", ROOT / "clients/python/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+#: Pages whose links are checked, but whose commands are not run.
+OTHER_PAGES = sorted({*ROOT.glob("*.md"), *ROOT.glob("bench/**/*.md"), *ROOT.glob("conformance/**/README.md")} - {*PAGES})
 PAGES_AT_ONCE = 3
 READY_WITHIN_S = 60
 PAGE_WITHIN_S = 100
@@ -266,20 +268,20 @@ def lists(binary: Path) -> Iterator[tuple[str, str, bool]]:
     def printed(*arguments: str) -> str:
         return subprocess.run([binary, *arguments], text=True, capture_output=True, check=True).stdout
 
-    page = (ROOT / "docs/command-line.md").read_text()
+    page = (ROOT / "docs/reference/command-line.md").read_text()
     listed = printed("--help").split("Commands:", 1)[1].split("Options:", 1)[0]
     for name in re.findall(r"^  (\w+) ", listed, re.MULTILINE):
-        yield "docs/command-line.md", f"quorate {name}", name == "help" or f"`quorate {name}" in page
-    page = (ROOT / "docs/configuration.md").read_text()
+        yield "docs/reference/command-line.md", f"quorate {name}", name == "help" or f"`quorate {name}" in page
+    page = (ROOT / "docs/reference/settings.md").read_text()
     for name in re.findall(r"^  (\w+) = ", printed("serve", "--help"), re.MULTILINE):
-        yield "docs/configuration.md", name, f"`{name}`" in page
+        yield "docs/reference/settings.md", name, f"`{name}`" in page
     program = binary.read_bytes()
-    for row in (ROOT / "docs/troubleshooting.md").read_text().splitlines():
+    for row in (ROOT / "docs/operate/troubleshooting.md").read_text().splitlines():
         if message := re.match(r"\| `([^`]+)` \|", row):
             # Drop the prefix, which the program adds. Look only for the long fixed parts, because the compiler may split short strings.
             text = re.sub(r"^(etcdserver|quorate): (mvcc: )?", "", message[1])
             parts = [part for part in text.split("…") if len(part) > 16]
-            yield "docs/troubleshooting.md", message[1], all(part.strip().encode() in program for part in parts)
+            yield "docs/operate/troubleshooting.md", message[1], all(part.strip().encode() in program for part in parts)
 
 
 def links(page: Path) -> Iterator[tuple[str, str, bool]]:
@@ -289,6 +291,14 @@ def links(page: Path) -> Iterator[tuple[str, str, bool]]:
         path = page.parent / name if name else page
         is_there = path.exists() and (not heading or heading in headings(path))
         yield str(page.relative_to(ROOT)), f"link to {target}", is_there
+
+
+def indexed() -> Iterator[tuple[str, str, bool]]:
+    """The pages of the manual, and whether the index links to each."""
+    index = ROOT / "docs/README.md"
+    for page in sorted(index.parent.glob("*/*.md")):
+        name = page.relative_to(index.parent)
+        yield "docs/README.md", f"link to {name}", f"]({name})" in index.read_text()
 
 
 def headings(page: Path) -> set[str]:
@@ -313,7 +323,10 @@ def main() -> int:
             failures += done[1]
             left_out += done[2]
     checks = [check for page in pages for check in links(page)]
-    for place, what, is_there in checks + (list(lists(binary)) if len(sys.argv) == 2 else []):
+    if len(sys.argv) == 2:
+        checks += [check for page in OTHER_PAGES for check in links(page)]
+        checks += [*indexed(), *lists(binary)]
+    for place, what, is_there in checks:
         passed += is_there
         if not is_there:
             failures.append(f"{place}: this is not there: {what}")

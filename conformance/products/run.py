@@ -2,7 +2,7 @@
 """run.py BINARY PROGRAMS [NAME...]: Kubernetes' API server, Vault, Traefik and SeaweedFS keep their data in three nodes of BINARY.
 
 PROGRAMS is a folder with kube-apiserver, vault, traefik and weed, as `micromamba create -p DIR -c conda-forge traefik seaweedfs vault
-kubernetes-server` leaves them in DIR/bin. Each is set up as docs/products.md says, is used, and has to go on when the node at its first
+kubernetes-server` leaves them in DIR/bin. Each is set up as docs/migrate/products.md says, is used, and has to go on when the node at its first
 endpoint is killed. Everything listens on loopback. Prints one line for each, and ends with 0 if all of them work.
 """
 

@@ -1,4 +1,4 @@
-//! A majority of nodes is lost for good, and a new cluster starts from the data of one node. The commands are those of `docs/recovery.md`.
+//! A majority of nodes is lost for good, and a new cluster starts from the data of one node. The commands are those of `docs/operate/recovery.md`.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;

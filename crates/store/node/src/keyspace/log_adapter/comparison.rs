@@ -207,7 +207,7 @@ impl LogAdapter {
         }
         tracing::error!(
             "the members hold different data in keyspace number {}, and no majority holds the same: nothing is written to it until \
-             somebody has looked. `docs/recovery.md` says how to go on",
+             somebody has looked. `docs/operate/recovery.md` says how to go on",
             self.options.keyspace
         );
         self.is_alarm_pending = true;

@@ -24,7 +24,7 @@
 //!
 //! Textbooks require only more than n - quorum answers, which is all others if n is 3. Where it is fewer than all, it is not enough: a
 //! member may promise or vote after it has answered, and a leader may count that together with a message from an earlier epoch of the
-//! amnesic member (`docs/verification.md` has such a history). To detect that, each message would have to list the epochs that its sender
+//! amnesic member (`docs/internals/verification.md` has such a history). To detect that, each message would have to list the epochs that its sender
 //! knows.
 //!
 //! Source: Liskov and Cowling, "Viewstamped Replication Revisited", 2012, section 4.3 (the nonce); Chandra, Griesemer and
