@@ -1,0 +1,85 @@
+"""Programs that tests need: those of other projects, and earlier releases of ours. Each is fetched or built once, under target/."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import platform
+import shutil
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from .process import run
+
+ROOT = Path(__file__).resolve().parents[2]
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+CACHE = TARGET / "tests"
+FETCH_WITHIN_S = 900
+BUILD_WITHIN_S = 3000
+
+
+def from_debian(name: str, package: str) -> str:
+    """The path of a program. If it is not installed, its package is only unpacked, because installing it would start a server."""
+    folder = CACHE / "debian" / package
+    wrapper = folder / name
+    if found := shutil.which(name) or shutil.which(name, path="/usr/sbin"):
+        return found
+    with locked(package):
+        if not wrapper.exists():
+            unpack(package, folder)
+            program = shutil.which(name, path=f"{folder}/usr/bin:{folder}/usr/sbin")
+            assert program, f"Debian's package {package} has no program {name}"
+            libraries = ":".join(f"{folder}/{lib}/{platform.machine()}-linux-gnu" for lib in ("usr/lib", "lib"))
+            wrapper.write_text(f'#!/bin/sh\nLD_LIBRARY_PATH="{libraries}" exec "{program}" "$@"\n')
+            wrapper.chmod(0o755)
+    return str(wrapper)
+
+
+def unpack(package: str, folder: Path) -> None:
+    """Unpacks a package, and the packages that it needs and that are not installed."""
+    folder.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory() as archives, locked("apt"):
+        Path(archives, "partial").mkdir()
+        options = ["--reinstall", "--download-only", "--no-install-recommends", "-o", "Debug::NoLocking=1", "-o", f"Dir::Cache::archives={archives}"]
+        run("apt-get", "-qq", "update", timeout=FETCH_WITHIN_S)
+        run("apt-get", "-qq", "install", "-y", *options, package, timeout=FETCH_WITHIN_S)
+        for archive in Path(archives).glob("*.deb"):
+            run("dpkg-deb", "-x", archive, folder)
+
+
+def from_conda(name: str, package: str) -> str:
+    """The path of a program from conda-forge."""
+    folder = CACHE / "conda" / package.replace("=", "-")
+    program = folder / "bin" / name
+    with locked("conda"):
+        if not program.exists():
+            run("micromamba", "create", "-y", "-q", "-p", folder, "-c", "conda-forge", "--override-channels", package, timeout=FETCH_WITHIN_S)
+    return str(program)
+
+
+def release(commit: str) -> str:
+    """The path of our program as an earlier commit builds it."""
+    program = TARGET / f"release-{commit}/quorate"
+    with locked(commit):
+        if not program.exists():
+            program.parent.mkdir(exist_ok=True)
+            with tempfile.TemporaryDirectory(dir=program.parent) as source:
+                run("git", "archive", "--output", f"{source}/source.tar", commit, cwd=ROOT)
+                run("tar", "-xf", "source.tar", cwd=source)
+                run("cargo", "build", "--release", "--target-dir", "target", "--bin", "quorate", cwd=source, timeout=BUILD_WITHIN_S)
+                Path(source, "target/release/quorate").rename(program)
+    return str(program)
+
+
+@contextlib.contextmanager
+def locked(name: str, mode: int = fcntl.LOCK_EX) -> Iterator[None]:
+    """A lock among all runs of the tests of this repository."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with open(CACHE / f"{name}.lock", "w") as file:
+        fcntl.flock(file, mode)
+        try:
+            yield
+        finally:
+            fcntl.flock(file, fcntl.LOCK_UN)  # a forked child may still have the file open
