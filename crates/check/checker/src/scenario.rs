@@ -26,9 +26,9 @@
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use quorate_model::{AlarmChange, Choose, Context, Event, Instant, Outbox, Pid, Process};
+use quorate_timing::duration;
 
 use crate::cast::{Asked, Cast, Claim, HostState, InFlight, Property, View};
 
@@ -259,7 +259,7 @@ impl<'a, P: Process + Clone> Player<'a, P> {
             }
             ["judge"] => self.judge(),
             ["alarm", who, name @ ..] => self.ring(who, &name.join(" "))?,
-            ["wait", duration] => self.now = self.now + parse_duration(duration)?,
+            ["wait", time] => self.now = self.now + duration::parse(time)?,
             ["show", who] => {
                 let seat = self.seat(who)?;
                 let shown = match &self.seats[seat].live {
@@ -449,15 +449,4 @@ impl<'a, P: Process + Clone> Player<'a, P> {
 
 fn is_on<M>((sender, receiver, _): &(Pid, Pid, M), from: &str, to: &str) -> bool {
     sender.to_string() == from && receiver.to_string() == to
-}
-
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-    let count: u64 = digits.parse().map_err(|_| format!("{text:?} is no duration: write 1500ms or 2s"))?;
-    match &text[digits.len()..] {
-        "us" => Ok(Duration::from_micros(count)),
-        "ms" => Ok(Duration::from_millis(count)),
-        "s" => Ok(Duration::from_secs(count)),
-        unit => Err(format!("{unit:?} is no unit: us, ms or s")),
-    }
 }

@@ -4,9 +4,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_service_catalog::{
-    Catalog, ListenAddress, Policy, Problem, Protocol, ProxySettings, Service, Target, duration,
-};
+use quorate_service_catalog::{Catalog, ListenAddress, Policy, Problem, Protocol, ProxySettings, Service, Target};
+use quorate_timing::duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::reload::Source;
@@ -60,7 +59,7 @@ pub struct Options {
     #[arg(long, value_name = "COUNT")]
     clients_max: Option<usize>,
     /// How long open connections may go on after SIGTERM or a takeover [default: 30s].
-    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    #[arg(long, value_name = "TIME", value_parser = duration::stored::parse)]
     drain_timeout: Option<Duration>,
     /// A Unix socket. If a proxy listens there, this one takes over its ports without losing a connection.
     #[arg(long, value_name = "PATH")]

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use quorate_timing::duration;
 use serde::{Deserialize, Serialize};
 
-use crate::duration;
 use crate::text::words;
 
 /// How a target is chosen.
@@ -40,7 +40,7 @@ pub struct Queue {
     /// How many requests may wait. 0 is spillover: they are refused at once. Default: 1,024.
     pub length_max: u32,
     /// How long a request may wait. Default: 5 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub wait_max: Duration,
 }
 
@@ -66,10 +66,10 @@ pub struct Outliers {
     /// After how many errors in a row. 0 ejects nobody. Default: 5.
     pub errors: u32,
     /// The time until an ejected target gets a trial request. It doubles with each trial. Default: 1 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub ejection: Duration,
     /// The longest time between two trials, unless `ejection` is longer. Default: 3 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub ejection_max: Duration,
     /// Ejections are ignored while they leave less than this share of the reachable targets. 0 to 100. Default: 50.
     pub panic_percent: u32,

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_timing::duration;
 use serde::{Deserialize, Serialize};
 
+use crate::Protocol;
 use crate::text::{is_default, words};
-use crate::{Protocol, duration};
 
 /// The longest path, host or gRPC service of a check.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -29,10 +30,10 @@ pub struct Health {
     #[serde(skip_serializing_if = "is_default")]
     pub port: Option<u16>,
     /// The time between two checks. Default: 2 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub interval: Duration,
     /// How long a check may take. Default: 2 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub timeout: Duration,
     /// After how many good checks in a row a target is healthy again. Default: 2.
     pub rise: u32,
@@ -114,7 +115,7 @@ pub struct Agent {
     /// Its port on the target's host.
     pub port: u16,
     /// The time between two questions. Default: 2 s.
-    #[serde(default = "agent_interval", with = "duration")]
+    #[serde(default = "agent_interval", with = "duration::stored")]
     pub interval: Duration,
 }
 

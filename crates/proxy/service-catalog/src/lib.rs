@@ -6,7 +6,6 @@
 mod address;
 mod balancing;
 mod catalog;
-pub mod duration;
 pub mod experiment;
 mod file;
 mod health;

@@ -5,12 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_timing::duration;
 use serde::{Deserialize, Serialize};
 
 use crate::text::{is_default, words};
 use crate::{
     Agent, Health, Key, ListenAddress, Network, Outliers, Policy, Problem, Queue, Route, Target, TargetTls, Timeouts,
-    Tls, WEIGHT_MAX, check_name, duration, split_address,
+    Tls, WEIGHT_MAX, check_name, split_address,
 };
 
 /// The most targets of one service.
@@ -67,7 +68,7 @@ pub struct Service {
     #[serde(skip_serializing_if = "is_default")]
     pub outliers: Outliers,
     /// How long a new or recovered target takes to reach its weight. Default: 0.
-    #[serde(with = "duration", skip_serializing_if = "is_default")]
+    #[serde(with = "duration::stored", skip_serializing_if = "is_default")]
     pub slow_start: Duration,
     /// The active health check.
     #[serde(skip_serializing_if = "is_default")]

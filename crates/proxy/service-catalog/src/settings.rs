@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_timing::duration;
 use serde::Deserialize;
 
+use crate::ListenAddress;
 use crate::address::is_host_name;
-use crate::{ListenAddress, duration};
 
 const THREADS_MAX: usize = 256;
 /// Leaves room for the labels in front of the domain, within the 255 bytes of a name.
@@ -31,7 +32,7 @@ pub struct ProxySettings {
     /// Open connections of clients. Default: what the limit on open files allows.
     pub clients_max: Option<usize>,
     /// How long open connections may go on after SIGTERM or a takeover. Default: 30 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub drain_timeout: Duration,
     /// The Unix socket over which a new process takes over the listening sockets.
     pub takeover: Option<PathBuf>,

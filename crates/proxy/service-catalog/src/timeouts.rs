@@ -2,31 +2,30 @@
 
 use std::time::Duration;
 
+use quorate_timing::duration;
 use serde::{Deserialize, Serialize};
-
-use crate::duration;
 
 /// A limit for each phase. Each is more than 0.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(default, deny_unknown_fields)]
 pub struct Timeouts {
     /// For a connection to a target, with its TLS handshake. Default: 5 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub connect: Duration,
     /// For a client's handshake, and for the head of its request. Default: 10 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub request_head: Duration,
     /// For the head of the target's response. Default: 60 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub response_head: Duration,
     /// For a body that makes no progress. Default: 60 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub body: Duration,
     /// For a connection between requests. Default: 60 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub idle: Duration,
     /// For a WebSocket or TCP connection on which nothing is sent. Default: 1 h.
-    #[serde(with = "duration")]
+    #[serde(with = "duration::stored")]
     pub tunnel: Duration,
 }
 

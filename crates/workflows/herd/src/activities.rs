@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::layout::Id;
 use crate::time::{Instant, sleep, timeout};
-use crate::{Backoff, Error, Herd, Record};
+use crate::{BACKOFF, Error, Herd, Record};
 
 /// How long after its answer a node confirms a claim.
 const CONFIRM_AFTER: Duration = Duration::from_millis(100);
@@ -59,7 +59,7 @@ impl Herd {
         wait: Duration,
     ) -> Result<Option<Claimed>, Error> {
         let (until, polling) = (Instant::now() + wait, self.0.board.polling(Id::of(activity_arn)));
-        let (mut skip, mut backoff) = (0, Backoff::new());
+        let (mut skip, mut backoff) = (0, BACKOFF);
         loop {
             let Some((id, task)) = polling.take(skip) else {
                 if timeout(until.remaining(), polling.arrival.notified()).await.is_none() {
@@ -75,7 +75,7 @@ impl Herd {
                     return Ok(Some(claimed));
                 }
                 Ok(Ok(None)) => {}
-                Ok(Err(_)) | Err(_) => backoff.pause().await, // other shards may still answer
+                Ok(Err(_)) | Err(_) => sleep(backoff.next_pause()).await, // other shards may still answer
             }
             if Instant::now() >= until {
                 return Ok(None);
@@ -113,9 +113,9 @@ impl Herd {
             }
             Ok(())
         };
-        let (until, mut backoff) = (Instant::now() + Duration::from_millis(UNCONFIRMED_MS_MAX), Backoff::new());
+        let (until, mut backoff) = (Instant::now() + Duration::from_millis(UNCONFIRMED_MS_MAX), BACKOFF);
         while self.step(id, settle).await.is_err() && Instant::now() < until {
-            backoff.pause().await;
+            sleep(backoff.next_pause()).await;
         }
     }
 

@@ -16,7 +16,7 @@ use crate::layout::{self, Id};
 use crate::record::Agenda;
 use crate::store::Shard;
 use crate::time::{Instant, sleep};
-use crate::{Backoff, Error, Herd};
+use crate::{BACKOFF, Error, Herd};
 
 /// How often a node checks whether it is the head of a shard.
 const HEAD_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,11 +35,11 @@ impl Herd {
     /// Drives all executions that this node is responsible for, until the future is dropped.
     pub async fn run(&self) {
         self.until_used().await;
-        let mut backoff = Backoff::new();
+        let mut backoff = BACKOFF;
         let shards = loop {
             match self.shards().await {
                 Ok(shards) => break shards,
-                Err(_) => backoff.pause().await,
+                Err(_) => sleep(backoff.next_pause()).await,
             }
         };
         let drivers = shards.iter().map(async |shard| tokio::join!(self.follow(shard), self.lead_when_head(shard)));

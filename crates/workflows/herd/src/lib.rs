@@ -62,6 +62,7 @@ use quorate_jsonata::Sandbox;
 use quorate_states_language::definition::Resource;
 use quorate_states_language::execution::CallFailure;
 use quorate_states_language::time::Millis;
+use quorate_timing::Backoff;
 use serde_json::Value;
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -226,19 +227,5 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Pauses that double from a short one up to a long one.
-struct Backoff(Duration);
-
-impl Backoff {
-    const FIRST: Duration = Duration::from_millis(10);
-    const LONGEST: Duration = Duration::from_secs(1);
-
-    fn new() -> Self {
-        Self(Self::FIRST)
-    }
-
-    async fn pause(&mut self) {
-        time::sleep(self.0).await;
-        self.0 = (self.0 * 3 / 2).min(Self::LONGEST);
-    }
-}
+/// The pauses after a store has failed. Without jitter, so that a seed of the simulation is one history.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1)).growing_by(50);

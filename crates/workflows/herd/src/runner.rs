@@ -21,7 +21,7 @@ use crate::children::Iteration;
 use crate::layout::Id;
 use crate::operations::Owner;
 use crate::time::{sleep, timeout};
-use crate::{Backoff, Error, Herd, Invocation, LockHolder, Program, Record};
+use crate::{BACKOFF, Error, Herd, Invocation, LockHolder, Program, Record};
 
 /// A step takes no further results once it has so many events, or results of so many bytes.
 const BATCH_EVENTS_MAX: usize = 500;
@@ -63,14 +63,14 @@ impl Herd {
     ) -> Id {
         let mut runner =
             Runner { term, calls: JoinSet::new(), started: BTreeMap::new(), returned: Vec::new(), inherits };
-        let (mut backoff, mut has_warned) = (Backoff::new(), false);
+        let (mut backoff, mut has_warned) = (BACKOFF, false);
         loop {
             match AssertUnwindSafe(self.advance(id, &mut runner, &mut news)).catch_unwind().await {
                 Ok(Ok(())) => return id,
                 Ok(Err(Error::Refused(why))) if !std::mem::replace(&mut has_warned, true) => {
                     tracing::warn!("execution {id} waits, because its step cannot be stored: {why}");
                 }
-                Ok(Err(_)) => backoff.pause().await,
+                Ok(Err(_)) => sleep(backoff.next_pause()).await,
                 Err(_) => sleep(BROKEN_PAUSE).await, // the hook has logged it, and other executions go on
             }
         }
@@ -156,11 +156,11 @@ impl Herd {
         for (task, call) in wanted.into_iter().filter_map(|task| Some((task, record.execution.call(task)?))) {
             let (herd, caller) = (self.clone(), Arc::clone(&caller));
             let calling = async move {
-                let mut backoff = Backoff::new();
+                let mut backoff = BACKOFF;
                 loop {
                     match AssertUnwindSafe(herd.call(&caller, task, call.clone())).catch_unwind().await {
                         Ok(Ok(outcome)) => return (task, outcome),
-                        Ok(Err(_)) => backoff.pause().await,
+                        Ok(Err(_)) => sleep(backoff.next_pause()).await,
                         Err(_) => sleep(BROKEN_PAUSE).await,
                     }
                 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_model::NodeId;
 use quorate_model::codec::{DecodeError, Wire};
+use quorate_timing::Backoff;
 use quorate_tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
@@ -16,10 +17,8 @@ use super::hello::{self, HELLO, Hello, HelloError, PING, PONG, REFUSED, WELCOME,
 use super::security::{Claim, Tls};
 use super::{Common, LaneId, NetConfig, NetMetrics, PING_EVERY, SILENCE_MAX, wrong_port};
 
-/// The shortest pause between two dials. The pause doubles with each dial.
-const REDIAL_PAUSE_MIN: Duration = Duration::from_millis(10);
-/// The longest pause between two dials. A connection that was up for longer than this resets the pause.
-const REDIAL_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pauses between two dials. With jitter, so that nodes which lost a peer at the same time do not all dial it at the same time.
+const REDIAL: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1)).with_jitter();
 
 /// When the TLS settings change, each connection is replaced at a random moment within this time, so that handshakes do not pile up.
 const REPLACE_WITHIN: Duration = Duration::from_millis(500);
@@ -90,7 +89,7 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
     queue: Arc<SendQueue>,
 ) {
     let LaneId { node, shard, lane } = to;
-    let mut pause = REDIAL_PAUSE_MIN;
+    let mut backoff = REDIAL;
     let mut down_since = Instant::now();
     let mut tries_advertised = false;
     let mut successor = None;
@@ -133,9 +132,7 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
                     _ => tracing::debug!(node = node.0, shard, ?lane, reason = %ended, "link down"),
                 }
                 down_since = Instant::now();
-                if began.elapsed() > REDIAL_PAUSE_MAX {
-                    pause = REDIAL_PAUSE_MIN;
-                }
+                backoff.reset_if_stable(began.elapsed());
             }
             Err(error) => {
                 common.report_refusal(address, &error);
@@ -145,9 +142,7 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
         if successor.is_some() {
             continue;
         }
-        // Half of the pause is random, so that nodes which lost a peer at the same time do not all dial it at the same time.
-        tokio::time::sleep(pause.mul_f64(0.5 + 0.5 * rand::random::<f64>())).await;
-        pause = (pause * 2).min(REDIAL_PAUSE_MAX);
+        tokio::time::sleep(backoff.next_pause()).await;
     }
 }
 

@@ -17,6 +17,7 @@ use bytes::{BufMut as _, Bytes};
 use h2::RecvStream;
 use prost::Message as _;
 use quorate_service_catalog::{Health, HealthKind, TargetProtocol};
+use quorate_timing::duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
@@ -36,7 +37,7 @@ type Verdict<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 pub(super) async fn probe(check: &Health, kind: HealthKind, dialer: &Dialer, address: &str) -> Result<(), String> {
     match timeout(check.timeout, Box::pin(ask(check, kind, dialer, address))).await {
         Ok(verdict) => verdict.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {}", quorate_service_catalog::duration::format(check.timeout))),
+        Err(_) => Err(format!("no answer within {}", duration::format(check.timeout))),
     }
 }
 

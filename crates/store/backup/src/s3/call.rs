@@ -24,6 +24,7 @@ use hyper_util::rt::TokioIo;
 use md5::{Digest as _, Md5};
 use quorate_runtime::clock;
 use quorate_sigv4::{self as sigv4, Authorization};
+use quorate_timing::Backoff;
 use quorate_tls::Stream;
 use tokio::time::{sleep, timeout};
 
@@ -83,6 +84,7 @@ impl<'c> Call<'c> {
     /// Returns the headers and the body of the answer.
     pub fn send(mut self, bucket: &Bucket) -> io::Result<(HeaderMap, String)> {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let backoff = Backoff::new(bucket.patience.first_pause, Duration::MAX).with_jitter();
             let mut failures = 0;
             loop {
                 let written_before = self.written_bytes;
@@ -95,7 +97,7 @@ impl<'c> Call<'c> {
                 if failures == ATTEMPTS_MAX {
                     return Err(bucket.error(format!("{ATTEMPTS_MAX} attempts failed, the last with {why}")));
                 }
-                sleep(jittered(bucket.patience.first_pause * (1 << (failures - 1))).max(asked_pause)).await;
+                sleep(backoff.pause_after(failures - 1).max(asked_pause)).await;
             }
         })
     }
@@ -185,9 +187,4 @@ async fn exchange(bucket: &Bucket, request: Request<Full<Bytes>>) -> Result<Resp
 fn broken(error: &dyn Error) -> Failure {
     let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
     Failure::Transient(format!("{error}{cause}"), Duration::ZERO)
-}
-
-/// Between half of `pause` and all of it, so that nodes that were refused together do not return together.
-fn jittered(pause: Duration) -> Duration {
-    pause / 2 + pause / 2 * (getrandom::u32().unwrap_or(0) % 1_000) / 1_000
 }

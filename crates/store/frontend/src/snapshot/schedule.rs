@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use quorate_backup::{Backup, Destination};
 use quorate_node::config::BackupConfig;
 use quorate_runtime::clock;
+use quorate_timing::Backoff;
 
 use super::on_thread;
 use crate::Frontend;
 
-/// The pause after the first failure, which doubles up to the longest.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(300);
+/// The pauses after failures.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 /// Each node waits this part of the interval longer than the one before it, and none more than half of the interval.
 const STAGGER_PARTS: u32 = 10;
 
@@ -44,16 +44,19 @@ pub async fn back_up_regularly(frontend: Frontend, config: BackupConfig, destina
     frontend.metrics.also(move |out| shown.lock().unwrap_or_else(PoisonError::into_inner).put(interval, out));
     // A node that is starting would only count failures.
     let _ = frontend.mounts.directory().wait_for(|directory| directory.state.revision > 0).await.map(drop);
-    let (schedule, mut retry) = (Schedule { frontend, config, destination, interval, begun_s, counters }, RETRY_MIN);
+    let schedule = Schedule { frontend, config, destination, interval, begun_s, counters };
+    let mut backoff = RETRY;
     loop {
-        let pause;
-        (pause, retry) = match schedule.back_up_if_due().await {
-            Ok(until_due) => (until_due, RETRY_MIN),
+        let pause = match schedule.back_up_if_due().await {
+            Ok(until_due) => {
+                backoff.reset();
+                until_due
+            }
             Err(error) => {
                 let to = schedule.config.to.clone().unwrap_or_default();
                 tracing::error!("the scheduled backup to {} failed, and will be tried again: {error}", to.display());
                 schedule.count(|counters| counters.failures += 1);
-                (retry.min(interval), (retry * 2).min(RETRY_MAX))
+                backoff.next_pause().min(interval)
             }
         };
         tokio::time::sleep(pause).await;

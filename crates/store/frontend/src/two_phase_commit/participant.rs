@@ -10,6 +10,7 @@ use quorate_kv::prepared::{Branch, Commit};
 use quorate_kv::{Answer, Command, Refused, Span};
 use quorate_model::{Wire, wire_enum};
 use quorate_node::keyspace::{Keyspace, View};
+use quorate_timing::Backoff;
 use tokio::time::{Instant, sleep};
 
 use crate::capabilities::leases_of;
@@ -18,8 +19,7 @@ use crate::{Call, Error, Frontend, Reply, Request, reads};
 
 /// How long a branch waits for its keys. Its run holds other keys meanwhile, and then releases them and starts again.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(500);
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(32);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(32)).growing_by(25);
 
 /// A request of a coordinator to a keyspace. From feature level 4 on.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -161,7 +161,7 @@ pub(crate) async fn propose_in_turn(
 async fn until_free(keyspace: &Keyspace, command: &Command, pauses: &mut Pauses) -> bool {
     while pauses.next().await {
         if !keyspace.peek().await.is_ok_and(|view| view.holds_up(command)) {
-            pauses.pause = PAUSE_MIN; // or commands that have waited long would lose every race against new ones
+            pauses.backoff.reset(); // or commands that have waited long would lose every race against new ones
             return true;
         }
     }
@@ -170,22 +170,22 @@ async fn until_free(keyspace: &Keyspace, command: &Command, pauses: &mut Pauses)
 
 /// Growing pauses, for a limited time.
 struct Pauses {
-    pause: Duration,
+    backoff: Backoff,
     end: Instant,
 }
 
 impl Pauses {
     fn within(time: Duration) -> Self {
-        Self { pause: PAUSE_MIN, end: Instant::now() + time }
+        Self { backoff: BACKOFF, end: Instant::now() + time }
     }
 
     /// Pauses, unless the time is over.
     async fn next(&mut self) -> bool {
-        if Instant::now() + self.pause > self.end {
+        let pause = self.backoff.next_pause();
+        if Instant::now() + pause > self.end {
             return false;
         }
-        sleep(self.pause).await;
-        self.pause = (self.pause * 5 / 4).min(PAUSE_MAX);
+        sleep(pause).await;
         true
     }
 }

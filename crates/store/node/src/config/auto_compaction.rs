@@ -3,6 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use quorate_timing::duration;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// What a retention counts.
@@ -62,34 +63,12 @@ impl KeyspaceConfig {
             (AutoCompactionMode::Periodic, _) => {
                 let hours = number.and_then(|hours| hours.checked_mul(3_600)).map(Duration::from_secs);
                 let time = hours
-                    .or_else(|| go_duration(retention))
+                    .or_else(|| duration::parse(retention).ok())
                     .ok_or_else(|| format!("`{retention}` is no time: retain hours, or a time like 30m or 1h30m"))?;
                 Ok(if time.is_zero() { AutoCompaction::Off } else { AutoCompaction::Periodic(time) })
             }
         }
     }
-}
-
-/// Parses a duration in Go's notation, which etcd accepts: numbers with units, like `1h30m` or `1.5h`.
-fn go_duration(text: &str) -> Option<Duration> {
-    let (mut rest, mut sum) = (text, Duration::ZERO);
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|sign: char| !sign.is_ascii_digit() && sign != '.')?);
-        let unit = after.split(|sign: char| sign.is_ascii_digit() || sign == '.').next()?;
-        let seconds = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" | "μs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3_600.0,
-            _ => return None,
-        };
-        let part = Duration::try_from_secs_f64(f64::from_str(number).ok()? * seconds).ok()?;
-        sum = sum.checked_add(part)?;
-        rest = &after[unit.len()..];
-    }
-    (!text.is_empty()).then_some(sum)
 }
 
 /// Accepts both `1`, as people write it, and `"1"`, as in etcd's own configuration.

@@ -5,9 +5,9 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use quorate_backup::{Destination, S3Config};
+use quorate_timing::duration::in_milliseconds;
 use serde::{Deserialize, Serialize};
 
-use crate::duration::in_milliseconds;
 use crate::folder::expand_home;
 
 /// See the module.

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use quorate_model::NodeId;
+use quorate_timing::duration::in_milliseconds;
 use serde::{Deserialize, Serialize};
-
-use crate::duration::in_milliseconds;
 
 /// The bounds of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,10 +6,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use clap::builder::BoolishValueParser;
 use quorate_runtime::net::TlsMode;
+use quorate_timing::duration::in_milliseconds;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::Secret;
-use crate::duration::in_milliseconds;
 use crate::folder;
 
 /// The variable that overrides `secret`. There is no flag, because other users of a machine can read command lines.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use quorate_control::settings::{Key, Setting, Settings, Value, Values};
 use quorate_control::swami::{NAME_BYTES_MAX, PATIENCE_MAX};
+use quorate_timing::duration::{format_without_days, milliseconds};
 
 use super::{AutoCompaction, AutoCompactionMode, Bounds, Config, KeyspaceConfig, WorkflowsConfig};
-use crate::duration::milliseconds;
 
 /// All settings, with the names that they have in the file.
 pub const NAMES: [(Setting, &str); 7] = [
@@ -152,12 +152,7 @@ pub fn text(value: Value) -> String {
         Value::Revisions(count) => format!("{count} revisions"),
         Value::Switch(is_on) => is_on.to_string(),
         Value::Time(Duration::ZERO) => "0".to_owned(),
-        Value::Time(time) => {
-            let ms = time.as_millis();
-            let mut units = [("h", 3_600_000), ("m", 60_000), ("s", 1_000)].into_iter();
-            let (unit, unit_ms) = units.find(|(_, unit_ms)| ms.is_multiple_of(*unit_ms)).unwrap_or(("ms", 1));
-            format!("{}{unit}", ms / unit_ms)
-        }
+        Value::Time(time) => format_without_days(Duration::from_millis(time.as_millis() as u64)),
     }
 }
 

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use quorate_timing::duration::in_milliseconds;
 use serde::{Deserialize, Serialize};
-
-use crate::duration::in_milliseconds;
 
 /// See the module. Any node may run any task, so all nodes need the same settings.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

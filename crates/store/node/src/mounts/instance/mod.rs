@@ -23,6 +23,7 @@ use quorate_runtime::host::{Host, HostAdapter, HostConfig};
 use quorate_runtime::net::{Exchange, NetConfig};
 use quorate_runtime::wal::{Folder, FolderIdentity, Identity, Options};
 use quorate_storage::{Store, StoreError};
+use quorate_timing::Backoff;
 use tokio::sync::{mpsc, watch};
 
 pub use self::log_start::LogStart;
@@ -101,7 +102,8 @@ impl KeyspaceInstance {
             Ok(runtime) => runtime,
             Err(error) => return tracing::error!("keyspace {name} cannot start: {error}"),
         };
-        let (mut pause, mut locked_since) = (PAUSE_MIN, None);
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        let mut locked_since = None;
         while !*stopped.borrow() {
             let began = Instant::now();
             let once = || runtime.block_on(self.once(stopped.clone()));
@@ -118,10 +120,12 @@ impl KeyspaceInstance {
             }
             self.context.publish(self.number, None);
             if began.elapsed() > PAUSE_MAX {
-                (pause, locked_since) = (PAUSE_MIN, None); // the instance ran well for a while
+                // The instance ran well for a while.
+                backoff.reset();
+                locked_since = None;
             }
+            let pause = backoff.next_pause();
             runtime.block_on(async { tokio::time::timeout(pause, when(stopped.clone())).await.ok() });
-            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
