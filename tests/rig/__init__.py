@@ -1,16 +1,17 @@
 """What the end-to-end tests, the suites in conformance/ and the benchmarks share. Only `plugin` needs more than Python's standard library.
 
-| module     | has                                                         |
-|------------|-------------------------------------------------------------|
-| `cluster`  | `Node`, `Cluster` and `Dev`: start, kill, pause and restart |
-| `client`   | requests and commands to a node                             |
-| `process`  | any other program, and the promise that none is left behind |
-| `network`  | a network namespace for each node, with links to cut        |
-| `ports`    | free ports                                                  |
-| `pki`      | certificates                                                |
-| `programs` | programs of other projects, and earlier releases of ours    |
-| `waiting`  | `until`                                                     |
-| `plugin`   | options, marks, fixtures and the summary for pytest         |
+| module       | has                                                         |
+|--------------|-------------------------------------------------------------|
+| `cluster`    | `Node`, `Cluster` and `Dev`: start, kill, pause and restart |
+| `client`     | requests and commands to a node                             |
+| `process`    | any other program, and the promise that none is left behind |
+| `network`    | a network namespace for each node, with links to cut        |
+| `namespaces` | a network and mounts for the test itself                    |
+| `ports`      | free ports                                                  |
+| `pki`        | certificates                                                |
+| `programs`   | programs of other projects, and earlier releases of ours    |
+| `waiting`    | `until`                                                     |
+| `plugin`     | options, marks, fixtures and the summary for pytest         |
 """
 
 from .client import UNREACHABLE, Answer, Client, b64
@@ -18,11 +19,11 @@ from .cluster import Cluster, Dev, Etcd, Node
 from .network import Network
 from .pki import Authority
 from .ports import HOST, free_port, is_listening
-from .process import Process, RefusedError, attempt, run, workspace
+from .process import Process, RefusedError, attempt, new_folder, run, workspace
 from .programs import ROOT, TARGET
 from .waiting import PATIENCE_S, until
 
 __all__ = [
     "HOST", "PATIENCE_S", "ROOT", "TARGET", "UNREACHABLE", "Answer", "Authority", "Client", "Cluster", "Dev", "Etcd", "Network", "Node", "Process",
-    "RefusedError", "attempt", "b64", "free_port", "is_listening", "run", "until", "workspace",
+    "RefusedError", "attempt", "b64", "free_port", "is_listening", "new_folder", "run", "until", "workspace",
 ]

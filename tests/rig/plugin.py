@@ -24,6 +24,7 @@ LOG_LINES_SHOWN = 12
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--binary", default=TARGET / "release/quorate", help="the program to test (default: target/release/quorate)")
     parser.addoption("--logs", default=TARGET / "tests/logs", help="the folder that gets the logs of each failed test (default: target/tests/logs)")
+    parser.addoption("--seed", type=int, help="for the tests that draw their faults at random")
 
 
 def pytest_configure() -> None:
@@ -100,7 +101,10 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 @pytest.hookimpl(trylast=True)
 def pytest_unconfigure(config: pytest.Config) -> None:
-    """Ends with one line for each skipped test, and one with the counts. Expected failures count as skipped."""
+    """Ends with one line for each skipped or retried test, and one with the counts. Expected failures count as skipped.
+
+    A test that tries something again says why with `record_property("retried", why)`.
+    """
     terminal = config.pluginmanager.get_plugin("terminalreporter")
     if not terminal or hasattr(config, "workerinput") or config.option.collectonly or not terminal.stats:
         return
@@ -108,6 +112,9 @@ def pytest_unconfigure(config: pytest.Config) -> None:
     def reports(*outcomes: str) -> list[pytest.TestReport]:
         return [report for outcome in outcomes for report in terminal.stats.get(outcome, [])]
 
+    for report in reports("passed", "failed"):
+        if why := dict(report.user_properties).get("retried"):
+            terminal.write_line(f"RETRIED {report.nodeid}: {why}")
     skipped = reports("skipped", "xfailed")
     for report in skipped:
         reason = f"expected to fail: {report.wasxfail}" if hasattr(report, "wasxfail") else report.longrepr[2].removeprefix("Skipped: ")

@@ -23,6 +23,8 @@ from .waiting import PATIENCE_S, until
 P = TypeVar("P", bound="Process")
 #: All processes of the open workspaces, also those that have ended.
 processes: list[Process] = []
+#: The folders of the open workspaces, the innermost last.
+folders: list[Path] = []
 
 
 class RefusedError(Exception):
@@ -141,14 +143,23 @@ def workspace() -> Iterator[Path]:
     earlier_processes, earlier_claims = len(processes), len(ports.claims)
     folder = Path(tempfile.mkdtemp(prefix="quorate-"))
     folder.chmod(0o755)  # nginx and PostgreSQL give up root
+    folders.append(folder)
     try:
         yield folder
     finally:
+        folders.remove(folder)
         while len(processes) > earlier_processes:
             processes.pop().kill()
         while len(ports.claims) > earlier_claims:
             ports.claims.pop().close()
         shutil.rmtree(folder, ignore_errors=True)
+
+
+def new_folder(name: str) -> Path:
+    """A folder in the innermost workspace, whose name begins with `name`."""
+    folder = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=folders[-1]))
+    folder.chmod(0o755)
+    return folder
 
 
 @functools.cache
