@@ -183,11 +183,18 @@ def machine() -> str:
     return f"{os.cpu_count()} cores of {cpu}, {memory:.0f} GiB of memory, Linux {platform.release().split('-')[0]}"
 
 
+def commit() -> str:
+    """The commit of this checkout, with `-dirty` if it has changes."""
+    line = ["git", "-C", str(ROOT), "describe", "--always", "--dirty", "--exclude=*"]
+    return subprocess.run(line, text=True, capture_output=True, check=False).stdout.strip() or "unknown"
+
+
 def say(text: str, out: pathlib.Path | None = None) -> None:
-    """Prints the result with the machine and the command, and writes it to a file if one is named."""
+    """Prints the result with the commit, the machine and the command, and writes it to a file if one is named."""
     here = pathlib.Path(sys.argv[0]).resolve()
     command = " ".join([str(here.relative_to(ROOT)), *sys.argv[1:]])
-    text = f"Machine: {machine()}, which the load shares with the nodes. Command: `{command}`.\n\n{text}\n"
+    setting = f"Machine: {machine()}, which the load shares with the nodes. Command: `{command}`."
+    text = f"Measured at commit {commit()}.\n\n{setting}\n\n{text}\n"
     print(text)
     if out:
         out.write_text(text)

@@ -36,7 +36,7 @@ import urllib.request
 from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import Cluster, settle, start
+from common import Cluster, commit, settle, start
 
 VALUE_BYTES = 256
 BATCH = 128
@@ -228,7 +228,7 @@ def main() -> None:
     parser.add_argument("--pause-max-ms", type=float, default=250)
     parser.add_argument("--port", type=int, default=2690, help="the first port of the nodes")
     args = parser.parse_args()
-    print(f"{platform.machine()}, {os.cpu_count()} cores; `{' '.join(sys.argv)}`\n")
+    print(f"Measured at commit {commit()}.\n\n{platform.machine()}, {os.cpu_count()} cores; `{' '.join(sys.argv)}`\n")
     print("| case | keys | watchers | answered ms | longest pause of other writes ms | members that left | store MiB, once compacted |")
     print("| --- | ---: | ---: | ---: | ---: | ---: | ---: |")
     met = [

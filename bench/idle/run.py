@@ -15,7 +15,7 @@ import tempfile
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import Cluster, cpu_seconds, get, settle
+from common import Cluster, commit, cpu_seconds, get, settle
 
 LOOK_S = 10
 
@@ -61,7 +61,7 @@ def main() -> None:
     parser.add_argument("--kind", default="chain", help="chain, consensus, quorum or gossip")
     parser.add_argument("--rest", type=int, default=20, help="seconds of rest before each look")
     args = parser.parse_args()
-    print(f"{platform.machine()}, {os.cpu_count()} cores; `{' '.join(sys.argv)}`\n")
+    print(f"Measured at commit {commit()}.\n\n{platform.machine()}, {os.cpu_count()} cores; `{' '.join(sys.argv)}`\n")
     print("| keyspaces | % of a core | disk MiB | threads | open files | created in s | first put ms |")
     print("| ---: | ---: | ---: | ---: | ---: | ---: | ---: |")
     with tempfile.TemporaryDirectory(prefix="idle-") as home:

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""What JLB costs for a packet and for a flow, and what rejections do for latency. Needs root, clang-14, libbpf-dev, ethtool and haproxy.
+"""What JLB costs for a packet and for a flow, and what rejections do for latency. Needs root, clang-14, libbpf-dev and ethtool.
 
 | part | what it measures |
 | --- | --- |
 | program | nanoseconds of the ingress's program for a packet of a known flow |
 | hop | a packet's way into a machine and out again: by XDP, by the kernel's forwarding, and by the user-space path |
 | flows | new connections a second, and the processor time of the fleet for each |
-| latency | 32 hosts with two workers each, one of them slow, behind JLB and behind 32 HAProxy processes with leastconn |
+| latency | 32 hosts with two workers each, one of them slow, behind JLB |
 """
 
 from __future__ import annotations
@@ -23,11 +23,10 @@ from collections.abc import Iterator
 sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[2] / folder) for folder in ("bench", "conformance/jlb")]
 from common import ROOT, percentile, process_cpu_seconds, say, table
 from load import Traffic, frames, send_frames, serve
-from network import CLIENT, SERVICE, Lab, Machine, enter_namespaces, shell, until
+from network import CLIENT, SERVICE, Lab, Machine, enter_namespaces, until
 
-#: Katran's nanoseconds for so many flows, measured in the same way on another machine of this kind.
-KATRAN = {1: 110, 10_000: 149, 500_000: 255}
-HOSTS, WORKERS, BALANCERS, SLOWNESS, UTILIZATION = 32, 2, 32, 5, 0.8
+FLOW_COUNTS = (1, 10_000, 500_000)
+HOSTS, WORKERS, SLOWNESS, UTILIZATION = 32, 2, 5, 0.8
 #: The mean work of a light and of a heavy request, and the share of heavy ones. With shorter ones, two cores are the bottleneck.
 LIGHT_S, HEAVY_S, HEAVY_SHARE = 0.08, 1.6, 0.05
 
@@ -45,11 +44,11 @@ def stop(lab: Lab) -> None:
 
 def program(lab: Lab) -> Iterator[str]:
     rows = []
-    for count, katran in KATRAN.items():
+    for count in FLOW_COUNTS:
         timed = frames(lab, "time", ROOT / "crates/jlb/datapath/bpf/jlb.bpf.o", count)
         own = timed["both"] - timed["driver"]
-        rows.append([f"{count:,}", own, timed["driver"], katran, f"{own / katran:.2f}"])
-    yield table(["flows", "ns for a packet", "the driver's, subtracted", "Katran's, from another machine", "ratio"], rows)
+        rows.append([f"{count:,}", own, timed["driver"]])
+    yield table(["flows", "ns for a packet", "the driver's, subtracted"], rows)
 
 
 def hop(lab: Lab) -> Iterator[str]:
@@ -101,7 +100,7 @@ def flows(lab: Lab) -> Iterator[str]:
     yield table(["connections a second", "answered", "p50, ms", "p99, ms", "us of the ingress for one", "of both trackers", "of the host agent"], rows)
 
 
-async def requests(lab: Lab, listeners: list[socket.socket], addresses: list[tuple[str, int]], seconds: float) -> list[float]:
+async def requests(lab: Lab, listeners: list[socket.socket], seconds: float) -> list[float]:
     """Sends the same requests each time, at random moments and each on a new connection. Returns their latencies."""
 
     async def work(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, workers: asyncio.Semaphore, factor: int) -> None:
@@ -111,8 +110,8 @@ async def requests(lab: Lab, listeners: list[socket.socket], addresses: list[tup
         writer.write(b"!")
         writer.close()
 
-    async def ask(address: tuple[str, int], needed: float, due: float) -> float:
-        reader, writer = await asyncio.open_connection(*address)
+    async def ask(needed: float, due: float) -> float:
+        reader, writer = await asyncio.open_connection(SERVICE, 81)
         writer.write(b"%f\n" % needed)
         assert await reader.read(1) == b"!"
         writer.close()
@@ -129,7 +128,7 @@ async def requests(lab: Lab, listeners: list[socket.socket], addresses: list[tup
             due += chance.expovariate(rate)
             await asyncio.sleep(due - time.monotonic())
             needed = chance.expovariate(1 / (HEAVY_S if chance.random() < HEAVY_SHARE else LIGHT_S))
-            tasks.append(asyncio.create_task(ask(chance.choice(addresses), needed, due)))
+            tasks.append(asyncio.create_task(ask(needed, due)))
         latencies = await asyncio.gather(*tasks)
     for server in servers:
         server.close()
@@ -144,24 +143,10 @@ def latency(lab: Lab) -> Iterator[str]:
     listeners = [host.socket() for host in hosts]
     for listener in listeners:
         listener.bind(("", 81))
-    for at in range(BALANCERS):
-        order = random.Random(at).sample(hosts, HOSTS)  # so that the processes do not break their ties alike
-        config = lab.home / f"haproxy-{at}.cfg"
-        config.write_text(
-            f"global\n nbthread 1\n maxconn 1000\nlisten web\n mode tcp\n bind :{8000 + at}\n balance leastconn\n timeout connect 60s\n"
-            " timeout client 60s\n timeout server 60s\n" + "".join(f" server {host.number} {host.address}:81\n" for host in order)
-        )
-        lab.run("haproxy", ["haproxy", "-db", "-f", str(config)])
-    until("HAProxy", lambda: shell("ss -Hltn").count(":80") >= BALANCERS)
     lab.settle()
-    systems = {"JLB": [(SERVICE, 81)], f"{BALANCERS} HAProxy processes": [("10.90.0.1", 8000 + at) for at in range(BALANCERS)]}
-    found = {}
-    for name, addresses in systems.items():
-        latencies = asyncio.run(requests(lab, listeners, addresses, 30))
-        found[name] = [percentile(latencies, share) * 1e3 for share in (0.5, 0.99, 0.999)]
-    ratios = [f"{own / theirs:.2f}" for own, theirs in zip(*found.values())]
-    rows = [[name, *(f"{ms:,.0f}" for ms in figures)] for name, figures in found.items()]
-    yield table([f"{len(latencies):,} requests, ms", "p50", "p99", "p99.9"], [*rows, ["ratio", *ratios]])
+    latencies = asyncio.run(requests(lab, listeners, 30))
+    figures = [f"{percentile(latencies, share) * 1e3:,.0f}" for share in (0.5, 0.99, 0.999)]
+    yield table([f"{len(latencies):,} requests, ms", "p50", "p99", "p99.9"], [["JLB", *figures]])
 
 
 def main() -> None:

@@ -83,8 +83,8 @@ def turn(name: str, cluster: Cluster, run: Callable[[str, float], dict[str, Any]
 
 
 def tables(turns: dict[str, list[dict[str, dict[str, float]]]]) -> Iterator[str]:
-    """One table a workload. Ratios are taken within a round."""
-    heads = ["a second", "of etcd's", "p99 ms", "CPU of all nodes, us", "CPU of the client, us", "errors"]
+    """One table a workload."""
+    heads = ["a second", "p99 ms", "CPU of all nodes, us", "CPU of the client, us", "errors"]
     titles = {"put": "puts", "get": "gets that see every write", "stale-get": "gets that may miss some"}
     for workload, title in titles.items():
         rows = []
@@ -92,11 +92,9 @@ def tables(turns: dict[str, list[dict[str, dict[str, float]]]]) -> Iterator[str]
             if LACKS.get(name) == workload:
                 continue
             got = [one[workload] for one in rounds]
-            ratios = [one["rate"] / other[workload]["rate"] for one, other in zip(got, turns["etcd"])]
             medians = [short(statistics.median(one[field] for one in got)) for field in ("p99", "server_us", "client_us")]
             rate = short(statistics.median(one["rate"] for one in got))
-            ratio = f"{statistics.median(ratios):.1f} ({min(ratios):.1f} to {max(ratios):.1f})"
-            rows.append([name, rate, ratio, *medians, sum(one["errors"] for one in got)])
+            rows.append([name, rate, *medians, sum(one["errors"] for one in got)])
         yield table([title, *heads], rows)
 
 

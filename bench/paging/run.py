@@ -18,7 +18,7 @@ import tempfile
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import Cluster, settle
+from common import Cluster, commit, settle
 from deletion.run import fill, text
 
 SAMPLES = 40
@@ -59,7 +59,7 @@ def main() -> None:
     parser.add_argument("--keys", type=int, nargs="+", default=[100_000, 1_000_000])
     parser.add_argument("--page", type=int, default=1_000)
     args = parser.parse_args()
-    print(f"{platform.machine()}, {os.cpu_count()} cores; `{' '.join(sys.argv)}`\n")
+    print(f"Measured at commit {commit()}.\n\n{platform.machine()}, {os.cpu_count()} cores; `{' '.join(sys.argv)}`\n")
     print("| keys | one range s | all pages s | ratio |")
     print("| ---: | ---: | ---: | ---: |")
     for count in args.keys:

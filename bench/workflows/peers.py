@@ -4,15 +4,15 @@
 Needs wrk, Node.js 20 or later with npm, PostgreSQL, and a Python with boto3 and psycopg2. Installs the peers into
 target/bench-workflows. Everything listens on loopback, on ports 2760 to 2769, with telemetry and update checks off.
 
-There are two loads: ten steps without an effect, and ten steps that each run user code (add one) and are made durable
+There are two loads: ten Pass states, and ten steps that each run user code (add one) and are made durable
 before the next begins. The systems do not do the same work:
 
 - Quorate commits ten Pass states together, so the first load compares what a workflow costs, not what a commit costs.
   That machine is express, so that StartSyncExecution can wait for the end: as durable as a standard one, but kept for
   ten minutes. In the second load, workers in Node.js poll for each of a standard machine's ten activity tasks and
   answer it. Their process also starts the executions, and confirms each end with DescribeExecution.
-- Restate and DBOS journal every step, and a step is always user code. So each runs one workflow, whose figures stand
-  in both loads. Restate calls a service in Node.js. It has one partition for each core instead of its default of 24,
+- Restate and DBOS journal every step, and a step is always user code. So they run only the second
+  load. Restate calls a service in Node.js. It has one partition for each core instead of its default of 24,
   because that is faster on a small machine.
 - DBOS is a library: one Python process for each core calls the workflow from threads, without HTTP, on a PostgreSQL
   server that syncs its commits. Its SDKs for other languages are not measured.
@@ -67,7 +67,7 @@ ENVIRONMENT = {
 CORES = len(os.sched_getaffinity(0))
 CLIENTS, DBOS_THREADS, MOTO_CLIENTS = 64, 8, 4
 RUN_OUT_S = 1  # that a load goes on after the measured time, so that its processes are there when their CPU time is read
-NO_EFFECT, USER_CODE = "ten steps without an effect", "ten durable steps of user code"
+NO_EFFECT, USER_CODE = "ten `Pass` states", "ten durable steps of user code"
 PASSES = sequence(*[{"Type": "Pass"}] * 10)
 ARGS = argparse.Namespace()
 
@@ -210,13 +210,13 @@ def moto(rig: Rig) -> Figures:
     return rig.program([load], MOTO_CLIENTS, [server.pid])
 
 
-# The system, the loads that its figures stand for, and how it is measured.
-RUNS: list[tuple[str, tuple[str, ...], Callable[[Rig], Figures]]] = [
-    ("Quorate", (NO_EFFECT,), quorate_passes),
-    (f"Restate {RESTATE}", (NO_EFFECT, USER_CODE), restate),
-    ("Quorate", (USER_CODE,), quorate_activities),
-    (f"DBOS {DBOS}", (NO_EFFECT, USER_CODE), dbos),
-    (f"moto {MOTO} (not durable)", (NO_EFFECT,), moto),
+# The system, its load, and how it is measured.
+RUNS: list[tuple[str, str, Callable[[Rig], Figures]]] = [
+    ("Quorate", NO_EFFECT, quorate_passes),
+    (f"Restate {RESTATE}", USER_CODE, restate),
+    ("Quorate", USER_CODE, quorate_activities),
+    (f"DBOS {DBOS}", USER_CODE, dbos),
+    (f"moto {MOTO} (not durable)", NO_EFFECT, moto),
 ]
 
 
@@ -234,12 +234,10 @@ def install() -> None:
 
 def rows(results: list[list[Figures]]) -> Iterator[list[object]]:
     for load in (NO_EFFECT, USER_CODE):
-        systems = {name: rounds for (name, loads, _), rounds in zip(RUNS, results) if load in loads}
-        rates = {name: statistics.median(figures.rate for figures in rounds) for name, rounds in systems.items()}
-        best_peer = max(rate for name, rate in rates.items() if name != "Quorate")
+        systems = {name: rounds for (name, own, _), rounds in zip(RUNS, results) if own == load}
         for name in sorted(systems, key=lambda name: name != "Quorate"):
             clients, rate, p50_ms, cpu_ms = zip(*systems[name])
-            yield [load, name, clients[0], spread(rate), short(rates[name] / best_peer), spread(p50_ms), spread(cpu_ms)]
+            yield [load, name, clients[0], spread(rate), spread(p50_ms), spread(cpu_ms)]
 
 
 def main() -> None:
@@ -255,11 +253,11 @@ def main() -> None:
     install()
     results: list[list[Figures]] = [[] for _ in RUNS]
     for _ in range(ARGS.rounds):
-        for (name, loads, measure), rounds in zip(RUNS, results):
+        for (name, load, measure), rounds in zip(RUNS, results):
             with Rig() as rig:
                 rounds.append(measure(rig))
-            print(f"{name}, {loads[-1]}: {short(rounds[-1].rate)} a second", file=sys.stderr)
-    heads = ["load", "system", "clients", "completed a second", "times the best peer", "p50, ms", "CPU for a workflow, ms"]
+            print(f"{name}, {load}: {short(rounds[-1].rate)} a second", file=sys.stderr)
+    heads = ["load", "system", "clients", "completed a second", "p50, ms", "CPU for a workflow, ms"]
     say(table(heads, rows(results)), ARGS.out)
 
 

@@ -5,6 +5,7 @@
 use std::error::Error;
 use std::fmt::Write as _;
 use std::path::Path;
+use std::process::Command;
 use std::{env, fs};
 
 use plotters::prelude::*;
@@ -56,9 +57,11 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn table(rows: &[Row]) -> Result<String, Box<dyn Error>> {
-    let mut text = String::from(
-        "# How news spread\n\n\
-         Command: `cargo run --release -p quorate-checker --example gossip_spread -- bench/gossip`. Virtual time and seeded \
+    let commit = Command::new("git").args(["rev-parse", "--short", "HEAD"]).output()?.stdout;
+    let mut text =
+        format!("# How fast gossip spreads a change\n\nMeasured at commit {}.\n\n", String::from_utf8(commit)?.trim());
+    text.push_str(
+        "Command: `cargo run --release -p quorate-checker --example gossip_spread -- bench/gossip`. Virtual time and seeded \
          chance, so every machine gets the same figures.\n\n\
          Members as they ship all know each other; one changes what it says of itself, and the others hear of it by rumours \
          along with probes, one probe a member and round (1 s). Each figure is the median over the seeds (least to greatest). \
