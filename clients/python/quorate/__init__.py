@@ -1,30 +1,44 @@
-"""Locks that know how stale they are.
+"""A client of Quorate: keys, transactions, watches, leases, elections, and locks that know how stale they are.
 
-A lock lasts so long from each proof that it is held, counted on a clock that nobody can set, from before the proof was asked for. Its last
-fifth is not used, so that whoever works under it has stopped before anybody else can have it. `quorate.aio` has the same for asyncio.
+`Client` has all of them, and `quorate.aio.Client` the same for asyncio.
 """
 
 from .client import Client
+from .clock import chip_clock
 from .election import Leader
-from .errors import Error, Held, Lost, PermissionDenied, Refused, Unauthenticated, Unknown, Unreachable
-from .keys import Fenced
-from .lock import WAIT_MAX_S, Lock, chip_clock
+from .errors import Compacted, Error, Held, Lost, PermissionDenied, Refused, Unauthenticated, Unknown, Unreachable
+from .keys import Entry, Fenced, Listing
+from .lease import Lease
+from .lock import WAIT_MAX_S, Lock
 from .node import ANSWER_WITHIN_S
+from .txn import Compare, Delete, Get, Outcome, Put
+from .watch import Change, Watch
 
 __all__ = [
     "ANSWER_WITHIN_S",
     "WAIT_MAX_S",
+    "Change",
     "Client",
+    "Compacted",
+    "Compare",
+    "Delete",
+    "Entry",
     "Error",
     "Fenced",
+    "Get",
     "Held",
     "Leader",
+    "Lease",
+    "Listing",
     "Lock",
     "Lost",
+    "Outcome",
     "PermissionDenied",
+    "Put",
     "Refused",
     "Unauthenticated",
     "Unknown",
     "Unreachable",
+    "Watch",
     "chip_clock",
 ]

@@ -1,8 +1,8 @@
 """The client for asyncio. Each method does what the method of the same name in `quorate` does, without blocking the event loop.
 
 The blocking client does the work on other threads. So there is one implementation of retries and lease times, and a lock is renewed even
-while the event loop is busy. Requests share the loop's executor. A wait for a lock or a leader has its own thread: otherwise waiters could
-fill the executor, and the holder could not finish.
+while the event loop is busy. Requests share the loop's executor. A wait for a lock, a leader or a change has its own thread: otherwise
+waiters could fill the executor, and the holder could not finish.
 """
 
 from __future__ import annotations
@@ -19,14 +19,20 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from . import election
 from .client import Client as BlockingClient
 from .election import Leader
+from .keys import Entry, Listing
 from .keys import Fenced as BlockingFenced
+from .lease import Lease as BlockingLease
 from .lock import Lock as BlockingLock
 from .node import ANSWER_WITHIN_S, Body, Headers
+from .renewal import Renewed
+from .txn import Compare, Operation, Outcome
+from .watch import Change
+from .watch import Watch as BlockingWatch
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["Client", "Fenced", "Lock"]
+__all__ = ["Client", "Fenced", "Lease", "Lock", "Watch"]
 
 T = TypeVar("T")
 
@@ -36,7 +42,7 @@ class Client:
 
     def __init__(
         self,
-        endpoints: str | Iterable[str] = ("127.0.0.1:2379",),
+        endpoints: str | Iterable[str] | None = None,
         *,
         tls: ssl.SSLContext | None = None,
         user: str | None = None,
@@ -64,6 +70,52 @@ class Client:
     async def get(self, key: str | bytes) -> bytes | None:
         """The value of a key, or None if the key does not exist."""
         return await asyncio.to_thread(self._client.get, key)
+
+    async def entry(self, key: str | bytes) -> Entry | None:
+        """The value of a key with its revisions, or None if the key does not exist."""
+        return await asyncio.to_thread(self._client.entry, key)
+
+    async def entries(self, prefix: str | bytes) -> Listing:
+        """All keys that begin with `prefix`, as they were at one revision."""
+        return await asyncio.to_thread(self._client.entries, prefix)
+
+    async def put(self, key: str | bytes, value: str | bytes, lease: int | None = None) -> int:
+        """Writes a key, and returns the revision of the write. A write that is cancelled may still be done."""
+        return await asyncio.to_thread(self._client.put, key, value, lease)
+
+    async def compare_and_set(self, key: str | bytes, value: str | bytes, revision: int) -> int | None:
+        """Writes a key only if its last change has `revision`. Returns the revision of the write, or None."""
+        return await asyncio.to_thread(self._client.compare_and_set, key, value, revision)
+
+    async def delete(self, key: str | bytes) -> bool:
+        """Deletes a key, and returns whether it existed."""
+        return await asyncio.to_thread(self._client.delete, key)
+
+    async def delete_prefix(self, prefix: str | bytes) -> int:
+        """Deletes all keys that begin with `prefix`, and returns how many there were."""
+        return await asyncio.to_thread(self._client.delete_prefix, prefix)
+
+    async def transaction(self, when: Iterable[Compare] = (), then: Iterable[Operation] = (), otherwise: Iterable[Operation] = ()) -> Outcome:
+        """Does all of `then` if all of `when` hold, and else all of `otherwise`, at one revision."""
+        return await asyncio.to_thread(self._client.transaction, when, then, otherwise)
+
+    async def watch(self, key: str | bytes, *, prefix: bool = False, after: int | None = None) -> Watch:
+        """Each change of a key, or of all keys that begin with it."""
+        return Watch(await asyncio.to_thread(self._client.watch, key, prefix=prefix, after=after))
+
+    async def lease(self, duration: int = 10) -> Lease:
+        """A new lease, which a thread renews."""
+        granting = on_own_thread(lambda: self._client.lease(duration))
+
+        def revoke_unwanted(granted: concurrent.futures.Future[BlockingLease]) -> None:
+            if granted.exception() is None:
+                on_own_thread(granted.result().revoke)
+
+        try:
+            return Lease(await asyncio.wrap_future(granting))
+        except asyncio.CancelledError:
+            granting.add_done_callback(revoke_unwanted)  # or it would be renewed for ever
+            raise
 
     async def leader(self, name: str) -> Leader | None:
         """The leader of an election, or None if nobody leads."""
@@ -147,13 +199,7 @@ class Lock:
 
     def on_failure(self, callback: Callable[[str], object]) -> None:
         """Has the running event loop call `callback(why)` when the lock is lost. `task.cancel` is such a callback."""
-        loop = asyncio.get_running_loop()
-
-        def hand_over(why: str) -> None:
-            with contextlib.suppress(RuntimeError):  # the loop is closed, so no work is left to stop
-                loop.call_soon_threadsafe(callback, why)
-
-        self._lock.on_failure(hand_over)
+        report_in_loop(self._lock, callback)
 
     async def confirm(self) -> None:
         """Asks the cluster whether the lock is still held, and raises `Lost` if not."""
@@ -168,6 +214,75 @@ class Lock:
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         await asyncio.wrap_future(on_own_thread(lambda: self._lock.__exit__(kind, error, trace)))
+
+
+class Lease:
+    """A lease. `async with` revokes it at its end, and raises `Lost` if it was lost before."""
+
+    def __init__(self, lease: BlockingLease) -> None:
+        self._lease = lease
+        self.id = lease.id
+        # These only read the clock.
+        self.remaining, self.staleness, self.check = lease.remaining, lease.staleness, lease.check
+
+    def on_failure(self, callback: Callable[[str], object]) -> None:
+        """Has the running event loop call `callback(why)` when the lease is lost."""
+        report_in_loop(self._lease, callback)
+
+    async def revoke(self) -> None:
+        """Ends the lease and deletes its keys, even if the task is cancelled meanwhile."""
+        await asyncio.wrap_future(on_own_thread(self._lease.revoke))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        await asyncio.wrap_future(on_own_thread(lambda: self._lease.__exit__(kind, error, trace)))
+
+
+class Watch:
+    """The changes of keys, for `async for`. A wait that is cancelled loses no change. `async with` closes the watch at its end."""
+
+    def __init__(self, watch: BlockingWatch) -> None:
+        self._watch = watch
+        self._waiting: concurrent.futures.Future[Change | None] | None = None
+
+    def close(self) -> None:
+        """Ends the watch, and with it a loop over it."""
+        self._watch.close()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Change:
+        if self._waiting is None:
+            self._waiting = on_own_thread(lambda: next(self._watch, None))
+        try:
+            change = await asyncio.wrap_future(self._waiting)
+        except Exception:  # not a cancellation, after which the next call takes what the thread got
+            self._waiting = None
+            raise
+        self._waiting = None
+        if change is None:
+            raise StopAsyncIteration
+        return change
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        self.close()
+
+
+def report_in_loop(renewed: Renewed, callback: Callable[[str], object]) -> None:
+    """Has the running event loop call `callback(why)` when a lock or a lease is lost."""
+    loop = asyncio.get_running_loop()
+
+    def hand_over(why: str) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop is closed, so no work is left to stop
+            loop.call_soon_threadsafe(callback, why)
+
+    renewed.on_failure(hand_over)
 
 
 def on_own_thread(work: Callable[[], T]) -> concurrent.futures.Future[T]:

@@ -15,7 +15,6 @@ before never get the request, and do not count.
 
 from __future__ import annotations
 
-import base64
 import os
 import secrets
 import socket
@@ -24,14 +23,19 @@ import threading
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from . import election
+from . import election, keys, txn
 from .election import Leader
-from .errors import Unknown, Unreachable, error_of
-from .keys import Fenced, path_of
+from .errors import Unknown, Unreachable
+from .keys import Entry, Fenced, Listing
+from .lease import Lease
 from .lock import Lock
 from .login import LOGIN_PATH, Login
 from .node import ANSWER_WITHIN_S, Body, Headers, Unanswered, addresses, ask, whole
+from .txn import Compare, Delete, Operation, Outcome, Put
+from .watch import Watch
 
+#: Where a cluster is looked for if neither the program nor `QUORATE_ENDPOINTS` names one.
+DEFAULT_ENDPOINTS = "127.0.0.1:2379"
 #: How long a node may take to say that it is there while there are others to ask, in seconds.
 ALIVE_WITHIN_S = 2.0
 #: The least time that a node gets to check a password, in seconds.
@@ -62,13 +66,14 @@ class Client:
 
     def __init__(
         self,
-        endpoints: str | Iterable[str] = ("127.0.0.1:2379",),
+        endpoints: str | Iterable[str] | None = None,
         *,
         tls: ssl.SSLContext | None = None,
         user: str | None = None,
         password: str = "",
     ) -> None:
         """`endpoints` are nodes like `127.0.0.1:2379`, `https://node1:2379` or `[::1]:2379`, as a list or as a text with commas between.
+        Without them, the client takes those of `QUORATE_ENDPOINTS`, or else `127.0.0.1:2379`.
 
         With `tls`, all nodes are reached with TLS. Without it only `https://` nodes are, with the CAs of the system. With `user`, the client
         logs in before the first request, and again when its token has expired.
@@ -77,6 +82,8 @@ class Client:
             raise TypeError("`tls` takes a context, such as ssl.create_default_context(cafile='ca.crt')")
         self._tls = tls
         self._login = None if user is None else Login(user, password)
+        if endpoints is None:
+            endpoints = addresses(os.environ.get("QUORATE_ENDPOINTS", "")) or DEFAULT_ENDPOINTS
         self._endpoints = addresses(endpoints)
         self.node_count = len(self._endpoints)
         self._first = 0
@@ -109,12 +116,50 @@ class Client:
 
     def get(self, key: str | bytes) -> bytes | None:
         """The value of a key, or None if the key does not exist."""
-        status, answer = self.request("GET", path_of(key), headers={"accept": "application/json"})
-        if status == 404:
-            return None
-        if status != 200:
-            raise error_of(status, answer)
-        return str(answer["value"]).encode() if "value" in answer else base64.b64decode(answer["value_base64"])
+        entry = self.entry(key)
+        return None if entry is None else entry.value
+
+    def entry(self, key: str | bytes) -> Entry | None:
+        """The value of a key with its revisions, or None if the key does not exist."""
+        return keys.read(self, key)
+
+    def entries(self, prefix: str | bytes) -> Listing:
+        """All keys that begin with `prefix`, as they were at one revision."""
+        return keys.read_all(self, prefix)
+
+    def put(self, key: str | bytes, value: str | bytes, lease: int | None = None) -> int:
+        """Writes a key, and returns the revision of the write. With `lease`, a `Lease.id`, the key is deleted when that lease ends."""
+        if lease is not None:
+            return self.transaction(then=[Put(key, value, lease)]).revision
+        return int(keys.call(self, "PUT", keys.path_of(key), keys.as_bytes(value))["revision"])
+
+    def compare_and_set(self, key: str | bytes, value: str | bytes, revision: int) -> int | None:
+        """Writes a key only if its last change has `revision`; 0 stands for a key that does not exist.
+
+        Returns the revision of the write, or None if nothing was written.
+        """
+        outcome = self.transaction([Compare(key, "revision", "=", revision)], [Put(key, value)])
+        return outcome.revision if outcome.succeeded else None
+
+    def delete(self, key: str | bytes) -> bool:
+        """Deletes a key, and returns whether it existed."""
+        return bool(keys.call(self, "DELETE", keys.path_of(key))["deleted"])
+
+    def delete_prefix(self, prefix: str | bytes) -> int:
+        """Deletes all keys that begin with `prefix`, which cannot be empty, and returns how many there were."""
+        return txn.delete(self, Delete(prefix, prefix=True))
+
+    def transaction(self, when: Iterable[Compare] = (), then: Iterable[Operation] = (), otherwise: Iterable[Operation] = ()) -> Outcome:
+        """Does all of `then` if all of `when` hold, and else all of `otherwise`, at one revision."""
+        return txn.commit(self, when, then, otherwise)
+
+    def watch(self, key: str | bytes, *, prefix: bool = False, after: int | None = None) -> Watch:
+        """Each change of a key, or of all keys that begin with it: from now on, or after the revision `after`."""
+        return Watch(self, key, prefix, after)
+
+    def lease(self, duration: int = 10) -> Lease:
+        """A new lease, which a thread renews. `duration` is how long it lasts when this machine is not heard any more, in whole seconds."""
+        return Lease(self, duration)
 
     def leader(self, name: str) -> Leader | None:
         """The leader of an election, or None if nobody leads."""

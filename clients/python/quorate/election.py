@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from .errors import Unreachable, error_of, refusal
-from .keys import path_of
+from .keys import as_base64, path_of
 
 if TYPE_CHECKING:
     from .client import Client
@@ -41,7 +41,7 @@ class Leader:
 
 def read(client: Client, name: str) -> tuple[Leader | None, int]:
     """The leader, and the revision at which it was read."""
-    status, answer = client.request("POST", "/v3/election/leader", json.dumps({"name": base64.b64encode(name.encode()).decode()}))
+    status, answer = client.request("POST", "/v3/election/leader", json.dumps({"name": as_base64(name)}))
     if status == 200:
         kv = answer["kv"]
         leader = Leader(base64.b64decode(kv.get("value", "")), int(kv["create_revision"]), base64.b64decode(kv["key"]))

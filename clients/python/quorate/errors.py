@@ -7,10 +7,11 @@ from typing import Any
 #: etcd's API has no status of its own for these. Their texts are part of the protocol.
 NEEDS_LOGIN = ("etcdserver: user name is empty", "etcdserver: invalid auth token", "etcdserver: revision of auth store is old")
 PERMISSION_DENIED = "etcdserver: permission denied"
+NO_SPACE = "etcdserver: mvcc: database space exceeded"
 
 
 class Error(Exception):
-    """Something about a lock or a request."""
+    """Any failure of a request, a lock or a lease."""
 
 
 class Held(Error):
@@ -18,7 +19,7 @@ class Held(Error):
 
 
 class Lost(Error):
-    """The lock is lost. Somebody else may have it."""
+    """The lock or the lease is lost. Somebody else may have the lock, and the lease's keys may be gone."""
 
 
 class Refused(Error):
@@ -40,6 +41,12 @@ class PermissionDenied(Refused):
     status = 403
 
 
+class Compacted(Refused):
+    """The history that the request needs is forgotten. Read the keys again, and watch after the revision of that answer."""
+
+    status = 410
+
+
 class Unreachable(Error):
     """No node answers. Unless it is `Unknown`, nothing was done."""
 
@@ -55,6 +62,10 @@ def error_of(status: int, answer: Any) -> Error:
         return Unauthenticated(why)
     if status == 403 or why == PERMISSION_DENIED:
         return PermissionDenied(why)
+    if status == 410:
+        return Compacted(why)
+    if why == NO_SPACE:
+        status = 507
     if status == 429:
         return Unreachable(why)
     if status in (502, 504):

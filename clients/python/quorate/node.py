@@ -10,9 +10,10 @@ import contextlib
 import functools
 import http.client
 import json
+import socket
 import ssl
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Generator, Iterable, Mapping
 from typing import IO, Any, Union
 
 from .errors import Unknown, Unreachable
@@ -21,6 +22,11 @@ from .errors import Unknown, Unreachable
 ANSWER_WITHIN_S = 5.0
 #: What any node answers at once.
 ALIVE_PATH = "/version"
+KEEP_ALIVE_PATH = "/v3/lease/keepalive"
+#: The media type with which a request asks for an `EventStream`.
+EVENT_STREAM = "text/event-stream"
+#: How long a stream may be silent before its node counts as gone, in seconds. A node sends a heartbeat at least every 15 s.
+STREAM_SILENCE_MAX_S = 20.0
 
 Body = Union[str, bytes, IO[bytes], Iterable[bytes], None]
 Headers = Mapping[str, Union[str, bytes, int, None]]
@@ -28,6 +34,38 @@ Headers = Mapping[str, Union[str, bytes, int, None]]
 
 class Unanswered(Unknown):
     """The node got the request, and died or fell silent. The request may be the cause."""
+
+
+class EventStream:
+    """An answer of server-sent events, on a connection that stays open."""
+
+    def __init__(self, address: str, sock: socket.socket, response: http.client.HTTPResponse, resources: contextlib.ExitStack) -> None:
+        self._address = address
+        self._socket = sock
+        self._response = response
+        self._resources = resources
+        sock.settimeout(STREAM_SILENCE_MAX_S)
+
+    def events(self) -> Generator[dict[str, str], None, None]:
+        """The fields of each whole event. Closes the connection and raises `Unreachable` when the stream ends."""
+        fields: dict[str, str] = {}
+        with self._resources:
+            try:
+                for line in self._response:
+                    if line == b"\n":
+                        yield fields
+                        fields = {}
+                    elif line.endswith(b"\n"):  # otherwise the connection broke within the line
+                        name, _, value = line[:-1].decode().partition(": ")
+                        fields[name] = value
+            except (OSError, http.client.HTTPException) as error:
+                raise Unreachable(f"{self._address}: {error}") from error
+        raise Unreachable(f"{self._address}: the stream ended")
+
+    def interrupt(self) -> None:
+        """Ends `events`, also from another thread."""
+        with contextlib.suppress(OSError):
+            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # the method of a TLS socket is not safe beside a read
 
 
 def addresses(endpoints: str | Iterable[str]) -> list[str]:
@@ -95,16 +133,20 @@ def ask(
 ) -> tuple[int, Any]:
     """The status and what a node answers. Raises `Unreachable` if it did nothing, and `Unknown` if it may have done what it was asked.
 
-    The node has `patience` to say that it is there, and `timeout` for all.
+    The node has `patience` to say that it is there, and `timeout` for all. A request that accepts `EVENT_STREAM` gets an `EventStream`.
     """
     try:
         connection = connected(address, tls, patience, timeout)
     except (OSError, ValueError, http.client.HTTPException) as error:
         raise Unreachable(f"{address}: {error}") from error
-    with contextlib.closing(connection):
+    with contextlib.ExitStack() as resources:
+        resources.callback(connection.close)
         try:
             connection.request(method, path, body=body, headers=headers)
-            response = connection.getresponse()
+            sock = connection.sock  # the connection forgets it if the node announces that it will close
+            response = resources.enter_context(connection.getresponse())
+            if response.status == 200 and headers.get("accept") == EVENT_STREAM:
+                return 200, EventStream(address, sock, response, resources.pop_all())
             status, text = response.status, response.read()
         except (ValueError, http.client.InvalidURL) as error:
             raise Unreachable(f"{address}: {error}") from error  # it has no form in HTTP, and was not sent
@@ -116,6 +158,9 @@ def ask(
         if status >= 500:  # a proxy speaks for a node that it does not reach
             raise Unanswered(f"{address}: status {status}") from None
         answer = text_of(text)
+    if path == KEEP_ALIVE_PATH and isinstance(answer, dict) and isinstance(answer.get("error"), dict):
+        # The answer is a stream, so its status was sent before the node knew of the error.
+        status, answer = answer["error"]["http_code"], {"error": answer["error"]["message"]}
     if status != 503:
         return status, answer
     # `/v1` says so only if nothing was done, etcd's API also when it does not know.

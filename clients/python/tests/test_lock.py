@@ -98,5 +98,5 @@ class Clock(unittest.TestCase):
     def test_the_chip_clock_ignores_a_time_service_and_counts_a_suspend(self) -> None:
         for steered, suspended in [(13, 0), (11, 0), (11, 50)]:
             kernel = {time.CLOCK_MONOTONIC_RAW: 12, time.CLOCK_MONOTONIC: steered, time.CLOCK_BOOTTIME: steered + suspended}
-            with mock.patch("time.clock_gettime", kernel.get), mock.patch("quorate.lock._suspended", 0):
-                self.assertEqual(quorate.lock.chip_clock(), 12 + suspended)
+            with mock.patch("time.clock_gettime", kernel.get), mock.patch("quorate.clock._suspended", 0):
+                self.assertEqual(quorate.chip_clock(), 12 + suspended)

@@ -399,6 +399,18 @@ async fn each_change_is_an_event_and_a_client_that_comes_back_misses_none() {
 }
 
 #[tokio::test]
+async fn a_watch_of_one_key_leaves_out_the_keys_that_begin_with_it() {
+    let server = start().await;
+    let mut events = Events::open(&server, "/v1/watch?key=job", &[]).await;
+    server.put("jobs", "other").await;
+    server.put("job", "this").await;
+    assert_eq!(events.next().await.1["value"], "this");
+    for request in ["GET /v1/watch?key=job&prefix=j", "GET /v1/watch?key="] {
+        assert_eq!(call(&server, request, &[], String::new()).await.status, 400, "{request}");
+    }
+}
+
+#[tokio::test]
 async fn the_event_id_of_an_idle_watch_advances_to_the_current_revision() {
     let limits = Limits { progress_interval: Duration::from_millis(1), ..Limits::default() };
     let server = start_with(1, limits).await;

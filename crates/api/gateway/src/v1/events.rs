@@ -1,4 +1,4 @@
-//! `/v1/watch`: every change of the keys with a prefix, once and in order, as server-sent events.
+//! `/v1/watch`: every change of a key or of the keys with a prefix, once and in order, as server-sent events.
 //!
 //! ```text
 //! id: 8
@@ -101,9 +101,9 @@ fn reason(end: &WatchEnd) -> String {
     }
 }
 
-/// Streams the changes of the keys with a prefix until the client disconnects.
+/// Streams the changes of a key, or of the keys with a prefix, until the client disconnects.
 pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, &["prefix", "after"])?;
+    let query = Query::of(head, &["key", "prefix", "after"])?;
     let after = match Tags::of(&head.headers, &LAST_EVENT_ID)? {
         Some(Tags::Of(tags)) => {
             let why =
@@ -113,7 +113,12 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
         Some(Tags::Any) | None => query.number("after", 0..=i64::MAX)?,
     };
     let after = after.map(|after| Revision(after.unsigned_abs()));
-    let span = Span::prefix(query.get("prefix").cloned().unwrap_or_default());
+    let span = match (query.get("key"), query.get("prefix")) {
+        (None, prefix) => Span::prefix(prefix.cloned().unwrap_or_default()),
+        (Some(key), None) if key.is_empty() => return Err(Error::EmptyKey.into()),
+        (Some(key), None) => Span::Key(key.clone()),
+        (Some(_), Some(_)) => return Err(Refused::bad_request("give `key` or `prefix`, not both".to_owned())),
+    };
     if let Some(after) = after
         && let Some(now) = present_if_behind(services, &span, after).await?
     {
