@@ -25,10 +25,10 @@ suite() {
 }
 suite "$SELECTED"
 # The suite gives each test 7 to 15 s of wall time, including etcd's election; on a busy machine, even etcd sometimes misses that. If a few
-# tests failed, they run again, and the output says so. More than a few failures are no accident.
+# tests failed, they run again, and the summary of CI names them. More than a few failures are no accident.
 FAILED=$(grep -oP '^--- FAIL: \K\w+' "$OUT/log" | grep -vxFf <(sed 's/  # .*//' "$HERE/expected-failures.$KIND" 2>/dev/null) || true)
 if [[ -n $FAILED && $(wc -l <<<"$FAILED") -le 3 ]]; then
-    echo "  second try: ${FAILED//$'\n'/ }"
+    sed 's/.*/RETRIED &: it failed at the first try/' <<<"$FAILED"
     mv "$OUT/log" "$OUT/first"
     suite "$(paste -sd'|' <<<"$FAILED")"
     cat "$OUT/first" "$OUT/log" >"$OUT/both"

@@ -10,7 +10,6 @@ mod tidy;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::{Context, bail};
 use clap::{Parser, Subcommand};
@@ -24,12 +23,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Chore {
-    /// Everything that must be green before a commit: formatting, clippy, tidy, tests, a minute of seeds.
-    Gate {
-        /// How long to simulate, in seconds.
-        #[arg(long, default_value_t = 60)]
-        seeds_s: u32,
-    },
+    /// What must be green before a commit: the same as `.ci/run quick`.
+    Gate,
     /// Layering, file lengths, glossary, bans, reasons.
     Tidy,
     /// Real clusters to which real faults happen.
@@ -74,7 +69,7 @@ fn main() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask lies in the repository")?;
     match Cli::parse().chore {
         Chore::Tidy => tidy::tidy(root),
-        Chore::Gate { seeds_s } => gate(root, seeds_s),
+        Chore::Gate => gate(root),
         Chore::Lab { lab: Lab::Cluster { minutes, seed, json } } => cluster(root, minutes, seed, json),
         Chore::Lab { lab: Lab::Jlb { flags } } => jlb(root, &flags),
         Chore::Bpf { check: true } => bpf::check(root),
@@ -101,18 +96,23 @@ fn jlb(root: &Path, flags: &[String]) -> anyhow::Result<()> {
 }
 
 fn cargo(root: &Path, name: &str, words: &[&str]) -> anyhow::Result<()> {
-    let mut cargo = Command::new(env!("CARGO"));
-    // `cargo run` has set these for xtask. The build script of ring watches them, so they would make everything above it compile again.
-    for (variable, _) in std::env::vars_os() {
-        if variable.to_str().is_some_and(|it| it.starts_with("CARGO_PKG_") || it.starts_with("CARGO_MANIFEST_")) {
-            cargo.env_remove(variable);
-        }
-    }
-    let status = cargo.args(words).current_dir(root).status().context("cannot run cargo")?;
+    let status = outside_cargo(env!("CARGO")).args(words).current_dir(root).status().context("cannot run cargo")?;
     if !status.success() {
         bail!("{name} failed: cargo {}", words.join(" "));
     }
     Ok(())
+}
+
+/// A command without the variables that `cargo run` has set for xtask. The build script of ring watches them, so they would make everything
+/// above it compile again.
+fn outside_cargo(program: &str) -> Command {
+    let mut command = Command::new(program);
+    for (variable, _) in std::env::vars_os() {
+        if variable.to_str().is_some_and(|it| it.starts_with("CARGO_PKG_") || it.starts_with("CARGO_MANIFEST_")) {
+            command.env_remove(variable);
+        }
+    }
+    command
 }
 
 #[cfg(feature = "codegen")]
@@ -125,19 +125,8 @@ fn codegen(_: &Path) -> anyhow::Result<()> {
     bail!("run it as `cargo run -p xtask --features codegen -- codegen`")
 }
 
-fn gate(root: &Path, seeds_s: u32) -> anyhow::Result<()> {
-    let seeds = format!("{seeds_s}");
-    let steps: &[(&str, &[&str])] = &[
-        ("formatting", &["fmt", "--all", "--check"]),
-        ("clippy", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]),
-        ("tidy", &["run", "-q", "-p", "xtask", "--", "tidy"]),
-        ("tests", &["test", "--release", "--workspace", "-q"]),
-        ("seeds", &["run", "--release", "-q", "-p", "quorate", "--", "simulate", "chain", "--for-s", &seeds]),
-    ];
-    for (name, words) in steps {
-        let begun = Instant::now();
-        cargo(root, name, words)?;
-        println!("{name}: good, {:.0} s", begun.elapsed().as_secs_f64());
-    }
-    Ok(())
+fn gate(root: &Path) -> anyhow::Result<()> {
+    let mut ci = outside_cargo("bash");
+    ci.args([".ci/run", "quick"]).current_dir(root);
+    Err(ci.exec()).context("cannot run bash")
 }
