@@ -179,12 +179,12 @@ def test_asyncio_loses_no_change_when_a_wait_is_cancelled(node):
         client = quorate.aio.Client(node.address)
         async with await client.watch("a/", prefix=True) as watch:
             with pytest.raises(asyncio.TimeoutError):
-                await asyncio.wait_for(anext(watch), 0.1)
+                await asyncio.wait_for(watch.__anext__(), 0.1)
             async with await client.lease() as lease:
                 revision = await client.put("a/1", "leased", lease.id)
                 assert (await client.entries("a/")).entries == [await client.entry("a/1")]
             assert await client.compare_and_set("a/1", "late", revision) is None
-            assert [(await anext(watch)).entry is None for _ in range(2)] == [False, True]
+            assert [(await watch.__anext__()).entry is None for _ in range(2)] == [False, True]
         assert [change async for change in watch] == []
 
     asyncio.run(main())
