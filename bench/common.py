@@ -20,8 +20,9 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT / "conformance"))
-from cluster import Cluster
+sys.path.insert(0, str(ROOT / "tests"))
+from rig import Cluster, Etcd
+from rig.programs import from_debian
 
 SETTLE_WAIT_S = 60
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -62,6 +63,13 @@ def failed(report: dict[str, Any]) -> int:
 # -- nodes ----------------------------------------------------------------------------------------------------------------
 
 
+def new_cluster(kind: str, folder: str | pathlib.Path, count: int = 3, binary: str | None = None, **options: Any) -> Cluster:
+    """A cluster of the kind `quorate` or `etcd` on free ports. `binary` is by default our release build, or Debian's etcd."""
+    if kind == "etcd":
+        return Cluster(binary or from_debian("etcd", "etcd-server"), folder, count, node_type=Etcd, **options)
+    return Cluster(binary or str(ROOT / "target/release/quorate"), folder, count, **options)
+
+
 def get(endpoint: str, path: str, body: str | None = None) -> dict[str, Any]:
     """Sends a request to an endpoint, and returns its JSON answer."""
     connection = http.client.HTTPConnection(endpoint, timeout=5)
@@ -75,8 +83,8 @@ def get(endpoint: str, path: str, body: str | None = None) -> dict[str, Any]:
 def etcd_leader(cluster: Cluster) -> int:
     """Which node leads, counted from 0."""
     ids = {}
-    for node in range(cluster.nodes):
-        status = get(cluster.endpoint(node), "/v3/maintenance/status", "{}")
+    for node in range(len(cluster)):
+        status = get(cluster[node].address, "/v3/maintenance/status", "{}")
         ids[status["header"]["member_id"]] = node
     return ids[status["leader"]]
 
@@ -85,10 +93,10 @@ def is_whole(cluster: Cluster) -> bool:
     """Whether all nodes take part again."""
     try:
         if cluster.kind != "quorate":
-            served = all(cluster.serves(node) for node in range(cluster.nodes))
+            served = all(node.serves() for node in cluster)
             return served and (cluster.kind != "etcd" or etcd_leader(cluster) is not None)
-        chains = [chain for node in range(cluster.nodes) for chain in get(cluster.endpoint(node), "/v1/chains")["chains"]]
-        return all(len(chain["members"]) == cluster.nodes and chain["swami"] for chain in chains)
+        chains = [chain for node in range(len(cluster)) for chain in get(cluster[node].address, "/v1/chains")["chains"]]
+        return all(len(chain["members"]) == len(cluster) and chain["swami"] for chain in chains)
     except (OSError, ValueError, LookupError, TypeError, http.client.HTTPException):
         return False
 
@@ -98,14 +106,14 @@ def settle(cluster: Cluster) -> None:
     deadline = time.monotonic() + SETTLE_WAIT_S
     while not is_whole(cluster):
         if time.monotonic() > deadline:
-            raise TimeoutError(f"{cluster.kind} is not whole {SETTLE_WAIT_S} s after its nodes started: see {cluster.home}")
+            raise TimeoutError(f"{cluster.kind} is not whole {SETTLE_WAIT_S} s after its nodes started: see {cluster.folder}")
         time.sleep(0.05)
 
 
 def create_keyspace(cluster: Cluster, name: str, replication: str) -> None:
     """Gives the keys that begin with /NAME/ a keyspace of their own."""
     words = ["keyspace", "create", name, "--prefix", f"/{name}/", "--replication", replication]
-    subprocess.run([cluster.binary, *words, "--endpoints", cluster.endpoint(0)], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([cluster.binary, *words, "--endpoints", cluster[0].address], check=True, stdout=subprocess.DEVNULL)
 
 
 # -- the processor --------------------------------------------------------------------------------------------------------
@@ -119,7 +127,7 @@ def process_cpu_seconds(pid: int) -> float:
 
 def cpu_seconds(cluster: Cluster) -> float:
     """User and system time of all nodes together."""
-    return sum(process_cpu_seconds(cluster.pid(node)) for node in range(cluster.nodes))
+    return sum(process_cpu_seconds(node.pid) for node in cluster)
 
 
 class Holds:

@@ -6,7 +6,7 @@
 The list names each test that may fail, with its reason: `test name  # why`. A test that fails and is not on the list is
 an error; so is one on the list that passes (the list is out of date), and one on the list that no longer exists. So the
 list is always exactly true. The last line is `SUITE: N passed, N failed, N skipped`, where expected failures count as
-skipped and are named above it.
+skipped. Each skipped test has a line `SKIPPED SUITE NAME: why` above it.
 """
 
 import argparse
@@ -104,9 +104,11 @@ def main() -> None:
     failed = sorted(name for name, outcome in results.items() if outcome == FAIL)
     surprises = [name for name in failed if name not in excused]
     stale = sorted(name for name in excused if results.get(name) != FAIL)
-    for name in failed:
-        if name in excused:
-            print(f"  fails as expected: {name} ({excused[name]})")
+    for name, outcome in sorted(results.items()):
+        if outcome == SKIP:
+            print(f"SKIPPED {args.suite} {name}: the suite itself skips it")
+        elif outcome == FAIL and name in excused:
+            print(f"SKIPPED {args.suite} {name}: expected to fail: {excused[name]}")
     for name in surprises:
         print(f"  FAILED: {name}")
     for name in stale:

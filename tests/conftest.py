@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from rig import Authority, Cluster, Dev, Node
+from rig import Authority, Cluster, Dev, Node, until
 
 
 @pytest.fixture
@@ -33,3 +33,14 @@ def ca(folder: Path) -> Authority:
     authority.issue("server")
     authority.issue("client")
     return authority
+
+
+@pytest.fixture
+def tls_node(binary: str, folder: Path, ca: Authority) -> Node:
+    """Like `node`, with TLS for clients. Its certificate has its address and no host name. It is ready to take users."""
+    cluster = Cluster(binary, folder, 1, settings="auth.bcrypt_cost = 4")
+    ca.issue("server", hosts="IP:127.0.0.1")
+    cluster.use_tls(ca)
+    [node] = cluster.up()
+    until("it has a feature level", lambda: node.metric("quorate_feature_level"))
+    return node

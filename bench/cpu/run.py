@@ -19,11 +19,11 @@ LOADS = ("put", "get")
 def measure(binary: str, generator: str, seconds: int) -> dict[str, float]:
     """Microseconds for one operation of each load, on a new cluster."""
     with tempfile.TemporaryDirectory(prefix="cpu-") as home:
-        cluster = Cluster("quorate", home, base=2690, binary=binary)
+        cluster = Cluster(binary, home)
         try:
             cluster.up()
             settle(cluster)
-            endpoints = [cluster.endpoint(node) for node in range(cluster.nodes)]
+            endpoints = [node.address for node in cluster]
             costs = {}
             for name in LOADS:
                 before = cpu_seconds(cluster)

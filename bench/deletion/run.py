@@ -62,13 +62,13 @@ def grant(cluster: Cluster, case: str, count: int) -> list[int]:
     """Grants the leases that the keys get in turn."""
     lease_count = {"leased": 1, "revoke": 1, "expiry": 1, "mixed": 2, "leases": max(1, count // 1000)}.get(case, 0)
     term_s = SHORT_TERM_S if case in ("expiry", "leases") else LONG_TERM_S
-    return [int(ask(cluster.endpoint(0), "lease/grant", {"TTL": term_s})["ID"]) for _ in range(lease_count)]
+    return [int(ask(cluster[0].address, "lease/grant", {"TTL": term_s})["ID"]) for _ in range(lease_count)]
 
 
 def renew(cluster: Cluster, leases: list[int]) -> None:
     """Renews all leases with one request, so that they end together."""
     body = "\n".join(json.dumps({"ID": lease}) for lease in leases).encode()
-    with urllib.request.urlopen(f"http://{cluster.endpoint(0)}/v3/lease/keepalive", body, timeout=300) as answers:
+    with urllib.request.urlopen(f"http://{cluster[0].address}/v3/lease/keepalive", body, timeout=300) as answers:
         answers.read()
 
 
@@ -85,7 +85,7 @@ def fill(cluster: Cluster, count: int, leases: list[int]) -> None:
         return {"request_put": {"key": text(f"k/{key:08}"), "value": text("v" * VALUE_BYTES), "lease": lease}}
 
     def part(worker: int) -> None:
-        endpoint = cluster.endpoint(worker % cluster.nodes)
+        endpoint = cluster[worker % len(cluster)].address
         for first in range(worker * BATCH, count, WORKERS * BATCH):
             keys = range(first, min(count, first + BATCH))
             while True:
@@ -106,7 +106,7 @@ def fill(cluster: Cluster, count: int, leases: list[int]) -> None:
 
 def watch(cluster: Cluster) -> subprocess.Popen[bytes]:
     """Starts a client that watches the keys and discards the events."""
-    words = ["watch", "--prefix", "k/", "--endpoints", cluster.endpoint(0)]
+    words = ["watch", "--prefix", "k/", "--endpoints", cluster[0].address]
     watching = start([cluster.binary, *words])
     threading.Thread(target=lambda: [None for _ in iter(lambda: watching.stdout.read(1 << 20), b"")], daemon=True).start()
     return watching
@@ -117,7 +117,7 @@ def put_until(cluster: Cluster, stop: threading.Event, pauses: list[float]) -> N
     done = time.monotonic()
     while not stop.is_set():
         try:
-            ask(cluster.endpoint(1), "kv/put", {"key": text("beside"), "value": text("1")})
+            ask(cluster[1].address, "kv/put", {"key": text("beside"), "value": text("1")})
         except OSError:
             continue  # the pause goes on
         pauses.append(time.monotonic() - done)
@@ -128,15 +128,15 @@ def put_until(cluster: Cluster, stop: threading.Event, pauses: list[float]) -> N
 
 def store_mib(cluster: Cluster) -> int:
     """What the first node's store takes on its disk. Files may vanish while they are counted."""
-    counted = subprocess.run(["du", "-sm", cluster.data(0) / "store"], capture_output=True, check=False)
+    counted = subprocess.run(["du", "-sm", cluster[0].data / "store"], capture_output=True, check=False)
     return int(counted.stdout.split()[0])
 
 
 def compact(cluster: Cluster) -> str:
     """Compacts, and waits until the store has shrunk to a tenth or to 10 MiB, or the time is over."""
     before, since = store_mib(cluster), time.monotonic()
-    revision = ask(cluster.endpoint(0), "kv/put", {"key": text("beside")})["header"]["revision"]  # later than the deletion
-    ask(cluster.endpoint(0), "kv/compaction", {"revision": revision})
+    revision = ask(cluster[0].address, "kv/put", {"key": text("beside")})["header"]["revision"]  # later than the deletion
+    ask(cluster[0].address, "kv/compaction", {"revision": revision})
     while store_mib(cluster) > max(before / 10, 10) and time.monotonic() - since < SHRINK_WAIT_S:
         time.sleep(1)
     return f"{before} to {store_mib(cluster)} in {time.monotonic() - since:.0f} s"
@@ -144,12 +144,12 @@ def compact(cluster: Cluster) -> str:
 
 def departures(cluster: Cluster) -> int:
     """How often a member has left the chain, by the node that has logged most."""
-    return max(cluster.log(node).read_text(errors="replace").count(" left") for node in range(cluster.nodes))
+    return max(node.log.read_text(errors="replace").count(" left") for node in cluster)
 
 
 def delete(cluster: Cluster, case: str, leases: list[int]) -> float | None:
     """Deletes the keys. Returns how long the answers took, or None if the keys expire."""
-    endpoint, since = cluster.endpoint(0), time.monotonic()
+    endpoint, since = cluster[0].address, time.monotonic()
     if case in ("expiry", "leases"):
         time.sleep(SHORT_TERM_S)
         while ask(endpoint, "lease/leases", {}).get("leases"):
@@ -174,13 +174,13 @@ def prefix() -> dict[str, Any]:
 
 
 def key_count(cluster: Cluster) -> int:
-    return int(ask(cluster.endpoint(2), "kv/range", {**prefix(), "count_only": True}).get("count", 0))
+    return int(ask(cluster[2].address, "kv/range", {**prefix(), "count_only": True}).get("count", 0))
 
 
 def measure(args: argparse.Namespace, case: str, count: int, watcher_count: int) -> bool:
     """Prints a row of the table, and returns whether it meets the targets."""
     with tempfile.TemporaryDirectory(prefix="deletion-") as home:
-        cluster = Cluster("quorate", home, base=args.port, binary=args.binary)
+        cluster = Cluster(args.binary, home)
         watching, filled, stop, pauses = [], threading.Event(), threading.Event(), []
         try:
             cluster.up()
@@ -226,7 +226,6 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=10, help="how long pauses are measured after the deletion")
     parser.add_argument("--compact", action="store_true", help="then compact, and measure until the store has shrunk")
     parser.add_argument("--pause-max-ms", type=float, default=250)
-    parser.add_argument("--port", type=int, default=2690, help="the first port of the nodes")
     args = parser.parse_args()
     print(f"Measured at commit {commit()}.\n\n{platform.machine()}, {os.cpu_count()} cores; `{' '.join(sys.argv)}`\n")
     print("| case | keys | watchers | answered ms | longest pause of other writes ms | members that left | store MiB, once compacted |")

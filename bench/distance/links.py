@@ -18,15 +18,15 @@ import struct
 import time
 from collections.abc import Iterable, Iterator
 
-from partition import Spaces, ip
+from rig.network import Network, ip
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 PACKET_BYTES_MAX = 2048
 DESTINATION = slice(16, 20)
 
 
-def open_device(cluster: Spaces, node: int) -> int:
-    name, space = f"far{node}", cluster.space(node)
+def open_device(network: Network, node: int) -> int:
+    name, space = f"far{node}", network.space(node)
     device = os.open("/dev/net/tun", os.O_RDWR)
     fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TUN | IFF_NO_PI))
     ip("link", "set", name, "netns", space)
@@ -51,16 +51,16 @@ def carry(devices: dict[bytes, int], one_way_s: float) -> None:
 
 
 @contextlib.contextmanager
-def delayed(cluster: Spaces, distant: Iterable[int], round_trip_ms: float) -> Iterator[None]:
+def delayed(network: Network, distant: Iterable[int], round_trip_ms: float) -> Iterator[None]:
     """Gives that round trip to all links of the `distant` nodes, also to connections that are open."""
-    nodes = range(cluster.nodes)
-    devices = {socket.inet_aton(cluster.address(node)): open_device(cluster, node) for node in nodes}
+    nodes = range(network.count)
+    devices = {socket.inet_aton(network.address(node)): open_device(network, node) for node in nodes}
     carrier = multiprocessing.Process(target=carry, args=(devices, round_trip_ms / 2000), daemon=True)
     carrier.start()
     try:
         pairs = {pair for far in distant for other in nodes if other != far for pair in [(far, other), (other, far)]}
         for here, there in pairs if round_trip_ms else []:
-            ip("-n", cluster.space(here), "route", "add", cluster.address(there), "dev", f"far{here}", "src", cluster.address(here))
+            ip("-n", network.space(here), "route", "add", network.address(there), "dev", f"far{here}", "src", network.address(here))
         yield
     finally:
         carrier.kill()

@@ -43,9 +43,9 @@ from collections.abc import Awaitable, Callable
 
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path[1:1] = [str(HERE.parent), str(HERE.parent / "pause")]
-from common import Cluster, create_keyspace, etcd_leader, get, is_whole, percentile, say, settle, short, table
+from common import create_keyspace, etcd_leader, get, is_whole, new_cluster, percentile, say, settle, short, table
 from links import delayed
-from partition import Spaces
+from rig import Network, RefusedError, workspace
 import probe
 
 CLONE_NEWNET = 0x40000000
@@ -64,40 +64,35 @@ Outcome = collections.namedtuple("Outcome", "row is_good")
 Requests = dict[tuple[str, int], list[probe.Put]]
 
 
-class Nodes(Spaces):
-    """The cluster of one trial."""
+class Site:
+    """The cluster of one trial, and its network."""
 
-    def __init__(self, trial: Trial, args: argparse.Namespace) -> None:
-        home = pathlib.Path(tempfile.mkdtemp(prefix="distance-", dir=args.dir))
-        super().__init__(home, args.binary if trial.kind else args.etcd, "quorate" if trial.kind else "etcd")
-        self.replication = trial.kind
-        self.sync_s = args.sync_ms / 1000 if args.slow_disk else None
+    def __init__(self, trial: Trial, args: argparse.Namespace, network: Network, home: pathlib.Path) -> None:
+        kind, binary = ("quorate", args.binary) if trial.kind else ("etcd", args.etcd)
+        self.cluster, self.network, self.replication = new_cluster(kind, home, binary=binary, network=network), network, trial.kind
+        for at, node in enumerate(self.cluster) if args.slow_disk else ():
+            node.prefix += [sys.executable, str(HERE / "slow_disk.py"), str(self.switch(at)), str(args.sync_ms / 1000)]
 
     def switch(self, node: int) -> pathlib.Path:
         """The node's syncs are slow while this file exists."""
-        return self.home / f"slow-{node}"
-
-    def command(self, node: int) -> list[str]:
-        slowly = [sys.executable, str(HERE / "slow_disk.py"), str(self.switch(node)), str(self.sync_s)] if self.sync_s else []
-        insecure = ["--insecure"] if self.replication else []
-        return ["ip", "netns", "exec", self.space(node), *slowly, *Cluster.command(self, node), *insecure]
+        return self.cluster.folder / f"slow-{node}"
 
     def begin(self) -> None:
-        self.up()
-        settle(self)
+        self.cluster.up()
+        settle(self.cluster)
         if self.replication not in (None, "chain"):  # the default keyspace is a chain
-            create_keyspace(self, "load", self.replication)
-            settle(self)
+            create_keyspace(self.cluster, "load", self.replication)
+            settle(self.cluster)
 
     def choose(self, place: str) -> tuple[list[int], str]:
         """The nodes at a place, and what they are now."""
         if place == "all":
-            return list(range(self.nodes)), "all"
+            return list(range(len(self.cluster))), "all"
         if self.replication:
-            chain = get(self.endpoint(0), "/v1/chains")["chains"][0]
+            chain = get(self.cluster[0].address, "/v1/chains")["chains"][0]
             order, deciding = [member["node"] - 1 for member in chain["members"]], chain["swami"] - 1
         else:
-            order, deciding = list(range(self.nodes)), etcd_leader(self)
+            order, deciding = list(range(len(self.cluster))), etcd_leader(self.cluster)
         node = [deciding, *(other for other in order if other != deciding)][PLACES.index(place) - 1]
         roles = [["head", "middle", "tail"][order.index(node)]] if self.replication == "chain" else []
         roles += ["deciding"] if node == deciding else []
@@ -106,7 +101,7 @@ class Nodes(Spaces):
     def changes(self) -> int:
         """How many changes the node that knows most has seen."""
         counts = [0]
-        for endpoint in self.endpoints():
+        for endpoint in self.cluster.addresses:
             with contextlib.suppress(OSError, ValueError, LookupError, http.client.HTTPException):
                 if self.replication:
                     counts.append(get(endpoint, "/v1/chains")["chains"][0]["prefix_len"])
@@ -115,26 +110,26 @@ class Nodes(Spaces):
         return max(counts)
 
 
-def request(cluster: Nodes, call: str, node: int) -> bytes:
+def request(site: Site, call: str, node: int) -> bytes:
     fields = {"key": base64.b64encode(f"/load/{random.randrange(KEYS)}".encode()).decode()}
     if call == "put":
         fields["value"] = base64.b64encode(b"v" * probe.VALUE_BYTES).decode()
-    elif cluster.replication == "gossip":  # which has no other reads
+    elif site.replication == "gossip":  # which has no other reads
         fields["serializable"] = True
     body = json.dumps(fields)
-    return f"POST /v3/kv/{call} HTTP/1.1\r\nHost: {cluster.endpoint(node)}\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+    return f"POST /v3/kv/{call} HTTP/1.1\r\nHost: {site.cluster[node].address}\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
 
 
-async def under_load(cluster: Nodes, rate: float, story: Callable[[], Awaitable[None]]) -> Requests:
+async def under_load(site: Site, rate: float, story: Callable[[], Awaitable[None]]) -> Requests:
     """Sends `rate` puts and as many gets a second to each node, until the story has ended."""
-    tasks = {(call, node): [] for call in ("put", "range") for node in range(cluster.nodes)}
+    tasks = {(call, node): [] for call in ("put", "range") for node in range(len(site.cluster))}
     idle = collections.defaultdict(list)
     began, told = time.monotonic(), asyncio.create_task(story())
     for number, (call, node) in enumerate(itertools.cycle(tasks)):
         await asyncio.sleep(began + number / rate / len(tasks) - time.monotonic())
         if told.done():
             break
-        tasks[call, node].append(asyncio.create_task(probe.put(cluster.endpoint(node), idle[node], request(cluster, call, node))))
+        tasks[call, node].append(asyncio.create_task(probe.put(site.cluster[node].address, idle[node], request(site, call, node))))
     await told
     return {which: await asyncio.gather(*sent) for which, sent in tasks.items()}
 
@@ -154,17 +149,17 @@ def failures(requests: Requests, nodes: list[int]) -> int:
     return sum(not one.done for (_, node), sent in requests.items() if node in nodes for one in sent)
 
 
-def measure_distance(cluster: Nodes, trial: Trial, args: argparse.Namespace) -> Outcome:
-    nodes = list(range(cluster.nodes))
+def measure_distance(site: Site, trial: Trial, args: argparse.Namespace) -> Outcome:
+    nodes = list(range(len(site.cluster)))
     if not args.from_start:
-        cluster.begin()
-    distant, name = cluster.choose(trial.place)
-    with delayed(cluster, distant, trial.round_trip_ms):
+        site.begin()
+    distant, name = site.choose(trial.place)
+    with delayed(site.network, distant, trial.round_trip_ms):
         if args.from_start:
-            cluster.begin()
-        before, settled = cluster.changes(), time.monotonic() + args.settle_s
-        requests = asyncio.run(under_load(cluster, args.rate or 4, lambda: asyncio.sleep(args.settle_s + args.seconds)))
-        changes = cluster.changes() - before
+            site.begin()
+        before, settled = site.changes(), time.monotonic() + args.settle_s
+        requests = asyncio.run(under_load(site, args.rate or 4, lambda: asyncio.sleep(args.settle_s + args.seconds)))
+        changes = site.changes() - before
     row = [f"{trial.round_trip_ms:g}", name if trial.round_trip_ms else "none", trial.kind or "etcd"]
     for call in ("put", "range"):
         each = [latencies_ms(requests[call, node], settled) for node in nodes]
@@ -185,26 +180,26 @@ def back_after_s(puts: list[probe.Put], slowed: float, healed: float) -> float:
     return float("inf") if slow[-1] == starts[-1] else slow[-1] + 0.6
 
 
-def measure_slow_disk(cluster: Nodes, trial: Trial, args: argparse.Namespace) -> Outcome:
-    cluster.begin()
-    [slow], name = cluster.choose(trial.place)
-    others, before, times = [node for node in range(cluster.nodes) if node != slow], cluster.changes(), {}
+def measure_slow_disk(site: Site, trial: Trial, args: argparse.Namespace) -> Outcome:
+    site.begin()
+    [slow], name = site.choose(trial.place)
+    others, before, times = [node for node in range(len(site.cluster)) if node != slow], site.changes(), {}
 
     async def story() -> None:
         await asyncio.sleep(args.settle_s + USUAL_S)
-        cluster.switch(slow).touch()
+        site.switch(slow).touch()
         times["slowed"] = time.monotonic()
         await asyncio.sleep(args.seconds)
-        cluster.switch(slow).unlink()
+        site.switch(slow).unlink()
         times["healed"] = time.monotonic()
         while time.monotonic() < times["healed"] + RETURN_WITHIN_S:
-            if await asyncio.to_thread(is_whole, cluster):
+            if await asyncio.to_thread(is_whole, site.cluster):
                 times["returned"] = time.monotonic()
                 break
             await asyncio.sleep(0.2)
         await asyncio.sleep(AFTER_RETURN_S)
 
-    requests = asyncio.run(under_load(cluster, args.rate or 10, story))
+    requests = asyncio.run(under_load(site, args.rate or 10, story))
     slowed, healed = times["slowed"], times["healed"]
     back_s = max(back_after_s(requests["put", node], slowed, healed) for node in others)
     puts = [one for node in others for one in requests["put", node]]
@@ -213,7 +208,7 @@ def measure_slow_disk(cluster: Nodes, trial: Trial, args: argparse.Namespace) ->
         name, trial.kind or "etcd", figure(latencies_ms(puts, slowed - USUAL_S, slowed), 0.5),
         "never" if back_s == float("inf") else f"{back_s:.1f}", figure(later, 0.5), figure(later, 0.99),
         failures(requests, others), failures(requests, [slow]),
-        f"{times['returned'] - healed:.1f}" if "returned" in times else "never", cluster.changes() - before,
+        f"{times['returned'] - healed:.1f}" if "returned" in times else "never", site.changes() - before,
     ]
     return Outcome(row, back_s <= BACK_WITHIN_S and "returned" in times and not failures(requests, others))
 
@@ -222,11 +217,13 @@ def perform(trial: Trial, args: argparse.Namespace, outcomes: dict[Trial, Outcom
     """Runs one trial, in a process of its own."""
     if ctypes.CDLL(None).unshare(CLONE_NEWNET):
         sys.exit("cannot make a network namespace: run as root")
-    cluster = Nodes(trial, args)
+    home = pathlib.Path(tempfile.mkdtemp(prefix="distance-", dir=args.dir))
     try:
-        outcomes[trial] = (measure_slow_disk if args.slow_disk else measure_distance)(cluster, trial, args)
+        with Network() as network, workspace():
+            site = Site(trial, args, network, home)
+            outcomes[trial] = (measure_slow_disk if args.slow_disk else measure_distance)(site, trial, args)
         print(*outcomes[trial].row, sep=" | ", file=sys.stderr)
-    except (OSError, RuntimeError, ValueError, LookupError, TypeError):
+    except (AssertionError, RefusedError, OSError, ValueError, LookupError, TypeError):
         print(f"{trial}: {traceback.format_exc()}", file=sys.stderr)
     finally:
         for stop in (signal.SIGTERM, signal.SIGINT):
@@ -234,9 +231,9 @@ def perform(trial: Trial, args: argparse.Namespace, outcomes: dict[Trial, Outcom
         if args.logs:
             folder = args.logs / f"{trial.kind or 'etcd'}-{trial.round_trip_ms:g}-{trial.place}"
             folder.mkdir(parents=True, exist_ok=True)
-            for log in cluster.home.glob("*.log"):
+            for log in home.glob("*.log"):
                 shutil.copy(log, folder)
-        cluster.down()
+        shutil.rmtree(home, ignore_errors=True)
 
 
 def perform_all(trials: list[Trial], args: argparse.Namespace) -> dict[Trial, Outcome]:

@@ -25,7 +25,7 @@ import time
 from collections.abc import Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import ROOT, Cluster, cpu_seconds, load, machine, result, spread
+from common import ROOT, Cluster, cpu_seconds, load, machine, new_cluster, result, spread
 
 # Name, what it is, the arguments of `quorate bench`. `fill` is last: it leaves the store full.
 SCENARIOS = [
@@ -75,7 +75,7 @@ class Rig:
         self.cluster = None
 
     def start(self, kind: str, nodes: int) -> Cluster:
-        self.cluster = Cluster(kind, self.home / kind, nodes, self.args.base_port, self.binaries[kind])
+        self.cluster = new_cluster(kind, self.home / kind, nodes, self.binaries[kind])
         self.cluster.up()
         return self.cluster
 
@@ -85,15 +85,15 @@ class Rig:
             self.cluster = None
 
     def disk_mib(self) -> float:
-        return statistics.mean(disk_bytes(self.cluster.data(node)) for node in range(self.cluster.nodes)) / 2**20
+        return statistics.mean(disk_bytes(node.data) for node in self.cluster) / 2**20
 
     def memory_mib(self) -> float:
-        return statistics.mean(rss_bytes(self.cluster.pid(node)) for node in range(self.cluster.nodes)) / 2**20
+        return statistics.mean(rss_bytes(node.pid) for node in self.cluster) / 2**20
 
     def bench(self, arguments: list[str]) -> Sample:
         """Puts a load on the cluster."""
         before = cpu_seconds(self.cluster)
-        report = result(load(self.load, self.cluster.endpoints(), *arguments))
+        report = result(load(self.load, self.cluster.addresses, *arguments))
         used = cpu_seconds(self.cluster) - before
         # The slowest kind of answer that the load is about: writes of a mixed load, events of a watch.
         kind = next(kind for kind in ("event", "write", "read") if kind in report["latency"])
@@ -178,7 +178,6 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=4)
     parser.add_argument("--fill-keys", type=int, default=50_000)
     parser.add_argument("--scenarios", type=lambda text: text.split(","), help="names, separated by commas")
-    parser.add_argument("--base-port", type=int, default=2579)
     parser.add_argument("--dir", default=str(ROOT / "target"), help="where the nodes keep their files")
     parser.add_argument("--out", help="write the table to this file as well")
     args = parser.parse_args()

@@ -15,7 +15,6 @@ import http.client
 import os
 import pathlib
 import random
-import signal
 import subprocess
 import sys
 import tempfile
@@ -35,7 +34,7 @@ def standing(cluster: Cluster, patience_s: float = 30) -> tuple[int, int | None]
     deadline = time.monotonic() + patience_s
     while True:
         try:
-            chains = [get(cluster.endpoint(node), "/v1/chains")["chains"][0] for node in range(cluster.nodes)]
+            chains = [get(node.address, "/v1/chains")["chains"][0] for node in cluster]
             newest = max(chains, key=lambda chain: chain["prefix_len"])
             return newest["prefix_len"], newest["swami"]
         except (OSError, ValueError, LookupError, http.client.HTTPException):
@@ -48,10 +47,10 @@ def pause_at_random(cluster: Cluster, until: float, chance: random.Random) -> in
     count = 0
     while time.monotonic() < until:
         time.sleep(chance.uniform(*BETWEEN_PAUSES_S))
-        node = chance.randrange(cluster.nodes)
-        cluster.signal(node, signal.SIGSTOP)
+        node = chance.randrange(len(cluster))
+        cluster[node].pause()
         time.sleep(PAUSE_S)
-        cluster.signal(node, signal.SIGCONT)
+        cluster[node].resume()
         count += 1
         if count % 60 == 0:
             print(f"{until - time.monotonic():.0f} s left, {standing(cluster)}", file=sys.stderr)
@@ -64,18 +63,17 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--binary", default="target/release/quorate")
-    parser.add_argument("--base-port", type=int, default=2479)
     args = parser.parse_args()
     seconds, spinners = args.minutes * 60, []
     with tempfile.TemporaryDirectory(prefix="busy-") as home:
-        cluster = Cluster("quorate", pathlib.Path(home) / "nodes", args.nodes, args.base_port, args.binary)
+        cluster = Cluster(args.binary, pathlib.Path(home) / "nodes", args.nodes)
         try:
             cluster.up()
             settle(cluster)
             spinners = [subprocess.Popen(["sh", "-c", "while :; do :; done"])
                         for _ in range(SPINNERS_A_CORE * os.cpu_count())]
             before = standing(cluster)
-            running = load(args.binary, cluster.endpoints(), "put", "--clients", 2000, "--connections", 20,
+            running = load(args.binary, cluster.addresses, "put", "--clients", 2000, "--connections", 20,
                            "--rate", RATE, "--duration-s", round(seconds))
             pauses = pause_at_random(cluster, time.monotonic() + seconds, random.Random(args.seed))
             report = result(running)
@@ -84,8 +82,8 @@ def main() -> None:
             for spinner in spinners:
                 spinner.kill()
                 spinner.wait()
-            cluster.down(keep=True)
-        said = "".join(cluster.log(node).read_text(errors="replace") for node in range(cluster.nodes))
+            cluster.kill()
+        said = "".join(node.log.read_text(errors="replace") for node in cluster)
     changes, latency = after[0] - before[0], report["latency"]["write"]
     print(f"| {args.minutes:g} | {pauses} | {changes} | {'no' if after[1] == before[1] else 'yes'} | {latency['count']} "
           f"| {failed(report)} | {latency['p50_ms']:.0f} | {latency['p99_ms']:.0f} | {latency['max_ms']:.0f} |")

@@ -19,7 +19,7 @@ import tempfile
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import Cluster, etcd_leader, failed, get, load, percentile, result, settle
+from common import Cluster, etcd_leader, failed, get, load, new_cluster, percentile, result, settle
 
 RATE = 500
 SECONDS = 4
@@ -30,7 +30,7 @@ def victims_of(cluster: Cluster) -> dict[str, int]:
     """The node that has each role, counted from 0."""
     if cluster.kind == "etcd":
         return {"leader": etcd_leader(cluster)}
-    chain = get(cluster.endpoint(0), "/v1/chains")["chains"][0]
+    chain = get(cluster[0].address, "/v1/chains")["chains"][0]
     members = [member["node"] - 1 for member in chain["members"]]
     return {"head": members[0], "middle": members[1], "tail": members[-1], "swami": chain["swami"] - 1}
 
@@ -38,12 +38,12 @@ def victims_of(cluster: Cluster) -> dict[str, int]:
 def kill_one(cluster: Cluster, binary: str, role: str) -> tuple[float, int]:
     """Kills the node that has the role, under load. Returns the longest wait in ms, and the number of failed writes."""
     victim = victims_of(cluster)[role]
-    survivors = [cluster.endpoint(node) for node in range(cluster.nodes) if node != victim]
+    survivors = [cluster[node].address for node in range(len(cluster)) if node != victim]
     running = load(binary, survivors, "put", "--clients", 2000, "--connections", 20, "--rate", RATE, "--duration-s", SECONDS)
     time.sleep(KILL_AFTER_S)
-    cluster.kill(victim)
+    cluster[victim].kill()
     report = result(running)
-    cluster.start(victim)
+    cluster[victim].start()
     settle(cluster)
     return report["latency"]["write"]["max_ms"], failed(report)
 
@@ -62,16 +62,14 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=50, help="how often each role is killed")
     parser.add_argument("--only", choices=["etcd", "quorate"])
     parser.add_argument("--binary", default="target/release/quorate", help="ours, which also makes the load")
-    parser.add_argument("--base-port", type=int, default=2479)
     parser.add_argument("--out", type=pathlib.Path, help="a file for the table, besides the terminal")
     args = parser.parse_args()
     roles = {"etcd": ["leader"], "quorate": ["head", "middle", "tail", "swami"]}
     waits = {}
     with tempfile.TemporaryDirectory(prefix="failover-") as home:
         clusters = {
-            kind: Cluster(kind, pathlib.Path(home) / kind, base=args.base_port + 100 * at,
-                          binary=args.binary if kind == "quorate" else None)
-            for at, kind in enumerate(roles) if args.only in (None, kind)
+            kind: new_cluster(kind, pathlib.Path(home) / kind, binary=args.binary if kind == "quorate" else None)
+            for kind in roles if args.only in (None, kind)
         }
         try:
             for cluster in clusters.values():

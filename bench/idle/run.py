@@ -22,13 +22,13 @@ LOOK_S = 10
 
 def disk_mib(cluster: Cluster) -> float:
     """The disk space that all nodes use."""
-    blocks = subprocess.run(["du", "-s", "-k", str(cluster.home)], check=True, capture_output=True, text=True)
+    blocks = subprocess.run(["du", "-s", "-k", str(cluster.folder)], check=True, capture_output=True, text=True)
     return int(blocks.stdout.split()[0]) / 1024
 
 
 def shared(cluster: Cluster, what: str) -> int:
     """How many threads (`task`) or open files (`fd`) the nodes have."""
-    return sum(len(os.listdir(f"/proc/{cluster.pid(node)}/{what}")) for node in range(cluster.nodes))
+    return sum(len(os.listdir(f"/proc/{node.pid}/{what}")) for node in cluster)
 
 
 def at_rest(cluster: Cluster) -> str:
@@ -42,14 +42,14 @@ def at_rest(cluster: Cluster) -> str:
 def create(cluster: Cluster, number: int, kind: str) -> None:
     words = ["keyspace", "create", f"k{number}", "--prefix", f"/k{number}/", "--replication", kind]
     subprocess.run(
-        [cluster.binary, *words, "--endpoints", cluster.endpoint(0)], check=True, stdout=subprocess.DEVNULL
+        [cluster.binary, *words, "--endpoints", cluster[0].address], check=True, stdout=subprocess.DEVNULL
     )
 
 
 def timed_put(cluster: Cluster, number: int) -> float:
     """How long a put takes that wakes a keyspace, in milliseconds."""
     since = time.monotonic()
-    words = ["put", f"/k{number}/a", "1", "--endpoints", cluster.endpoint(1)]
+    words = ["put", f"/k{number}/a", "1", "--endpoints", cluster[1].address]
     subprocess.run([cluster.binary, *words], check=True, stdout=subprocess.DEVNULL)
     return 1000 * (time.monotonic() - since)
 
@@ -65,7 +65,7 @@ def main() -> None:
     print("| keyspaces | % of a core | disk MiB | threads | open files | created in s | first put ms |")
     print("| ---: | ---: | ---: | ---: | ---: | ---: | ---: |")
     with tempfile.TemporaryDirectory(prefix="idle-") as home:
-        cluster = Cluster("quorate", home, base=2690, binary=args.binary)
+        cluster = Cluster(args.binary, home)
         try:
             cluster.up()
             settle(cluster)
@@ -81,7 +81,7 @@ def main() -> None:
                 row = at_rest(cluster)
                 puts = [timed_put(cluster, number) for number in (0, count // 2, count - 1)]
                 print(f"| {count:,} | {row} | {took:.0f} | {max(puts):.0f} |", flush=True)
-            revision = get(cluster.endpoint(0), "/v1/chains")["revision"]
+            revision = get(cluster[0].address, "/v1/chains")["revision"]
             print(f"\n{revision} changes of the cluster's state.")
         finally:
             cluster.down()

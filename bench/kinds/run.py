@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import Cluster, cpu_seconds, create_keyspace, failed, load, process_cpu_seconds, result, say, settle, short, table
+from common import Cluster, cpu_seconds, create_keyspace, failed, load, new_cluster, process_cpu_seconds, result, say, settle, short, table
 import zookeeper
 
 KINDS = ["chain", "consensus", "quorum", "gossip", "local"]
@@ -43,10 +43,10 @@ must see every write. Its client uses more of the processor than the others', wh
 def ours(binary: str, cluster: Cluster, prefix: str, clients: int) -> Callable[[str, float], dict[str, Any]]:
     """Fills a keyspace or etcd, and returns a function that runs a workload there with `quorate bench`."""
     shape = ["--prefix", prefix, "--clients", clients, "--connections", CONNECTIONS, "--keys", KEYS, "--value-bytes", VALUE_BYTES]
-    result(load(binary, cluster.endpoints(), "fill", *shape))
+    result(load(binary, cluster.addresses, "fill", *shape))
 
     def run(workload: str, seconds: float) -> dict[str, Any]:
-        report = result(load(binary, cluster.endpoints(), *WORKLOADS[workload], *shape, "--duration-s", seconds))
+        report = result(load(binary, cluster.addresses, *WORKLOADS[workload], *shape, "--duration-s", seconds))
         latency = next(iter(report["latency"].values()), {"p99_ms": float("nan")})
         client_s = report["client_cpu_us_per_operation"] * report["operations"] / 1e6
         return {**report, "errors": failed(report), "p99_ms": latency["p99_ms"], "client_s": client_s}
@@ -105,18 +105,17 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=64)
     parser.add_argument("--warm-up-s", type=float, default=40, help="how long ZooKeeper is loaded before the first round")
     parser.add_argument("--binary", default="target/release/quorate", help="ours, which also makes the load")
-    parser.add_argument("--base-port", type=int, default=2479)
     parser.add_argument("--dir", help="where the nodes keep their files; by default a temporary folder")
     parser.add_argument("--out", type=pathlib.Path, help="a file for the tables, besides the terminal")
     args = parser.parse_args()
     clusters, turns = [], {}
     with tempfile.TemporaryDirectory(prefix="kinds-", dir=args.dir) as home:
         home = pathlib.Path(home)
-        quorate = Cluster("quorate", home / "ours", base=args.base_port, binary=args.binary)
-        etcd = Cluster("etcd", home / "etcd", base=args.base_port + 100)
+        quorate = Cluster(args.binary, home / "ours")
+        etcd = new_cluster("etcd", home / "etcd")
         clusters += [quorate, etcd]
         if zookeeper.is_there():
-            clusters.append(zookeeper.ZooKeeper(home / "zookeeper", args.base_port + 200))
+            clusters.append(Cluster("java", home / "zookeeper", node_type=zookeeper.Server))
         else:
             print(f"ZooKeeper is left out: it needs {zookeeper.PACKAGE}", file=sys.stderr)
         try:

@@ -6,8 +6,10 @@ import shutil
 import socket
 import subprocess
 import sys
+from typing import Any
 
 from common import Cluster, start
+from rig import Node, free_port
 
 JAR = pathlib.Path("/usr/share/java/zookeeper.jar")
 # The heap sizes that ZooKeeper's own scripts give a server and a client.
@@ -19,31 +21,32 @@ def is_there() -> bool:
     return JAR.exists() and shutil.which("javac") is not None
 
 
-class ZooKeeper(Cluster):
-    """Servers with the configuration that the package has as its example, so each syncs its log before it answers."""
+class Server(Node):
+    """It has the configuration that the package has as its example, so it syncs its log before it answers."""
 
-    def __init__(self, home: pathlib.Path, base: int, nodes: int = 3) -> None:
-        super().__init__("zookeeper", home, nodes, base, binary="java")
+    kind = "zookeeper"
 
-    def command(self, node: int) -> list[str]:
-        data = self.data(node)
-        data.mkdir(parents=True, exist_ok=True)
-        (data / "myid").write_text(str(node + 1))
-        host, port = self.endpoint(node).split(":")
-        lines = ["tickTime=2000", "initLimit=10", "syncLimit=5", f"dataDir={data}", f"clientPort={port}",
-                 f"clientPortAddress={host}", "admin.enableServer=false"]
-        for member in range(self.nodes):
-            host, port = self.peer(member).split(":")
-            lines.append(f"server.{member + 1}={host}:{port}:{int(port) + 1}")
-        config = self.home / f"node-{node}.cfg"
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.election_port = free_port()
+
+    def command(self) -> list[str]:
+        self.data.mkdir(parents=True, exist_ok=True)
+        (self.data / "myid").write_text(str(self.number))
+        lines = ["tickTime=2000", "initLimit=10", "syncLimit=5", f"dataDir={self.data}", f"clientPort={self.port}",
+                 f"clientPortAddress={self.host}", "admin.enableServer=false"]
+        lines += [f"server.{member.number}={member.peer}:{member.election_port}" for member in self.cluster]
+        config = self.given_config.with_suffix(".cfg")
         config.write_text("\n".join(lines) + "\n")
         return [self.binary, SERVER_HEAP, "-cp", str(JAR), "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(config)]
 
-    def serves(self, node: int) -> bool:
+    def found(self, *flags: object) -> None:
+        self.start(*flags)
+
+    def serves(self) -> bool:
         """Whether the server follows or leads."""
-        host, port = self.endpoint(node).split(":")
         try:
-            with socket.create_connection((host, int(port)), timeout=2) as connection:
+            with socket.create_connection((self.host, self.port), timeout=2) as connection:
                 connection.sendall(b"srvr")
                 return b"Mode:" in b"".join(iter(lambda: connection.recv(4096), b""))
         except OSError:
@@ -57,7 +60,7 @@ class Load:
         source = pathlib.Path(__file__).with_name("ZooKeeperLoad.java")
         subprocess.run(["javac", "-cp", str(JAR), "-d", str(home), str(source)], check=True)
         numbers = map(str, (clients, connections, keys, value_bytes))
-        command = ["java", CLIENT_HEAP, "-cp", f"{JAR}:{home}", "ZooKeeperLoad", ",".join(cluster.endpoints()), *numbers]
+        command = ["java", CLIENT_HEAP, "-cp", f"{JAR}:{home}", "ZooKeeperLoad", cluster.endpoints, *numbers]
         self.process = start(command, stdin=subprocess.PIPE, text=True)
 
     def run(self, kind: str, seconds: float) -> dict[str, float]:

@@ -28,7 +28,7 @@ import time
 from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import ROOT, Cluster, cpu_seconds, load, result, say, settle, spread, start, table
+from common import ROOT, Cluster, cpu_seconds, load, new_cluster, result, say, settle, spread, start, table
 
 CONTENDERS = [1, 2, 16, 1000]
 HOLDER = """
@@ -44,7 +44,7 @@ sys.stdin.read()
 
 def go_load(args: argparse.Namespace, cluster: Cluster, *words: object) -> dict[str, float]:
     """Runs `load.go`, and returns its report."""
-    command = [args.load, *map(str, words), "-endpoints", ",".join(cluster.endpoints())]
+    command = [args.load, *map(str, words), "-endpoints", cluster.endpoints]
     running = start(command, stderr=subprocess.PIPE)
     out, error = running.communicate(timeout=900)
     if running.returncode:
@@ -55,9 +55,9 @@ def go_load(args: argparse.Namespace, cluster: Cluster, *words: object) -> dict[
 def holder(cluster: Cluster) -> subprocess.Popen[bytes]:
     """Starts a process that waits for the lock and then keeps it."""
     kind, duration = ("contender.Ours", 0.2) if cluster.kind == "quorate" else ("contender.Recipe", 2)
-    package, contender = str(ROOT / "clients/python"), str(ROOT / "conformance/locks")
+    package, contender = str(ROOT / "clients/python"), str(ROOT / "tests/faults")
     code = HOLDER.format(package=package, contender=contender, kind=kind, duration=duration)
-    return start([sys.executable, "-c", code, ",".join(cluster.endpoints())], stdin=subprocess.PIPE)
+    return start([sys.executable, "-c", code, cluster.endpoints], stdin=subprocess.PIPE)
 
 
 def successions(cluster: Cluster, count: int) -> list[float]:
@@ -83,13 +83,13 @@ def leases(args: argparse.Namespace, cluster: Cluster) -> tuple[float, float, fl
     before, began = cpu_seconds(cluster), time.monotonic()
     calm = go_load(args, cluster, "leases", "-count", args.leases, "-seconds", args.lease_seconds, "-ttl", 60)
     cpu = (cpu_seconds(cluster) - before) / (time.monotonic() - began)
-    writes = load(args.binary, cluster.endpoints(), "put", "--clients", 64, "--connections", 16, "--duration-s", args.lease_seconds)
+    writes = load(args.binary, cluster.addresses, "put", "--clients", 64, "--connections", 16, "--duration-s", args.lease_seconds)
     busy = go_load(args, cluster, "leases", "-count", args.leases // 10, "-seconds", args.lease_seconds, "-ttl", 10)
     return cpu, calm["lost"], busy["lost"], result(writes)["per_second"]
 
 
 def round_of(args: argparse.Namespace, kind: str, home: pathlib.Path, got: dict[tuple[str | int, ...], list[Any]]) -> None:
-    cluster = Cluster(kind, home, base=args.base_port, binary=args.binary if kind == "quorate" else None)
+    cluster = new_cluster(kind, home, binary=args.binary if kind == "quorate" else None)
     try:
         cluster.up()
         settle(cluster)
@@ -143,7 +143,6 @@ def main() -> None:
     parser.add_argument("--lease-seconds", type=float, default=25, help="how long they are kept alive")
     parser.add_argument("--only", choices=["quorate", "etcd"])
     parser.add_argument("--binary", default="target/release/quorate")
-    parser.add_argument("--base-port", type=int, default=2479)
     parser.add_argument("--dir", help="where the nodes keep their files; by default a temporary folder")
     parser.add_argument("--out", type=pathlib.Path, help="a file for the tables, besides the terminal")
     args = parser.parse_args()

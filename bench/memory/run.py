@@ -19,10 +19,8 @@ import os
 import pathlib
 import platform
 import shlex
-import signal
 import socket
 import struct
-import subprocess
 import sys
 import tempfile
 import threading
@@ -30,7 +28,10 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-PORT = 2690
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "tests"))
+from rig import Dev, free_port
+
+PORT = free_port((0, 1))
 VALUE_BYTES = 1_000_000
 PAUSE_S = 3
 WINDOW = 2**31 - 1
@@ -116,7 +117,7 @@ class Json:
         return None
 
 
-class Node:
+class LimitedNode:
     """A node that the kernel kills when it uses too much memory."""
 
     def __init__(self, binary: str, folder: str, bytes_max: int) -> None:
@@ -129,21 +130,12 @@ class Node:
         self.group, self.peak = root / f"quorate-memory-{os.getpid()}", peak
         self.group.mkdir()
         (self.group / limit).write_text(str(bytes_max))
-        self.said = open(f"{folder}/said", "w+")  # noqa: SIM115, it is open as long as the node
-        enter = f'echo $$ > {self.group}/cgroup.procs; exec "$0" dev --nodes 1 --data {folder}/data --port {PORT}'
-        self.process = subprocess.Popen(
-            ["bash", "-c", enter, binary], stdout=self.said, stderr=self.said, start_new_session=True
-        )
-        while "Quorate is ready" not in self.text():
-            if self.process.poll() is not None:
-                sys.exit(self.text())
-            time.sleep(0.1)
-
-    def text(self) -> str:
-        return pathlib.Path(self.said.name).read_text()
+        self.dev = Dev(binary, folder, 1, base_port=PORT)
+        self.dev.prefix = ["sh", "-c", f'echo $$ > {self.group}/cgroup.procs; exec "$0" "$@"']
+        self.dev.up()
 
     def deaths(self) -> int:
-        return self.text().count(" died with ")
+        return self.dev.process.said().count(" died with ")
 
     def peak_mib(self) -> int:
         used = int((self.group / self.peak).read_text()) >> 20
@@ -152,17 +144,13 @@ class Node:
         return used
 
     def stop(self) -> None:
-        self.process.send_signal(signal.SIGTERM)
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            self.process.wait(30)
-        with contextlib.suppress(OSError):
-            os.killpg(self.process.pid, signal.SIGKILL)
+        self.dev.kill()
         time.sleep(0.5)
         with contextlib.suppress(OSError):
             self.group.rmdir()
 
 
-def load(node: Node, name: str, clients: int, megabytes: int, is_slow: bool, forms: Sequence[type[Grpc | Json]]) -> None:
+def load(node: LimitedNode, name: str, clients: int, megabytes: int, is_slow: bool, forms: Sequence[type[Grpc | Json]]) -> None:
     """Lets `clients` clients read `megabytes` each at once, and prints a row of the table."""
     end = f"k/{megabytes:06}".encode()
     served, refused, begun = [], [], threading.Barrier(clients + 1)
@@ -227,7 +215,7 @@ def main() -> None:
     options = parser.parse_args()
     forms = (Grpc, Json) if options.json else (Grpc,)
     with tempfile.TemporaryDirectory(prefix="memory-") as folder:
-        node = Node(os.path.abspath(options.binary), folder, int(options.memory_gib * 2**30))
+        node = LimitedNode(os.path.abspath(options.binary), folder, int(options.memory_gib * 2**30))
         try:
             for number in range(max(options.megabytes, options.slow_megabytes)):
                 value = b64(os.urandom(VALUE_BYTES))

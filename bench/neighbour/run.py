@@ -46,9 +46,9 @@ REST_S = 5
 
 def keyspace_thread(cluster: Cluster, node: int, name: str) -> int:
     """The id of the thread that a keyspace has on a node."""
-    keyspaces = get(cluster.endpoint(node), "/v1/keyspaces")["keyspaces"]
+    keyspaces = get(cluster[node].address, "/v1/keyspaces")["keyspaces"]
     number = next(row["keyspace"] for row in keyspaces if row["name"] == name)
-    tasks = pathlib.Path(f"/proc/{cluster.pid(node)}/task")
+    tasks = pathlib.Path(f"/proc/{cluster[node].pid}/task")
     return next(int(task.name) for task in tasks.iterdir() if (task / "comm").read_text().strip() == f"keyspace-{number}")
 
 
@@ -59,7 +59,7 @@ def found(cluster: Cluster, percent: float, holds: Holds) -> None:
     for name, kind in (("calm", "chain"), ("noisy", "quorum")):
         create_keyspace(cluster, name, kind)
     settle(cluster)
-    for node in range(cluster.nodes) if percent else ():
+    for node in range(len(cluster)) if percent else ():
         # The kernel's smallest quota is one millisecond per period.
         period_us = max(50_000, round(100_000 / percent))
         holds.hold(keyspace_thread(cluster, node, "noisy"), percent, period_us, what="tasks")
@@ -86,7 +86,7 @@ def window(args: argparse.Namespace, cluster: Cluster, flooded: Cluster | None, 
         flood = load(args.binary, flooded.endpoints(), *NOISY, *FLOOD, "--rate", round(rate), "--duration-s", flooded_s,
                      gives_way=True)
         time.sleep(FLOODED_BEFORE_S)
-    report = result(load(args.binary, cluster.endpoints(), *CALM, "--rate", args.rate, "--duration-s", args.seconds))
+    report = result(load(args.binary, cluster.addresses, *CALM, "--rate", args.rate, "--duration-s", args.seconds))
     heard = result(flood) if flood else None
     if flooded:
         rest(flooded)
@@ -102,7 +102,6 @@ def main() -> None:
     parser.add_argument("--rate", type=int, default=500, help="puts and gets due a second in the calm keyspace")
     parser.add_argument("--percent", type=float, default=2, help="of a core, for the noisy keyspace on each node; 0 does not hold it")
     parser.add_argument("--binary", default="target/release/quorate", help="which also makes the loads")
-    parser.add_argument("--base-port", type=int, default=2479)
     parser.add_argument("--dir", help="where the nodes keep their files; by default a temporary folder")
     parser.add_argument("--out", type=pathlib.Path, help="a file for the table, besides the terminal")
     args = parser.parse_args()
@@ -110,8 +109,8 @@ def main() -> None:
     windows, holds = {name: [] for name in names}, Holds()
     with tempfile.TemporaryDirectory(prefix="neighbour-", dir=args.dir) as home:
         shared, other = clusters = [
-            Cluster("quorate", pathlib.Path(home) / name, base=args.base_port + 100 * at, binary=args.binary)
-            for at, name in enumerate(["shared", "other"])
+            Cluster(args.binary, pathlib.Path(home) / name)
+            for name in ("shared", "other")
         ]
         try:
             for cluster in clusters:

@@ -37,13 +37,13 @@ def timed(connection: http.client.HTTPConnection, begin: str, limit: int) -> flo
 
 def row(binary: str, count: int, page: int) -> str:
     with tempfile.TemporaryDirectory(prefix="paging-") as home:
-        cluster = Cluster("quorate", home, base=2690, binary=binary)
+        cluster = Cluster(binary, home)
         try:
             cluster.up()
             settle(cluster)
             fill(cluster, count)
             time.sleep(5)
-            connection = http.client.HTTPConnection(cluster.endpoint(0), timeout=120)
+            connection = http.client.HTTPConnection(cluster[0].address, timeout=120)
             whole = min(timed(connection, "k/", 0) for _ in range(3))
             begins = range(0, count, max(page, count // SAMPLES // page * page))
             pages = [timed(connection, f"k/{begin:08}", page) for begin in begins]

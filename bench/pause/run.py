@@ -22,7 +22,7 @@ import tempfile
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import Cluster, create_keyspace, etcd_leader, percentile, say, settle, spread, table
+from common import Cluster, create_keyspace, etcd_leader, new_cluster, percentile, say, settle, spread, table
 from plot import plot
 from probe import Put, longest_gap, probe
 
@@ -32,18 +32,18 @@ BEFORE_S, SPAN_S = 5, 2.5
 
 def kill_one(cluster: Cluster, victim: int, prefix: str, stop: bool) -> tuple[float, list[Put]]:
     """Kills or stops a node under load. Returns the time of the kill, and all puts."""
-    survivors = [cluster.endpoint(node) for node in range(cluster.nodes) if node != victim]
+    survivors = [cluster[node].address for node in range(len(cluster)) if node != victim]
 
     async def watched() -> tuple[float, list[Put]]:
         running = asyncio.create_task(probe(survivors, prefix, RATE, BEFORE_S + SPAN_S))
         await asyncio.sleep(BEFORE_S)
         killed = time.monotonic()
-        await asyncio.to_thread(cluster.signal, victim, signal.SIGSTOP if stop else signal.SIGKILL)
+        await asyncio.to_thread(cluster[victim].signal, signal.SIGSTOP if stop else signal.SIGKILL)
         return killed, await running
 
     killed, puts = asyncio.run(watched())
-    cluster.kill(victim)
-    cluster.start(victim)
+    cluster[victim].kill()
+    cluster[victim].start()
     settle(cluster)
     return killed, puts
 
@@ -66,7 +66,6 @@ def main() -> None:
                         help="of `chain`, `quorum`, `consensus`, `gossip` and `etcd`, separated by commas")
     parser.add_argument("--stop", action="store_true", help="stop nodes instead of killing them: no processor is busy with their end")
     parser.add_argument("--binary", default="target/release/quorate")
-    parser.add_argument("--base-port", type=int, default=2479)
     parser.add_argument("--dir", help="where the nodes keep their files; by default a temporary folder")
     parser.add_argument("--plot", type=pathlib.Path, help="a file for the plot")
     parser.add_argument("--out", type=pathlib.Path, help="a file for the table, besides the terminal")
@@ -75,8 +74,8 @@ def main() -> None:
         parser.error(f"no kind {', '.join(sorted(unknown))}: see --help")
     rounds = {kind: [] for kind in args.kinds}
     with tempfile.TemporaryDirectory(prefix="pause-", dir=args.dir) as home:
-        ours = Cluster("quorate", pathlib.Path(home) / "ours", base=args.base_port, binary=args.binary)
-        etcd = Cluster("etcd", pathlib.Path(home) / "etcd", base=args.base_port + 100)
+        ours = Cluster(args.binary, pathlib.Path(home) / "ours")
+        etcd = new_cluster("etcd", pathlib.Path(home) / "etcd") if "etcd" in args.kinds else None
         used = [cluster for cluster, is_used in ((ours, set(args.kinds) - {"etcd"}), (etcd, "etcd" in args.kinds)) if is_used]
         try:
             for cluster in used:
@@ -88,7 +87,7 @@ def main() -> None:
             for number in range(args.rounds):
                 for kind, results in rounds.items():
                     cluster = etcd if kind == "etcd" else ours
-                    victim = etcd_leader(etcd) if kind == "etcd" else number % ours.nodes
+                    victim = etcd_leader(etcd) if kind == "etcd" else number % len(ours)
                     killed, puts = kill_one(cluster, victim, f"/{kind}/", args.stop)
                     results.append((figures(killed, puts), killed, puts))
                     seen = ", ".join(f"{name} {value:.0f}" for name, value in results[-1][0].items())

@@ -18,7 +18,7 @@ import tempfile
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import Cluster, Holds, cpu_seconds, failed, load, result, say, settle, spread, table
+from common import Holds, cpu_seconds, failed, load, new_cluster, result, say, settle, spread, table
 
 LENGTHS = [1, 3, 5]
 CLIENTS_A_NODE, CONNECTIONS_A_NODE, KEYS = 48, 6, 1000
@@ -26,17 +26,17 @@ CLIENTS_A_NODE, CONNECTIONS_A_NODE, KEYS = 48, 6, 1000
 
 def gets(args: argparse.Namespace, kind: str, home: pathlib.Path, length: int) -> tuple[float, float, int]:
     """Loads a fresh cluster with limited CPU. Returns the gets per second, the fraction of the CPU limit used, and the failed gets."""
-    cluster = Cluster(kind, home, length, args.base_port, args.binary if kind == "quorate" else None)
+    cluster = new_cluster(kind, home, length, args.binary if kind == "quorate" else None)
     holds = Holds()
     try:
         cluster.up()
         settle(cluster)
-        result(load(args.binary, cluster.endpoints(), "fill", "--keys", KEYS))
+        result(load(args.binary, cluster.addresses, "fill", "--keys", KEYS))
         for node in range(length):
-            holds.hold(cluster.pid(node), args.percent)
+            holds.hold(cluster[node].pid, args.percent)
         shape = ["--clients", CLIENTS_A_NODE * length, "--connections", CONNECTIONS_A_NODE * length, "--keys", KEYS]
         before, began = cpu_seconds(cluster), time.monotonic()
-        report = result(load(args.binary, cluster.endpoints(), "get", "--no-fill", *shape, "--duration-s", args.seconds))
+        report = result(load(args.binary, cluster.addresses, "get", "--no-fill", *shape, "--duration-s", args.seconds))
         used = (cpu_seconds(cluster) - before) / (time.monotonic() - began)
         return report["per_second"], used / (length * args.percent / 100), failed(report)
     finally:
@@ -51,7 +51,6 @@ def main() -> None:
     parser.add_argument("--percent", type=int, default=20, help="of a core, for each node")
     parser.add_argument("--only", choices=["quorate", "etcd"])
     parser.add_argument("--binary", default="target/release/quorate", help="ours, which also makes the load")
-    parser.add_argument("--base-port", type=int, default=2479)
     parser.add_argument("--dir", help="where the nodes keep their files; by default a temporary folder")
     parser.add_argument("--out", type=pathlib.Path, help="a file for the table, besides the terminal")
     args = parser.parse_args()

@@ -31,8 +31,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "conformance"))
-from cluster import Cluster
+sys.path.insert(0, str(ROOT / "tests"))
+from rig import Cluster
 
 NODES = 5
 PROBES_PER_S = 1000
@@ -50,7 +50,7 @@ LOADED_WINDOWS = 10
 
 def chain(cluster: Cluster, node: int) -> dict[str, Any]:
     """What a node knows of the chain."""
-    connection = http.client.HTTPConnection(cluster.endpoint(node), timeout=5)
+    connection = http.client.HTTPConnection(cluster[node].address, timeout=5)
     try:
         connection.request("GET", "/v1/chains")
         return json.loads(connection.getresponse().read())["chains"][0]
@@ -60,7 +60,7 @@ def chain(cluster: Cluster, node: int) -> dict[str, Any]:
 
 def whole(cluster: Cluster, length: int) -> list[int] | None:
     """The members' indexes, head first, if there are `length` members that all agree and serve; otherwise None."""
-    for node in filter(cluster.pid, range(cluster.nodes)):
+    for node in (at for at in range(len(cluster)) if cluster[at].pid):
         try:
             members = [member["node"] - 1 for member in chain(cluster, node)["members"]]
             chains = [chain(cluster, member) for member in members]
@@ -78,17 +78,17 @@ def settle(cluster: Cluster, length: int) -> list[int]:
     deadline = time.monotonic() + SETTLE_WAIT_S
     while not (members := whole(cluster, length)):
         if time.monotonic() > deadline:
-            raise TimeoutError(f"there are not {length} members after {SETTLE_WAIT_S} s: see {cluster.home}")
+            raise TimeoutError(f"there are not {length} members after {SETTLE_WAIT_S} s: see {cluster.folder}")
         time.sleep(0.02)
     return members
 
 
 def quorate(cluster: Cluster, at: int, *words: str) -> None:
-    subprocess.run([cluster.binary, *words, "--endpoints", cluster.endpoint(at)], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([cluster.binary, *words, "--endpoints", cluster[at].address], check=True, stdout=subprocess.DEVNULL)
 
 
 def bench(cluster: Cluster, nodes: list[int], *words: str) -> subprocess.Popen[bytes]:
-    endpoints = ",".join(cluster.endpoint(node) for node in nodes)
+    endpoints = ",".join(cluster[node].address for node in nodes)
     command = [cluster.binary, "bench", *words, "--endpoints", endpoints, "--output", "json"]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
 
@@ -137,7 +137,7 @@ def replace(cluster: Cluster, old: int) -> None:
     deadline = time.monotonic() + SETTLE_WAIT_S
     while old in settle(cluster, 3):
         if time.monotonic() > deadline:
-            raise TimeoutError(f"node {old + 1} does not leave: see {cluster.home}")
+            raise TimeoutError(f"node {old + 1} does not leave: see {cluster.folder}")
 
 
 def lead(cluster: Cluster, members: list[int]) -> None:
@@ -146,12 +146,12 @@ def lead(cluster: Cluster, members: list[int]) -> None:
     deadline = time.monotonic() + SETTLE_WAIT_S
     while settle(cluster, len(members))[0] != members[1]:
         if time.monotonic() > deadline:
-            raise TimeoutError(f"node {members[1] + 1} does not lead: see {cluster.home}")
+            raise TimeoutError(f"node {members[1] + 1} does not lead: see {cluster.folder}")
 
 
 def changes(args: argparse.Namespace, home: pathlib.Path, number: int) -> Iterator[tuple[str, dict[str, float], dict[str, float]]]:
     """One round of all changes, starting with one node. Yields each change's name, the window before it, and the window with it."""
-    cluster = Cluster("quorate", home / f"round-{number}", NODES, args.base_port, args.binary, founded=1)
+    cluster = Cluster(args.binary, home / f"round-{number}", NODES, founders=1)
 
     def around(name: str, asked: list[int], change: Callable[[], None]) -> tuple[str, dict[str, float], dict[str, float]]:
         return name, window(cluster, asked, lambda: None), window(cluster, asked, change)
@@ -159,8 +159,8 @@ def changes(args: argparse.Namespace, home: pathlib.Path, number: int) -> Iterat
     try:
         cluster.up()
         for node in range(1, NODES):
-            cluster.join(node)
-            cluster.start(node)
+            cluster[node].join()
+            cluster[node].start()
         length = 1
         for then in [3, 5, 3]:
             # The last members leave, so the first members can take requests throughout.
@@ -178,8 +178,8 @@ def changes(args: argparse.Namespace, home: pathlib.Path, number: int) -> Iterat
 def calm(cluster: Cluster) -> None:
     """Waits until the nodes have merged the data of the last fill or copy. For half a minute, that costs more than a copy."""
     def written() -> int:
-        running = filter(cluster.pid, range(cluster.nodes))
-        lines = (line for node in running for line in pathlib.Path(f"/proc/{cluster.pid(node)}/io").read_text().splitlines())
+        running = [node.pid for node in cluster if node.pid]
+        lines = (line for pid in running for line in pathlib.Path(f"/proc/{pid}/io").read_text().splitlines())
         return sum(int(line.split()[1]) for line in lines if line.startswith("write_bytes"))
 
     deadline = time.monotonic() + SETTLE_WAIT_S
@@ -194,7 +194,7 @@ def calm(cluster: Cluster) -> None:
 
 def copies(args: argparse.Namespace, home: pathlib.Path, apart: pathlib.Path | None) -> Iterator[dict[str, float]]:
     """Runs full load before and while a node receives a copy, several times. Yields both rates, failed requests, and seconds."""
-    cluster = Cluster("quorate", home / "copies", 4, args.base_port, args.binary, founded=3)
+    cluster = Cluster(args.binary, home / "copies", 4, founders=3)
     three = [0, 1, 2]
     full = ["put", "--clients", "64", "--connections", "16", "--keys", "1000"]
     try:
@@ -205,9 +205,9 @@ def copies(args: argparse.Namespace, home: pathlib.Path, apart: pathlib.Path | N
         filled = bench(cluster, three, "get", "--keys", str(keys), "--value-bytes", str(VALUE_BYTES), "--count", "1")
         result_of(filled)
         if apart:
-            cluster.data(3).symlink_to(apart)
-        cluster.join(3)
-        cluster.start(3)
+            cluster[3].data.symlink_to(apart)
+        cluster[3].join()
+        cluster[3].start()
         for _ in range(args.copies):
             three = settle(cluster, 3)
             calm(cluster)
@@ -220,7 +220,7 @@ def copies(args: argparse.Namespace, home: pathlib.Path, apart: pathlib.Path | N
                 result = result_of(bench(cluster, three, *full, "--duration-s", str(COPY_WINDOW_S)))
                 during.append(result)
                 if time.monotonic() - began > copy_wait_s:
-                    raise TimeoutError(f"the copy takes longer than {copy_wait_s} s: see {cluster.home}")
+                    raise TimeoutError(f"the copy takes longer than {copy_wait_s} s: see {cluster.folder}")
             took = time.monotonic() - began
             # The last window may have outlasted the copy.
             rates = [result["per_second"] for result in during[:-1] or during]
@@ -270,7 +270,6 @@ def main() -> None:
     parser.add_argument("--copies", type=int, default=5, help="how often a full node is copied to")
     parser.add_argument("--copy-bytes", type=int, default=1 << 30, help="how much there is to copy")
     parser.add_argument("--binary", default="target/release/quorate", help="which also makes the load")
-    parser.add_argument("--base-port", type=int, default=2579)
     parser.add_argument("--dir", type=pathlib.Path, help="where the nodes keep their files; by default a temporary folder")
     parser.add_argument("--apart", type=pathlib.Path,
                         help="where the node that is copied to keeps its files, on a disk of its own")

@@ -47,8 +47,8 @@ def is_back(cluster: Cluster, node: int, applied: int) -> bool:
     """
     read = json.dumps({"key": base64.b64encode(PREFIX.encode()).decode()})
     try:
-        has_caught_up = is_whole(cluster) and metric(cluster.endpoint(node), APPLIED) >= applied
-        return has_caught_up and "header" in get(cluster.endpoint(node), "/v3/kv/range", read)
+        has_caught_up = is_whole(cluster) and metric(cluster[node].address, APPLIED) >= applied
+        return has_caught_up and "header" in get(cluster[node].address, "/v3/kv/range", read)
     except (OSError, ValueError, http.client.HTTPException):
         return False
 
@@ -56,31 +56,31 @@ def is_back(cluster: Cluster, node: int, applied: int) -> bool:
 def fill(cluster: Cluster, megabytes: int) -> None:
     count = megabytes * 1_000_000 // FILL_VALUE_BYTES
     words = ["--keys", count, "--count", count, "--value-bytes", FILL_VALUE_BYTES, "--prefix", PREFIX + "full/"]
-    report = result(load(cluster.binary, cluster.endpoints(), "fill", *words), patience_s=3600)
+    report = result(load(cluster.binary, cluster.addresses, "fill", *words), patience_s=3600)
     if failed(report):
         sys.exit(f"cannot fill the store: {report['errors']}")
 
 
 def measure(cluster: Cluster, node: int, args: argparse.Namespace) -> tuple[list[object], bool]:
     """One round: its row, and whether it meets the target."""
-    others = [cluster.endpoint(other) for other in range(cluster.nodes) if other != node]
+    others = [cluster[other].address for other in range(len(cluster)) if other != node]
     words = ["--rate", args.rate, "--value-bytes", args.value_bytes, "--key-bytes", KEY_BYTES, "--prefix", PREFIX]
     load_s = LOAD_BEFORE_S + args.away + LOAD_AFTER_S
     running = load(cluster.binary, others, "put", *words, "--duration", f"{load_s}s")
     time.sleep(LOAD_BEFORE_S)
     killed = time.monotonic()
-    cluster.signal(node, signal.SIGTERM if args.clean else signal.SIGKILL)
+    cluster[node].signal(signal.SIGTERM if args.clean else signal.SIGKILL)
     time.sleep(args.away)
-    cluster.kill(node)
+    cluster[node].kill()
     applied = max(metric(other, APPLIED) for other in others)
     started = time.monotonic()
-    cluster.start(node)
+    cluster[node].start()
     while not is_back(cluster, node, applied):
         if time.monotonic() > started + RETURN_WAIT_S:
-            raise TimeoutError(f"node {node + 1} is not back after {RETURN_WAIT_S} s: see {cluster.log(node)}")
+            raise TimeoutError(f"node {node + 1} is not back after {RETURN_WAIT_S} s: see {cluster[node].log}")
         time.sleep(0.02)
     back = time.monotonic()
-    received = metric(cluster.endpoint(node), RECEIVED)
+    received = metric(cluster[node].address, RECEIVED)
     report = result(running)
     loaded_s = min(back - killed, args.away + LOAD_AFTER_S)
     written = min(args.rate, report["per_second"]) * loaded_s * (len(PREFIX) + KEY_BYTES + args.value_bytes)
@@ -98,12 +98,11 @@ def main() -> None:
     parser.add_argument("--value-bytes", type=int, default=1_000, help="of these puts")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--clean", action="store_true", help="stop the node with SIGTERM instead")
-    parser.add_argument("--base", type=int, default=2710, help="the first node's port")
     parser.add_argument("--out", type=pathlib.Path, help="also write the result to this file")
     args = parser.parse_args()
     outcomes = []
     with tempfile.TemporaryDirectory(prefix="returning-") as home:
-        cluster = Cluster("quorate", home, base=args.base, binary=args.binary)
+        cluster = Cluster(args.binary, home)
         try:
             cluster.up()
             settle(cluster)
@@ -112,7 +111,7 @@ def main() -> None:
             fill(cluster, args.megabytes)
             for number in range(args.rounds):
                 settle(cluster)
-                outcomes.append(measure(cluster, number % cluster.nodes, args))
+                outcomes.append(measure(cluster, number % len(cluster), args))
         finally:
             cluster.down()
     heads = ["node", "MB written meanwhile", "MB received", "ratio", "s from its start until it is back", "failed writes"]

@@ -15,8 +15,8 @@ import tempfile
 from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import Cluster, cpu_seconds, failed, load, result, say, spread, table
-from pki import Authority
+from common import Cluster, cpu_seconds, failed, load, new_cluster, result, say, spread, table
+from rig import Authority
 
 KEYS = ["--keys", 1000]
 LOADS = {
@@ -29,22 +29,12 @@ LOGINS = {"none": None, "right password": "guest:secret", "wrong password": "gue
 Rows = dict[tuple[str, str], list[list[float]]]
 
 
-class TlsCluster(Cluster):
-    """A cluster whose ports all demand certificates."""
-
-    def __init__(self, ca: Authority, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, extra=[*ca.server_flags("node"), *ca.server_flags("node", "--peer-")], **options)
-        self.client_flags = ca.client_flags("client")
-
-    def command(self, node: int) -> list[str]:
-        return [word.replace("http://", "https://") for word in super().command(node)]
-
-    def etcdctl(self, node: int, words: str) -> subprocess.CompletedProcess[bytes]:
-        command = ["etcdctl", f"--endpoints=https://{self.endpoint(node)}", *self.client_flags, *words.split()]
-        return subprocess.run(command, capture_output=True, check=False)
-
-    def serves(self, node: int) -> bool:
-        return self.etcdctl(node, "endpoint health").returncode == 0
+def with_tls(cluster: Cluster, ca: Authority) -> Cluster:
+    """Lets all ports demand certificates."""
+    cluster.use_tls(ca, "node", "client")
+    for node in cluster:
+        node.flags += ca.server_flags("node", "--peer-")
+    return cluster
 
 
 def latencies(report: dict[str, Any]) -> list[float]:
@@ -53,20 +43,20 @@ def latencies(report: dict[str, Any]) -> list[float]:
 
 
 def measure(args: argparse.Namespace, system: str, cluster: Cluster, loads: Rows, logins: Rows) -> None:
-    flags = cluster.client_flags if isinstance(cluster, TlsCluster) else []
+    flags = cluster[0].certificates
 
     def start(*words: object, seconds: float = args.seconds) -> subprocess.Popen[bytes]:
-        return load(args.binary, cluster.endpoints(), *words, "--duration", f"{seconds}s", *flags)
+        return load(args.binary, cluster.addresses, *words, "--duration", f"{seconds}s", *flags)
 
     for name, words in LOADS.items():
         before = cpu_seconds(cluster)
         report = result(start(*words))
         cpu_us = (cpu_seconds(cluster) - before) * 1e6 / report["operations"]
         loads[name, system].append([report["per_second"], *latencies(report), cpu_us, failed(report)])
-    if not isinstance(cluster, TlsCluster):
+    if not cluster[0].context:
         return
     for words in ("user add root:secret", "user add guest:secret", "auth enable"):
-        cluster.etcdctl(0, words).check_returncode()
+        cluster[0].etcdctl(*words.split())
     for name, user in LOGINS.items():
         reader = start("get", *KEYS, "--no-fill", "--rate", 1000, "--connections", 1, "--user", "root:secret")
         per_second = 0.0
@@ -89,7 +79,6 @@ def main() -> None:
     parser.add_argument("--binary", default="target/release/quorate")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=2, help="of each load")
-    parser.add_argument("--base-port", type=int, default=2579)
     parser.add_argument("--out", type=pathlib.Path, help="a file for the result")
     args = parser.parse_args()
     loads: Rows = collections.defaultdict(list)
@@ -99,9 +88,9 @@ def main() -> None:
         ca.issue("node")
         ca.issue("client")
         systems = collections.deque([
-            ("Quorate", Cluster("quorate", home, base=args.base_port, binary=args.binary)),
-            ("Quorate, TLS", TlsCluster(ca, "quorate", home, base=args.base_port, binary=args.binary)),
-            ("etcd, TLS", TlsCluster(ca, "etcd", home, base=args.base_port)),
+            ("Quorate", Cluster(args.binary, home / "plain")),
+            ("Quorate, TLS", with_tls(Cluster(args.binary, home / "tls"), ca)),
+            ("etcd, TLS", with_tls(new_cluster("etcd", home / "etcd"), ca)),
         ])
         for number in range(args.rounds):
             for system, cluster in systems:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 import ssl
 import subprocess
@@ -197,6 +198,12 @@ class Cluster:
         for node in self:
             node.kill()
 
+    def down(self) -> None:
+        """Kills the nodes and deletes their data, so that `up` founds a new cluster."""
+        self.kill()
+        for node in self:
+            shutil.rmtree(node.data, ignore_errors=True)
+
     def enable_auth(self, password: str = "root") -> None:
         """Adds the user root, switches authentication on, and logs in at each founder."""
         first = self.nodes[0]
@@ -233,7 +240,7 @@ class DevNode(Node):
     def pid(self) -> int | None:
         found = re.search(r"pid=(\d+)", run("ss", "-Hltnp", f"sport = :{self.port}"))
         pid = int(found[1]) if found else None
-        return pid if pid and os.getpgid(pid) == self.cluster.process.group else None
+        return pid if pid and os.getsid(pid) == self.cluster.process.pid else None
 
     def configure(self, settings: str = "", members: Sequence[Node] | None = None) -> None:
         """`dev` writes the configuration."""
@@ -254,9 +261,11 @@ class Dev(Cluster):
 
     def up(self, **options: Any) -> Dev:
         """`options` are those of `Process.spawn`."""
-        self.process.spawn(*self.prefix, self.binary, "dev", "--nodes", len(self), "--port", self[0].port, "--data", self.data, *self.flags, **options)
+        command = [self.binary, "dev", "--nodes", len(self), "--port", self[0].port, "--data", self.data, *self.flags]
+        self.process.spawn(*self.prefix, *command, **options)
         self.process.says("Ctrl-C stops")
         return self
 
     def kill(self) -> None:
+        """The nodes die with `dev`."""
         self.process.kill()

@@ -59,6 +59,13 @@ def from_conda(name: str, package: str) -> str:
     return str(program)
 
 
+def beside(binary: str, name: str) -> Path:
+    """Another program of the workspace, like `quorate-chaos` or `examples/nightly`, which cargo puts beside ours."""
+    program = Path(binary).parent / name
+    assert program.exists(), f"there is no {program}: run `cargo build --release --workspace --bins --examples`"
+    return program
+
+
 def release(commit: str) -> str:
     """The path of our program as an earlier commit builds it."""
     program = TARGET / f"release-{commit}/quorate"

@@ -1,0 +1,281 @@
+"""Calls every RPC and route as four users, through every API, for keys on the node itself and for keys that it has to forward.
+
+A row names the first of USERS who may send its request. Those before must be refused. The others must succeed or, where the request
+would do harm and is therefore aimed at nothing, get the error in the row. An RPC or a route without a row fails a test.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import ExitStack, closing
+from typing import Any
+
+import pytest
+from rig import Cluster, b64, until
+
+from .apis import APIS, RPCS, outcome, over_grpc, over_json
+from .users import DENIED, INVALID, LOGIN, OK, Users, password, settled
+
+pytestmark = pytest.mark.needs("protoc")
+
+# No credentials; no permissions; one key, one key to write only, and one prefix for locks; everything.
+USERS = ANYBODY, USER, OWNER, ROOT = "anybody", "user", "owner", "root"
+# The node that is asked has no part in the keyspace `far`. Each prefix has a lease with the owner's key, and one with a foreign key.
+LEASES = {"": (1, 2), "far/": (3, 4)}
+NO_USER, NO_ROLE, NO_MEMBER = "user name not found", "role name not found", "member not found"
+Row = tuple[Any, ...]
+
+
+def key_rpcs(at: str) -> list[Row]:
+    mine, other, drop = ({"key": b64(at + key)} for key in ("mine", "other", "drop"))
+    own, foreign = LEASES[at]
+    beyond = {**mine, "range_end": b64(at + "minf")}
+    writes = [
+        ("Put", mine, OWNER), ("Put", other, ROOT), ("Put", drop, OWNER), ("Put", {**drop, "prev_kv": True}, ROOT),
+        ("Put", {**mine, "prev_kv": True, "lease": own}, OWNER), ("Put", {**mine, "lease": foreign}, ROOT),
+        ("DeleteRange", drop, OWNER), ("DeleteRange", {**drop, "prev_kv": True}, ROOT), ("DeleteRange", beyond, ROOT),
+    ]
+    reads = [(mine, OWNER), (other, ROOT), (drop, ROOT), (beyond, ROOT), *([] if at else [({**mine, "range_end": b64("\0")}, ROOT)])]
+    rows: list[Row] = [*writes, *(("Range", *read) for read in reads)]
+    fields = {"Put": "request_put", "DeleteRange": "request_delete_range", "Range": "request_range"}
+    # Each of them again, nested in a branch that is not taken.
+    rows += [("Txn", {"failure": [{"request_txn": {"success": [{fields[rpc]: message}]}}]}, who) for rpc, message, who in rows]
+    for keys, who in reads:
+        rows += [("Txn", {"compare": [keys]}, who), ("Watch", {"create_request": keys}, who)]
+        rows += [] if at else [("RangeStream", keys, who)]  # nodes do not forward it
+    for lease, who in ((own, OWNER), (foreign, ROOT)):
+        rows += [("LeaseKeepAlive", {"ID": lease}, who), ("LeaseTimeToLive", {"ID": lease, "keys": True}, who)]
+    for queue, lease, who in ((at + "q/e", own, OWNER), (at + "r/e", foreign, ROOT)):
+        name, gone = {"name": b64(queue)}, {"key": b64(queue + "/ff")}
+        leader = {"leader": {**name, **gone, "rev": 1}}
+        rows += [
+            ("Lock", {**name, "lease": lease}, who), ("Campaign", {**name, "lease": lease}, who), ("Leader", name, who), ("Observe", name, who),
+            ("Unlock", gone, who), ("Proclaim", leader, who, "not leader"), ("Resign", leader, who),
+        ]
+    return [*rows, ("Lock", {"name": b64(at + "q/f"), "lease": foreign}, ROOT), ("LeaseTimeToLive", {"ID": foreign}, USER)]
+
+
+OTHER_RPCS: list[Row] = [
+    ("Txn", {}, ANYBODY), ("Compact", {"revision": 10**9}, ROOT, "future revision"),
+    ("LeaseGrant", {"TTL": 600}, USER), ("LeaseRevoke", {"ID": 99}, USER, "lease not found"), ("LeaseLeases", {}, ROOT),
+    ("MemberList", {}, USER), ("MemberAdd", {}, ROOT, "URL"), ("MemberRemove", {"ID": 99}, ROOT, NO_MEMBER),
+    ("MemberUpdate", {"ID": 99}, ROOT, NO_MEMBER), ("MemberPromote", {"ID": 99}, ROOT, NO_MEMBER),
+    ("Status", {}, USER), ("Alarm", {}, USER), ("Alarm", {"action": "DEACTIVATE"}, ROOT), ("Alarm", {"action": "ACTIVATE"}, ROOT),
+    ("Defragment", {}, ROOT), ("Hash", {}, ROOT), ("HashKv", {}, ROOT), ("Snapshot", {}, ROOT),
+    ("MoveLeader", {"targetID": 99}, ROOT, "transferee"), ("Downgrade", {}, ROOT, "no older version"),
+    ("AuthEnable", {}, ROOT), ("AuthStatus", {}, ANYBODY), ("Authenticate", {"name": USER, "password": password(USER)}, ANYBODY),
+    ("UserAdd", {"name": USER}, ROOT, "already exists"), ("UserGet", {"name": OWNER}, OWNER), ("UserList", {}, ROOT),
+    ("UserDelete", {"name": ROOT}, ROOT, "invalid auth management"), ("UserChangePassword", {"name": "x"}, ROOT, NO_USER),
+    ("UserGrantRole", {"user": OWNER, "role": "x"}, ROOT, NO_ROLE), ("UserRevokeRole", {"name": OWNER, "role": "x"}, ROOT, "not granted"),
+    ("RoleAdd", {}, ROOT, "role name is empty"), ("RoleGet", {"role": OWNER}, OWNER), ("RoleList", {}, ROOT),
+    ("RoleDelete", {"role": "x"}, ROOT, NO_ROLE), ("RoleGrantPermission", {"name": OWNER}, ROOT, "permission not given"),
+    ("RoleRevokePermission", {"role": OWNER}, ROOT, "not granted"), ("AuthDisable", {}, ROOT),
+    ("HealthCheck", {}, ANYBODY), ("HealthWatch", {}, ANYBODY),
+]
+
+
+def key_routes(at: str) -> list[Row]:
+    own, foreign = LEASES[at]
+    rows: list[Row] = []
+    for key, below, lease, who in ((at + "mine", at + "q/", own, OWNER), (at + "other", at + "r/", foreign, ROOT)):
+        rows += [
+            (f"PUT /v1/kv/{key}", "a-value", who), (f"GET /v1/kv/{key}", None, who), (f"DELETE /v1/kv/{key}", None, who),
+            (f"PUT /v1/kv/{at}mine?lease={lease}", "a-value", who), ("POST /v1/txn", {"else": [f"get {key}"]}, who),
+            (f"GET /v1/kv?prefix={below}", None, who), (f"GET /v1/watch?prefix={below}", None, who),
+            (f"POST /v1/locks/{below}l", {"shared": True}, who), (f"GET /v1/locks/{below}l", None, who),
+            (f"GET /v1/locks?prefix={below}", None, who), (f"DELETE /v1/locks/{below}l?lease=99", None, who),
+            (f"DELETE /v1/locks/{below}free?break=why", None, who, "nobody has"),
+            (f"PUT /v1/locks/{at}q/l?lease={lease}&fence=1", None, who, "lock is lost"),
+            (f"POST /v1/locks/{at}q/l", {"shared": True, "lease": str(lease), "duration_ms": 600_000}, who),
+        ]
+        if not at:  # nodes do not forward requests for versions
+            base = f"/v1/versions/{below}v"
+            rows += [(f"PUT {base}", "a-value", who), (f"GET {base}", None, who), (f"DELETE {base}?before=1", None, who)]
+    return rows
+
+
+GRANT = "grants?verb=see&resource=node&name=1"
+OTHER_ROUTES: list[Row] = [
+    *((f"GET {page}", None, ANYBODY) for page in ("/version", "/livez", "/metrics", "/debug/vars", "/v1/openapi.json")),
+    ("GET /v1/time", None, USER), ("GET /v1/nodes", None, ROOT), ("POST /v1/nodes", {}, ROOT, "400"),
+    ("POST /v1/nodes/99/drain", None, ROOT, "404"), ("POST /v1/nodes/99/restore", None, ROOT, "404"), ("DELETE /v1/nodes/99", None, ROOT, "404"),
+    ("POST /v1/tickets", {}, ROOT, "400"), ("GET /v1/ca", None, ROOT, "409"), ("POST /v1/ca/rotate", None, ROOT, "409"),
+    ("GET /v1/chains", None, ROOT), ("POST /v1/chains/0/length", {}, ROOT, "400"), ("POST /v1/chains/0/head", {}, ROOT, "400"),
+    ("POST /v1/chains/0/copies", {}, ROOT, "400"),
+    ("GET /v1/settings", None, ROOT), ("PUT /v1/settings/quota_bytes", {}, ROOT, "400"), ("DELETE /v1/settings/quota_bytes", None, ROOT),
+    ("GET /v1/commits", None, ROOT), ("GET /v1/commits/x:0", None, ROOT, "404"), ("POST /v1/commits/x:0/resolve", {"as": "abort"}, ROOT, "404"),
+    ("GET /v1/keyspaces", None, ROOT), ("GET /v1/keyspaces/far", None, ROOT), ("DELETE /v1/keyspaces/x", None, ROOT, "404"),
+    ("POST /v1/keyspaces", {"name": "x", "prefix": "q/x", "replication": "x"}, ROOT, "400"),
+    *((f"POST /v1/keyspaces/far/{change}", {}, ROOT, "400") for change in ("move", "compact", "shards")),
+    ("PUT /v1/services/web", {}, ROOT), ("PATCH /v1/services/web", {}, ROOT), ("GET /v1/services", None, ROOT), ("GET /v1/services/web", None, ROOT),
+    *((f"{method} /v1/services/web/targets/127.0.0.1:9", {}, ROOT) for method in ("PUT", "PATCH", "DELETE")), ("DELETE /v1/services/web", None, ROOT),
+    ("GET /v1/roles/owner/grants", None, OWNER), (f"PUT /v1/roles/owner/{GRANT}", None, ROOT), (f"DELETE /v1/roles/owner/{GRANT}", None, ROOT),
+    ("GET /v1/users/owner/access-keys", None, OWNER), ("POST /v1/users/owner/access-keys", None, ROOT),
+    ("DELETE /v1/users/owner/access-keys?id=x", None, ROOT, "404"),
+]
+RPC_ROWS = [*key_rpcs(""), *key_rpcs("far/"), *OTHER_RPCS]
+ROUTE_ROWS = [*key_routes(""), *key_routes("far/"), *OTHER_ROUTES]
+RPC_CASES = [
+    pytest.param(api, rpc, message, verdict, id=f"{number}-{rpc}-{api.__name__}")
+    for number, (rpc, message, *verdict) in enumerate(RPC_ROWS)
+    for api in (APIS if RPCS[rpc][2] else [over_grpc])
+]
+
+
+@pytest.fixture(scope="module")
+def users(binary, module_folder):
+    users = Users(Cluster(binary, module_folder).up())
+    users.do("POST /v1/keyspaces", {"name": "far", "prefix": "far/", "replication": "local", "on": [3]})
+    users.add(USER, OWNER, ROOT)
+    for at, leases in LEASES.items():
+        users.permit(OWNER, at + "mine")
+        users.permit(OWNER, at + "drop", access="WRITE")
+        users.permit(OWNER, at + "q/", at + "q0")
+        for lease, queue in zip(leases, "qr"):
+            users.do("POST /v3/lease/grant", {"ID": lease, "TTL": 3600})
+            users.do(f"PUT /v1/kv/{at}{queue}/leased?lease={lease}", "a-value")
+            users.do("POST /v3/election/campaign", {"name": b64(f"{at}{queue}/e"), "lease": lease})
+    users.enable()
+    return users
+
+
+def expected(user, who, error=OK):
+    return error if USERS.index(user) >= USERS.index(who) else LOGIN if user == ANYBODY else DENIED
+
+
+def first_outcome(api, *arguments):
+    def once():
+        with closing(api(*arguments)) as answers:
+            return outcome(next(answers))
+
+    return settled(once)
+
+
+def test_enabling_ends_an_open_watch(cluster):
+    users = Users(cluster)
+    users.add(ROOT)
+    with closing(over_json(users, ANYBODY, "Watch", {"create_request": {"key": b64("mine")}})) as watch:
+        next(watch)
+        users.enable()
+        assert LOGIN in outcome(next(watch))
+        assert list(watch) == [], "a stream that can get no other watcher ends"
+
+
+def test_every_rpc_has_a_row():
+    assert set(RPCS) - {row[0] for row in RPC_ROWS} == set()
+
+
+@pytest.mark.parametrize(("api", "rpc", "message", "verdict"), RPC_CASES)
+def test_an_rpc_is_open_only_to_its_users(users, api, rpc, message, verdict):
+    for user in USERS:
+        assert expected(user, *verdict) in first_outcome(api, users, user, rpc, message), f"{message} as {user}"
+    if rpc == "AuthDisable":
+        users.tokens["old"] = users.tokens[ROOT]
+        users.enable()
+        assert INVALID in first_outcome(api, users, "old", "Txn", {}), "a token from before the disabling"
+
+
+def test_every_route_has_a_row(users):
+    # A test of the server shows that the description has exactly the routes that it serves.
+    for path, methods in users.do("GET /v1/openapi.json")["paths"].items():
+        pattern = re.sub(r"\{\w+\}", "[^/]+", path.replace("{key}", ".+"))
+        for method in set(methods) - {"parameters"}:
+            assert any(re.fullmatch(f"{method.upper()} {pattern}", row[0].split("?")[0]) for row in ROUTE_ROWS), f"{method} {path}"
+
+
+@pytest.mark.parametrize("row", ROUTE_ROWS, ids=lambda row: row[0])
+def test_a_route_is_open_only_to_its_users(users, row):
+    request, body, *verdict = row
+    statuses = {LOGIN: f'401 {{"error":"{LOGIN}', DENIED: f'403 {{"error":"{DENIED}'}
+    for user in USERS:
+        text = expected(user, *verdict)
+        assert statuses.get(text, text) in users.ask(request, body, user), f"{body} as {user}"
+
+
+@pytest.mark.parametrize("at", LEASES, ids=["near", "far"])
+def test_open_streams_end_with_their_permission_or_password(users, at):
+    with ExitStack() as streams:
+        watchers = [{"create_request": {"key": b64(at + key), "watch_id": number}} for number, key in ((1, "q/w"), (2, "mine"))]
+        watches = [streams.enter_context(closing(api(users, OWNER, "Watch", *watchers))) for api in APIS]
+        observers = [streams.enter_context(closing(api(users, OWNER, "Observe", {"name": b64(at + "q/e")}))) for api in APIS]
+        events = streams.enter_context(users.open(f"GET /v1/watch?prefix={at}q/w", user=OWNER))
+        assert {outcome(next(stream)) for stream in watches + watches + observers} == {OK}
+
+        users.revoke(OWNER, at + "q/", at + "q0")
+        for key in ("q/w", "mine"):
+            users.do(f"PUT /v1/kv/{at}{key}", "a-value")
+        for watch in watches:
+            ended, event = next(watch), next(watch)
+            assert (ended["watch_id"], outcome(ended)) == ("1", f"rpc error: code = PermissionDenied desc = etcdserver: {DENIED}")
+            assert event["watch_id"] == "2" and "events" in event, "the other watcher goes on"
+        for observer in observers:
+            assert DENIED in outcome(next(observer))
+        text = events.read().decode()
+        assert DENIED in text and "a-value" not in text
+
+        users.auth("user/changepw", name=OWNER, password=password(OWNER))
+        for watch in watches:
+            assert INVALID in outcome(next(watch))
+    users.log_in(OWNER)
+    users.permit(OWNER, at + "q/", at + "q0")
+
+
+@pytest.mark.parametrize("at", LEASES, ids=["near", "far"])
+def test_a_user_revokes_only_leases_on_keys_that_it_may_write(users, at):
+    own, foreign = LEASES[at]
+    for api in APIS:
+        assert DENIED in first_outcome(api, users, OWNER, "LeaseRevoke", {"ID": foreign})
+    assert DENIED in users.ask(f"DELETE /v1/locks/{at}q/l?lease={foreign}", user=OWNER)
+    assert first_outcome(over_grpc, users, OWNER, "LeaseRevoke", {"ID": own}) == OK
+
+
+@pytest.mark.parametrize("at", LEASES, ids=["near", "far"])
+def test_only_the_same_user_gets_a_remembered_answer(users, at):
+    one, other, again = (users.do(f"PUT /v1/kv/{at}mine", "x", user, headers={"idempotency-key": "1"}) for user in (ROOT, OWNER, ROOT))
+    assert one != other and one == again
+
+
+def test_an_empty_transaction_that_would_enter_the_log_needs_a_login(users):
+    assert LOGIN in users.ask("POST /v3/kv/txn", {}, ANYBODY, headers={"grpc-metadata-quorate-operation-id": "1"})
+
+
+def test_a_message_that_waits_until_its_user_is_root_no_more_is_refused(users):
+    audit = users.cluster[0].data / "audit.log"
+
+    def late_body():
+        parts = (f'"user":"{USER}"', '"what":"Snapshot"')
+        until("the headers were checked", lambda: any(all(part in line for part in parts) for line in audit.read_text().splitlines()))
+        users.auth("user/revoke", name=USER, role=ROOT)
+        yield b"{}"
+
+    users.auth("user/grant", user=USER, role=ROOT)
+    assert DENIED in users.once("POST /v3/maintenance/snapshot", late_body(), USER)
+
+
+def test_grants_open_only_the_keyspaces_and_nodes_that_they_name(users):
+    for verb, resource, name in (("see", "keyspace", "far"), ("change", "keyspace", "team*"), ("change", "node", "2"), ("see", "node", "*")):
+        users.do(f"PUT /v1/roles/owner/grants?verb={verb}&resource={resource}&name={name}")
+    team = {"name": "team1", "prefix": "q/team/", "replication": "local"}
+    for request, body, verdict in [
+        ("GET /v1/keyspaces/far", None, OK), ("DELETE /v1/keyspaces/far", None, DENIED), ("GET /v1/keyspaces", None, DENIED),
+        ("POST /v1/keyspaces", {**team, "prefix": "r/"}, DENIED), ("POST /v1/keyspaces", {**team, "name": "x"}, DENIED),
+        ("POST /v1/keyspaces", team, OK), ("GET /v1/keyspaces/team1", None, OK), ("DELETE /v1/keyspaces/team1", None, OK),
+        ("GET /v1/nodes", None, OK), ("POST /v1/nodes/2/restore", None, OK), ("POST /v1/nodes/1/restore", None, DENIED),
+        ("POST /v1/nodes", {}, DENIED),
+    ]:
+        assert verdict in users.ask(request, body, OWNER), f"{request} {body}"
+
+
+def test_no_log_and_no_page_shows_a_secret(users):
+    """This test is the last one, so that the logs have all that the others did."""
+    node = users.cluster[0]
+    audit = node.data / "audit.access.log"
+    assert DENIED in users.ask("POST /v1/nodes/3/restore", user=OWNER)
+    until("the last refusal is in the audit log", lambda: "change node '3'" in audit.read_text())
+    texts = {"the audit log": audit.read_text() + audit.with_name("audit.log").read_text(), "the log": node.said()}
+    assert set(re.findall(r'"event":"(\w+)"', texts["the audit log"])) == {"refusal", "login", "change", "admin"}
+    for request in (row[0] for row in OTHER_ROUTES if row[0].startswith("GET")):
+        with users.open(request) as response:
+            texts[request] = response.read().decode()
+    for name, text in texts.items():
+        assert [secret for secret in ("a-value", password(""), "$2b$", *users.tokens.values()) if secret in text] == [], name

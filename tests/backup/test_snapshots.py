@@ -1,0 +1,153 @@
+"""Saves keyspaces of every kind through a node that has none of them, and restores them. Also restores the first release's format."""
+
+import json
+import shutil
+import time
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from rig import Cluster, RefusedError, b64, run, until
+
+from .restoring import backups, first_of_three, grow, keyspaces, restore, wait_for_backup, wait_for_nodes
+
+KEYSPACES = {
+    "chain": "--on 2,3",
+    "chain/local": "--replication local --on 3",
+    "consensus": "--replication consensus --on 2",
+    "quorum": "--replication quorum --on 2,3",
+    "gossip": "--replication gossip --on 2",
+    "hashed": "--layout hashed --shards 2 --on 2,3",
+}
+BUMP = 1_000_000
+
+
+def pairs(kvs):
+    return [(kv["key"], kv["value"]) for kv in kvs]
+
+
+def contents(node):
+    found = {name: json.loads(node.insist("get", f"/{name}/k", "--prefix", "--output=json")).get("kvs", []) for name in ["default", *KEYSPACES]}
+    found["gossip"] = pairs(found["gossip"])  # each replica counts revisions of its own
+    return found
+
+
+def fill(node):
+    for name, flags in KEYSPACES.items():
+        node.insist("keyspace", "create", Path(name).name, "--prefix", f"/{name}/", *flags.split())
+    node.call("lease/grant", ID=7, TTL=3600)
+    for name in ["default", *KEYSPACES]:
+        for number in range(12):
+            lease = 7 if number == 8 and name in ("default", "chain") else 0
+            put = {"key": b64(f"/{name}/k{number % 9}"), "value": b64(str(number)), "lease": lease}
+            until("a put succeeds", lambda put=put: node.call("kv/put", **put), despite=(RefusedError,))
+        node.insist("del", f"/{name}/k1")
+    node.insist("keyspace", "reshard", "hashed", "--shards", 3)
+
+
+@pytest.fixture(scope="module")
+def saved(binary, module_folder):
+    """A cluster, its contents, and a snapshot of them that was taken while keyspaces slept."""
+    cluster = Cluster(binary, module_folder, name="saved").up()
+    asked, file = cluster[0], module_folder / "whole.db"
+    fill(asked)
+    wanted = contents(asked)
+    until("keyspaces sleep", lambda: all(keyspaces(asked)[name].get("sleeps") for name in ("local", "quorum", "hashed:0")), despite=(RefusedError,))
+    status = json.loads(asked.insist("snapshot", "save", file, "--output=json"))
+    return SimpleNamespace(cluster=cluster, contents=wanted, file=file, status=status)
+
+
+@pytest.fixture
+def new(binary, folder):
+    return first_of_three(binary, folder)
+
+
+def test_a_snapshot_has_the_sleeping_keyspaces_of_other_nodes(saved):
+    assert {len(kvs) for kvs in saved.contents.values()} == {8}
+    assert sum(row["keys"] for row in saved.status["keyspaces"]) == 8 * len(saved.contents)
+
+
+def test_etcdctl_accepts_a_snapshot(saved):
+    assert run("etcdctl", "snapshot", "status", saved.file)
+
+
+def test_all_keyspaces_are_restored_with_their_history(saved, new):
+    restore(new, saved.file)
+    assert contents(new) == saved.contents
+    assert new.insist("get", "/chain/k0", "--rev", 2, "--print-value-only") == "0"
+
+
+def test_restored_keyspaces_spread_to_new_nodes_and_work_there(saved, new):
+    restore(new, saved.file)
+    third = grow(new)[2]
+    for name in ("consensus", "gossip"):
+        new.insist("keyspace", "move", name, "--on", "1,2,3")
+        wait_for_nodes(new, name, 3)
+    for name in ("chain", "hashed:2"):
+        wait_for_nodes(new, name, 2)
+    assert contents(third) == saved.contents
+
+    new.insist("keyspace", "reshard", "hashed", "--shards", 2)
+    assert pairs(contents(third)["hashed"]) == pairs(saved.contents["hashed"])
+
+    for name in KEYSPACES:
+        third.insist("put", f"/{name}/k0", "new")
+    assert {name for name, kvs in contents(third).items() if b64("new") in str(kvs)} == set(KEYSPACES)
+
+    new.call("lease/revoke", ID=7)
+    until("the keys of the lease are gone", lambda: not new.insist("get", "/chain/k8") + new.insist("get", "/default/k8"))
+
+
+def test_registers_are_loaded_onto_three_nodes(saved, new):
+    restore(new, saved.file)
+    grow(new)
+    new.quorate("keyspace", "delete", "quorum", "--yes")
+    new.insist("keyspace", "create", "quorum", "--prefix", "/quorum/", "--replication", "quorum")
+    new.insist("snapshot", "load", saved.file, "--keyspace", "quorum")
+    assert pairs(contents(new)["quorum"]) == pairs(saved.contents["quorum"])
+
+
+def test_a_keyspace_that_is_down_fails_a_snapshot_unless_it_is_left_out(saved, new, folder):
+    asked, partial = saved.cluster[0], folder / "partial.db"
+    saved.cluster[2].kill()
+    for name in ("default", "chain"):
+        asked.insist("put", f"/{name}/after", 1)
+    save = ["snapshot", "save", partial, "--without", "quorum,hashed"]
+    until("the snapshot fails for that reason", lambda: (done := asked.attempt(*save)).returncode and "--without local" in done.stderr)
+    assert list(folder.glob("partial*")) == []
+    assert "keyspace local (local): LEFT OUT" in asked.insist(*save, "--without", "local")
+    revision = int(asked.call("kv/range", key=b64("any"))["header"]["revision"])
+
+    restore(new, partial, "--bump-revision", BUMP, "--mark-compacted")
+    assert contents(new) == {**saved.contents, "chain/local": [], "quorum": [], "hashed": []}
+    revisions = [int(new.call("kv/put", key=b64(f"/{name}/k"))["header"]["revision"]) for name in ("default", "consensus", "chain/local")]
+    assert revisions[0] == revision + BUMP + 1 and min(revisions) > BUMP
+    with pytest.raises(RefusedError, match="compacted"):
+        new.quorate("get", "/default/k0", "--rev", revision)
+
+
+def test_a_cluster_that_began_empty_displaces_no_backup(new, folder):
+    new.configure(f'[backup]\nto = "{folder}/backups"\ninterval_ms = "1s"\nkeep = 1')
+    new.found()
+    new.insist("put", "a", 1)
+    wait_for_backup(new)
+    new.kill()
+    kept = backups(new)
+    shutil.rmtree(new.data)
+    until("the second of the backup is over", lambda: time.time() > kept[-1]["time_s"] + 1.1)
+    new.found()
+    new.says("restore that backup")
+    assert kept and backups(new) == kept
+
+    for value in range(3):  # now its revision is higher than that of the backup
+        new.insist("put", "a", value)
+    seen = set()
+    until("three more backups are saved", lambda: seen.update(backup["name"] for backup in backups(new)) or len(seen) >= len(kept) + 3)
+    assert all(backup in backups(new) for backup in kept)
+
+
+def test_the_format_of_the_first_release_is_restored(new):
+    # A node at feature level 0 wrote the file after `put a 1`, `put a 2` and `put b 3`.
+    restore(new, Path(__file__).with_name("first-format.snapshot"))
+    assert new.quorate("get", "", "--prefix").split() == ["a", "2", "b", "3"]
+    assert new.quorate("get", "a", "--rev", 2).split() == ["a", "1"]

@@ -1,0 +1,84 @@
+"""Requests that etcd takes, and that we must take too."""
+
+import json
+import random
+import socket
+import struct
+from contextlib import closing
+
+import h2.connection
+import h2.events
+import pytest
+from rig import PATIENCE_S
+
+WATCHES = 2100
+
+
+def test_endpoints_may_have_spaces_around_them(cluster):
+    first, _, last = (node.url for node in cluster)
+    cluster.quorate("put", "spaces", 1, "--endpoints", f" {first}")
+    assert cluster.quorate("get", "spaces", environment={"QUORATE_ENDPOINTS": f" {first}, {last}"}).split() == ["spaces", "1"]
+
+
+@pytest.mark.parametrize(
+    ("call", "fields"),
+    [
+        ("kv/put", {"key": "YQ==", "value": "Yg==", "lease": None}),
+        ("kv/range", {"key": "YQ==", "range_end": None, "limit": None, "sort_order": None, "keys_only": None}),
+        ("kv/txn", {"compare": None, "success": [{"request_range": {"key": "YQ=="}}], "failure": None}),
+        ("lease/grant", {"TTL": 5, "ID": None}),
+    ],
+    ids=["put", "range", "txn", "grant"],
+)
+def test_null_in_json_is_a_field_that_was_left_out(node, call, fields):
+    assert node.request(f"POST /v3/{call}", fields).status == 200
+
+
+def test_a_new_lease_can_be_renewed_at_once_at_each_node(cluster):
+    def call(connection, path, body):
+        connection.request("POST", f"/v3/lease/{path}", json.dumps(body))
+        return json.load(connection.getresponse())
+
+    for node in cluster:
+        with closing(node.connect()) as connection:  # a new one would give the node time
+            for _ in range(100):
+                lease = random.randrange(1, 1 << 62)
+                call(connection, "grant", {"TTL": 15, "ID": lease})
+                assert call(connection, "keepalive", {"ID": lease}).get("result", {}).get("TTL") == "15", node.number
+
+
+def field(number, data):
+    """A short field of bytes in a protocol buffer."""
+    return bytes([number << 3 | 2, len(data)]) + data
+
+
+def test_a_put_is_answered_on_a_connection_with_thousands_of_watches(cluster):
+    node, session, answered = cluster[0], h2.connection.H2Connection(), set()
+
+    def call(method, message):
+        stream = session.get_next_available_stream_id()
+        target = [(":method", "POST"), (":scheme", "http"), (":authority", node.address), (":path", f"/etcdserverpb.{method}")]
+        session.send_headers(stream, [*target, ("content-type", "application/grpc"), ("te", "trailers")])
+        session.send_data(stream, struct.pack(">BI", 0, len(message)) + message)
+        return stream
+
+    def exchange():
+        connection.sendall(session.data_to_send())
+        received = connection.recv(1 << 16)
+        assert received, "the node closed the connection"
+        for event in session.receive_data(received):
+            if isinstance(event, h2.events.DataReceived):
+                session.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
+                answered.add(event.stream_id)
+
+    with socket.create_connection((node.host, node.port), PATIENCE_S) as connection:
+        session.initiate_connection()
+        exchange()  # the node's settings, with its limit of streams
+        watches = {call("Watch/Watch", field(1, field(1, b"many"))) for _ in range(WATCHES)}
+        while not watches <= answered:
+            exchange()
+        put = call("KV/Put", field(1, b"other") + field(2, b"1"))
+        session.end_stream(put)
+        connection.settimeout(5)
+        while put not in answered:
+            exchange()
