@@ -26,6 +26,8 @@ from rig.programs import from_debian
 
 SETTLE_WAIT_S = 60
 TICKS = os.sysconf("SC_CLK_TCK")
+#: A later load may read the keys of an earlier one. This is a variable and not `--keep`, which older programs would refuse.
+KEEP_KEYS = {**os.environ, "QUORATE_BENCH_KEEP": "true"}
 CGROUP = pathlib.Path("/sys/fs/cgroup/cpu")
 
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
@@ -45,7 +47,7 @@ def load(binary: str, endpoints: list[str], *words: object, gives_way: bool = Fa
     """Starts `quorate bench` against the endpoints; see `result`. With `gives_way`, it uses only idle CPU time."""
     command = [binary, "bench", *map(str, words), "--endpoints", ",".join(endpoints), "--output", "json"]
     options = {"preexec_fn": lambda: os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))} if gives_way else {}
-    return start(command, stderr=subprocess.PIPE, **options)
+    return start(command, stderr=subprocess.PIPE, env=KEEP_KEYS, **options)
 
 
 def result(running: subprocess.Popen[bytes], patience_s: float = 300) -> dict[str, Any]:

@@ -31,8 +31,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tests"))
-from rig import Cluster
+sys.path.insert(0, str(ROOT / "bench"))
+from common import KEEP_KEYS, Cluster
 
 NODES = 5
 PROBES_PER_S = 1000
@@ -90,7 +90,7 @@ def quorate(cluster: Cluster, at: int, *words: str) -> None:
 def bench(cluster: Cluster, nodes: list[int], *words: str) -> subprocess.Popen[bytes]:
     endpoints = ",".join(cluster[node].address for node in nodes)
     command = [cluster.binary, "bench", *words, "--endpoints", endpoints, "--output", "json"]
-    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env=KEEP_KEYS)
 
 
 def result_of(process: subprocess.Popen[bytes]) -> dict[str, Any]:
