@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the same loads on etcd and on Quorate in turns, on one machine, and prints a Markdown table.
 
-    bench/etcd/run.py --rounds 4 --seconds 4                     both, three nodes each
+    bench/etcd/run.py                                            both, three nodes each
     bench/etcd/run.py --only etcd --etcd PATH/etcd               one of them, to check the rig
     bench/etcd/run.py --scenarios put-64,get-1000
 
@@ -26,6 +26,7 @@ from collections.abc import Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from common import ROOT, Cluster, cpu_seconds, load, machine, new_cluster, result, spread
+from peer import server
 
 # Name, what it is, the arguments of `quorate bench`. `fill` is last: it leaves the store full.
 SCENARIOS = [
@@ -169,13 +170,13 @@ def table(
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--etcd", default=shutil.which("etcd") or "etcd")
+    parser.add_argument("--etcd", help="default: that of Debian 13, which is fetched")
     parser.add_argument("--quorate", default=str(ROOT / "target/release/quorate"))
     parser.add_argument("--load", help="the program with the load generator; default: that of --quorate")
     parser.add_argument("--only", choices=["etcd", "quorate"])
     parser.add_argument("--nodes", type=int, default=3)
-    parser.add_argument("--rounds", type=int, default=4)
-    parser.add_argument("--seconds", type=float, default=4)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=10)
     parser.add_argument("--fill-keys", type=int, default=50_000)
     parser.add_argument("--scenarios", type=lambda text: text.split(","), help="names, separated by commas")
     parser.add_argument("--dir", default=str(ROOT / "target"), help="where the nodes keep their files")
@@ -187,6 +188,8 @@ def main() -> None:
         parser.error(f"no scenario {', '.join(sorted(unknown))}; there are {', '.join(sorted(known))}")
 
     kinds = [args.only] if args.only else ["etcd", "quorate"]
+    if "etcd" in kinds:
+        args.etcd = args.etcd or server()
     samples = collections.defaultdict(lambda: collections.defaultdict(list))
     stores = collections.defaultdict(list)
     pathlib.Path(args.dir).mkdir(parents=True, exist_ok=True)
