@@ -1,6 +1,7 @@
 //! The options of a call, which a client sends in gRPC's metadata.
 
 use bytes::Bytes;
+use quorate_etcd_messages::metadata::{HAS_LEADER, OPERATION_ID};
 use quorate_kv::once::check_id;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
@@ -8,11 +9,6 @@ use tonic::metadata::MetadataMap;
 use super::previous;
 use quorate_frontend::auth::Caller;
 use quorate_frontend::{Call, Error, Frontend};
-
-/// The metadata key of the operation id, which makes it safe to send a write again. Every etcd client can set metadata.
-pub const OPERATION_ID: &str = "quorate-operation-id";
-/// The metadata key with which etcd's clients require a leader.
-pub(super) const HAS_LEADER: &str = "hasleader";
 
 /// Reads the options of a call from its metadata.
 ///

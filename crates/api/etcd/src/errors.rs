@@ -7,13 +7,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
 use quorate_control::auth::Refusal;
+use quorate_etcd_messages::metadata::{ADVICE, ASK_ANOTHER};
 use quorate_frontend::Error;
-
-/// The metadata key of the advice on what to do next, for errors whose text does not say it.
-pub const ADVICE: &str = "quorate-advice";
-
-/// The metadata key which says that nothing was done, and that another node may be able to serve the request.
-pub const ASK_ANOTHER: &str = "quorate-ask-another";
 
 /// The gRPC code of an error, and the prefix of its text.
 fn code_and_prefix(error: &Error) -> (Code, &'static str) {

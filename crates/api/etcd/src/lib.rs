@@ -16,12 +16,11 @@
 //! API reference, its `rpctypes/error.go`, and its clients.
 
 mod auth;
-pub mod call;
+mod call;
 pub mod client;
 mod cluster;
 pub mod convert;
 mod election;
-mod endpoint;
 pub mod errors;
 mod health;
 mod kv;
@@ -38,7 +37,6 @@ pub use quorate_etcd_messages::{CLUSTER_VERSION, VERSION, rpc};
 pub use auth::Auth;
 pub use cluster::Cluster as ClusterService;
 pub use election::Election;
-pub use endpoint::with_http2_limits;
 pub use health::Health;
 pub use kv::{AcceptsStream, Kv, SlowToEncode};
 pub use lease::{Lease, keep_alive};

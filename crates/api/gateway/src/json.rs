@@ -30,13 +30,13 @@ use quorate_etcd::errors::OrStatus;
 use quorate_etcd::rpc::{Kind, Rpc};
 use quorate_etcd::{
     AcceptsStream, Auth, ClusterService, Election, Form, Kv, Lease, Lock, Maintenance, SlowToEncode, StreamedResponse,
-    call, errors, keep_alive, watch,
+    errors, keep_alive, watch,
 };
 use quorate_etcd_messages::etcdserverpb::{
     auth_server::Auth as _, cluster_server::Cluster as _, kv_server::Kv as _, lease_server::Lease as _,
     maintenance_server::Maintenance as _,
 };
-use quorate_etcd_messages::{v3electionpb::election_server::Election as _, v3lockpb::lock_server::Lock as _};
+use quorate_etcd_messages::{metadata, v3electionpb::election_server::Election as _, v3lockpb::lock_server::Lock as _};
 use quorate_frontend::auth::Caller;
 use quorate_frontend::{Call as CallContext, Error, Frontend, MemoryPermit, offload_message};
 
@@ -266,7 +266,7 @@ impl Call {
     /// The single message in the body. An empty body is an empty message.
     async fn message<M: DeserializeOwned>(mut self) -> Result<tonic::Request<M>, Status> {
         let mut metadata = MetadataMap::new();
-        for (header, name) in [(HAS_LEADER, "hasleader"), (OPERATION_ID, call::OPERATION_ID)] {
+        for (header, name) in [(HAS_LEADER, metadata::HAS_LEADER), (OPERATION_ID, metadata::OPERATION_ID)] {
             if let Some(value) = self.headers.get(header).and_then(|value| value.as_bytes().try_into().ok()) {
                 metadata.insert(name, value);
             }

@@ -1,5 +1,6 @@
-//! The requests and answers of `/v1/locks`, as JSON.
+//! What clients and nodes agree on: the requests and answers of `/v1/locks` as JSON, and the conventions of etcd's API.
 
+use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
@@ -8,8 +9,34 @@ pub const LOCKS_PATH: &str = "/v1/locks";
 /// The term of a lease that lasts until somebody ends it, in milliseconds.
 pub const FOR_EVER_MS: i64 = 9_000_000_000_000;
 
+/// etcd's answer to a login that is not needed.
+pub const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+/// etcd's answers after which a client logs in again. Its API has no codes for them, so all of its clients compare these texts.
+const TOKEN_REFUSALS: [&str; 3] =
+    ["etcdserver: user name is empty", "etcdserver: invalid auth token", "etcdserver: revision of auth store is old"];
+
 /// Which characters a path contains unescaped.
 const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// Whether an error with this text means that the request did nothing, and needs a new token.
+#[must_use]
+pub fn is_token_refusal(text: &str) -> bool {
+    TOKEN_REFUSALS.contains(&text)
+}
+
+/// The end of the range of keys that begin with `prefix`: the first key after them. For the empty prefix this is `\0`,
+/// etcd's sign for "no end".
+#[must_use]
+pub fn prefix_end(prefix: &[u8]) -> Bytes {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < u8::MAX {
+            end.push(last + 1);
+            return Bytes::from(end);
+        }
+    }
+    Bytes::from_static(b"\0")
+}
 
 /// The path of the lock `name`.
 #[must_use]
@@ -157,4 +184,17 @@ pub struct BrokenRow {
 pub struct LockList {
     /// Sorted by name.
     pub locks: Vec<LockRow>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_ends_before_the_next_key_that_does_not_begin_with_it() {
+        assert_eq!(prefix_end(b"a"), Bytes::from_static(b"b"));
+        assert_eq!(prefix_end(b"a\xff"), Bytes::from_static(b"b"));
+        assert_eq!(prefix_end(b"\xff"), Bytes::from_static(b"\0"));
+        assert_eq!(prefix_end(b""), Bytes::from_static(b"\0"));
+    }
 }

@@ -1,7 +1,6 @@
 //! The client of a cluster: which node it asks, and when it may ask another one the same.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +9,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::endpoint;
 use crate::error::Error;
-use crate::http::{AskError, Call, Connections, error_in};
+use crate::failover::{Miss, Nodes, Policy, Rounds};
+use crate::http::{Call, Connections, error_in};
 use crate::security::Security;
 
 /// How long a node may take to answer, beyond the time that it was asked to wait.
@@ -23,10 +23,8 @@ const VICTIMS_MAX: u32 = 2;
 /// A client of a cluster. Clones share connections.
 #[derive(Clone, Debug)]
 pub struct Client {
-    pub(crate) endpoints: Arc<[String]>,
+    pub(crate) nodes: Nodes,
     pub(crate) connections: Arc<Connections>,
-    /// The index of the node that is asked first.
-    first: Arc<AtomicUsize>,
     /// One permit is missing for each lock that is held, waited for or being released.
     idle: Arc<Semaphore>,
 }
@@ -39,9 +37,9 @@ impl Client {
     /// several addresses with commas between. The client prefers the first node that answers, as long as it does.
     #[must_use]
     pub fn new<S: Into<String>>(endpoints: impl IntoIterator<Item = S>) -> Self {
-        let endpoints = endpoint::endpoints(endpoints.into_iter().map(Into::into)).into();
+        let nodes = Nodes::new(&endpoint::endpoints(endpoints.into_iter().map(Into::into)));
         let idle = Arc::new(Semaphore::new(LOCKS_MAX as usize));
-        Self { endpoints, connections: Arc::default(), first: Arc::default(), idle }
+        Self { nodes, connections: Arc::default(), idle }
     }
 
     /// Uses TLS, a login, or both.
@@ -61,49 +59,33 @@ impl Client {
         Arc::clone(&self.idle).try_acquire_owned().ok()
     }
 
-    /// The nodes in the order in which to ask them, with their indexes.
-    pub(crate) fn in_order(&self) -> impl Iterator<Item = (usize, &str)> {
-        let first = self.first.load(Ordering::Relaxed);
-        let indexes = (first..self.endpoints.len()).chain(0..first);
-        indexes.map(|index| (index, &*self.endpoints[index]))
-    }
-
-    /// Prefers the node that just answered. A node that does not answer is never preferred, however many locks find that out at once.
-    pub(crate) fn prefer(&self, index: usize) {
-        self.first.store(index, Ordering::Relaxed);
-    }
-
     /// The answer of the first node that serves a call. The call is a read, or a write with an operation id.
     pub(crate) async fn first_answer(&self, call: &Call, patience: Duration) -> Result<Response<Bytes>, Error> {
         let is_write = call.headers.contains_key(OPERATION_ID);
-        let (mut why, mut victims) = (Vec::new(), 0);
-        for (index, endpoint) in self.in_order() {
-            match self.connections.call(endpoint, call, patience).await {
-                Ok(answer) => {
-                    // Only these answers come from the log, which remembers what another node did with the same id.
-                    let is_decided = matches!(answer.status(), StatusCode::OK | StatusCode::PRECONDITION_FAILED);
-                    match answer.status() {
-                        StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => victims += 1,
-                        StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {}
-                        _ if is_write && victims > 0 && !is_decided => {}
-                        _ => {
-                            self.prefer(index);
-                            return Ok(answer);
-                        }
-                    }
-                    why.push(format!("{endpoint}: {}", error_in(answer.body())));
-                }
+        let mut failover = self.nodes.failover(Policy { rounds: Rounds::One, unknowns_max: VICTIMS_MAX });
+        while let Some(endpoint) = failover.next().await {
+            let answer = match self.connections.call(endpoint, call, patience).await {
+                Ok(answer) => answer,
                 Err(error) => {
-                    victims += u32::from(matches!(error, AskError::Broken(_) | AskError::Late));
-                    why.push(format!("{endpoint}: {error}"));
+                    failover.on_miss(error.miss(), &error);
+                    continue;
                 }
-            }
-            if victims == VICTIMS_MAX {
-                break;
-            }
+            };
+            // Only these answers come from the log, which remembers what another node did with the same id.
+            let is_decided = matches!(answer.status(), StatusCode::OK | StatusCode::PRECONDITION_FAILED);
+            let miss = match answer.status() {
+                StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => Miss::Unknown,
+                StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => Miss::Declined,
+                _ if is_write && failover.may_be_done() && !is_decided => Miss::Declined,
+                _ => {
+                    failover.on_answer();
+                    return Ok(answer);
+                }
+            };
+            failover.on_miss(miss, &error_in(answer.body()));
         }
-        let why = why.join("; ");
-        Err(if is_write && victims > 0 { Error::Unknown(why) } else { Error::Unreachable(why) })
+        let why = failover.reasons();
+        Err(if is_write && failover.may_be_done() { Error::Unknown(why) } else { Error::Unreachable(why) })
     }
 }
 

@@ -17,7 +17,8 @@ use crate::api::{HeldRow, LockRow, LockWish, WhenCutOff, encoded, path_of};
 use crate::client::{ANSWER_WITHIN, Client};
 use crate::clock;
 use crate::error::Error;
-use crate::http::{AskError, error_in};
+use crate::failover::{Miss, Policy, Rounds};
+use crate::http::error_in;
 
 /// The addresses of the process, the grantor and the owner of the lock. Here they are only names.
 const ME: Pid = Pid::client(1, 0);
@@ -311,24 +312,18 @@ impl Place {
         timeout: Duration,
     ) -> Result<(StatusCode, Bytes), NoAnswer> {
         let path = format!("{}{query}", path_of(&self.name));
-        let (mut why, mut was_asked) = (Vec::new(), false);
-        for (index, endpoint) in self.client.in_order() {
+        let mut failover = self.client.nodes.failover(Policy::harmless(Rounds::One));
+        while let Some(endpoint) = failover.next().await {
             match self.client.connections.ask(endpoint, &method, &path, body.clone(), timeout).await {
                 Ok(answer) if answer.status() != StatusCode::SERVICE_UNAVAILABLE => {
-                    self.client.prefer(index);
+                    failover.on_answer();
                     return Ok((answer.status(), answer.into_body()));
                 }
-                Ok(refused) => {
-                    was_asked = true;
-                    why.push(format!("{endpoint}: {}", error_in(refused.body())));
-                }
-                Err(error) => {
-                    was_asked |= matches!(error, AskError::Broken(_) | AskError::Late);
-                    why.push(format!("{endpoint}: {error}"));
-                }
+                Ok(declined) => failover.on_miss(Miss::Declined, &error_in(declined.body())),
+                Err(error) => failover.on_miss(error.miss(), &error),
             }
         }
-        Err(NoAnswer { why: why.join("; "), was_asked })
+        Err(NoAnswer { why: failover.reasons(), was_asked: failover.was_declined() || failover.may_be_done() })
     }
 
     async fn claim(&self, claim: u64, asked: Instant, wait: Duration) -> Reply {

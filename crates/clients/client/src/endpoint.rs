@@ -1,5 +1,10 @@
 //! Addresses of nodes, as people write them.
 
+/// The variable of the environment that names the nodes.
+pub const ENDPOINTS_VARIABLE: &str = "QUORATE_ENDPOINTS";
+/// The nodes of `quorate dev`.
+pub const DEFAULT_ENDPOINTS: &str = "127.0.0.1:2379,127.0.0.1:22379,127.0.0.1:32379";
+
 /// Each endpoint as `host:port`. A text may have several endpoints with commas between. Spaces, slashes at the end and `http://` in any
 /// case are ignored. `https://` stays. So does any other scheme: it is refused when it is asked, and does not affect the others.
 pub fn endpoints<S: AsRef<str>>(texts: impl IntoIterator<Item = S>) -> Vec<String> {

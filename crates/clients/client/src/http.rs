@@ -1,19 +1,17 @@
 //! HTTP requests to nodes. Connections are kept and reused.
 
-use std::error::Error as _;
 use std::io;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
-use quorate_tls::{Connector, Servers, Stream, Trust};
+use quorate_http_client::Connection;
+use quorate_tls::{Connector, Servers, Trust};
 use tokio::time::timeout;
 
 use crate::endpoint;
+use crate::failover::Miss;
 use crate::security::{LOGIN_PATH, Security, asks_for_login};
 
 /// The longest answer that is read: a list of as many nodes as gossip knows.
@@ -48,6 +46,18 @@ pub enum AskError {
     Late,
 }
 
+impl AskError {
+    /// Whether the request was sent.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn miss(&self) -> Miss {
+        match self {
+            Self::Tls | Self::Connect(_) | Self::Silent => Miss::Unsent,
+            Self::Broken(_) | Self::Late => Miss::Unknown,
+        }
+    }
+}
+
 /// A request that can be sent several times.
 pub(crate) struct Call {
     method: Method,
@@ -61,8 +71,6 @@ impl Call {
         Self { method, path: path.to_owned(), headers: HeaderMap::new(), body }
     }
 }
-
-type Connection = SendRequest<Full<Bytes>>;
 
 /// Connections to nodes.
 #[derive(Debug, Default)]
@@ -190,16 +198,12 @@ impl Connections {
     async fn connect(&self, endpoint: &str, within: Duration) -> Result<Connection, AskError> {
         let (host, connector) = self.route(endpoint)?;
         let connected = async {
-            let stream = Stream::connect(host, connector).await.map_err(AskError::Connect)?;
-            let (mut requests, connection) = handshake(TokioIo::new(stream)).await.map_err(broken)?;
-            tokio::spawn(async move {
-                let _ = connection.await; // a request that waits for an answer gets the error
-            });
+            let mut requests = Connection::open(host, connector).await.map_err(failed)?;
             let alive = send(&mut requests, host, &Call::new(Method::GET, ALIVE_PATH, Bytes::new()), None).await?;
             if alive.status() == StatusCode::MISDIRECTED_REQUEST {
                 return Err(AskError::Connect(io::Error::other(error_in(alive.body()))));
             }
-            requests.ready().await.map_err(broken)?;
+            requests.ready().await.map_err(failed)?;
             Ok(requests)
         };
         timeout(within.min(CONNECT_WITHIN), connected).await.unwrap_or(Err(AskError::Silent)).map_err(unsent)
@@ -216,18 +220,16 @@ async fn send(
     if let Some(token) = token {
         request = request.header(header::AUTHORIZATION, token);
     }
-    let mut request =
-        request.body(Full::new(call.body.clone())).map_err(|error| AskError::Connect(io::Error::other(error)))?;
+    let mut request = request.body(call.body.clone()).map_err(|error| AskError::Connect(io::Error::other(error)))?;
     request.headers_mut().extend(call.headers.clone());
-    let (head, body) = requests.send_request(request).await.map_err(broken)?.into_parts();
-    let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-    Ok(Response::from_parts(head, body.map_err(|error| AskError::Broken(error.to_string()))?.to_bytes()))
+    requests.fetch(request, ANSWER_BYTES_MAX).await.map_err(failed)
 }
 
-/// With TLS 1.3 a client learns only at its first read that its certificate was refused, so the cause matters.
-fn broken(error: hyper::Error) -> AskError {
-    let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
-    AskError::Broken(cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")))
+fn failed(error: quorate_http_client::Error) -> AskError {
+    match error {
+        quorate_http_client::Error::Connect(error) => AskError::Connect(error),
+        error => AskError::Broken(error.to_string()),
+    }
 }
 
 /// The error of a step that comes before the caller's request, which therefore was not sent.

@@ -16,6 +16,8 @@ mod drive;
 mod election;
 pub mod endpoint;
 mod error;
+#[doc(hidden)] // shared with the commands of `quorate`, and not promised to other programs
+pub mod failover;
 pub mod http;
 mod keys;
 mod lock;

@@ -7,14 +7,11 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use quorate_tls::Connector;
 
+use crate::api::{AUTH_NOT_ENABLED, is_token_refusal};
 use crate::http::error_in;
 
 /// Where a client gets a token for its password.
 pub(crate) const LOGIN_PATH: &str = "/v3/auth/authenticate";
-/// etcd's API answers all of these with status 400. Their texts are part of the protocol.
-const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
-const NEEDS_LOGIN: [&str; 3] =
-    ["etcdserver: user name is empty", "etcdserver: invalid auth token", "etcdserver: revision of auth store is old"];
 
 /// TLS and credentials. By default there are no credentials, and only `https://` addresses use TLS, with the CAs of the system.
 /// Clones share their token.
@@ -81,7 +78,7 @@ impl Session {
     pub fn on_login(&self, mut answer: Response<Bytes>) -> Option<Response<Bytes>> {
         let fields = serde_json::from_slice::<serde_json::Value>(answer.body()).unwrap_or_default();
         let text = fields["token"].as_str().map(str::to_owned);
-        if text.is_some() || fields["error"] == NOT_ENABLED {
+        if text.is_some() || fields["error"] == AUTH_NOT_ENABLED {
             let mut token = self.locked();
             *token = Token { logins: token.logins + 1, text };
             return None;
@@ -101,7 +98,7 @@ impl Session {
 pub(crate) fn asks_for_login(status: StatusCode, body: &[u8]) -> bool {
     match status {
         StatusCode::UNAUTHORIZED => true,
-        StatusCode::BAD_REQUEST | StatusCode::INTERNAL_SERVER_ERROR => NEEDS_LOGIN.contains(&&*error_in(body)),
+        StatusCode::BAD_REQUEST | StatusCode::INTERNAL_SERVER_ERROR => is_token_refusal(&error_in(body)),
         _ => false,
     }
 }

@@ -3,6 +3,7 @@
 //! `generated/` is written by `cargo run -p xtask --features codegen -- codegen` from the files in `proto/`.
 
 pub mod codec;
+pub mod metadata;
 pub mod rpc;
 
 /// The version of etcd that clients are told, and compare: they turn features on from 3.5.13.

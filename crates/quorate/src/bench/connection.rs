@@ -18,12 +18,16 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue, Method, Request, Uri, header};
+use percent_encoding::percent_decode_str;
 use prost::Message;
+use quorate_client::api::{AUTH_NOT_ENABLED, is_token_refusal};
+use quorate_cluster_client::{Credentials, ErrorKind};
 use quorate_etcd_messages::etcdserverpb::AuthenticateResponse;
+use quorate_etcd_messages::metadata::TOKEN;
+use quorate_http_client::{NODE_WINDOW_BYTES, grpc};
 use tokio::time::timeout;
 
 use super::plan::AUTHENTICATE;
-use crate::cli::credentials::{AUTH_NOT_ENABLED, Credentials, TOKEN, is_token_refusal};
 
 /// How long a connection may take to open.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,10 +74,7 @@ impl CallError {
     pub fn is_surely_without_effect(&self) -> bool {
         match self {
             Self::Connect { .. } => true,
-            // 3 invalid argument, 5 not found, 7 permission denied, 8 resource exhausted, 9 failed precondition, 11 out of range, 12
-            // unimplemented, 16 unauthenticated: the server refuses such requests before it orders them. All other codes, above all 14
-            // unavailable, can follow a request that was ordered already.
-            Self::Status { code, .. } => matches!(code, 3 | 5 | 7 | 8 | 9 | 11 | 12 | 16),
+            Self::Status { code, .. } => ErrorKind::of_code((*code).into()) == ErrorKind::Refused,
             Self::Broken(_) | Self::Malformed(_) | Self::Late => false,
         }
     }
@@ -110,11 +111,12 @@ impl Connection {
 
     async fn open_with(endpoint: &str, credentials: &Credentials) -> Result<Self, CallError> {
         let refused = |why: String| CallError::Connect { endpoint: endpoint.into(), why };
+        let (address, tls) = credentials.route(endpoint).map_err(|error| refused(error.to_string()))?;
         let handshake = async {
-            let stream = credentials.connect(endpoint).await.map_err(|error| refused(error.to_string()))?;
+            let stream = grpc::stream(address, tls.as_ref()).await.map_err(|error| refused(error.to_string()))?;
             h2::client::Builder::new()
                 .initial_window_size(WINDOW_BYTES)
-                .initial_connection_window_size(quorate_frontend::http2::NODE_WINDOW_BYTES)
+                .initial_connection_window_size(NODE_WINDOW_BYTES)
                 .max_local_error_reset_streams(None)
                 .handshake(stream)
                 .await
@@ -124,7 +126,8 @@ impl Connection {
             timeout(OPEN_TIMEOUT, handshake).await.map_err(|_| refused("no answer in time".into()))??;
         // Every call in flight gets the error that ends the driver, so the driver's own result says nothing new.
         tokio::spawn(async move { drop(driver.await) });
-        let connection = Self { sender, base: credentials.url(endpoint), token: None };
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let connection = Self { sender, base: format!("{scheme}://{address}"), token: None };
         timeout(OPEN_TIMEOUT, connection.logged_in(credentials))
             .await
             .map_err(|_| refused("no login in time".into()))?
@@ -273,17 +276,7 @@ fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
 
 /// Decodes a gRPC status message, which is percent-encoded.
 fn percent_decoded(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&first, after)) = rest.split_first() {
-        let escaped = if first == b'%' { after.get(..2) } else { None };
-        let value = escaped
-            .and_then(|digits| std::str::from_utf8(digits).ok())
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(value.unwrap_or(first));
-        rest = if value.is_some() { &after[2..] } else { after };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 /// An endpoint and the connection to it, which is opened again after it broke.

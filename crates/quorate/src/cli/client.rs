@@ -21,26 +21,22 @@ mod version;
 mod watch;
 mod workflow;
 
-use std::error::Error;
 use std::io::Write as _;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use bytes::Bytes;
-use quorate_client::http::Connections;
+use quorate_cluster_client::{Channel, Cluster, Error, START};
 use quorate_kv::{Delete, LeaseId, Op, OpDone, Put, Span};
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::Output;
-use super::channel::Channel;
 use super::endpoints::Endpoints;
 use pb::kv_client::KvClient;
-use quorate_etcd::call::OPERATION_ID;
-use quorate_etcd::errors::{ADVICE, ASK_ANOTHER};
 use quorate_etcd::{client, convert};
 use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::metadata::OPERATION_ID;
 use quorate_frontend::compare_and_set;
 use quorate_node::duration::some_seconds;
 use quorate_node::parse::{self, Fence, prefix_end};
@@ -66,8 +62,6 @@ pub use workflow::{STORY as WORKFLOW_STORY, WorkerArgs, WorkflowCommand, worker,
 
 /// How long to wait before all nodes are asked again, when none of them took a request.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// What to do when no node answers.
-const START: &str = "Start a cluster with `quorate dev`, or name one with --endpoints";
 
 /// Which nodes to ask, and how to print their answers.
 #[derive(clap::Args, Clone, Debug)]
@@ -84,67 +78,30 @@ pub struct Target {
 }
 
 impl Target {
+    /// A client of these nodes.
+    #[must_use]
+    pub fn cluster(&self) -> Cluster {
+        Cluster::new(&self.endpoints, self.endpoints.credentials(), self.timeout)
+    }
+
     /// Connects to the first node that answers.
     ///
     /// # Errors
     /// When none does; the error says what to do.
     pub async fn connect(&self) -> anyhow::Result<Channel> {
-        let mut why = Vec::new();
-        for address in self.endpoints.iter() {
-            match self.connect_to(address).await {
-                Ok(channel) => return Ok(channel),
-                Err(why_not) => why.push(format!("{address}: {why_not:#}")),
-            }
-        }
-        Err(no_answer(&why))
-    }
-
-    /// Sends a request to one node after the other, and returns the first answer. A node that is in no chain, such as a node that was
-    /// killed and has just come back, does nothing and says so. Then this asks the next node, and all nodes again until the timeout.
-    async fn call<T>(&self, send: impl AsyncFn(Channel) -> Result<tonic::Response<T>, Status>) -> anyhow::Result<T> {
-        let until = Instant::now() + self.timeout;
-        // Nodes of the previous release do not send the metadata.
-        let did_nothing = |status: &Status| {
-            status.metadata().contains_key(ASK_ANOTHER)
-                || quorate_etcd::previous::error(status) == quorate_frontend::Error::NoLeader
-        };
-        loop {
-            let (mut why, mut refused) = (Vec::new(), None);
-            for address in self.endpoints.iter() {
-                match self.connect_to(address).await {
-                    Ok(channel) => match send(channel).await {
-                        Err(status) if did_nothing(&status) => refused = Some(status),
-                        answered => return Ok(answered?.into_inner()),
-                    },
-                    Err(why_not) => why.push(format!("{address}: {why_not:#}")),
-                }
-            }
-            match refused {
-                None => return Err(no_answer(&why)),
-                Some(status) if Instant::now() >= until => return Err(status.into()),
-                Some(_) => sleep(RETRY_PAUSE).await,
-            }
-        }
-    }
-
-    /// Reads keys at the first node that can.
-    async fn range(&self, request: &pb::RangeRequest) -> anyhow::Result<pb::RangeResponse> {
-        let answer = self.call(async |node| KvClient::new(node).range(self.request(request.clone())).await).await;
-        answer.map_err(|error| match error.downcast::<Status>() {
-            Ok(status) => anyhow!(read_refusal(&status)),
-            Err(error) => error,
-        })
+        Ok(self.cluster().connect().await?)
     }
 
     async fn connect_to(&self, address: &str) -> anyhow::Result<Channel> {
-        if self.endpoints.credentials().url(address).parse::<::http::Uri>().is_err() {
-            bail!("`{address}` is not an address like 127.0.0.1:2379");
-        }
-        // A request that was sent to a stalled node is never sent to another one, so this finds out first whether the node answers.
-        Connections::secured(self.endpoints.credentials().without_login().security())
-            .reach(address, self.timeout)
-            .await?;
-        Channel::connect(address, self.endpoints.credentials()).await
+        Ok(self.cluster().connect_to(address).await?)
+    }
+
+    async fn call<T>(&self, send: impl AsyncFn(Channel) -> Result<tonic::Response<T>, Status>) -> anyhow::Result<T> {
+        Ok(self.cluster().call(send).await?)
+    }
+
+    async fn range(&self, request: &pb::RangeRequest) -> anyhow::Result<pb::RangeResponse> {
+        Ok(self.cluster().range(request).await?)
     }
 
     fn request<T>(&self, message: T) -> tonic::Request<T> {
@@ -162,45 +119,15 @@ impl Target {
     }
 }
 
-fn no_answer(why: &[String]) -> anyhow::Error {
-    anyhow!("no node answers ({}). {START}", why.join("; "))
-}
-
 /// Describes in one line a request that was refused or got no answer: what the node said, with its code, or what is known.
 #[must_use]
 pub fn refusal(status: &Status) -> String {
-    describe(status, "; whether a write took effect is not known")
+    Error::from(status.clone()).to_string()
 }
 
 /// The same for a request that only reads.
 fn read_refusal(status: &Status) -> String {
-    describe(status, "")
-}
-
-/// `unknown` is added if no answer came.
-fn describe(status: &Status, unknown: &str) -> String {
-    match status.source().map(first_cause) {
-        Some(cause) if cause.is::<tonic::TimeoutExpired>() => format!("no answer within --timeout{unknown}"),
-        Some(cause) => format!("the connection broke ({cause}){unknown}. Is this an address for clients?"),
-        None => {
-            // Only etcd's clients look for these prefixes.
-            let text = status.message();
-            let text =
-                ["etcdserver: ", "quorate: "].iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(text);
-            let text = text.strip_prefix("mvcc: ").unwrap_or(text);
-            let advice = status.metadata().get(ADVICE).and_then(|advice| advice.to_str().ok());
-            format!("{text} ({:?}){}", status.code(), advice.map(|next| format!(". {next}")).unwrap_or_default())
-        }
-    }
-}
-
-/// The innermost cause of an error.
-fn first_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause
+    Error::of_read(status.clone()).to_string()
 }
 
 /// Which keys.

@@ -5,9 +5,10 @@ use std::ops::Deref;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use quorate_client::Security;
-use quorate_client::endpoint::endpoints;
+use quorate_client::endpoint::{DEFAULT_ENDPOINTS, ENDPOINTS_VARIABLE, endpoints};
+use quorate_cluster_client::Credentials;
 
-use super::credentials::{CredentialArgs, Credentials};
+use super::credentials::CredentialArgs;
 
 /// Addresses of nodes, each as `host:port` or with `https://` before it, and the credentials for them. There is at least one address.
 #[derive(Clone, Debug)]
@@ -22,9 +23,9 @@ struct RawEndpoints {
     /// Addresses of nodes, with commas between; the first that answers is asked.
     #[arg(
         long,
-        env = "QUORATE_ENDPOINTS",
+        env = ENDPOINTS_VARIABLE,
         global = true,
-        default_value = "127.0.0.1:2379,127.0.0.1:22379,127.0.0.1:32379"
+        default_value = DEFAULT_ENDPOINTS
     )]
     endpoints: Vec<String>,
     #[command(flatten)]

@@ -13,10 +13,10 @@ use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::channel::Channel;
 use super::client::Target;
 use super::{Output, say};
 use quorate_backup::{Backup, Checksum, Destination, SavedKeyspace, Snapshot, Totals};
+use quorate_cluster_client::Channel;
 use quorate_etcd::WITHOUT_KEYSPACE;
 use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
 use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;

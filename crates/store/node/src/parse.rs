@@ -6,18 +6,7 @@ use bytes::Bytes;
 use quorate_kv::once::{ID_BYTES_MAX, check_id};
 use quorate_kv::{Compare, Comparison, Delete, LeaseId, Op, Operand, Put, Range, Revision, Span};
 
-/// The end of the range of keys that begin with `prefix`: the first key after them. For the empty prefix this is `\0`,
-/// etcd's sign for "no end".
-pub fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return Bytes::from(end);
-        }
-    }
-    Bytes::from_static(b"\0")
-}
+pub use quorate_client::api::prefix_end;
 
 /// Parses a lease id, which is a hexadecimal number.
 ///
@@ -124,14 +113,6 @@ pub fn operation(text: &str) -> anyhow::Result<Op> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_prefix_ends_before_the_next_key_that_does_not_begin_with_it() {
-        assert_eq!(prefix_end(b"a"), Bytes::from_static(b"b"));
-        assert_eq!(prefix_end(b"a\xff"), Bytes::from_static(b"b"));
-        assert_eq!(prefix_end(b"\xff"), Bytes::from_static(b"\0"));
-        assert_eq!(prefix_end(b""), Bytes::from_static(b"\0"));
-    }
 
     #[test]
     fn a_lease_is_read_as_it_is_written() {

@@ -22,13 +22,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_control::swami::Addresses;
+use quorate_http_client::grpc::Dialer;
 use quorate_model::NodeId;
 use quorate_runtime::clock;
 use quorate_runtime::host::StartError;
 use quorate_runtime::net::{AskError, Security};
 use quorate_runtime::wal::OpenError;
 use quorate_storage::StoreError;
-use tonic::transport::Endpoint;
 
 use crate::bootstrap::known_cluster;
 use crate::config::Config;
@@ -169,8 +169,8 @@ pub async fn any_answers(config: &Config, security: &Security, key: &[u8], range
 
 /// Asks a node of the previous release.
 async fn answers_by_client_port(config: &Config, address: &str, key: &[u8], range_end: &[u8]) -> Option<bool> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    let channel = endpoint.connect_timeout(ANSWER_TIMEOUT).timeout(ANSWER_TIMEOUT).connect().await.ok()?;
+    let dialer = Dialer::new(address, None, ANSWER_TIMEOUT).ok()?.answer_timeout(ANSWER_TIMEOUT);
+    let channel = dialer.connect().await.ok()?;
     let (key, range_end) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(range_end));
     let range = RangeRequest { key, range_end, limit: 1, ..Default::default() };
     let header = KvClient::new(channel).range(range).await.ok()?.into_inner().header?;

@@ -12,7 +12,9 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use http::uri::PathAndQuery;
 use prost::Message;
 use quorate_etcd_messages::codec::Codec;
+use quorate_etcd_messages::metadata::{HAS_LEADER, OPERATION_ID};
 use quorate_etcd_messages::rpc::Rpc;
+use quorate_http_client::grpc::Dialer;
 use quorate_kv::lock::{Mode, Place, queue_of};
 use quorate_kv::once::ForwardedId;
 use quorate_kv::{Answer, Command, Done, Event, EventKind, LeaseId, Revision};
@@ -21,10 +23,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::client::Grpc;
 use tonic::metadata::BinaryMetadataValue;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{ConnectError, Request, Response, Status};
 
-use super::super::call::{HAS_LEADER, OPERATION_ID};
 use super::super::{client, convert, election};
 use super::reserving::Reserving;
 use super::{CLAIM, Claim, FENCE, FORWARDED_FOR, FORWARDED_ID, PAGE_BYTES, SHARD, TERM_MS};
@@ -56,9 +57,8 @@ impl PreviousNodes {
         if let Some(channel) = channels.get(&peer.client) {
             return Some(channel.clone());
         }
-        let endpoint = Endpoint::from_shared(format!("http://{}", peer.client)).ok()?.connect_timeout(CONNECT_WITHIN);
-        let endpoint = endpoint.http2_keep_alive_interval(NODE_SILENCE_MAX).keep_alive_timeout(NODE_SILENCE_MAX);
-        let channel = crate::with_http2_limits(endpoint).tcp_nodelay(true).connect_lazy();
+        let dialer = Dialer::new(&peer.client, None, CONNECT_WITHIN).ok()?;
+        let channel = dialer.keep_alive(NODE_SILENCE_MAX).connect_lazily();
         channels.insert(peer.client.clone(), channel.clone()); // the map stays small: one entry per node
         Some(channel)
     }

@@ -8,6 +8,9 @@
 //!
 //! Each check opens a new connection, so it also finds a target that serves its old connections but accepts no more.
 //!
+//! Rejected: `quorate-http-client`. A check judges only the status, and hyper refuses heads for their other fields, so a target that the
+//! proxy can serve would be taken out. And a check needs no task and only a kilobyte, which counts with thousands of targets.
+//!
 //! Source: gRPC's doc/health-checking.md and doc/PROTOCOL-HTTP2.md.
 
 use std::error::Error;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::bail;
+use quorate_cluster_client::{Session, whole_seconds};
 use quorate_kv::LeaseId;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Target, emit, print};
 use pb::lease_client::LeaseClient;
@@ -32,7 +32,7 @@ pub enum LeaseCommand {
         #[arg(value_parser = parse::lease)]
         lease: LeaseId,
     },
-    /// Renews a lease until Ctrl-C.
+    /// Renews a lease until Ctrl-C, at whichever node answers.
     KeepAlive {
         /// The lease, in hexadecimal.
         #[arg(value_parser = parse::lease)]
@@ -58,8 +58,7 @@ pub enum LeaseCommand {
 pub async fn lease(target: &Target, command: LeaseCommand) -> anyhow::Result<()> {
     match command {
         LeaseCommand::Grant { ttl } => {
-            let ttl = i64::try_from(ttl.as_millis().div_ceil(1_000)).unwrap_or(i64::MAX);
-            let request = pb::LeaseGrantRequest { ttl, id: 0 };
+            let request = pb::LeaseGrantRequest { ttl: whole_seconds(ttl), id: 0 };
             let answer =
                 target.call(async |node| LeaseClient::new(node).lease_grant(target.request(request)).await).await?;
             print(target, &answer, |answer| vec![format!("lease {:x} granted with {} s", answer.id, answer.ttl).into()])
@@ -70,7 +69,10 @@ pub async fn lease(target: &Target, command: LeaseCommand) -> anyhow::Result<()>
                 target.call(async |node| LeaseClient::new(node).lease_revoke(target.request(request)).await).await?;
             print(target, &answer, |_| vec![format!("lease {lease:x} revoked").into()])
         }
-        LeaseCommand::KeepAlive { lease: LeaseId(lease), once } => keep_alive(target, lease, once).await,
+        LeaseCommand::KeepAlive { lease: LeaseId(lease), once } => tokio::select! {
+            ended = keep_alive(target, lease, once) => ended,
+            _ = tokio::signal::ctrl_c() => Ok(()),
+        },
         LeaseCommand::Ttl { lease: LeaseId(lease) } => {
             let request = pb::LeaseTimeToLiveRequest { id: lease, keys: true };
             let send = async |node| LeaseClient::new(node).lease_time_to_live(target.request(request)).await;
@@ -95,16 +97,9 @@ pub async fn lease(target: &Target, command: LeaseCommand) -> anyhow::Result<()>
 }
 
 async fn keep_alive(target: &Target, lease: i64, once: bool) -> anyhow::Result<()> {
-    let mut client = LeaseClient::new(target.connect().await?);
-    let (requests, receiver) = tokio::sync::mpsc::channel(1);
-    requests.send(pb::LeaseKeepAliveRequest { id: lease }).await?;
-    let mut answers = client.lease_keep_alive(ReceiverStream::new(receiver)).await?.into_inner();
+    let mut session = Session::new(&target.cluster());
     loop {
-        let answer = tokio::select! {
-            answer = answers.message() => answer?,
-            _ = tokio::signal::ctrl_c() => return Ok(()),
-        };
-        let Some(answer) = answer else { bail!("the node ended the stream") };
+        let answer = session.keep_alive(lease).await?;
         if answer.ttl <= 0 {
             bail!("lease {lease:x} is gone: it ran out or was revoked");
         }
@@ -113,10 +108,6 @@ async fn keep_alive(target: &Target, lease: i64, once: bool) -> anyhow::Result<(
             return emit(&[]);
         }
         let third = Duration::from_millis(answer.ttl.unsigned_abs() * 1000 / 3);
-        tokio::select! {
-            () = tokio::time::sleep(third) => {}
-            _ = tokio::signal::ctrl_c() => return Ok(()),
-        }
-        requests.send(pb::LeaseKeepAliveRequest { id: lease }).await?;
+        tokio::time::sleep(third).await;
     }
 }

@@ -3,10 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_cluster_client::Credentials;
 use quorate_node::config::ClientTlsConfig;
 use quorate_tls::{Authority, ClientOptions, Key, Subject, file};
-
-use crate::cli::credentials::Credentials;
 
 const VALIDITY: Duration = Duration::from_secs(10 * 365 * 86_400);
 const FILES: [&str; 5] = ["ca.crt", "server.crt", "server.key", "client.crt", "client.key"];
@@ -42,7 +41,8 @@ impl DevCertificates {
     /// The credentials of a client.
     pub fn client(&self) -> anyhow::Result<Credentials> {
         let [cacert, .., cert, key] = FILES.map(|name| Some(self.0.join(name)));
-        Credentials::new(&ClientOptions { cacert, cert, key, insecure_skip_tls_verify: false }, None)
+        let tls = ClientOptions { cacert, cert, key, insecure_skip_tls_verify: false }.connector()?;
+        Ok(Credentials::new(Some(tls), None))
     }
 
     /// The shell commands that give the same credentials to `quorate` and etcdctl.

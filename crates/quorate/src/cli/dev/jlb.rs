@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use quorate_http_client::Connection;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
@@ -21,6 +22,7 @@ const INSIDE: &str = "QUORATE_DEV_IN_NAMESPACE";
 const ROUTER: &str = "10.80.0.1";
 const CLIENT: &str = "192.0.2.10";
 const SERVICE: &str = "203.0.113.1";
+const GREETING_BYTES_MAX: usize = 1024;
 /// Each role, the last byte of its first address, and how many machines have it.
 const MACHINES: [(&str, u8, u8); 4] =
     [("ingress", 11, 2), ("tracker", 21, 3), ("host-agent", 31, 3), ("egress", 41, 1)];
@@ -205,10 +207,11 @@ async fn shell(script: &str) -> anyhow::Result<()> {
 }
 
 async fn fetch() -> anyhow::Result<(std::net::SocketAddr, String)> {
-    let (mut stream, mut answer) = (TcpStream::connect((SERVICE, 80)).await?, String::new());
-    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
-    stream.read_to_string(&mut answer).await?;
-    Ok((stream.local_addr()?, answer.split_once("\r\n\r\n").context("the answer has no body")?.1.to_owned()))
+    let stream = TcpStream::connect((SERVICE, 80)).await?;
+    let client = stream.local_addr()?;
+    let mut connection = Connection::over(stream).await?;
+    let answer = connection.fetch(http::Request::default(), GREETING_BYTES_MAX).await?;
+    Ok((client, String::from_utf8_lossy(answer.body()).into_owned()))
 }
 
 /// The web server of a host.

@@ -9,7 +9,6 @@
 //!
 //! Each body has its MD5 in a header. The server checks it, and buckets with Object Lock take no object without one.
 
-use std::error::Error;
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -18,10 +17,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, RANGE, RETRY_AFTER};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use md5::{Digest as _, Md5};
+use quorate_http_client::{Body, Connection};
 use quorate_runtime::clock;
 use quorate_sigv4::{self as sigv4, Authorization};
 use quorate_timing::Backoff;
@@ -111,8 +108,8 @@ impl<'c> Call<'c> {
             self.copy(body, known_bytes).await?;
             return Ok((head.headers, String::new()));
         }
-        let collected = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(|error| broken(&*error))?;
-        let text = String::from_utf8_lossy(&collected.to_bytes()).into_owned();
+        let collected = body.collect(ANSWER_BYTES_MAX).await.map_err(broken)?;
+        let text = String::from_utf8_lossy(&collected).into_owned();
         // The end of an upload can fail after the server has sent the status 200.
         if head.status.is_success() && !text.contains("<Error>") {
             return Ok((head.headers, text));
@@ -129,10 +126,9 @@ impl<'c> Call<'c> {
     }
 
     /// Writes a body to `out`, except its first `known_bytes`.
-    async fn copy(&mut self, mut body: Incoming, mut known_bytes: u64) -> Result<(), Failure> {
+    async fn copy(&mut self, mut body: Body, mut known_bytes: u64) -> Result<(), Failure> {
         let Some(out) = &mut self.out else { return Ok(()) };
-        while let Some(frame) = body.frame().await {
-            let bytes = frame.map_err(|error| broken(&error))?.into_data().unwrap_or_default();
+        while let Some(bytes) = body.chunk().await.map_err(broken)? {
             let skipped = known_bytes.min(bytes.len() as u64);
             let new = &bytes[skipped as usize..];
             out.write_all(new).map_err(|error| Failure::Lasting(format!("cannot write the backup here: {error}")))?;
@@ -143,7 +139,7 @@ impl<'c> Call<'c> {
     }
 
     /// Each attempt is signed anew, since a signature expires.
-    fn signed(&self, bucket: &Bucket) -> Option<Request<Full<Bytes>>> {
+    fn signed(&self, bucket: &Bucket) -> Option<Request<Bytes>> {
         let payload_hash = &sigv4::sha256_hex(&self.body);
         let mut request = Request::builder()
             .method(&self.method)
@@ -160,7 +156,7 @@ impl<'c> Call<'c> {
         if let Some(token) = &bucket.session_token {
             request = request.header("x-amz-security-token", token);
         }
-        let mut request = request.body(Full::new(self.body.clone())).ok()?;
+        let mut request = request.body(self.body.clone()).ok()?;
         let covered =
             sigv4::Request { method: request.method(), uri: request.uri(), headers: request.headers(), payload_hash };
         let signature = Authorization::sign(&covered, &bucket.access_key_id, &bucket.secret, &bucket.region, "s3")?;
@@ -171,20 +167,17 @@ impl<'c> Call<'c> {
 }
 
 /// Sends a request on a new connection, and waits for the head of the answer.
-async fn exchange(bucket: &Bucket, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Failure> {
+async fn exchange(bucket: &Bucket, request: Request<Bytes>) -> Result<Response<Body>, Failure> {
     let stall = bucket.patience.stall;
     let connected = timeout(stall, Stream::connect(&bucket.address, bucket.connector.as_ref())).await;
-    let stream = match connected.map_err(|error| broken(&error))?.and_then(|stream| StallLimited::new(stream, stall)) {
+    let stream = match connected.map_err(broken)?.and_then(|stream| StallLimited::new(stream, stall)) {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(Failure::Lasting(error.to_string())),
-        stream => stream.map_err(|error| broken(&error))?,
+        stream => stream.map_err(broken)?,
     };
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(|error| broken(&error))?;
-    tokio::spawn(connection); // ends with its answer, or with the runtime
-    sender.send_request(request).await.map_err(|error| broken(&error))
+    let mut connection = Connection::over(stream).await.map_err(broken)?;
+    connection.send(request).await.map_err(broken)
 }
 
-fn broken(error: &dyn Error) -> Failure {
-    let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-    Failure::Transient(format!("{error}{cause}"), Duration::ZERO)
+fn broken(error: impl ToString) -> Failure {
+    Failure::Transient(error.to_string(), Duration::ZERO)
 }

@@ -30,10 +30,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
+use quorate_http_client::grpc::Dialer;
 use quorate_model::NodeId;
 use quorate_runtime::net::{self, AskError, HelloError, NetConfig, Security};
 use tokio::time::timeout;
-use tonic::transport::Endpoint;
 
 pub use acquaintances::Acquaintances;
 pub use agreement::Agreement;
@@ -237,9 +237,8 @@ async fn any_says_it_has_run(config: &Config, security: &Security) -> anyhow::Re
 
 /// Whether the cluster at `address` has decided that `node` has run. For nodes of the previous release.
 async fn has_run_by_client_port(address: &str, node: u32) -> anyhow::Result<bool> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-    let mut cluster =
-        ClusterClient::new(endpoint.connect_timeout(ANSWER_TIMEOUT).timeout(ANSWER_TIMEOUT).connect().await?);
+    let dialer = Dialer::new(address, None, ANSWER_TIMEOUT)?.answer_timeout(ANSWER_TIMEOUT);
+    let mut cluster = ClusterClient::new(dialer.connect().await?);
     // This never changes back, so a node that knows it can answer alone. A linearizable answer may need the vote of the node that is
     // starting.
     for linearizable in [false, true] {

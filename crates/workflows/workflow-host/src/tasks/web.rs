@@ -9,14 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST, USER_AGENT};
 use http::{HeaderName, HeaderValue, Method, Request, Response, Uri};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use hyper_util::rt::TokioIo;
 use quorate_herd::Invocation;
+use quorate_http_client::{Connection, Error};
 use quorate_node::config::WorkflowsConfig;
 use quorate_sigv4::encode;
 use quorate_states_language::execution::{CallFailure, Verdict};
 use quorate_states_language::json::{self, DATA_BYTES_MAX};
-use quorate_tls::{ClientOptions, Connector, Stream};
+use quorate_tls::{ClientOptions, Connector};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::sync::Semaphore;
@@ -208,7 +207,7 @@ impl Web {
     /// `broken` is the error of a connection that fails.
     async fn send(
         &self,
-        mut request: Request<Full<Bytes>>,
+        mut request: Request<Bytes>,
         within: Duration,
         broken: &str,
     ) -> Result<Response<String>, CallFailure> {
@@ -218,47 +217,26 @@ impl Web {
         let tls = (scheme == "https").then_some(self.tls.as_ref()).transpose().map_err(|why| failed(broken, why))?;
         let address = format!("{host}:{port}");
         let unreached = |why: String| failed(broken, format!("cannot connect to {address}: {why}"));
-        let stream = timeout(CONNECT_TIMEOUT, Stream::connect(&address, tls))
-            .await
-            .map_err(|error| unreached(error.to_string()))?;
-        let stream = stream.map_err(|error| unreached(error.to_string()))?;
+        let connected = timeout(CONNECT_TIMEOUT, Connection::open(&address, tls)).await;
+        let connected = connected.map_err(|error| unreached(error.to_string()))?;
+        let mut connection = connected.map_err(|error| unreached(error.to_string()))?;
         let authority = if port == default_port(scheme) { host } else { &address };
         request.headers_mut().insert(HOST, authority.parse().map_err(invalid)?);
         *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
         let unknown = |error: &str, cause: String| CallFailure { is_unknown: true, ..failed(error, cause) };
         let cut = |error: &dyn std::fmt::Display| unknown(broken, format!("no answer from {address}: {error}"));
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| cut(&error))?;
-        let exchange = async move {
-            let (head, body) = sender.send_request(request).await.map_err(|error| cut(&error))?.into_parts();
-            match Limited::new(body, DATA_BYTES_MAX).collect().await {
-                Ok(body) => Ok(Response::from_parts(head, String::from_utf8_lossy(&body.to_bytes()).into_owned())),
-                Err(error) if error.is::<LengthLimitError>() => {
-                    Err(unknown("States.DataLimitExceeded", format!("the answer has more than {DATA_BYTES_MAX} bytes")))
-                }
-                Err(error) => Err(cut(&error)),
-            }
-        };
-        let driven = async {
-            let _ = connection.await; // the exchange reports the error
-            std::future::pending().await
-        };
-        let answered = async {
-            tokio::select! { answer = exchange => answer, never = driven => never }
-        };
-        timeout(within, answered).await.unwrap_or_else(|error| Err(cut(&error)))
+        match timeout(within, connection.fetch(request, DATA_BYTES_MAX)).await {
+            Ok(Ok(answer)) => Ok(answer.map(|body| String::from_utf8_lossy(&body).into_owned())),
+            Ok(Err(error @ Error::TooLong(_))) => Err(unknown("States.DataLimitExceeded", error.to_string())),
+            Ok(Err(error)) => Err(cut(&error)),
+            Err(elapsed) => Err(cut(&elapsed)),
+        }
     }
 }
 
-fn request(
-    method: Method,
-    uri: Uri,
-    kind: &'static str,
-    body: String,
-    invocation: &Invocation,
-) -> Request<Full<Bytes>> {
+fn request(method: Method, uri: Uri, kind: &'static str, body: String, invocation: &Invocation) -> Request<Bytes> {
     let has_body = !body.is_empty();
-    let mut request = Request::new(Full::from(body));
+    let mut request = Request::new(Bytes::from(body));
     (*request.method_mut(), *request.uri_mut()) = (method, uri);
     let id = &invocation.operation_id;
     let key =

@@ -1,0 +1,12 @@
+//! The keys of the gRPC metadata that clients and nodes exchange. Every etcd client can set and read metadata.
+
+/// In a request: the token from a login.
+pub const TOKEN: &str = "token";
+/// In a request: the client requires a leader, so a node that is cut off refuses the call, or ends the stream.
+pub const HAS_LEADER: &str = "hasleader";
+/// In a request: the operation id, which makes it safe to send a write again.
+pub const OPERATION_ID: &str = "quorate-operation-id";
+/// In an error: advice on what to do next, if the text does not say it.
+pub const ADVICE: &str = "quorate-advice";
+/// In an error: nothing was done, and another node may be able to serve the request.
+pub const ASK_ANOTHER: &str = "quorate-ask-another";
