@@ -1,5 +1,6 @@
 //! All tests are one program, so that they are linked once. `cargo test -p quorate kernel_` runs the tests that start nodes.
 
+mod client_keys;
 mod client_library;
 mod cluster;
 mod command_line;

@@ -6,8 +6,7 @@ use quorate_client::{Client, Error};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
-    let nodes = std::env::var("QUORATE_ENDPOINTS").unwrap_or_else(|_| "127.0.0.1:2379".to_owned());
-    let client = Client::new([nodes]);
+    let client = Client::from_env();
     let lock = match client.lock("jobs/nightly").wait(Duration::from_secs(3)).hold().await {
         Ok(lock) => lock,
         Err(Error::Held { why, .. }) => {

@@ -9,6 +9,8 @@ pub const LOCKS_PATH: &str = "/v1/locks";
 /// The term of a lease that lasts until somebody ends it, in milliseconds.
 pub const FOR_EVER_MS: i64 = 9_000_000_000_000;
 
+/// etcd's answer to a request that a node could not hand to a leader, and so has not done.
+pub const NO_LEADER: &str = "etcdserver: no leader";
 /// etcd's answer to a login that is not needed.
 pub const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 /// etcd's answers after which a client logs in again. Its API has no codes for them, so all of its clients compare these texts.
@@ -52,7 +54,11 @@ pub(crate) fn path_of_key(key: &[u8]) -> String {
 /// `text` as a parameter in a query.
 #[must_use]
 pub fn encoded(text: &str) -> String {
-    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+    encoded_bytes(text.as_bytes())
+}
+
+pub(crate) fn encoded_bytes(bytes: &[u8]) -> String {
+    percent_encode(bytes, NON_ALPHANUMERIC).to_string()
 }
 
 /// The value of the header `quorate-fence`, for a lock that is held with `fence` and whose key is `key`.

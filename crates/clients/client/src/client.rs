@@ -4,32 +4,42 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode};
+use quorate_http_client::Body;
+use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::endpoint;
+use crate::api::NO_LEADER;
+use crate::endpoint::{self, DEFAULT_ENDPOINTS, ENDPOINTS_VARIABLE};
 use crate::error::Error;
-use crate::failover::{Miss, Nodes, Policy, Rounds};
-use crate::http::{Call, Connections, error_in};
+use crate::failover::{Miss, Nodes, PAUSE_MAX, Policy, Rounds};
+use crate::http::{Answer, Call, Connections, Effect, error_in};
 use crate::security::Security;
 
 /// How long a node may take to answer, beyond the time that it was asked to wait.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// The header with the operation id of a write.
-pub(crate) const OPERATION_ID: &str = "idempotency-key";
+/// How long a watch or an observer goes on while no node answers.
+pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(10);
 /// How many nodes may fall silent with one request. The request may be what kills them.
 const VICTIMS_MAX: u32 = 2;
+/// The call of etcd's API that deletes several keys.
+pub(crate) const DELETE_RANGE: &str = "kv/deleterange";
+/// The gRPC codes with which a node refuses an operation id.
+const INVALID_ARGUMENT: u64 = 3;
+const FAILED_PRECONDITION: u64 = 9;
+/// etcd's API has the same status for a full store as for a busy node. This text is part of the protocol.
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// A client of a cluster. Clones share connections.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) nodes: Nodes,
     pub(crate) connections: Arc<Connections>,
-    /// One permit is missing for each lock that is held, waited for or being released.
+    /// One permit is missing for each lock or lease that is held, waited for or being released.
     idle: Arc<Semaphore>,
 }
 
-/// The most locks of one client.
+/// The most locks and leases of one client.
 const LOCKS_MAX: u32 = 1 << 20;
 
 impl Client {
@@ -42,14 +52,21 @@ impl Client {
         Self { nodes, connections: Arc::default(), idle }
     }
 
+    /// A client of the nodes that the variable `QUORATE_ENDPOINTS` names, with commas between. Without it, those of `quorate dev`.
+    #[must_use]
+    pub fn from_env() -> Self {
+        let named = endpoint::endpoints(std::env::var(ENDPOINTS_VARIABLE));
+        if named.is_empty() { Self::new([DEFAULT_ENDPOINTS]) } else { Self::new(named) }
+    }
+
     /// Uses TLS, a login, or both.
     #[must_use]
     pub fn secured(self, security: Security) -> Self {
         Self { connections: Arc::new(Connections::secured(security)), ..self }
     }
 
-    /// Waits until the cluster knows of all locks that were released or dropped, or are no longer waited for. If a program ends earlier,
-    /// these locks end by themselves after their duration.
+    /// Waits until the cluster knows of all locks and leases that were released or dropped, or are no longer waited for. If a program ends
+    /// earlier, these end by themselves after their duration.
     pub async fn settled(&self) {
         let _ = self.idle.acquire_many(LOCKS_MAX).await; // the semaphore is never closed
     }
@@ -59,10 +76,37 @@ impl Client {
         Arc::clone(&self.idle).try_acquire_owned().ok()
     }
 
-    /// The answer of the first node that serves a call. The call is a read, or a write with an operation id.
+    /// Sends a write with an operation id, so that it is done once even if a second node has to be asked. If its keyspace takes no ids,
+    /// the write is sent without one, and to no further node after one may have done it.
+    pub(crate) async fn write(&self, mut call: Call) -> Result<Response<Bytes>, Error> {
+        let header = if call.is_of_etcd() { "grpc-metadata-quorate-operation-id" } else { "idempotency-key" };
+        let id = HeaderValue::try_from(format!("{:016x}{:016x}", random(), random())).expect("digits fit a header");
+        call.headers.insert(header, id);
+        call.effect = Effect::Once;
+        let answer = self.first_answer(&call, ANSWER_WITHIN).await?;
+        if !may_refuse_the_id(&call, &answer) {
+            return Ok(answer);
+        }
+        call.headers.remove(header);
+        call.effect = Effect::Repeated;
+        self.first_answer(&call, ANSWER_WITHIN).await
+    }
+
+    /// The answer of the first node that serves a call.
     pub(crate) async fn first_answer(&self, call: &Call, patience: Duration) -> Result<Response<Bytes>, Error> {
-        let is_write = call.headers.contains_key(OPERATION_ID);
-        let mut failover = self.nodes.failover(Policy { rounds: Rounds::One, unknowns_max: VICTIMS_MAX });
+        let unknowns_max = if call.effect == Effect::Repeated { 1 } else { VICTIMS_MAX };
+        Ok(self.ask_in_turn(call, patience, Policy { rounds: Rounds::One, unknowns_max }).await?.response)
+    }
+
+    /// The body of the first node that serves a stream. Waits out a short outage.
+    pub(crate) async fn stream(&self, call: &Call) -> Result<Body, Error> {
+        let policy = Policy::harmless(Rounds::For { duration: OUTAGE_MAX, pause_max: PAUSE_MAX });
+        let Answer { response, stream } = self.ask_in_turn(call, ANSWER_WITHIN, policy).await?;
+        stream.ok_or_else(|| Error::of(response.status(), response.body()))
+    }
+
+    async fn ask_in_turn(&self, call: &Call, patience: Duration, policy: Policy) -> Result<Answer, Error> {
+        let mut failover = self.nodes.failover(policy);
         while let Some(endpoint) = failover.next().await {
             let answer = match self.connections.call(endpoint, call, patience).await {
                 Ok(answer) => answer,
@@ -72,23 +116,86 @@ impl Client {
                 }
             };
             // Only these answers come from the log, which remembers what another node did with the same id.
-            let is_decided = matches!(answer.status(), StatusCode::OK | StatusCode::PRECONDITION_FAILED);
-            let miss = match answer.status() {
-                StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => Miss::Unknown,
-                StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => Miss::Declined,
-                _ if is_write && failover.may_be_done() && !is_decided => Miss::Declined,
-                _ => {
+            let is_decided = matches!(answer.response.status(), StatusCode::OK | StatusCode::PRECONDITION_FAILED);
+            let miss = match miss_of(call, &answer.response) {
+                Some(miss) => miss,
+                None if call.effect == Effect::Once && failover.may_be_done() && !is_decided => Miss::Declined,
+                None => {
                     failover.on_answer();
                     return Ok(answer);
                 }
             };
-            failover.on_miss(miss, &error_in(answer.body()));
+            failover.on_miss(miss, &error_in(answer.response.body()));
         }
         let why = failover.reasons();
-        Err(if is_write && failover.may_be_done() { Error::Unknown(why) } else { Error::Unreachable(why) })
+        let is_unknown = call.effect != Effect::None && failover.may_be_done();
+        Err(if is_unknown { Error::Unknown(why) } else { Error::Unreachable(why) })
     }
+}
+
+/// Why another node should be asked after this answer, if one should.
+fn miss_of(call: &Call, answer: &Response<Bytes>) -> Option<Miss> {
+    let is_etcd_write = call.is_of_etcd() && call.effect != Effect::None;
+    match answer.status().as_u16() {
+        502 | 504 => Some(Miss::Unknown),
+        // Unlike `/v1`, etcd's API also gives these statuses to a write that timed out.
+        499 | 500 | 503 if is_etcd_write && error_in(answer.body()) != NO_LEADER => Some(Miss::Unknown),
+        429 if error_in(answer.body()) == NO_SPACE => None,
+        429 | 503 => Some(Miss::Declined),
+        _ => None,
+    }
+}
+
+/// Whether a write did nothing, and its operation id may be the reason: keyspaces of the kinds `quorum` and `gossip` take none, and neither
+/// does a deletion in several shards.
+fn may_refuse_the_id(call: &Call, answer: &Response<Bytes>) -> bool {
+    match answer.status() {
+        StatusCode::CONFLICT => !call.is_of_etcd(),
+        StatusCode::BAD_REQUEST if call.is_of_etcd() => {
+            let code = serde_json::from_slice::<Value>(answer.body()).unwrap_or_default()["code"].as_u64();
+            code == Some(FAILED_PRECONDITION) || (code == Some(INVALID_ARGUMENT) && call.path.ends_with(DELETE_RANGE))
+        }
+        _ => false,
+    }
+}
+
+/// What `read` makes of the JSON in a good answer, or the refusal.
+pub(crate) fn read_answer<T>(answer: &Response<Bytes>, read: fn(&Value) -> Option<T>) -> Result<T, Error> {
+    if answer.status() != StatusCode::OK {
+        return Err(Error::of(answer.status(), answer.body()));
+    }
+    let json = serde_json::from_slice(answer.body()).ok();
+    json.as_ref()
+        .and_then(read)
+        .ok_or_else(|| Error::Unknown("the answer is not understood: is it from Quorate?".into()))
 }
 
 pub(crate) fn random() -> u64 {
     getrandom::u64().expect("the system has randomness")
+}
+
+#[cfg(test)]
+mod tests {
+    use http::Method;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_write_that_timed_out_is_unknown_in_both_apis() {
+        let own = Call::new(Method::PUT, "/v1/kv/a", Bytes::new());
+        let mut of_etcd = Call::etcd("kv/txn", &json!({}));
+        of_etcd.effect = Effect::Once;
+        for (call, status, text, miss) in [
+            (&own, 504, "request timed out", Some(Miss::Unknown)),
+            (&own, 503, "no leader", Some(Miss::Declined)),
+            (&of_etcd, 503, "etcdserver: request timed out", Some(Miss::Unknown)),
+            (&of_etcd, 503, NO_LEADER, Some(Miss::Declined)),
+            (&of_etcd, 429, "etcdserver: too many requests", Some(Miss::Declined)),
+            (&of_etcd, 429, NO_SPACE, None),
+        ] {
+            let answer = Response::builder().status(status).body(json!({ "error": text }).to_string().into());
+            assert_eq!(miss_of(call, &answer.expect("a response")), miss, "{text}");
+        }
+    }
 }

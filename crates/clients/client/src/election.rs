@@ -4,15 +4,14 @@
 
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::{Method, StatusCode};
-use serde_json::Value;
+use http::Method;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::api::path_of_key;
-use crate::client::{ANSWER_WITHIN, Client};
+use crate::client::{ANSWER_WITHIN, Client, OUTAGE_MAX, read_answer};
+use crate::entry::{Entry, base64, etcd_number};
 use crate::error::Error;
 use crate::http::{Call, error_in};
 
@@ -22,8 +21,6 @@ const NO_LEADER: &str = "election: no leader";
 const WAIT: Duration = Duration::from_secs(5);
 /// How often to ask while nobody leads, or no node answers.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long an observer goes on while no node answers.
-const OUTAGE_MAX: Duration = Duration::from_secs(10);
 
 /// The leader of an election. A candidate is a lock with a [`value`](crate::LockOptions::value).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -97,24 +94,16 @@ impl Client {
     }
 
     async fn leader_and_revision(&self, name: &str) -> Result<Option<(Leader, u64)>, Error> {
-        let body = serde_json::json!({ "name": STANDARD.encode(name) }).to_string();
-        let answer =
-            self.first_answer(&Call::new(Method::POST, "/v3/election/leader", body.into()), ANSWER_WITHIN).await?;
-        match answer.status() {
-            StatusCode::OK => parse(answer.body()).map(Some).ok_or_else(|| Error::of(answer.status(), answer.body())),
-            _ if error_in(answer.body()) == NO_LEADER => Ok(None),
-            _ => Err(Error::of(answer.status(), answer.body())),
+        let call = Call::etcd("election/leader", &json!({ "name": base64(name.as_bytes()) }));
+        let answer = self.first_answer(&call, ANSWER_WITHIN).await?;
+        if !answer.status().is_success() && error_in(answer.body()) == NO_LEADER {
+            return Ok(None);
         }
+        read_answer(&answer, leader_in).map(Some)
     }
 }
 
-/// Reads etcd's JSON, in which numbers are strings, bytes are base64, and empty fields are left out.
-fn parse(answer: &[u8]) -> Option<(Leader, u64)> {
-    let answer: Value = serde_json::from_slice(answer).ok()?;
-    let number = |field: &Value| field.as_str()?.parse::<u64>().ok();
-    let bytes = |field: &Value| STANDARD.decode(field.as_str().unwrap_or_default()).ok();
-    let kv = &answer["kv"];
-    let leader =
-        Leader { value: bytes(&kv["value"])?, fence: number(&kv["create_revision"])?, key: bytes(&kv["key"])? };
-    Some((leader, number(&answer["header"]["revision"])?))
+fn leader_in(answer: &Value) -> Option<(Leader, u64)> {
+    let Entry { key, value, created, .. } = Entry::from_etcd(answer.get("kv")?)?;
+    Some((Leader { value, fence: created, key }, etcd_number(&answer["header"]["revision"])?))
 }

@@ -32,6 +32,9 @@ pub enum Error {
     /// No role of the user allows the request.
     #[error("{0}")]
     PermissionDenied(String),
+    /// The revision that a watch or a listing needs is compacted. Read the keys again, and go on from there.
+    #[error("{0}")]
+    Compacted(String),
     /// The cluster refuses the request for another reason.
     #[error("{why}")]
     #[non_exhaustive]
@@ -56,6 +59,7 @@ impl Error {
         match status {
             _ if asks_for_login(status, body) => Self::Unauthenticated(why),
             status if status == StatusCode::FORBIDDEN || why == PERMISSION_DENIED => Self::PermissionDenied(why),
+            StatusCode::GONE => Self::Compacted(why),
             status => Self::Refused { status: status.as_u16(), why },
         }
     }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
-use quorate_http_client::Connection;
+use quorate_http_client::{Body, Connection};
 use quorate_tls::{Connector, Servers, Trust};
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::endpoint;
@@ -15,7 +16,7 @@ use crate::failover::Miss;
 use crate::security::{LOGIN_PATH, Security, asks_for_login};
 
 /// The longest answer that is read: a list of as many nodes as gossip knows.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+pub(crate) const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// How long a node may take to accept a connection and show that it runs.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// The least time that a node gets to check a password.
@@ -61,14 +62,55 @@ impl AskError {
 /// A request that can be sent several times.
 pub(crate) struct Call {
     method: Method,
-    path: String,
+    pub path: String,
     pub headers: HeaderMap,
     body: Bytes,
+    pub effect: Effect,
+    pub reading: Reading,
+}
+
+/// What it does when a request arrives twice.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// Nothing that the caller would have to know of.
+    None,
+    /// The second one changes nothing.
+    Idempotent,
+    /// It has an operation id, so the second one gets the answer of the first.
+    Once,
+    /// It is done twice.
+    Repeated,
+}
+
+/// How the body of an answer is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reading {
+    Whole,
+    /// It is one of etcd's streams, with a single message.
+    OneMessage,
+    /// The caller reads it, unless it is a refusal.
+    Stream,
+}
+
+pub(crate) struct Answer {
+    pub response: Response<Bytes>,
+    /// The body, for [`Reading::Stream`].
+    pub stream: Option<Body>,
 }
 
 impl Call {
     pub fn new(method: Method, path: &str, body: Bytes) -> Self {
-        Self { method, path: path.to_owned(), headers: HeaderMap::new(), body }
+        let (path, headers) = (path.to_owned(), HeaderMap::new());
+        Self { method, path, headers, body, effect: Effect::None, reading: Reading::Whole }
+    }
+
+    /// A call of etcd's API in JSON, such as `kv/range`.
+    pub fn etcd(name: &str, request: &Value) -> Self {
+        Self::new(Method::POST, &format!("/v3/{name}"), request.to_string().into())
+    }
+
+    pub fn is_of_etcd(&self) -> bool {
+        self.path.starts_with("/v3/")
     }
 }
 
@@ -108,7 +150,7 @@ impl Connections {
         body: Bytes,
         patience: Duration,
     ) -> Result<Response<Bytes>, AskError> {
-        self.call(endpoint, &Call::new(method.clone(), path, body), patience).await
+        Ok(self.call(endpoint, &Call::new(method.clone(), path, body), patience).await?.response)
     }
 
     /// Posts JSON to `/`, as AWS's protocol does. `target` names the operation. Only for the command line.
@@ -124,21 +166,16 @@ impl Connections {
         let target = target.try_into().map_err(|error| AskError::Connect(io::Error::other(error)))?;
         call.headers.insert("x-amz-target", target);
         call.headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/x-amz-json-1.0"));
-        self.call(endpoint, &call, patience).await
+        Ok(self.call(endpoint, &call, patience).await?.response)
     }
 
-    pub(crate) async fn call(
-        &self,
-        endpoint: &str,
-        call: &Call,
-        patience: Duration,
-    ) -> Result<Response<Bytes>, AskError> {
+    pub(crate) async fn call(&self, endpoint: &str, call: &Call, patience: Duration) -> Result<Answer, AskError> {
         let session = &self.security.session;
         let token = session.token();
         let Some(login) = &session.login else { return self.exchange(endpoint, call, token.text, patience).await };
         if token.logins > 0 {
             let answer = self.exchange(endpoint, call, token.text, patience).await?;
-            if !asks_for_login(answer.status(), answer.body()) {
+            if !asks_for_login(answer.response.status(), answer.response.body()) {
                 return Ok(answer);
             }
         }
@@ -146,8 +183,8 @@ impl Connections {
         if session.token().logins == token.logins {
             let login = Call::new(Method::POST, LOGIN_PATH, login.clone());
             let answer = self.exchange(endpoint, &login, None, patience.max(LOGIN_WITHIN)).await.map_err(unsent)?;
-            if let Some(refusal) = session.on_login(answer) {
-                return Ok(refusal);
+            if let Some(refusal) = session.on_login(answer.response) {
+                return Ok(Answer { response: refusal, stream: None });
             }
         }
         drop(turn);
@@ -160,14 +197,14 @@ impl Connections {
         call: &Call,
         token: Option<String>,
         patience: Duration,
-    ) -> Result<Response<Bytes>, AskError> {
+    ) -> Result<Answer, AskError> {
         let mut requests = match self.take(endpoint) {
             Some(requests) => requests,
             None => self.connect(endpoint, patience).await?,
         };
         let answered = send(&mut requests, self.route(endpoint)?.0, call, token);
         let answer = timeout(patience, answered).await.map_err(|_| AskError::Late)??;
-        if requests.ready().await.is_ok() {
+        if answer.stream.is_none() && requests.ready().await.is_ok() {
             self.give_back(endpoint, requests);
         }
         Ok(answer)
@@ -199,7 +236,8 @@ impl Connections {
         let (host, connector) = self.route(endpoint)?;
         let connected = async {
             let mut requests = Connection::open(host, connector).await.map_err(failed)?;
-            let alive = send(&mut requests, host, &Call::new(Method::GET, ALIVE_PATH, Bytes::new()), None).await?;
+            let alive =
+                send(&mut requests, host, &Call::new(Method::GET, ALIVE_PATH, Bytes::new()), None).await?.response;
             if alive.status() == StatusCode::MISDIRECTED_REQUEST {
                 return Err(AskError::Connect(io::Error::other(error_in(alive.body()))));
             }
@@ -210,19 +248,32 @@ impl Connections {
     }
 }
 
-async fn send(
-    requests: &mut Connection,
-    host: &str,
-    call: &Call,
-    token: Option<String>,
-) -> Result<Response<Bytes>, AskError> {
+async fn send(requests: &mut Connection, host: &str, call: &Call, token: Option<String>) -> Result<Answer, AskError> {
     let mut request = Request::builder().method(&call.method).uri(&call.path).header(header::HOST, host);
     if let Some(token) = token {
         request = request.header(header::AUTHORIZATION, token);
     }
     let mut request = request.body(call.body.clone()).map_err(|error| AskError::Connect(io::Error::other(error)))?;
     request.headers_mut().extend(call.headers.clone());
-    requests.fetch(request, ANSWER_BYTES_MAX).await.map_err(failed)
+    let (head, body) = requests.send(request).await.map_err(failed)?.into_parts();
+    if call.reading == Reading::Stream && head.status == StatusCode::OK {
+        return Ok(Answer { response: Response::from_parts(head, Bytes::new()), stream: Some(body) });
+    }
+    let mut response = Response::from_parts(head, body.collect(ANSWER_BYTES_MAX).await.map_err(failed)?);
+    if call.reading == Reading::OneMessage
+        && let Some((status, why)) = error_of_stream(response.body())
+    {
+        *response.status_mut() = status;
+        *response.body_mut() = json!({ "error": why }).to_string().into();
+    }
+    Ok(Answer { response, stream: None })
+}
+
+/// The status and the text of an error in one of etcd's streams, whose own status is always 200.
+fn error_of_stream(line: &[u8]) -> Option<(StatusCode, String)> {
+    let line: Value = serde_json::from_slice(line).ok()?;
+    let status = u16::try_from(line["error"]["http_code"].as_u64()?).ok()?;
+    Some((StatusCode::from_u16(status).ok()?, line["error"]["message"].as_str()?.to_owned()))
 }
 
 fn failed(error: quorate_http_client::Error) -> AskError {
@@ -244,7 +295,7 @@ fn unsent(error: AskError) -> AskError {
 /// The text of the error in an answer that refuses a request.
 #[must_use]
 pub fn error_in(answer: &[u8]) -> String {
-    let error = serde_json::from_slice::<serde_json::Value>(answer).ok();
+    let error = serde_json::from_slice::<Value>(answer).ok();
     let error = error.and_then(|value| value.get("error")?.as_str().map(str::to_owned));
     error.unwrap_or_else(|| String::from_utf8_lossy(answer).trim().to_owned())
 }

@@ -1,4 +1,17 @@
-//! Quorate's client library: locks whose holder knows until when it may use them, writes under those locks, and elections.
+//! Quorate's client library: keys, transactions, watches, leases, locks and elections.
+//!
+//! | to                                              | start at                                                          |
+//! |-------------------------------------------------|-------------------------------------------------------------------|
+//! | name the nodes, use TLS, log in                 | [`Client::from_env`], [`Client::new`], [`Security`]               |
+//! | read keys                                       | [`Client::get`], [`Client::entries`], [`Client::range`]           |
+//! | write keys                                      | [`Client::put`], [`Client::compare_and_set`], [`Client::delete`]  |
+//! | change several keys at once                     | [`Client::transaction`]                                           |
+//! | hear of changes                                 | [`Client::watch`], [`Client::watch_prefix`]                       |
+//! | keep keys for as long as a process runs         | [`Client::lease`]                                                 |
+//! | let only one process work, and fence its writes | [`Client::lock`]                                                  |
+//! | follow an election                              | [`Client::observe`]                                               |
+//!
+//! Each request goes to the next node when one fails. A write is done at most once, and an [`Error`] says whether it may have been done.
 //!
 //! ```no_run
 #![doc = include_str!("../examples/nightly.rs")]
@@ -6,8 +19,6 @@
 //!
 //! A lock has a duration. It lasts on as long as a node of the cluster answers. When none does, it ends here before anybody else can have
 //! it. The process that measures this is also checked by the explorer and the simulator: [`quorate_protocols::alf`].
-//!
-//! [`Client::observe`] follows an election, and [`Security`] has TLS and passwords. For watches and transactions, use any etcd client.
 
 pub mod api;
 mod client;
@@ -15,20 +26,28 @@ mod clock;
 mod drive;
 mod election;
 pub mod endpoint;
+mod entry;
 mod error;
 #[doc(hidden)] // shared with the commands of `quorate`, and not promised to other programs
 pub mod failover;
 pub mod http;
 mod keys;
+mod lease;
 mod lock;
 mod security;
+mod transaction;
+mod watch;
 
 pub use api::WhenCutOff;
 pub use client::Client;
 pub use election::{Leader, Observer};
+pub use entry::{Entry, Listing};
 pub use error::{AcquireError, Error};
 pub use keys::Fenced;
+pub use lease::Lease;
 pub use lock::{Lock, LockOptions};
 pub use quorate_protocols::alf::Loss;
 pub use quorate_tls::{ClientOptions as TlsOptions, Connector};
 pub use security::Security;
+pub use transaction::{Committed, Comparison, Condition, Done, Operation, Transaction};
+pub use watch::{Change, Watch};

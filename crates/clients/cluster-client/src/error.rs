@@ -3,6 +3,7 @@
 use std::error::Error as _;
 use std::fmt;
 
+use quorate_client::api::NO_LEADER;
 use quorate_client::failover::{Failover, Miss};
 use quorate_etcd_messages::metadata::{ADVICE, ASK_ANOTHER};
 use quorate_http_client::grpc::first_cause;
@@ -10,8 +11,6 @@ use tonic::{Code, Status};
 
 /// What to do when no node answers.
 pub const START: &str = "Start a cluster with `quorate dev`, or name one with --endpoints";
-/// etcd, and nodes of the first release, say only with this text that they did nothing.
-const NO_LEADER: &str = "etcdserver: no leader";
 
 /// Whether a request that failed may be sent again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,6 +43,7 @@ impl ErrorKind {
     }
 
     fn of_status(status: &Status) -> Self {
+        // etcd, and nodes of the first release, do not send the metadata.
         let has_no_leader = status.code() == Code::Unavailable && status.message() == NO_LEADER;
         if status.source().is_some() {
             Self::Unknown // the connection failed: this status is not from the node
