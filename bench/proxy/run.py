@@ -26,16 +26,15 @@ import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 import proxies
 from common import ROOT, percentile, say, short, spread, start, table
-from harness import HOST, Nginx, Server, free_port, program
-from pki import Authority
 from proxies import Setup
+from proxy.harness import Nginx, Server, program
+from rig import HOST, Authority, free_port, workspace
 
 PROTOCOLS = {"h1": "HTTP/1.1", "h2": "HTTP/2", "h1-tls": "HTTP/1.1, TLS", "h2-tls": "HTTP/2, TLS"}
 NAMES = {"quorate": "Quorate", "haproxy": "HAProxy", "nginx": "nginx", "envoy": "Envoy"}
@@ -152,7 +151,7 @@ class Bench:
         if early <= 0.35 * len(requests) and warm_up_factor < 4:
             print(f"only {early} of {len(requests)} answers came in the first half: again, with a longer warm-up", file=sys.stderr)
             return self.measure(server, setup, size, 2 * warm_up_factor)
-        assert latencies, f"no request succeeded:\n{output}\n{server.log()}"
+        assert latencies, f"no request succeeded:\n{output}\n{server.said()}"
         succeeded, failed = map(int, re.findall(r"(\d+) succeeded, (\d+) failed", output)[0])
         per_second = succeeded / self.args.duration_s
         cpu_us = (cpu_after - cpu_before) / (ended - began) / per_second * 1e6
@@ -262,9 +261,8 @@ def main() -> None:
 
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     heading = f"Threads of each proxy: {args.threads}. Next to: {versions(args.proxies) or 'nothing'}."
-    with tempfile.TemporaryDirectory(prefix="quorate-bench-") as home:
-        os.chmod(home, 0o755)
-        bench = Bench(args, pathlib.Path(home))
+    with workspace() as home:
+        bench = Bench(args, home)
         say("\n\n".join([heading, *(getattr(bench, part)() for part in args.parts)]), args.out)
 
 

@@ -14,13 +14,14 @@ The other faults all hit `web`. One target is killed and restarted by turns, one
 bad_clients.py adds slow clients, rapid resets, endless CONTINUATION frames and malformed headers. Two certificates expire: that of the normal
 clients is renewed shortly before, one file at a time, and the other one is forgotten.
 
-Clients, targets and the proxy share the cores, so latencies include the time that any of them waited for one. Without --full the run is short, has a
-tenth of the load, and checks only what does not depend on speed.
+Clients, targets and the proxy share the cores, so latencies include the time that any of them waited for one. The small run is short, has a
+tenth of the load, and checks only what does not depend on speed. The full one takes 45 s:
+
+    tests/run -s -m long tests/proxy/test_faults.py
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import collections
 import concurrent.futures
@@ -30,18 +31,18 @@ import itertools
 import json
 import os
 import re
-import resource
 import signal
 import ssl
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from pathlib import Path
 
-from harness import HOST, Nginx, Proxy, Server, fetch, free_port, program, run, service, until
-from pki import Authority
+import pytest
+from rig import HOST, ROOT, Authority, free_port, new_folder
+
+from .harness import Nginx, Proxy, Server, fetch, program, service, until
 
 GOOD_WITHIN_S = 1
 RECOVERY_S = 2
@@ -59,6 +60,7 @@ class Size:
 
 
 SMALL, FULL = Size(0.1, 100, 0.5, 3), Size(1, 5000, 5, 24)
+AT_FULL_SIZE = pytest.param(FULL, id="full", marks=[pytest.mark.long, pytest.mark.quiet])
 
 
 @dataclasses.dataclass
@@ -137,15 +139,13 @@ def phase(traffics: list[Traffic], began: float, ended: float) -> Phase:
 class Trial(contextlib.ExitStack):
     """The proxy with its targets and certificates. `play` leaves the measurements in the attributes."""
 
-    def __init__(self, args: argparse.Namespace) -> None:
+    def __init__(self, binary: str, home: Path, size: Size, policy: str) -> None:
         super().__init__()
-        self.args, self.size = args, FULL if args.full else SMALL
+        self.binary, self.home, self.size, self.policy = binary, home, size, policy
         self.port, self.tls_port = free_port(), free_port()
         self.memory: list[int] = []
 
     def start(self) -> None:
-        self.home = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="quorate-faults-")))
-        self.home.chmod(0o755)
         (self.home / "large").write_bytes(bytes(8_000_000))
         self.ca = Authority(self.home / "ca", "faults")
         self.issue("main", DAY_S)
@@ -156,7 +156,7 @@ class Trial(contextlib.ExitStack):
         *ports, search = (free_port() for _ in range(10))
         self.killed_port = ports[0]
         self.killed: Nginx | None = self.target(ports[:1])
-        self.callback(lambda: self.killed and self.killed.stop())
+        self.callback(lambda: self.killed and self.killed.kill())
         self.hanging = self.enter_context(self.target(ports[1:2]))
         self.enter_context(self.target(ports[2:3], f"if (-f {self.home}/down) {{ return 503; }}"))
         self.enter_context(self.target(ports[3:]))
@@ -166,13 +166,13 @@ class Trial(contextlib.ExitStack):
 
         certificates = ", ".join(f'{{ cert = "{self.ca.cert(name)}", key = "{self.ca.key(name)}" }}' for name in ("main", "forgotten"))
         toml = service("web", self.port, [f"{HOST}:{port}" for port in ports], f"""
-            policy = "{self.args.policy}"
+            policy = "{self.policy}"
             routes = [{{ path = "/search", to = "search" }}]
             health = {{ interval = "500ms", timeout = "500ms", fall = 2 }}
             timeouts = {{ response_head = "2s" }}""")
         toml += service("search", None, [f"{HOST}:{search}"], 'connections_max = 8\nqueue = { wait_max = "250ms" }')
         toml += service("secure", self.tls_port, [], f'routes = [{{ path = "/", to = "web" }}]\ntls = {{ certificates = [{certificates}] }}')
-        self.proxy = self.enter_context(Proxy(self.args.binary, toml))
+        self.proxy = self.enter_context(Proxy(self.binary, toml))
         until("the first answer", lambda: fetch(self.port).status == 200)
 
     def target(self, ports: list[int], rule: str = "") -> Nginx:
@@ -212,9 +212,10 @@ class Trial(contextlib.ExitStack):
     def cause_faults(self, began: float) -> float:
         """Returns the moment at which the last fault has ended."""
         size, bad = self.size, Server("counts")
-        bad.start([sys.executable, Path(__file__).resolve().with_name("bad_clients.py"), self.port, self.tls_port, self.ca.cert(), size.slow_clients], [])
+        command = [sys.executable, "-m", "proxy.bad_clients", self.port, self.tls_port, self.ca.cert(), size.slow_clients]
+        bad.start(command, [], environment={"PYTHONPATH": str(ROOT / "tests")})
         with bad, self.overload("/", 2000) as web, self.overload("/search", 1000) as search:
-            os.killpg(self.hanging.process.pid, signal.SIGSTOP)
+            os.killpg(self.hanging.pid, signal.SIGSTOP)
             for step in range(24):
                 self.set_targets(is_killed=step % 6 < 4, is_flapping=step % 2 == 0)
                 if step in (8, 10):
@@ -224,7 +225,7 @@ class Trial(contextlib.ExitStack):
                 self.memory.append(self.proxy.memory_bytes())
             self.overloads = [answers(web), answers(search)]
             self.counts = until("each bad client to have been at work", lambda: bad.file.exists() and self.whole(json.loads(bad.file.read_text())))
-        os.killpg(self.hanging.process.pid, signal.SIGCONT)
+        os.killpg(self.hanging.pid, signal.SIGCONT)
         return time.monotonic()
 
     def whole(self, counts: dict[str, int]) -> dict[str, int] | None:
@@ -235,7 +236,7 @@ class Trial(contextlib.ExitStack):
 
     def set_targets(self, *, is_killed: bool, is_flapping: bool) -> None:
         if is_killed and self.killed:
-            self.killed.stop()
+            self.killed.kill()
             self.killed = None
         elif not is_killed and not self.killed:
             self.killed = self.target([self.killed_port])
@@ -249,10 +250,10 @@ class Trial(contextlib.ExitStack):
         return subprocess.Popen([program("h2load"), *flags, f"http://{HOST}:{self.port}{path}"], stdout=subprocess.PIPE, text=True)
 
     def descriptors(self) -> int:
-        return len(os.listdir(f"/proc/{self.proxy.process.pid}/fd"))
+        return len(os.listdir(f"/proc/{self.proxy.pid}/fd"))
 
     def report(self) -> None:
-        print("| normal traffic | phase | good requests a second | good | p99, ms | the sender's longest delay, ms | failures |")
+        print("\n| normal traffic | phase | good requests a second | good | p99, ms | the sender's longest delay, ms | failures |")
         print("| --- " * 7 + "|")
         for name, traffics in (("web", self.web), ("search", self.search)):
             for title, span in zip(("before", "during", f"from {RECOVERY_S} s after"), self.spans):
@@ -265,47 +266,6 @@ class Trial(contextlib.ExitStack):
         print("resident MB: {:.1f} before, at most {:.1f} in the first half and {:.1f} in the second, {:.1f} after".format(*(n / 1e6 for n in sizes)))
         print("bad clients:", ", ".join(f"{name} {count:,}" for name, count in sorted(self.counts.items())))
 
-    # -- what holds at any speed ------------------------------------------------------------------------------------------
-
-    def no_malformed_request_is_served(self) -> None:
-        assert self.counts["malformed requests served"] == 0
-
-    def memory_stays_below_its_limit(self) -> None:
-        assert max(self.memory) < MEMORY_BYTES_MAX * max(self.size.scale, 0.5), self.memory
-
-    def all_services_answer_again(self) -> None:
-        for path in ("/", "/search"):
-            until(f"ten good answers in a row for {path}", lambda path=path: all(fetch(self.port, path).status == 200 for _ in range(10)))
-
-    def the_renewed_certificate_is_served(self) -> None:
-        renewed = ssl.PEM_cert_to_DER_cert(self.ca.cert("main").read_text())
-        until("the renewed certificate", lambda: ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate((HOST, self.tls_port))) == renewed)
-        assert fetch(self.tls_port, tls=self.tls).status == 200
-
-    def the_sockets_of_the_faults_are_closed(self) -> None:
-        until(f"about {self.sockets_before} descriptors, as before", lambda: self.descriptors() < self.sockets_before + 10)
-
-    # -- what needs the full size and a quiet machine ---------------------------------------------------------------------
-
-    def the_overload_was_ten_times_the_normal_load(self) -> None:
-        assert sum(map(sum, self.overloads)) >= 0.9 * 3000 * self.size.faults_s, self.overloads
-
-    def normal_clients_of_web_keep_90_percent(self) -> None:
-        before, during = (phase(self.web, *span).good_per_second for span in self.spans[:2])
-        assert during >= 0.9 * before > 0, (before, during)
-
-    def search_keeps_90_percent_for_all_its_clients(self) -> None:
-        before, during = (phase(self.search, *span).good_per_second for span in self.spans[:2])
-        assert during + self.overloads[1][0] / self.size.faults_s >= 0.9 * before > 0, (before, during, self.overloads[1])
-
-    def memory_grows_by_less_than_a_quarter_in_the_second_half(self) -> None:
-        assert max(self.memory[12:]) < 1.25 * max(self.memory[:12]), self.memory
-
-    def p99_is_at_most_twice_as_high_or_2_ms_higher_after_2_s(self) -> None:
-        for traffics in (self.web, self.search):
-            before, after = phase(traffics, *self.spans[0]), phase(traffics, *self.spans[2])
-            assert after.good_share >= 0.99 and after.p99_ms <= max(2 * before.p99_ms, before.p99_ms + 2), (before, after)
-
 
 def answers(h2load: subprocess.Popen[str]) -> tuple[int, int]:
     """How many answers were 2xx, and how many 5xx."""
@@ -313,31 +273,77 @@ def answers(h2load: subprocess.Popen[str]) -> tuple[int, int]:
     return int(served), int(refused)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", type=os.path.abspath)
-    parser.add_argument("--full", action="store_true", help="5,000 slow clients and the whole load, with limits on throughput and latency; 45 s")
-    parser.add_argument("--policy", default="round-robin", help="of the service web")
-    args = parser.parse_args()
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-
-    with Trial(args) as trial:
+@pytest.fixture(scope="module")
+def trial(request, binary, module_folder):
+    """A trial that has been played, and whose proxy still runs."""
+    with Trial(binary, new_folder("trial"), request.param, request.config.getoption("policy")) as trial:
         trial.start()
         trial.play()
         trial.report()
-        checks = [
-            trial.no_malformed_request_is_served, trial.memory_stays_below_its_limit, trial.all_services_answer_again,
-            trial.the_renewed_certificate_is_served, trial.the_sockets_of_the_faults_are_closed,
-        ]
-        if args.full:
-            checks += [
-                trial.the_overload_was_ten_times_the_normal_load, trial.normal_clients_of_web_keep_90_percent,
-                trial.search_keeps_90_percent_for_all_its_clients, trial.memory_grows_by_less_than_a_quarter_in_the_second_half,
-                trial.p99_is_at_most_twice_as_high_or_2_ms_higher_after_2_s,
-            ]
-        run("faults", {check.__name__: check for check in checks})
+        yield trial
 
 
-if __name__ == "__main__":
-    main()
+at_both_sizes = pytest.mark.parametrize("trial", [pytest.param(SMALL, id="small"), AT_FULL_SIZE], indirect=True)
+at_full_size = pytest.mark.parametrize("trial", [AT_FULL_SIZE], indirect=True)
+
+# -- what holds at any speed ----------------------------------------------------------------------------------------------
+
+
+@at_both_sizes
+def test_no_malformed_request_is_served(trial):
+    assert trial.counts["malformed requests served"] == 0
+
+
+@at_both_sizes
+def test_memory_stays_below_its_limit(trial):
+    assert max(trial.memory) < MEMORY_BYTES_MAX * max(trial.size.scale, 0.5), trial.memory
+
+
+@at_both_sizes
+def test_all_services_answer_again(trial):
+    for path in ("/", "/search"):
+        until(f"ten good answers in a row for {path}", lambda path=path: all(fetch(trial.port, path).status == 200 for _ in range(10)))
+
+
+@at_both_sizes
+def test_the_renewed_certificate_is_served(trial):
+    renewed = ssl.PEM_cert_to_DER_cert(trial.ca.cert("main").read_text())
+    until("the renewed certificate", lambda: ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate((HOST, trial.tls_port))) == renewed)
+    assert fetch(trial.tls_port, tls=trial.tls).status == 200
+
+
+@at_both_sizes
+def test_the_sockets_of_the_faults_are_closed(trial):
+    until(f"about {trial.sockets_before} descriptors, as before", lambda: trial.descriptors() < trial.sockets_before + 10)
+
+
+# -- what needs the full size and a quiet machine -------------------------------------------------------------------------
+
+
+@at_full_size
+def test_the_overload_was_ten_times_the_normal_load(trial):
+    assert sum(map(sum, trial.overloads)) >= 0.9 * 3000 * trial.size.faults_s, trial.overloads
+
+
+@at_full_size
+def test_normal_clients_of_web_keep_90_percent(trial):
+    before, during = (phase(trial.web, *span).good_per_second for span in trial.spans[:2])
+    assert during >= 0.9 * before > 0, (before, during)
+
+
+@at_full_size
+def test_search_keeps_90_percent_for_all_its_clients(trial):
+    before, during = (phase(trial.search, *span).good_per_second for span in trial.spans[:2])
+    assert during + trial.overloads[1][0] / trial.size.faults_s >= 0.9 * before > 0, (before, during, trial.overloads[1])
+
+
+@at_full_size
+def test_memory_grows_by_less_than_a_quarter_in_the_second_half(trial):
+    assert max(trial.memory[12:]) < 1.25 * max(trial.memory[:12]), trial.memory
+
+
+@at_full_size
+def test_p99_is_at_most_twice_as_high_or_2_ms_higher_after_2_s(trial):
+    for traffics in (trial.web, trial.search):
+        before, after = phase(traffics, *trial.spans[0]), phase(traffics, *trial.spans[2])
+        assert after.good_share >= 0.99 and after.p99_ms <= max(2 * before.p99_ms, before.p99_ms + 2), (before, after)

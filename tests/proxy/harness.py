@@ -1,149 +1,73 @@
-"""What the checks of the proxy share: free ports, our proxy, HAProxy and nginx, an origin that records, and the runner.
+"""What the tests and the benchmark of the proxy share: our proxy, HAProxy and nginx, an origin that records, and a client.
 
-    def a_request_reaches_the_target(binary: str) -> None:
+    def test_a_request_reaches_the_target(binary):
         port = free_port()
         with Origin() as origin, Proxy(binary, service("web", port, [origin.address])):
             assert fetch(port, "/a").status == 200
             assert origin.requests[0].path == "/a"
-
-    main("example", [a_request_reaches_the_target])
-
-Everything listens on loopback, and each server is a context manager that ends only the processes that it started.
 """
 
 from __future__ import annotations
 
-import argparse
-import concurrent.futures
 import contextlib
 import dataclasses
 import email.message
+import functools
 import http.client
 import http.server
 import json
-import os
-import random
 import re
-import shutil
 import signal
 import socket
 import socketserver
 import ssl
-import subprocess
 import sys
-import tempfile
 import threading
-import time
-import traceback
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "conformance"))  # for pki.Authority and cluster.Cluster
+import rig
+from rig import HOST, Process, free_port, is_listening, new_folder
+from rig.programs import from_debian
 
-HOST = "127.0.0.1"
+#: Shorter than the rig's, or one of the proxy's default timeouts of a minute could do what a test expects of something else.
 PATIENCE_S = 30
-#: Below the ports that the kernel gives to outgoing connections, and apart from those of the other suites.
-PORTS = range(14000, 19000)
-T = TypeVar("T")
-_claims: list[socket.socket] = []
-
-
-def until(what: str, is_so: Callable[[], T], patience_s: float = PATIENCE_S) -> T:
-    """Waits until `is_so` returns something true, and returns that."""
-    deadline = time.monotonic() + patience_s
-    while not (found := is_so()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {patience_s} s for: {what}")
-        time.sleep(0.02)
-    return found
-
-
-# -- ports ----------------------------------------------------------------------------------------------------------------
-
-
-def free_port() -> int:
-    """A port that is free for TCP and UDP.
-
-    Two proxies with SO_REUSEPORT would share a port without an error. So each port is claimed, until this process exits,
-    with an abstract Unix socket of its name, which other runs of these checks see. It is not bound for a trial:
-    a child that another thread starts at that moment would hold the socket for a while.
-    """
-    for port in random.SystemRandom().sample(PORTS, 200):
-        if is_listening(port):
-            continue
-        claim = socket.socket(socket.AF_UNIX)
-        try:
-            claim.bind(f"\0quorate-test-port-{port}")
-        except OSError:
-            claim.close()
-            continue
-        _claims.append(claim)
-        return port
-    raise OSError(f"no free port in {PORTS}")
-
-
-def is_listening(port: int) -> bool:
-    """Whether a TCP or UDP socket listens on the port. It makes no connection, which a target would see."""
-    for table, listening in (("tcp", "0A"), ("tcp6", "0A"), ("udp", "07"), ("udp6", "07")):
-        with contextlib.suppress(FileNotFoundError), open(f"/proc/net/{table}") as lines:
-            next(lines)
-            for line in lines:
-                _, local, _, state = line.split()[:4]
-                if state == listening and int(local.rpartition(":")[2], 16) == port:
-                    return True
-                if state != listening and table.startswith("tcp"):
-                    break  # listeners come first
-    return False
-
-
-def _ports_in(text: str, keys: str) -> list[int]:
-    lines = re.findall(rf"(?:^|[{{;])\s*(?:{keys})\s[^\n;]*", text, re.MULTILINE)
-    return [int(port) for line in lines for port in re.findall(r":(\d+)\b(?![\]:])", line) if port != "0"]
+DEBIAN_PACKAGES = {"dig": "bind9-dnsutils", "h2load": "nghttp2-client", "haproxy": "haproxy", "nginx": "nginx", "varnishtest": "varnish"}
+until = functools.partial(rig.until, patience_s=PATIENCE_S)
 
 
 # -- servers in other processes -------------------------------------------------------------------------------------------
 
 
-class Server:
-    """A process group with a temporary folder `home`, a configuration `file` and a log."""
-
-    process: subprocess.Popen[bytes]
+class Server(Process):
+    """A program with a folder `home` and a configuration `file`. As a context manager, it fails if the program has panicked."""
 
     def __init__(self, file_name: str) -> None:
-        self.home = Path(tempfile.mkdtemp(prefix="quorate-proxy-"))
-        self.home.chmod(0o755)  # nginx's workers give up root
+        self.home = new_folder(Path(file_name).stem)
         self.file = self.home / file_name
+        super().__init__(self.home / "log")
 
     def start(self, command: Sequence[object], ports: Iterable[int], **options: Any) -> None:
-        """Starts the command, and waits until the ports listen."""
-        with open(self.home / "log", "ab") as log:
-            self.process = subprocess.Popen(
-                list(map(str, command)), stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.home, start_new_session=True, **options
-            )
-        try:
-            for port in ports:
-                self.wait_for_port(port)
-        except BaseException:
-            self.stop()
-            raise
+        """Starts the command, and waits until the ports listen. `options` are those of `spawn`."""
+        self.spawn(*command, cwd=self.home, **options)
+        for port in ports:
+            self.wait_for_port(port)
 
     def wait_for_port(self, port: int) -> None:
-        until(f"port {port}", lambda: self.process.poll() is not None or is_listening(port))
-        assert self.process.poll() is None, f"{self.process.args[0]} ended with {self.process.returncode}:\n{self.log()}"
+        self.wait_until(f"port {port} listens", lambda: is_listening(port))
+
+    def exit_status(self, patience_s: float = PATIENCE_S) -> int:
+        return super().exit_status(patience_s)
 
     def write(self, text: str) -> None:
         """Replaces the configuration in one step."""
         (self.home / "next").write_text(text)
         (self.home / "next").replace(self.file)
 
-    def log(self) -> str:
-        return (self.home / "log").read_text(errors="replace")
-
     def pids(self) -> list[int]:
         """The process and its children."""
-        pid = self.process.pid
+        pid = self.pid
         return [pid, *map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())]
 
     def memory_bytes(self, field: str = "Rss") -> int:
@@ -151,26 +75,13 @@ class Server:
         texts = [Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in self.pids()]
         return sum(int(re.findall(rf"^{field}:\s+(\d+)", text, re.MULTILINE)[0]) for text in texts) * 1024
 
-    def stop(self) -> None:
-        """Kills the processes and removes the folder."""
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self.process.pid, signal.SIGKILL)
-        self.process.wait()
-        shutil.rmtree(self.home, ignore_errors=True)
-
-    def __enter__(self: T) -> T:  # noqa: PYI019
-        return self
-
-    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        log = self.log()
-        self.stop()
-        if isinstance(error, Exception) and not isinstance(error, Skip) and log:
-            print(f"-- the end of the log of {self.process.args[0]}:\n{log[-1500:]}", flush=True)
-        assert isinstance(error, Exception) or "panicked at" not in log, log[-1500:]
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+        assert "panicked at" not in self.said(), self.said()[-1500:]
 
 
 class Proxy(Server):
-    """`quorate proxy --config` with this text and further flags; without a text, only the flags. It fails if the proxy panics."""
+    """`quorate proxy --config` with this text and further flags; without a text, only the flags."""
 
     def __init__(self, binary: str, toml: str | None, *flags: object, ports: Iterable[int] | None = None, **options: Any) -> None:
         super().__init__("proxy.toml")
@@ -185,7 +96,7 @@ class Proxy(Server):
         """Returns when the new text is in force: it gets one more service, `marker`, and that service answers."""
         port = free_port()
         self.write(toml + "\n" + service("marker", port, []))
-        self.process.send_signal(signal.SIGHUP)
+        self.signal(signal.SIGHUP)
         self.wait_for_port(port)
         fetch(port)
 
@@ -214,12 +125,14 @@ class Nginx(Server):
         self.start([command, "-p", self.home, "-e", "stderr", "-c", self.file], _ports_in(text, "listen"), **options)
 
 
+def _ports_in(text: str, keys: str) -> list[int]:
+    lines = re.findall(rf"(?:^|[{{;])\s*(?:{keys})\s[^\n;]*", text, re.MULTILINE)
+    return [int(port) for line in lines for port in re.findall(r":(\d+)\b(?![\]:])", line) if port != "0"]
+
+
 def program(name: str) -> str:
-    """The path of an installed program."""
-    found = shutil.which(name) or shutil.which(name, path="/usr/sbin")
-    if not found:
-        raise FileNotFoundError(f"{name} is not installed: conformance/proxy/run.sh fetches it on Debian")
-    return found
+    """The path of another project's program."""
+    return from_debian(name, DEBIAN_PACKAGES[name])
 
 
 def service(name: str, port: int | None, targets: Sequence[str], more: str = "") -> str:
@@ -339,45 +252,3 @@ def fetch(
         connection.request(method, path, body, headers or {})
         response = connection.getresponse()
         return Response(response.status, response.read(), response.headers)
-
-
-# -- the runner -----------------------------------------------------------------------------------------------------------
-
-
-class Skip(Exception):
-    """A check cannot run on this machine."""
-
-
-def run(name: str, checks: dict[str, Callable[[], object]], at_once: int = 1) -> NoReturn:
-    """Runs the checks, prints the count line and exits. A check fails by raising an exception."""
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-
-    def outcome(title: str) -> str:
-        try:
-            checks[title]()
-        except Skip as reason:
-            print(f"skipped {title}: {reason}", flush=True)
-            return "skipped"
-        except Exception:  # noqa: BLE001
-            print(f"FAILED {title}\n{traceback.format_exc()}", flush=True)
-            return "failed"
-        print(f"ok  {title}", flush=True)
-        return "passed"
-
-    pool = concurrent.futures.ThreadPoolExecutor(at_once)
-    try:
-        outcomes = list((pool.map if at_once > 1 else map)(outcome, checks))
-    finally:
-        pool.shutdown(cancel_futures=True)
-    print(f"{name}: " + ", ".join(f"{outcomes.count(word)} {word}" for word in ("passed", "failed", "skipped")), flush=True)
-    sys.exit("failed" in outcomes or not outcomes)
-
-
-def main(name: str, checks: Sequence[Callable[[str], object]], at_once: int = 1) -> NoReturn:
-    """For a script without flags: `SCRIPT BINARY [WORD...]` calls each check with the binary."""
-    parser = argparse.ArgumentParser(description=sys.modules["__main__"].__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", type=os.path.abspath)
-    parser.add_argument("words", nargs="*", help="run only the checks whose names contain one of these")
-    args = parser.parse_args()
-    chosen = [check for check in checks if not args.words or any(word in check.__name__ for word in args.words)]
-    run(name, {check.__name__: lambda check=check: check(args.binary) for check in chosen}, at_once)

@@ -1,32 +1,39 @@
-#!/usr/bin/env python3
 """TCP, UDP, the PROXY protocol with HAProxy in both directions, and TLS with curl and openssl."""
 
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import queue
-import shutil
 import signal
 import socket
 import ssl
 import struct
 import subprocess
-import sys
-import tempfile
 import threading
-from collections.abc import Iterator
-from pathlib import Path
 
-from harness import HOST, PATIENCE_S, Haproxy, Origin, Proxy, Skip, fetch, free_port, main, service, until
-from layer4 import ACCESS_LOG, TcpServer, UdpEcho, ask, connect, echo, exchange, logged, read_all
-from pki import RSA, Authority
+import pytest
+from rig import HOST, free_port
+from rig.namespaces import own_namespaces
+from rig.pki import RSA, Authority
+
+from .harness import PATIENCE_S, Haproxy, Origin, Proxy, fetch, service, until
+from .layer4 import ACCESS_LOG, TcpServer, UdpEcho, ask, connect, echo, exchange, logged, read_all
 
 TCP, UDP = 'protocol = "tcp"\n', 'protocol = "udp"\n'
 HAPROXY = "global\n nbthread 1\n maxconn 100\ndefaults\n timeout connect 30s\n timeout client 30s\n timeout server 30s\n"
 SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 IPV4 = bytes([192, 0, 2, 1, 192, 0, 2, 2]) + struct.pack("!HH", 1111, 443)
+
+
+@pytest.fixture
+def namespaces():
+    with contextlib.ExitStack() as stack:
+        try:
+            stack.enter_context(own_namespaces())
+        except PermissionError:
+            pytest.skip("network namespaces need root")
+        yield
 
 
 def is_reset(connection: socket.socket) -> bool:
@@ -40,7 +47,7 @@ def is_reset(connection: socket.socket) -> bool:
 # -- TCP ------------------------------------------------------------------------------------------------------------------
 
 
-def tcp_passes_a_half_close_on_and_logs_the_connection(binary: str) -> None:
+def test_tcp_passes_a_half_close_on_and_logs_the_connection(binary):
     port, sent = free_port(), os.urandom(3_000_000)
     with TcpServer(lambda c: c.sendall(read_all(c)[::-1] + b"!")) as target, Proxy(binary, ACCESS_LOG + service("a", port, [target.address], TCP)) as proxy:
         assert exchange(port, sent) == sent[::-1] + b"!"
@@ -49,7 +56,7 @@ def tcp_passes_a_half_close_on_and_logs_the_connection(binary: str) -> None:
         assert not line.get("error"), line
 
 
-def tcp_still_sends_to_a_target_that_has_half_closed(binary: str) -> None:
+def test_tcp_still_sends_to_a_target_that_has_half_closed(binary):
     port, received = free_port(), queue.Queue[bytes]()
 
     def serve(connection: socket.socket) -> None:
@@ -64,7 +71,7 @@ def tcp_still_sends_to_a_target_that_has_half_closed(binary: str) -> None:
         assert received.get(timeout=PATIENCE_S) == b"late"
 
 
-def tcp_holds_a_sender_back_while_its_receiver_does_not_read(binary: str) -> None:
+def test_tcp_holds_a_sender_back_while_its_receiver_does_not_read(binary):
     port, may_read, block, sent = free_port(), threading.Event(), os.urandom(1 << 20), 0
 
     def serve(connection: socket.socket) -> None:
@@ -84,7 +91,7 @@ def tcp_holds_a_sender_back_while_its_receiver_does_not_read(binary: str) -> Non
         assert read_all(client) == b"%d True" % sent
 
 
-def tcp_passes_a_reset_on(binary: str) -> None:
+def test_tcp_passes_a_reset_on(binary):
     def serve(connection: socket.socket) -> None:
         connection.recv(1)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -96,28 +103,28 @@ def tcp_passes_a_reset_on(binary: str) -> None:
         assert is_reset(client)
 
 
-def tcp_ends_a_silent_connection(binary: str) -> None:
+def test_tcp_ends_a_silent_connection(binary):
     port, more = free_port(), TCP + 'timeouts = { tunnel = "300ms" }'
     with TcpServer(echo) as target, Proxy(binary, ACCESS_LOG + service("a", port, [target.address], more)) as proxy, connect(port) as client:
         assert is_reset(client)
         assert "timeouts.tunnel" in logged(proxy)[0]["error"]
 
 
-def tcp_tries_another_target_and_resolves_names(binary: str) -> None:
+def test_tcp_tries_another_target_and_resolves_names(binary):
     port = free_port()
     with TcpServer(echo) as target, Proxy(binary, ACCESS_LOG + service("a", port, [f"{HOST}:{free_port()}", f"localhost:{target.port}"], TCP)) as proxy:
         assert [exchange(port, b"x") for _ in range(4)] == [b"x"] * 4
         assert any(line.get("retries") for line in logged(proxy, 4))
 
 
-def tcp_closes_when_no_target_answers(binary: str) -> None:
+def test_tcp_closes_when_no_target_answers(binary):
     port = free_port()
     with Proxy(binary, ACCESS_LOG + service("a", port, [f"{HOST}:{free_port()}"], TCP)) as proxy:
         assert exchange(port, b"x") == b""
         assert "refused" in logged(proxy)[0]["error"]
 
 
-def tcp_drops_a_queued_client_that_left(binary: str) -> None:
+def test_tcp_drops_a_queued_client_that_left(binary):
     port, more = free_port(), TCP + 'connections_max = 1\nqueue = { wait_max = "1h" }'
     with TcpServer(echo) as target, Proxy(binary, ACCESS_LOG + service("a", port, [target.address], more)) as proxy:
         with connect(port) as first:
@@ -131,20 +138,20 @@ def tcp_drops_a_queued_client_that_left(binary: str) -> None:
             assert read_all(third) == b"3"
 
 
-def tcp_connections_outlive_their_target_and_a_drain(binary: str) -> None:
+def test_tcp_connections_outlive_their_target_and_a_drain(binary):
     port = free_port()
     with TcpServer(echo) as target, Proxy(binary, service("a", port, [target.address], TCP)) as proxy:
         with connect(port) as client:
             assert ask(client, b"1") == b"1"
             proxy.reconfigure(service("a", port, [], TCP))
             assert ask(client, b"2") == b"2"
-            proxy.process.send_signal(signal.SIGTERM)
-            until("the drain", lambda: "drain" in proxy.log().lower())
+            proxy.signal(signal.SIGTERM)
+            until("the drain", lambda: "drain" in proxy.said().lower())
             assert ask(client, b"3") == b"3"
-        assert proxy.process.wait(PATIENCE_S) == 0
+        assert proxy.exit_status() == 0
 
 
-def tcp_keeps_no_buffer_for_an_idle_connection(binary: str) -> None:
+def test_tcp_keeps_no_buffer_for_an_idle_connection(binary):
     port, block = free_port(), bytes(30_000)
     with TcpServer(echo) as target, Proxy(binary, "[proxy]\nthreads = 1\n" + service("a", port, [target.address], TCP)) as proxy, contextlib.ExitStack() as clients:
 
@@ -163,7 +170,7 @@ def tcp_keeps_no_buffer_for_an_idle_connection(binary: str) -> None:
 # -- UDP ------------------------------------------------------------------------------------------------------------------
 
 
-def udp_keeps_each_flow_with_its_target(binary: str) -> None:
+def test_udp_keeps_each_flow_with_its_target(binary):
     port = free_port()
     with UdpEcho(b"a") as a, UdpEcho(b"b") as b, Proxy(binary, "[proxy]\nthreads = 3\n" + service("u", port, [a.address, b.address], UDP)):
         clients = [connect(port, socket.SOCK_DGRAM) for _ in range(4)]
@@ -174,7 +181,7 @@ def udp_keeps_each_flow_with_its_target(binary: str) -> None:
             assert [ask(client, datagram) for client in clients] == [name + datagram for name in names]
 
 
-def udp_keeps_the_first_datagrams_in_order_and_logs_a_flow_that_expires(binary: str) -> None:
+def test_udp_keeps_the_first_datagrams_in_order_and_logs_a_flow_that_expires(binary):
     port, more = free_port(), UDP + 'timeouts = { idle = "2s" }'
     with UdpEcho() as target, Proxy(binary, ACCESS_LOG + service("u", port, [f"localhost:{target.port}"], more)) as proxy:
         client, datagrams = connect(port, socket.SOCK_DGRAM), [bytes([number]) for number in range(20)]
@@ -186,7 +193,7 @@ def udp_keeps_the_first_datagrams_in_order_and_logs_a_flow_that_expires(binary: 
         assert ask(client, b"again") == b"again"
 
 
-def udp_leaves_a_target_that_is_closed_or_removed(binary: str) -> None:
+def test_udp_leaves_a_target_that_is_closed_or_removed(binary):
     port = free_port()
     with UdpEcho(b"a") as a, UdpEcho(b"b") as b, Proxy(binary, ACCESS_LOG + service("u", port, [f"{HOST}:{free_port()}"], UDP)) as proxy:
         client = connect(port, socket.SOCK_DGRAM)
@@ -197,7 +204,7 @@ def udp_leaves_a_target_that_is_closed_or_removed(binary: str) -> None:
             assert ask(client, b"") == target.name
 
 
-def udp_makes_room_for_new_flows(binary: str) -> None:
+def test_udp_makes_room_for_new_flows(binary):
     port = free_port()
     with UdpEcho() as target, Proxy(binary, ACCESS_LOG + "clients_max = 8\n" + service("u", port, [target.address], UDP)) as proxy:
         busy, others = connect(port, socket.SOCK_DGRAM), [connect(port, socket.SOCK_DGRAM) for _ in range(40)]
@@ -207,7 +214,7 @@ def udp_makes_room_for_new_flows(binary: str) -> None:
         assert all("made room" in line["error"] and line["bytes_in"] == 1 for line in lines), lines
 
 
-def udp_relays_late_replies_in_a_drain(binary: str) -> None:
+def test_udp_relays_late_replies_in_a_drain(binary):
     port = free_port()
     with socket.socket(type=socket.SOCK_DGRAM) as target:
         target.bind((HOST, free_port()))
@@ -216,30 +223,22 @@ def udp_relays_late_replies_in_a_drain(binary: str) -> None:
             client = connect(port, socket.SOCK_DGRAM)
             client.send(b"question")
             _, flow = target.recvfrom(99)
-            proxy.process.send_signal(signal.SIGTERM)
-            until("the drain", lambda: target.sendto(b"wait", flow) and "drain" in proxy.log().lower())
+            proxy.signal(signal.SIGTERM)
+            until("the drain", lambda: target.sendto(b"wait", flow) and "drain" in proxy.said().lower())
             target.sendto(b"answer", flow)
             assert set(iter(lambda: client.recv(99), b"answer")) <= {b"wait"}
-            assert proxy.process.wait(PATIENCE_S) == 0
+            assert proxy.exit_status() == 0
 
 
-def udp_replies_come_from_the_address_that_was_asked(binary: str) -> None:
-    """The listener needs all addresses, so the check runs itself in a network namespace that has only loopback."""
-    if "IN_NAMESPACE" not in os.environ:
-        if not shutil.which("unshare") or subprocess.run(["unshare", "-rn", "true"], capture_output=True, check=False).returncode:
-            raise Skip("no network namespaces")
-        command = ["unshare", "-rn", "env", "IN_NAMESPACE=1", sys.executable, __file__, binary, "address_that_was_asked"]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return
-    with socket.socket() as any_socket:
-        fcntl.ioctl(any_socket, 0x8914, struct.pack("16sH22x", b"lo", 1))  # SIOCSIFFLAGS: up
-    for listen in ("0.0.0.0", ""):
-        port = free_port()
-        with UdpEcho() as target, Proxy(binary, service("u", None, [target.address], f'{UDP}listen = "{listen}:{port}"')):
-            for host in ("127.0.0.1", "127.0.0.2", "127.0.0.3"):
-                client = connect(port, socket.SOCK_DGRAM, host)  # which drops datagrams from other addresses
-                assert [ask(client, sent) for sent in (b"", b"x", bytes(65_000))] == [b"", b"x", bytes(65_000)]
+@pytest.mark.usefixtures("namespaces")
+@pytest.mark.parametrize("listen", ["0.0.0.0", ""], ids=["IPv4", "both families"])
+def test_udp_replies_come_from_the_address_that_was_asked(binary, listen):
+    """The listener needs all addresses, so the test runs in a network that has only loopback."""
+    port = free_port()
+    with UdpEcho() as target, Proxy(binary, service("u", None, [target.address], f'{UDP}listen = "{listen}:{port}"')):
+        for host in ("127.0.0.1", "127.0.0.2", "127.0.0.3"):
+            client = connect(port, socket.SOCK_DGRAM, host)  # which drops datagrams from other addresses
+            assert [ask(client, sent) for sent in (b"", b"x", bytes(65_000))] == [b"", b"x", bytes(65_000)]
 
 
 # -- the PROXY protocol ---------------------------------------------------------------------------------------------------
@@ -249,7 +248,7 @@ def v2(command: int, family: int, rest: bytes) -> bytes:
     return SIGNATURE + struct.pack("!BBH", 0x20 | command, family, len(rest)) + rest
 
 
-def proxy_headers_of_haproxy_are_understood(binary: str) -> None:
+def test_proxy_headers_of_haproxy_are_understood(binary):
     port, options = free_port(), ["send-proxy", "send-proxy-v2", "send-proxy-v2 proxy-v2-options crc32c,unique-id"]
     fronts = {free_port(): option for option in options}
     text = "".join(f"listen f{front}\n bind {HOST}:{front} accept-proxy\n unique-id-format id\n server s {HOST}:{port} {option}\n" for front, option in fronts.items())
@@ -262,7 +261,7 @@ def proxy_headers_of_haproxy_are_understood(binary: str) -> None:
                 assert origin.requests.pop().headers["X-Forwarded-For"] == source
 
 
-def proxy_headers_are_understood_by_haproxy(binary: str) -> None:
+def test_proxy_headers_are_understood_by_haproxy(binary):
     back = free_port()
     text = f'frontend f\n mode http\n bind {HOST}:{back} accept-proxy\n http-request return status 200 content-type text/plain lf-string "%[src] %[src_port] %[dst] %[dst_port]"'
     ports = {free_port(): f'protocol = "{protocol}"\nsend_proxy_protocol = "{version}"' for protocol in ("tcp", "http") for version in ("v1", "v2")}
@@ -275,10 +274,10 @@ def proxy_headers_are_understood_by_haproxy(binary: str) -> None:
                     client.sendall(f"PROXY {family} {source} {destination} 1111 443\r\nGET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".encode())
                     answer = read_all(client)
                     assert answer.endswith(f"\r\n\r\n{source} 1111 {destination} 443".encode()), (settings, answer)
-        assert "check fails" not in proxy.log()
+        assert "check fails" not in proxy.said()
 
 
-def proxy_headers_are_read_as_the_specification_says(binary: str) -> None:
+def test_proxy_headers_are_read_as_the_specification_says(binary):
     port, named = free_port(), b"PROXY TCP4 192.0.2.1 192.0.2.2 1111 443\r\n"
     own = [b"PROXY UNKNOWN\r\n", b"PROXY UNKNOWN a b c d e f g\r\n", v2(0, 0, b""), v2(0, 0x11, IPV4), v2(0, 0xFF, b"?"), v2(1, 0, b""), v2(1, 0x31, bytes(216))]
     passed = [named, v2(1, 0x11, IPV4), v2(1, 0x11, IPV4 + b"\xe0\x00\x02hi"), v2(1, 0x11, IPV4 + b"\x04\x0f\xe1" + bytes(4065))]
@@ -314,12 +313,6 @@ def proxy_headers_are_read_as_the_specification_says(binary: str) -> None:
 # -- TLS ------------------------------------------------------------------------------------------------------------------
 
 
-@contextlib.contextmanager
-def authority() -> Iterator[Authority]:
-    with tempfile.TemporaryDirectory() as folder:
-        yield Authority(Path(folder) / "ca", "ca")
-
-
 def tls(ca: Authority, *names: str, more: str = "") -> str:
     pairs = ", ".join(f'{{ cert = "{ca.cert(name)}", key = "{ca.key(name)}" }}' for name in names)
     return f"tls = {{ certificates = [{pairs}]{more} }}\n"
@@ -335,27 +328,24 @@ def shown(port: int, *flags: str) -> str:
     return output("openssl", "s_client", "-connect", f"{HOST}:{port}", *flags).partition("subject=CN")[2].partition("\n")[0].strip(" =")
 
 
-def tls_chooses_the_certificate_by_name(binary: str) -> None:
+def test_tls_chooses_the_certificate_by_name(binary, ca):
     port = free_port()
-    with authority() as ca:
-        for name, hosts in (("first", "DNS:first.test"), ("wild", "DNS:*.a.test"), ("exact", "DNS:x.test,DNS:www.a.test")):
-            ca.issue(name, hosts=hosts)
-        ca.key_kind = RSA
-        ca.issue("rsa", hosts="DNS:x.test")
-        with Proxy(binary, service("a", port, [], tls(ca, "first", "wild", "exact", "rsa"))):
-            assert shown(port, "-servername", "x.test", "-sigalgs", "rsa_pss_rsae_sha256") == "rsa"
-            expected = {"x.test": "exact", "WWW.A.test": "exact", "b.a.test": "wild", "c.b.a.test": "first", "a.test": "first"}
-            assert {name: shown(port, "-servername", name) for name in expected} == expected
-            assert shown(port, "-noservername") == "first"
-            assert "Temp Key: X25519" in output("openssl", "s_client", "-connect", f"{HOST}:{port}", "-groups", "X25519:P-256:P-384")
-            assert shown(port, "-tls1_2", "-servername", "x.test") == "exact"
+    for name, hosts in (("first", "DNS:first.test"), ("wild", "DNS:*.a.test"), ("exact", "DNS:x.test,DNS:www.a.test")):
+        ca.issue(name, hosts=hosts)
+    ca.key_kind = RSA
+    ca.issue("rsa", hosts="DNS:x.test")
+    with Proxy(binary, service("a", port, [], tls(ca, "first", "wild", "exact", "rsa"))):
+        assert shown(port, "-servername", "x.test", "-sigalgs", "rsa_pss_rsae_sha256") == "rsa"
+        expected = {"x.test": "exact", "WWW.A.test": "exact", "b.a.test": "wild", "c.b.a.test": "first", "a.test": "first"}
+        assert {name: shown(port, "-servername", name) for name in expected} == expected
+        assert shown(port, "-noservername") == "first"
+        assert "Temp Key: X25519" in output("openssl", "s_client", "-connect", f"{HOST}:{port}", "-groups", "X25519:P-256:P-384")
+        assert shown(port, "-tls1_2", "-servername", "x.test") == "exact"
 
 
-def tls_agrees_on_the_protocol_and_demands_client_certificates(binary: str) -> None:
+def test_tls_agrees_on_the_protocol_and_demands_client_certificates(binary, ca):
     port, closed = free_port(), free_port()
-    with authority() as ca, Origin() as origin:
-        ca.issue("server")
-        ca.issue("client")
+    with Origin() as origin:
         ca.self_sign("stranger")
         toml = service("a", port, [origin.address], tls(ca, "server")) + service("b", closed, [origin.address], tls(ca, "server", more=f', client_ca = "{ca.cert()}"'))
 
@@ -370,16 +360,16 @@ def tls_agrees_on_the_protocol_and_demands_client_certificates(binary: str) -> N
             assert "it sent no certificate" in str(logged(proxy, 6))
 
 
-def tls_certificates_are_replaced_only_by_good_ones(binary: str) -> None:
+def test_tls_certificates_are_replaced_only_by_good_ones(binary, ca):
     port = free_port()
-    with authority() as ca, TcpServer(echo) as target:
+    with TcpServer(echo) as target:
         ca.issue("live", "old", days=(-80, 3))
         ca.issue("forgotten", hosts="DNS:forgotten.test", days=(-9, -1))
         ca.issue("expired", days=(-9, -1))
         ca.issue("new")
         with Proxy(binary, service("a", port, [target.address], TCP + tls(ca, "live", "forgotten"))) as proxy:
             client = ssl.create_default_context(cafile=ca.cert()).wrap_socket(connect(port), server_hostname=HOST)
-            until("the warnings", lambda: "live.crt of service a expires on" in proxy.log() and "forgotten.crt of service a expired on" in proxy.log())
+            until("the warnings", lambda: "live.crt of service a expires on" in proxy.said() and "forgotten.crt of service a expired on" in proxy.said())
             new_cert, new_key = ca.cert("new").read_bytes(), ca.key("new").read_bytes()
             for cert, key, complaint in (
                 (new_cert[:300], new_key, "cut off"),
@@ -388,52 +378,49 @@ def tls_certificates_are_replaced_only_by_good_ones(binary: str) -> None:
             ):
                 ca.cert("live").write_bytes(cert)
                 ca.key("live").write_bytes(key)
-                until(complaint, lambda complaint=complaint: complaint in proxy.log())
+                until(complaint, lambda complaint=complaint: complaint in proxy.said())
                 proxy.reconfigure(service("a", port, [target.address], TCP + tls(ca, "live", "forgotten") + f"retries = {len(complaint) % 9}"))
                 assert shown(port) == "old"
             ca.cert("live").write_bytes(new_cert)
             ca.key("live").write_bytes(new_key)
-            until("the new certificate", lambda: "uses the new" in proxy.log() and shown(port) == "new")
+            until("the new certificate", lambda: "uses the new" in proxy.said() and shown(port) == "new")
             assert ask(client, b"still here") == b"still here"
 
 
-def tls_files_that_are_pipes_hold_nothing_up(binary: str) -> None:
+def test_tls_files_that_are_pipes_hold_nothing_up(binary, ca):
     port = free_port()
-    with authority() as ca:
-        ca.issue("server", hosts="DNS:a.test")
-        with Proxy(binary, service("a", port, [], tls(ca, "server"))) as proxy:
-            os.mkfifo(proxy.home / "pipe")
-            proxy.write(service("a", port, [], 'target_tls = { ca = "pipe" }'))
-            until("the refusal", lambda: "pipe is not a regular file" in proxy.log())
-            os.replace(proxy.home / "pipe", ca.key("server"))
-            until("the warning", lambda: f"{ca.key('server')} is not a regular file" in proxy.log())
-            proxy.process.send_signal(signal.SIGTERM)
-            assert proxy.process.wait(PATIENCE_S) == 0
+    ca.issue("server", hosts="DNS:a.test")
+    with Proxy(binary, service("a", port, [], tls(ca, "server"))) as proxy:
+        os.mkfifo(proxy.home / "pipe")
+        proxy.write(service("a", port, [], 'target_tls = { ca = "pipe" }'))
+        until("the refusal", lambda: "pipe is not a regular file" in proxy.said())
+        os.replace(proxy.home / "pipe", ca.key("server"))
+        until("the warning", lambda: f"{ca.key('server')} is not a regular file" in proxy.said())
+        assert proxy.stop() == 0
 
 
-def tls_to_targets_checks_both_sides(binary: str) -> None:
-    with authority() as ca:
-        ca.issue("target", hosts="DNS:localhost,DNS:target.test")
-        ca.issue("proxy")
-        ca.self_sign("stranger")
-        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca.cert())
-        context.load_cert_chain(ca.cert("target"), ca.key("target"))
-        context.verify_mode = ssl.CERT_REQUIRED
-        trust, own, name = f'ca = "{ca.cert()}"', f'cert = "{ca.cert("proxy")}", key = "{ca.key("proxy")}"', 'server_name = "target.test"'
-        cases = [
-            (HOST, f"{trust}, {own}, {name}", 200), ("localhost", f"{trust}, {own}", 200), (HOST, f"{trust}, {own}", 502),
-            (HOST, f"{trust}, {name}", 502), (HOST, f'ca = "{ca.cert("stranger")}", {own}, {name}', 502), (HOST, f"{own}, {name}", 502),
-        ]
-        ports = [free_port() for _ in cases]
-        with Origin(tls=context) as origin:
-            toml = "".join(service(f"s{port}", port, [f"{host}:{origin.port}"], f"target_tls = {{ {keys} }}") for port, (host, keys, _) in zip(ports, cases))
-            with Proxy(binary, toml):
-                assert [fetch(port).status for port in ports] == [status for _, _, status in cases]
+def test_tls_to_targets_checks_both_sides(binary, ca):
+    ca.issue("target", hosts="DNS:localhost,DNS:target.test")
+    ca.issue("proxy")
+    ca.self_sign("stranger")
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca.cert())
+    context.load_cert_chain(ca.cert("target"), ca.key("target"))
+    context.verify_mode = ssl.CERT_REQUIRED
+    trust, own, name = f'ca = "{ca.cert()}"', f'cert = "{ca.cert("proxy")}", key = "{ca.key("proxy")}"', 'server_name = "target.test"'
+    cases = [
+        (HOST, f"{trust}, {own}, {name}", 200), ("localhost", f"{trust}, {own}", 200), (HOST, f"{trust}, {own}", 502),
+        (HOST, f"{trust}, {name}", 502), (HOST, f'ca = "{ca.cert("stranger")}", {own}, {name}', 502), (HOST, f"{own}, {name}", 502),
+    ]
+    ports = [free_port() for _ in cases]
+    with Origin(tls=context) as origin:
+        toml = "".join(service(f"s{port}", port, [f"{host}:{origin.port}"], f"target_tls = {{ {keys} }}") for port, (host, keys, _) in zip(ports, cases))
+        with Proxy(binary, toml):
+            assert [fetch(port).status for port in ports] == [status for _, _, status in cases]
 
 
-def tls_on_both_sides_of_tcp_carries_everything_and_the_server_name(binary: str) -> None:
+def test_tls_on_both_sides_of_tcp_carries_everything_and_the_server_name(binary, ca):
     outer, middle, inner, sent = free_port(), free_port(), free_port(), os.urandom(2_000_000)
-    with authority() as ca, TcpServer(lambda c: c.sendall(read_all(c))) as target:
+    with TcpServer(lambda c: c.sendall(read_all(c))) as target:
         ca.issue("server", hosts="DNS:a.test")
         encrypt = f'send_proxy_protocol = "v2"\ntarget_tls = {{ ca = "{ca.cert()}", server_name = "a.test" }}'
         decrypt = 'accept_proxy_protocol = true\nsend_proxy_protocol = "v2"\n' + tls(ca, "server")
@@ -442,8 +429,3 @@ def tls_on_both_sides_of_tcp_carries_everything_and_the_server_name(binary: str)
             answer = exchange(outer, sent)
             assert answer.startswith(SIGNATURE) and answer[26:37] == struct.pack("!H", outer) + b"\x02\x00\x06a.test", answer[:40]
             assert answer[37:] == sent
-
-
-if __name__ == "__main__":
-    named = list(globals().items())  # TLS comes first, since it waits longest
-    main("proxy transport", [check for prefix in ("tls_", "tcp_", "udp_", "proxy_") for name, check in named if name.startswith(prefix)], at_once=4)

@@ -9,20 +9,32 @@ An origin that gets anything ambiguous records that too, and the case fails even
 from __future__ import annotations
 
 import contextlib
-import functools
-import os
 import socket
-import sys
 
-from harness import HOST, PATIENCE_S, Haproxy, Proxy, free_port, run, service
-from http2_roles import Client
-from http2_wire import DATA, END_HEADERS, END_STREAM, HEADERS, WHOLE, Fields, block, frame
-from recorder import Recorder
+import pytest
+from rig import HOST, free_port
+
+from .harness import PATIENCE_S, Haproxy, Proxy, service
+from .http2_roles import Client
+from .http2_wire import DATA, END_HEADERS, END_STREAM, HEADERS, WHOLE, Fields, block, frame
+from .recorder import Recorder
 
 HIDDEN = "GET /hidden HTTP/1.1\r\nHost: a\r\n\r\n"
 LAST = "GET /last HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 CHUNKS = "3\r\nabc\r\n0\r\n\r\n"
 CHUNKED = "Transfer-Encoding: chunked"
+HAPROXY = """
+global
+    maxconn 100
+listen web
+    mode http
+    timeout connect 30s
+    timeout client 30s
+    timeout server 30s
+    http-reuse always
+    bind {address}
+    server origin {origin}
+"""
 View = list[tuple[str, list[tuple[str, str]], bytes]]
 
 
@@ -137,6 +149,7 @@ HTTP2 = {
     "a request in trailers": message(("trailer", "x-sum"), body="abc", trailers=[("x-sum", f"1\r\n\r\n{HIDDEN}")]),
     "a length in trailers": message(("trailer", "content-length"), body="abc", trailers=[("content-length", "30")]),
 }
+CASES = {f"{version}: {name}": case for version, corpus in (("HTTP/1.1", HTTP1), ("HTTP/2", HTTP2)) for name, case in corpus.items()}
 
 #: Cases that the proxy refuses and HAProxy forwards, by reason.
 STRICTER = {
@@ -204,7 +217,29 @@ def view(port: int, origin: Recorder, case: str | bytes) -> View:
     ]
 
 
-def compare(title: str, case: str | bytes, ours: tuple[int, Recorder], theirs: tuple[int, Recorder]) -> None:
+@pytest.fixture(scope="module")
+def ours(binary, module_folder):
+    """The port of the proxy, and its origin."""
+    port = free_port()
+    with Recorder() as origin, Proxy(binary, "[proxy]\nthreads = 1\n" + service("web", port, [origin.address], "retries = 0")):
+        yield port, origin
+
+
+@pytest.fixture(scope="module")
+def theirs(module_folder):
+    """The same for HAProxy."""
+    port = free_port()
+    with Recorder() as origin, Haproxy(HAPROXY.format(address=f"{HOST}:{port}", origin=origin.address)):
+        yield port, origin
+
+
+def test_each_known_difference_names_a_case():
+    assert set(CASES) >= {*DIFFERENT, *(title for titles in STRICTER.values() for title in titles)}
+
+
+@pytest.mark.parametrize("title", CASES, ids=str)
+def test_the_origin_sees_what_it_sees_behind_haproxy(title, ours, theirs):
+    case = CASES[title]
     seen, expected = view(*ours, case), view(*theirs, case)
     lines = [line for line, _, _ in seen]
     assert "AMBIGUOUS" not in lines, seen
@@ -214,32 +249,5 @@ def compare(title: str, case: str | bytes, ours: tuple[int, Recorder], theirs: t
     elif title in DIFFERENT:
         assert lines == [*DIFFERENT[title][1], "GET /last HTTP/1.1"], seen
     else:
-        assert seen == expected, f"\n  ours:    {seen}\n  HAProxy: {expected}"
+        assert seen == expected
     assert not title.endswith(": a length") or len(seen) == 2, "the plain cases must arrive, or the comparison is empty"
-
-
-def main(binary: str) -> None:
-    ours, theirs = (free_port(), Recorder()), (free_port(), Recorder())
-    haproxy = f"""
-        global
-            maxconn 100
-        listen web
-            mode http
-            timeout connect 30s
-            timeout client 30s
-            timeout server 30s
-            http-reuse always
-            bind {HOST}:{theirs[0]}
-            server origin {theirs[1].address}"""
-    cases = {f"{version}: {name}": case for version, corpus in (("HTTP/1.1", HTTP1), ("HTTP/2", HTTP2)) for name, case in corpus.items()}
-    assert set(cases) >= {*DIFFERENT, *(title for titles in STRICTER.values() for title in titles)}
-    with Proxy(binary, "[proxy]\nthreads = 1\n" + service("web", ours[0], [ours[1].address], "retries = 0")), Haproxy(haproxy):
-        try:
-            run("smuggling", {title: functools.partial(compare, title, case, ours, theirs) for title, case in cases.items()})
-        except SystemExit as status:
-            failed = status.code
-    sys.exit(failed)
-
-
-if __name__ == "__main__":
-    main(os.path.abspath(sys.argv[1]))

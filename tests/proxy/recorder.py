@@ -13,7 +13,7 @@ import socket
 import socketserver
 import threading
 
-from harness import HOST, free_port
+from rig import HOST, free_port
 
 TOKEN = r"[-!#$%&'*+.^_`|~0-9A-Za-z]+"
 
@@ -39,7 +39,12 @@ class Recorder(socketserver.ThreadingTCPServer):
         self.released = threading.Event()
         super().__init__((HOST, free_port()), _Handler)
         self.address = f"{HOST}:{self.server_address[1]}"
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+        threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
+
+    def __exit__(self, *_: object) -> None:
+        self.released.set()
+        self.shutdown()
+        self.server_close()
 
 
 class _Handler(socketserver.StreamRequestHandler):

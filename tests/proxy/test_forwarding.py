@@ -1,7 +1,6 @@
-#!/usr/bin/env python3
 """What the proxy does with an HTTP request: headers, routes, the pool, retries, timeouts, truncation, upgrades and draining.
 
-The check plays both the client and the target, byte by byte, so each step happens in a known order.
+The test plays both the client and the target, byte by byte, so each step happens in a known order.
 """
 
 from __future__ import annotations
@@ -15,13 +14,23 @@ import time
 import h2.errors
 import h2.events
 import h2.settings
-from harness import HOST, PATIENCE_S, Origin, Proxy, Response, fetch, free_port, main, service, until
-from rig import GET, OK, Http2, Rig, fields, rigged
+import pytest
+from rig import HOST, free_port
+
+from .harness import Origin, Proxy, Response, fetch, service, until
+from .stage import GET, OK, Http2, Stage, fields
 
 POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nhi"
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 #: It refuses no stream yet. Python's h2 cannot read what follows it.
 FIRST_GOAWAY = bytes.fromhex("000008 07 00 00000000 7fffffff 00000000")
+
+
+@pytest.fixture
+def stage(request, binary):
+    mark = request.node.get_closest_marker("service")
+    with contextlib.ExitStack() as stack:
+        yield Stage(stack, binary, mark.args[0] if mark else "")
 
 
 # -- headers --------------------------------------------------------------------------------------------------------------
@@ -32,28 +41,26 @@ CLAIMS = (
 )
 
 
-@rigged()
-def a_client_cannot_claim_another_address(rig: Rig) -> None:
-    rig.client(CLAIMS)
-    seen = fields(rig.target().read())
+def test_a_client_cannot_claim_another_address(stage):
+    stage.client(CLAIMS)
+    seen = fields(stage.target().read())
     assert re.fullmatch("[0-9a-f]{32}", seen.pop("x-request-id"))
     assert seen == {
         "host": "a:1", "x-forwarded-for": HOST, "x-forwarded-proto": "http", "x-forwarded-host": "a:1", "forwarded": f'for={HOST};proto=http;host="a:1"',
     }, seen
 
 
-@rigged('trusted_proxies = ["127.0.0.0/8"]')
-def a_trusted_proxy_is_believed(rig: Rig) -> None:
-    rig.client(CLAIMS)
-    seen = fields(rig.target().read())
+@pytest.mark.service('trusted_proxies = ["127.0.0.0/8"]')
+def test_a_trusted_proxy_is_believed(stage):
+    stage.client(CLAIMS)
+    seen = fields(stage.target().read())
     assert seen["x-forwarded-for"] == f"192.0.2.1, 192.0.2.2, {HOST}" and seen["forwarded"].startswith(f"for=192.0.2.1, for={HOST};"), seen
     assert (seen["x-forwarded-proto"], seen["x-request-id"], seen["x-real-ip"]) == ("https", "mine", "192.0.2.1"), seen
 
 
-@rigged()
-def hop_by_hop_headers_stay_on_their_connection(rig: Rig) -> None:
+def test_hop_by_hop_headers_stay_on_their_connection(stage):
     options = b"Connection: x-a, upgrade, content-length, host, x-forwarded-for\r\nX-A: 1\r\nX-B: 2\r\nKeep-Alive: 1\r\nUpgrade: h2c\r\n"
-    client, target = rig.client(POST.replace(b"Host", options + b"Host")), rig.target()
+    client, target = stage.client(POST.replace(b"Host", options + b"Host")), stage.target()
     seen = fields(target.read())
     assert not {"x-a", "keep-alive", "upgrade", "connection"} & set(seen) and {"x-b", "host", "content-length", "x-forwarded-for"} <= set(seen), seen
     target.send(OK.replace(b"OK\r\n", b"Fine\r\nConnection: x-c, content-length\r\nX-C: 1\r\nKeep-Alive: 1\r\nQuorate-Admission: limit=9\r\n"))
@@ -61,16 +68,15 @@ def hop_by_hop_headers_stay_on_their_connection(rig: Rig) -> None:
     assert head.startswith(b"HTTP/1.1 200 Fine") and set(fields(head)) == {"content-length", "date"}, head
 
 
-@rigged()
-def a_head_that_is_too_large_is_refused_in_both_directions(rig: Rig) -> None:
+def test_a_head_that_is_too_large_is_refused_in_both_directions(stage):
     large = b"A: " + b"a" * 66_000 + b"\r\n"
-    assert rig.client(GET[:-2] + large + b"\r\n").status() == 431
-    client, target = rig.begin()
+    assert stage.client(GET[:-2] + large + b"\r\n").status() == 431
+    client, target = stage.begin()
     target.send(b"HTTP/1.1 200 OK\r\n" + large)
     assert client.status() == 502
 
 
-def routes_choose_by_host_path_and_header(binary: str) -> None:
+def test_routes_choose_by_host_path_and_header(binary):
     port, routes = free_port(), '{ host = "*.b.test", to = "b" }, { path = "/a", headers = { X-Beta = "1" }, to = "b" }, { path = "/a", to = "a" }'
     with Origin("a") as a, Origin("b") as b:
         text = service("web", port, [], f"routes = [{routes}]") + service("a", None, [a.address]) + service("b", None, [b.address])
@@ -83,7 +89,7 @@ def routes_choose_by_host_path_and_header(binary: str) -> None:
             assert fetch(port, "/;%2Fx/a").status == 400
 
 
-def a_client_stays_in_its_group(binary: str) -> None:
+def test_a_client_stays_in_its_group(binary):
     ports = {"cookie:g": free_port(), "header:X-User": free_port()}
     with Origin("a") as a, Origin("b") as b:
         targets = ", ".join(f'{{ address = "{origin.address}", group = "{origin.name}" }}' for origin in (a, b))
@@ -101,23 +107,22 @@ def a_client_stays_in_its_group(binary: str) -> None:
             assert one == two and set(one) == {b"a", b"b"}
 
 
-@rigged("queue = { length_max = 0 }")
-def a_target_announces_its_own_limit(rig: Rig) -> None:
-    client, target = rig.begin()
+@pytest.mark.service("queue = { length_max = 0 }")
+def test_a_target_announces_its_own_limit(stage):
+    client, target = stage.begin()
     target.send(OK.replace(b"OK\r\n", b"OK\r\nQuorate-Admission: limit=1\r\n"))
     assert client.status() == 200
     client.send(GET)
     target.read()
-    assert fetch(rig.port).status == 503
+    assert fetch(stage.port).status == 503
 
 
 # -- the pool and retries -------------------------------------------------------------------------------------------------
 
 
-@rigged()
-def clients_share_a_connection_until_it_has_been_idle_too_long(rig: Rig) -> None:
-    _, target = rig.pooled()
-    client = rig.client(GET * 3 + GET[:9])
+def test_clients_share_a_connection_until_it_has_been_idle_too_long(stage):
+    _, target = stage.pooled()
+    client = stage.client(GET * 3 + GET[:9])
     for turn in range(4):
         target.read()
         target.send(OK)
@@ -126,53 +131,51 @@ def clients_share_a_connection_until_it_has_been_idle_too_long(rig: Rig) -> None
     assert target.rest() == b""
 
 
-@rigged('send_proxy_protocol = "v1"')
-def a_connection_with_a_proxy_header_belongs_to_one_client(rig: Rig) -> None:
-    first, target = rig.pooled()
-    second = rig.client(GET)
-    assert f" {second.socket.getsockname()[1]} ".encode() in rig.target().read(b"\r\n")
+@pytest.mark.service('send_proxy_protocol = "v1"')
+def test_a_connection_with_a_proxy_header_belongs_to_one_client(stage):
+    first, target = stage.pooled()
+    second = stage.client(GET)
+    assert f" {second.socket.getsockname()[1]} ".encode() in stage.target().read(b"\r\n")
     first.send(GET)
     assert target.read().startswith(b"GET")
 
 
-@rigged()
-def a_connection_whose_state_is_in_doubt_is_not_used_again(rig: Rig) -> None:
+def test_a_connection_whose_state_is_in_doubt_is_not_used_again(stage):
     for response in (OK + OK, OK.replace(b"1.1", b"1.0"), OK.replace(b"OK\r\n", b"OK\r\nConnection: close\r\n")):
-        client, target = rig.begin()
+        client, target = stage.begin()
         target.send(response)
         assert client.status() == 200
     for request in (POST.replace(b"POST", b"GET"), GET[:-2] + b"Authorization: NTLM a\r\n\r\n"):
-        client, target = rig.begin(request)
+        client, target = stage.begin(request)
         target.send(OK)
         assert client.status() == 200
-    client, target = rig.begin(POST[:-1])
+    client, target = stage.begin(POST[:-1])
     target.send(OK)
     assert b"connection: close" in client.rest()
-    rig.begin()
+    stage.begin()
 
 
-@rigged("retries = 0")
-def a_stale_connection_costs_no_idempotent_request(rig: Rig) -> None:
-    client, target = rig.pooled()
+@pytest.mark.service("retries = 0")
+def test_a_stale_connection_costs_no_idempotent_request(stage):
+    client, target = stage.pooled()
     client.send(POST.replace(b"POST", b"PUT"))
     target.read(b"\r\n\r\nhi")
     target.socket.close()
-    target = rig.target()
+    target = stage.target()
     assert target.read(b"\r\n\r\nhi").startswith(b"PUT")
     target.send(OK)
     assert client.status() == 200
 
 
-@rigged()
-def a_post_that_was_sent_is_never_sent_again(rig: Rig) -> None:
-    client, target = rig.pooled()
+def test_a_post_that_was_sent_is_never_sent_again(stage):
+    client, target = stage.pooled()
     client.send(POST)
     target.read(b"\r\n\r\nhi")
     target.socket.close()
     assert client.status() == 502
 
 
-def a_safe_request_goes_to_another_target_within_the_budget(binary: str) -> None:
+def test_a_safe_request_goes_to_another_target_within_the_budget(binary):
     ports = [free_port() for _ in range(3)]
     with Origin() as good, Origin(answer=lambda _: None) as closing:
         targets = [[f"{HOST}:{free_port()}", good.address], [closing.address, good.address], [closing.address]]
@@ -184,10 +187,10 @@ def a_safe_request_goes_to_another_target_within_the_budget(binary: str) -> None
             assert len(closing.requests) < 200, len(closing.requests)
 
 
-@rigged('target_protocol = "http2"\nretries = 0')
-def a_post_that_an_http2_target_did_not_accept_is_sent_again(rig: Rig) -> None:
-    client = rig.client(POST)
-    target = Http2(rig.target(), is_client=False)
+@pytest.mark.service('target_protocol = "http2"\nretries = 0')
+def test_a_post_that_an_http2_target_did_not_accept_is_sent_again(stage):
+    client = stage.client(POST)
+    target = Http2(stage.target(), is_client=False)
 
     def answer() -> None:
         event = target.next(h2.events.DataReceived)
@@ -203,71 +206,70 @@ def a_post_that_an_http2_target_did_not_accept_is_sent_again(rig: Rig) -> None:
     client.send(POST)
     target.h2.close_connection(last_stream_id=target.next(h2.events.DataReceived).stream_id - 2)
     target.flush()
-    target = Http2(rig.target(), is_client=False)
+    target = Http2(stage.target(), is_client=False)
     answer()
 
 
-@rigged("connections_max = 1\nqueue = { length_max = 0 }")
-def overload_is_refused_with_retry_after_or_a_grpc_status(rig: Rig) -> None:
-    rig.begin()
-    refused = fetch(rig.port)
+@pytest.mark.service("connections_max = 1\nqueue = { length_max = 0 }")
+def test_overload_is_refused_with_retry_after_or_a_grpc_status(stage):
+    stage.begin()
+    refused = fetch(stage.port)
     assert refused.status == 503 and int(refused.headers["retry-after"]) >= 1
-    client = Http2(rig.client(), is_client=True)
+    client = Http2(stage.client(), is_client=True)
     client.request(("content-type", "application/grpc+proto"), method="POST")
     response = client.next(h2.events.ResponseReceived)
     assert {(":status", "200"), ("grpc-status", "14")} <= set(response.headers) and response.stream_ended
 
 
-@rigged('connections_max = 1\nqueue = { wait_max = "1m" }')
-def a_queued_request_is_dropped_when_its_client_leaves(rig: Rig) -> None:
-    _, target = rig.begin()
+@pytest.mark.service('connections_max = 1\nqueue = { wait_max = "1m" }')
+def test_a_queued_request_is_dropped_when_its_client_leaves(stage):
+    _, target = stage.begin()
     chunked = b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
     requests = [GET, POST, EXPECTING, chunked + b"1\r\na\r\n" * 9, chunked + b"1\r\na\r\n" * 5000]
-    leaving = [rig.client(request) for request in requests]
-    assert rig.client(b"GET / HTTP/1.1\r\n\r\n").status() == 400  # by now, the others wait in the queue
+    leaving = [stage.client(request) for request in requests]
+    assert stage.client(b"GET / HTTP/1.1\r\n\r\n").status() == 400  # by now, the others wait in the queue
     for client in leaving:
         client.socket.close()
-    assert sum("left" in line["error"] for line in rig.lines(1 + len(leaving))) == len(leaving)
-    client = Http2(rig.client(), is_client=True)
+    assert sum("left" in line["error"] for line in stage.lines(1 + len(leaving))) == len(leaving)
+    client = Http2(stage.client(), is_client=True)
     client.h2.reset_stream(client.request())
     client.h2.ping(b"12345678")
     client.next(h2.events.PingAckReceived)
-    rig.client(GET.replace(b"/ ", b"/stayed "))
+    stage.client(GET.replace(b"/ ", b"/stayed "))
     assert target.send(OK).read().startswith(b"GET /stayed")
 
 
-@rigged('connections_max = 1\nqueue = { wait_max = "1m" }')
-def queued_uploads_leave_window_for_the_one_that_has_the_place(rig: Rig) -> None:
-    client = Http2(rig.client(), is_client=True)
+@pytest.mark.service('connections_max = 1\nqueue = { wait_max = "1m" }')
+def test_queued_uploads_leave_window_for_the_one_that_has_the_place(stage):
+    client = Http2(stage.client(), is_client=True)
     client.next(h2.events.WindowUpdated)
     first = client.request(method="POST")
-    rig.target().read()
+    stage.target().read()
     for stream in [client.request(method="POST") for _ in range(20)]:
         while room := min(client.h2.local_flow_control_window(stream), 16_384):
             client.h2.send_data(stream, b"a" * room)
     assert client.h2.local_flow_control_window(first) > 0
 
 
-@rigged("outliers = { errors = 1 }")
-def a_target_that_gives_up_on_a_slow_client_is_not_ejected(rig: Rig) -> None:
-    client, target = rig.begin(POST[:-1])
+@pytest.mark.service("outliers = { errors = 1 }")
+def test_a_target_that_gives_up_on_a_slow_client_is_not_ejected(stage):
+    client, target = stage.begin(POST[:-1])
     target.socket.close()
     assert client.status() == 502
-    report = fetch(rig.admin, "/report").body
+    report = fetch(stage.admin, "/report").body
     assert re.findall(rb'"ejections": ?(\d+)', report) == [b"0"] and set(re.findall(rb'"errors": ?(\d+)', report)) == {b"0"}, report
 
 
-@rigged()
-def a_slow_client_does_not_make_its_target_look_slow(rig: Rig) -> None:
+def test_a_slow_client_does_not_make_its_target_look_slow(stage):
     began = time.monotonic()
-    client, target = rig.begin(POST[:-1])
+    client, target = stage.begin(POST[:-1])
     time.sleep(1)
     client.send(b"i")
     target.read(b"hi")
     target.send(OK)
     assert client.status() == 200
     without_pause_us = (time.monotonic() - began - 0.5) * 1e6
-    assert 0 < max(map(int, re.findall(rb'"sum_us": ?(\d+)', fetch(rig.admin, "/report").body))) < without_pause_us
+    assert 0 < max(map(int, re.findall(rb'"sum_us": ?(\d+)', fetch(stage.admin, "/report").body))) < without_pause_us
 
 
 # -- bodies ---------------------------------------------------------------------------------------------------------------
@@ -275,29 +277,27 @@ def a_slow_client_does_not_make_its_target_look_slow(rig: Rig) -> None:
 EXPECTING = b"POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n"
 
 
-@rigged()
-def the_target_decides_about_100_continue(rig: Rig) -> None:
-    client, target = rig.client(EXPECTING), rig.target()
+def test_the_target_decides_about_100_continue(stage):
+    client, target = stage.client(EXPECTING), stage.target()
     assert fields(target.read())["expect"] == "100-continue"
     target.send(b"HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n")
     assert b"HTTP/1.1 413" in client.rest()
     for interim in (b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n", b""):
-        client, target = rig.begin(EXPECTING)
+        client, target = stage.begin(EXPECTING)
         target.send(interim)
         assert client.status() == 100
         client.send(b"hi")
         target.read(b"hi")
         target.send(OK.replace(b"1.1", b"1.0"))
         assert client.status() == 200
-    client = Http2(rig.client(), is_client=True)
+    client = Http2(stage.client(), is_client=True)
     client.request(("expect", "100-continue"), method="POST")
-    rig.target().send(b"HTTP/1.1 100 Continue\r\n\r\n")
+    stage.target().send(b"HTTP/1.1 100 Continue\r\n\r\n")
     client.next(h2.events.InformationalResponseReceived)
 
 
-@rigged()
-def both_bodies_stream_at_once_and_keep_their_trailers(rig: Rig) -> None:
-    client, target = rig.begin(b"POST / HTTP/1.1\r\nHost: a\r\nTE: trailers\r\nTransfer-Encoding: chunked\r\n\r\n")
+def test_both_bodies_stream_at_once_and_keep_their_trailers(stage):
+    client, target = stage.begin(b"POST / HTTP/1.1\r\nHost: a\r\nTE: trailers\r\nTransfer-Encoding: chunked\r\n\r\n")
     target.send(CHUNKED[:-2] + b"Trailer: sum\r\n\r\n")
     for chunk in (b"1\r\na\r\n", b"2\r\nbc\r\n"):
         client.send(chunk)
@@ -308,7 +308,7 @@ def both_bodies_stream_at_once_and_keep_their_trailers(rig: Rig) -> None:
     assert client.rest() == b"0\r\nsum: 1\r\n\r\n"
 
 
-def large_bodies_arrive_whole_through_both_versions(binary: str) -> None:
+def test_large_bodies_arrive_whole_through_both_versions(binary):
     outer, inner, body = free_port(), free_port(), bytes(range(251)) * 20_000
     with Origin(answer=lambda request: Response(body=request.body)) as origin:
         text = service("outer", outer, [f"{HOST}:{inner}"], 'target_protocol = "http2"') + service("inner", inner, [origin.address])
@@ -317,44 +317,41 @@ def large_bodies_arrive_whole_through_both_versions(binary: str) -> None:
                 assert fetch(port, method="POST", body=body).body == body
 
 
-@rigged()
-def a_truncated_response_stays_truncated(rig: Rig) -> None:
+def test_a_truncated_response_stays_truncated(stage):
     for response, end in ((OK[:-1], b"\r\n\r\no"), (CHUNKED + b"1\r\na\r\n", b"1\r\na\r\n"), (CHUNKED + b"1\r\na\r\nzz\r\n", b"1\r\na\r\n")):
-        client, target = rig.begin()
+        client, target = stage.begin()
         target.send(response).socket.close()
         assert client.rest().endswith(end), client.input
-    client, target = rig.begin(b"GET / HTTP/1.0\r\n\r\n")
+    client, target = stage.begin(b"GET / HTTP/1.0\r\n\r\n")
     target.send(CHUNKED + b"1\r\na\r\n").socket.close()
-    with contextlib.suppress(ConnectionResetError):
-        raise AssertionError(f"an orderly end after {client.rest()!r}")
-    client = Http2(rig.client(), is_client=True)
+    with pytest.raises(ConnectionResetError):
+        client.rest()
+    client = Http2(stage.client(), is_client=True)
     client.request()
-    target = rig.target()
+    target = stage.target()
     target.read()
     target.send(CHUNKED + b"1\r\na\r\n").socket.close()
     assert client.next(h2.events.StreamReset).error_code == h2.errors.ErrorCodes.INTERNAL_ERROR
 
 
-@rigged()
-def a_truncated_request_stays_truncated(rig: Rig) -> None:
-    client, target = rig.begin(b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n")
+def test_a_truncated_request_stays_truncated(stage):
+    client, target = stage.begin(b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n")
     target.read(b"1\r\na\r\n")
     client.socket.close()
     assert target.rest() == b""
 
 
-@rigged()
-def a_tunnel_carries_early_bytes_and_needs_both_sides_to_agree(rig: Rig) -> None:
+def test_a_tunnel_carries_early_bytes_and_needs_both_sides_to_agree(stage):
     switching = b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n"
-    client, target = rig.begin(GET[:-2] + b"Connection: Upgrade\r\nUpgrade: echo\r\n\r\nearly")
+    client, target = stage.begin(GET[:-2] + b"Connection: Upgrade\r\nUpgrade: echo\r\n\r\nearly")
     target.send(switching + b"first")
     assert fields(client.read())["upgrade"] == "echo" and client.read(b"first") == b"first"
     client.send(b" late").socket.shutdown(socket.SHUT_WR)
     assert target.rest() == b"early late"
     target.send(b"last").socket.close()
     assert client.rest() == b"last"
-    assert [(line["status"], line["bytes_in"], line["bytes_out"]) for line in rig.lines(1)] == [(101, 10, 9)]
-    client, target = rig.begin()
+    assert [(line["status"], line["bytes_in"], line["bytes_out"]) for line in stage.lines(1)] == [(101, 10, 9)]
+    client, target = stage.begin()
     target.send(switching)
     assert client.status() == 502
 
@@ -362,9 +359,9 @@ def a_tunnel_carries_early_bytes_and_needs_both_sides_to_agree(rig: Rig) -> None
 # -- timeouts, the log and the drain --------------------------------------------------------------------------------------
 
 
-@rigged('timeouts = { request_head = "1s" }')
-def a_slow_head_times_out_however_it_drips(rig: Rig) -> None:
-    silent, client = rig.client(), rig.client(b"GET / HTTP/1.1\r\nA: ")
+@pytest.mark.service('timeouts = { request_head = "1s" }')
+def test_a_slow_head_times_out_however_it_drips(stage):
+    silent, client = stage.client(), stage.client(b"GET / HTTP/1.1\r\nA: ")
     client.socket.settimeout(0.1)
 
     def drip() -> bytes:
@@ -375,54 +372,49 @@ def a_slow_head_times_out_however_it_drips(rig: Rig) -> None:
     assert until("the refusal", drip).startswith(b"HTTP/1.1 408") and silent.rest() == b""
 
 
-@rigged('timeouts = { response_head = "300ms" }')
-def a_silent_target_gives_504_and_a_line_in_the_log(rig: Rig) -> None:
-    client, target = rig.client(POST.replace(b"/ ", b"/a?secret ")), rig.target()
+@pytest.mark.service('timeouts = { response_head = "300ms" }')
+def test_a_silent_target_gives_504_and_a_line_in_the_log(stage):
+    client, target = stage.client(POST.replace(b"/ ", b"/a?secret ")), stage.target()
     request_id = fields(target.read())["x-request-id"]
     assert fields(client.read())["x-request-id"] == request_id and target.rest() == b"hi"
     expected = {"method": "POST", "path": "/a", "status": 504, "request_id": request_id, "bytes_in": 2, "retries": 0}
-    assert expected.items() <= rig.lines(1)[0].items(), rig.lines(1)
+    assert expected.items() <= stage.lines(1)[0].items(), stage.lines(1)
 
 
-@rigged('timeouts = { body = "500ms" }')
-def a_body_that_stalls_times_out_in_each_direction(rig: Rig) -> None:
-    assert rig.begin(POST[:-1])[0].status() == 408
-    client, target = rig.begin()
+@pytest.mark.service('timeouts = { body = "500ms" }')
+def test_a_body_that_stalls_times_out_in_each_direction(stage):
+    assert stage.begin(POST[:-1])[0].status() == 408
+    client, target = stage.begin()
     target.send(OK[:-1])
     assert client.rest().endswith(b"\r\n\r\no")
-    _, target = rig.begin()
-    with contextlib.suppress(ConnectionError):  # the client does not read
+    _, target = stage.begin()
+    with pytest.raises(ConnectionError):  # the client does not read, and the proxy must not buffer 100 MB
         target.send(b"HTTP/1.1 200 OK\r\n\r\n")
         for _ in range(1000):
             target.send(b"a" * 100_000)
-        raise AssertionError("the proxy has buffered 100 MB")
-    client = Http2(rig.client(), {h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: 0}, is_client=True)
+    client = Http2(stage.client(), {h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: 0}, is_client=True)
     client.request()
-    rig.target().send(OK)
+    stage.target().send(OK)
     assert client.next(h2.events.StreamReset).error_code == h2.errors.ErrorCodes.CANCEL
 
 
-@rigged('timeouts = { idle = "300ms" }')
-def an_idle_connection_is_closed(rig: Rig) -> None:
-    assert rig.pooled()[0].rest() == b""
-    client = Http2(rig.client(), is_client=True)
+@pytest.mark.service('timeouts = { idle = "300ms" }')
+def test_an_idle_connection_is_closed(stage):
+    assert stage.pooled()[0].rest() == b""
+    client = Http2(stage.client(), is_client=True)
     client.flush()
     client.peer.read(FIRST_GOAWAY)
 
 
-@rigged()
-def a_draining_proxy_answers_the_next_request_and_then_closes(rig: Rig) -> None:
-    client, target = rig.pooled()
-    other = Http2(rig.client(), is_client=True)
+def test_a_draining_proxy_answers_the_next_request_and_then_closes(stage):
+    client, target = stage.pooled()
+    other = Http2(stage.client(), is_client=True)
     other.next(h2.events.SettingsAcknowledged)
-    rig.proxy.process.send_signal(signal.SIGTERM)
+    stage.proxy.signal(signal.SIGTERM)
     other.peer.read(FIRST_GOAWAY)
     client.send(POST)
     target.read(b"\r\n\r\nhi")
     target.send(OK)
     assert b"connection: close" in client.rest() and client.input.endswith(b"ok")
     other.peer.socket.close()
-    assert rig.proxy.process.wait(PATIENCE_S) == 0
-
-
-main("forwarding", [check for name, check in list(globals().items()) if callable(check) and name.count("_") > 3], at_once=4)
+    assert stage.proxy.exit_status() == 0

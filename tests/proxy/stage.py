@@ -1,4 +1,4 @@
-"""For forwarding.py: a proxy between a client and a target that a check plays byte by byte."""
+"""A proxy between a client and a target that a test plays byte by byte."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ import contextlib
 import json
 import re
 import socket
-from collections.abc import Callable
 from typing import Any
 
 import h2.config
 import h2.connection
-from harness import HOST, PATIENCE_S, Proxy, free_port, service, until
+from rig import HOST, free_port
+
+from .harness import PATIENCE_S, Proxy, service, until
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -83,8 +84,8 @@ class Http2:
             self.events += self.h2.receive_data(data)
 
 
-class Rig:
-    """A proxy with one thread, and one target whose connections the check accepts."""
+class Stage:
+    """A proxy with one thread, and one target whose connections the test accepts."""
 
     def __init__(self, stack: contextlib.ExitStack, binary: str, more: str) -> None:
         self.stack, self.port, self.admin = stack, free_port(), free_port()
@@ -114,22 +115,10 @@ class Rig:
 
     def lines(self, count: int) -> list[dict[str, Any]]:
         def read() -> list[dict[str, Any]]:
-            return [json.loads(line) for line in self.proxy.log().splitlines(keepends=True) if line[0] == "{" and line[-1] == "\n"]
+            return [json.loads(line) for line in self.proxy.said().splitlines(keepends=True) if line[0] == "{" and line[-1] == "\n"]
 
         until(f"{count} lines in the access log", lambda: len(read()) >= count)
         return read()
-
-
-def rigged(more: str = "") -> Callable[[Callable[[Rig], None]], Callable[[str], None]]:
-    def decorate(check: Callable[[Rig], None]) -> Callable[[str], None]:
-        def run(binary: str) -> None:
-            with contextlib.ExitStack() as stack:
-                check(Rig(stack, binary, more))
-
-        run.__name__ = check.__name__
-        return run
-
-    return decorate
 
 
 def fields(head: bytes) -> dict[str, str]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from hpack.huffman import HuffmanEncoder
 from hpack.huffman_constants import REQUEST_CODES, REQUEST_CODES_LENGTH
-from http2_frames import fatal
-from http2_roles import TARGETS, Client, End, Target, rule
-from http2_wire import COMPRESSION_ERROR, HEADERS, TABLE_SIZE, WHOLE, block, frame, integer, string
+
+from .http2_frames import fatal
+from .http2_roles import TARGETS, Client, End, Target, rule
+from .http2_wire import COMPRESSION_ERROR, HEADERS, TABLE_SIZE, WHOLE, block, frame, integer, string
 
 INDEXED, REMEMBER, RESIZE, NEVER = 0x80, 0x40, 0x20, 0x10
 NEWEST, ACCEPT_ENCODING, USER_AGENT = 62, 16, 58

@@ -1,6 +1,6 @@
-"""The clients that misbehave in faults.py, which starts this process against its own proxy on loopback.
+"""The clients that misbehave in test_faults.py, which starts this process against its own proxy on loopback.
 
-    bad_clients.py PORT TLS_PORT CA_FILE SLOW_CLIENTS
+    python3 -m proxy.bad_clients PORT TLS_PORT CA_FILE SLOW_CLIENTS
 
 Each client connects again when the proxy has closed its connection. Ten times a second, the counts so far are written to `counts` in the
 current folder. The floods are paced, because they share the cores with the proxy and with the traffic that is measured.
@@ -19,7 +19,7 @@ import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from harness import HOST
+from rig import HOST
 
 PACE_S = 0.01
 TRICKLE_S = 2

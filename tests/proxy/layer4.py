@@ -1,4 +1,4 @@
-"""What the checks of layer 4, health and DNS share: small TCP and UDP servers, a client, and the access log."""
+"""What the tests of layer 4, health and DNS share: small TCP and UDP servers, a client, and the access log."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from harness import HOST, PATIENCE_S, Proxy, free_port, until
+from rig import HOST, free_port
+
+from .harness import PATIENCE_S, Proxy, until
 
 
 class TcpServer(socketserver.ThreadingTCPServer):

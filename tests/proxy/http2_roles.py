@@ -14,9 +14,10 @@ import socket
 import ssl
 from collections.abc import Callable
 
-from harness import HOST
-from http2_wire import DATA, END_HEADERS, END_STREAM, HEADERS, WHOLE, Fields, Peer, block, frame
-from recorder import Recorded, Recorder
+from rig import HOST
+
+from .http2_wire import DATA, END_HEADERS, END_STREAM, HEADERS, WHOLE, Fields, Peer, block, frame
+from .recorder import Recorded, Recorder
 
 #: What the proxy's silence counts as a failure after.
 PATIENCE_S = 20

@@ -22,10 +22,12 @@ import contextlib
 import re
 import signal
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 
-from harness import HOST, Origin, Proxy, Request, Response, fetch, free_port, main, program, until
+import pytest
+from rig import HOST, free_port
+
+from .harness import Origin, Proxy, Request, Response, fetch, program, until
 
 CURL = "curl --silent --show-error --noproxy '*'"
 #: A PING frame with ACK, and the payload that the h2 crate uses.
@@ -60,7 +62,7 @@ class Scenario(contextlib.ExitStack):
             elif request.path == "/await":
                 until(f"{text} in the report", lambda: re.search(text, fetch(self.admin, "/report").body.decode()))
             else:
-                self.proxy.process.send_signal(signal.Signals["SIG" + text])
+                self.proxy.signal(signal.Signals["SIG" + text])
         except (AssertionError, OSError) as error:
             return Response(500, str(error).encode())
         return Response()
@@ -72,14 +74,7 @@ class Scenario(contextlib.ExitStack):
             self.proxy = self.enter_context(Proxy(self.binary, toml))
 
 
-def check_of(file: Path) -> Callable[[str], None]:
-    def check(binary: str) -> None:
-        with Scenario(binary) as scenario:
-            scenario.play(file)
-
-    check.__name__ = file.stem
-    return check
-
-
-if __name__ == "__main__":
-    main("scenarios", [check_of(file) for file in sorted(Path(__file__).with_name("scenarios").glob("*.vtc"))], at_once=6)
+@pytest.mark.parametrize("file", sorted(Path(__file__).with_name("scenarios").glob("*.vtc")), ids=lambda file: file.stem)
+def test_scenario(binary, file):
+    with Scenario(binary) as scenario:
+        scenario.play(file)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from http2_roles import ALL, CLIENTS, TARGETS, Client, End, Target, rule
-from http2_wire import (
+from .http2_roles import ALL, CLIENTS, TARGETS, Client, End, Target, rule
+from .http2_wire import (
     ACK, CANCEL, COMPRESSION_ERROR, CONTINUATION, DATA, ENABLE_PUSH, END_HEADERS, END_STREAM, FLOW_CONTROL_ERROR, FRAME_SIZE_ERROR, GOAWAY,
     HAS_PRIORITY, HEADERS, INITIAL_WINDOW, MAX_FRAME, MAX_LIST, MAX_STREAMS, PADDED, PING, PREFACE, PRIORITY, PROTOCOL_ERROR, PUSH_PROMISE,
     REFUSED_STREAM, RST_STREAM, SETTINGS, STREAM_CLOSED, TABLE_SIZE, WHOLE, WINDOW_MAX, WINDOW_UPDATE, block, frame, settings, word,

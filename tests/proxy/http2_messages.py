@@ -9,9 +9,10 @@ import subprocess
 import warnings
 from collections.abc import Callable
 
-from harness import HOST
-from http2_roles import ALL, CLIENTS, PATIENCE_S, TARGETS, Client, End, Target, rule
-from http2_wire import (
+from rig import HOST
+
+from .http2_roles import ALL, CLIENTS, PATIENCE_S, TARGETS, Client, End, Target, rule
+from .http2_wire import (
     CANCEL, CONNECTION_FIELDS, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, NO_ERROR, PREFACE, REFUSED_STREAM, RST_STREAM, WHOLE, Fields,
     block, frame, settings, word,
 )

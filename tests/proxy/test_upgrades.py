@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Replaces the binary and the configuration under load, and counts what clients lose. No client repeats a request that failed.
 
 | client | what it does | what counts as lost |
@@ -10,14 +9,13 @@
 
 A stream that a GOAWAY names as not processed is counted apart, because a client may send it again. Each change and each upgrade moves
 the service to another origin, and the next one waits until that origin answers. nginx does both with `nginx -s reload`, and HAProxy with
-`haproxy -sf` and `-x`, which passes its sockets on. Only Quorate's figures decide the exit status.
+`haproxy -sf` and `-x`, which passes its sockets on. Only Quorate's figures can fail a test.
 
-    upgrades.py BINARY --upgrades 20 --changes 200 --duration-s 60 --proxies quorate nginx haproxy
+    tests/run -s -m long tests/proxy/test_upgrades.py
 """
 
 from __future__ import annotations
 
-import argparse
 import base64
 import collections
 import contextlib
@@ -32,20 +30,32 @@ import signal
 import socket
 import socketserver
 import struct
-import subprocess
 import threading
 import time
 from collections.abc import Callable
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 import hpack
-from harness import HOST, PATIENCE_S, Haproxy, Nginx, Origin, Proxy, Request, Response, Server, fetch, free_port, run, service, until
+import pytest
+from rig import HOST, Process, free_port, run
 
-DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
-END_STREAM = ACK = 1
-END_HEADERS = 4
+from .harness import PATIENCE_S, Haproxy, Nginx, Origin, Proxy, Request, Response, Server, fetch, service, until
+from .http2_wire import ACK, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE, frame
+
 STREAMS = 4
 KINDS = ("keep-alive", "new connection", "HTTP/2", "WebSocket")
+
+
+class Size(NamedTuple):
+    upgrades: int
+    changes: int
+    #: Over which the upgrades and changes are spread.
+    duration_s: float
+    #: Keep-alive clients. There is an HTTP/2 client for every four.
+    connections: int = 8
+
+
+SMALL, FULL = Size(4, 20, 3), Size(20, 200, 60)
 
 # -- origins --------------------------------------------------------------------------------------------------------------
 
@@ -82,10 +92,6 @@ class Echo(socketserver.StreamRequestHandler):
 
 
 # -- clients --------------------------------------------------------------------------------------------------------------
-
-
-def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    return len(payload).to_bytes(3, "big") + struct.pack(">BBI", kind, flags, stream) + payload
 
 
 class Load:
@@ -204,7 +210,7 @@ class Subject:
 
     def __init__(self, binary: str, origin: str, echo: str) -> None:
         self.binary, self.echo, self.port, self.http2_port = binary, echo, free_port(), free_port()
-        self.successors: list[subprocess.Popen[bytes]] = []
+        self.successors: list[Process] = []
         self.start(origin)
 
     def start(self, origin: str) -> None:
@@ -216,18 +222,15 @@ class Subject:
     def upgrade(self, origin: str) -> None:
         self.change(origin)
 
-    def newest(self) -> subprocess.Popen[bytes]:
-        return [self.server.process, *self.successors][-1]
+    def newest(self) -> Process:
+        return [self.server, *self.successors][-1]
 
     def spawn(self, *flags: object) -> None:
-        with open(self.server.home / "log", "ab") as log:
-            command = [*self.server.process.args, *map(str, flags)]
-            self.successors.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.server.home))
+        self.successors.append(Process(self.server.log).spawn(*self.server.popen.args, *flags, cwd=self.server.home))
 
     def stop_successors(self) -> None:
         for process in self.successors:
             process.kill()
-            process.wait()
 
 
 class OfQuorate(Subject):
@@ -240,12 +243,12 @@ class OfQuorate(Subject):
 
     def change(self, origin: str) -> None:
         self.server.write(self.text(origin))
-        self.newest().send_signal(signal.SIGHUP)
+        self.newest().signal(signal.SIGHUP)
 
     def upgrade(self, origin: str) -> None:
         self.spawn("--threads", (1, 3, 2)[len(self.successors) % 3])
         self.server.write(self.text(origin))  # while both processes run
-        until("the takeover", lambda: self.server.log().count("took over") == len(self.successors))
+        until("the takeover", lambda: self.server.said().count("took over") == len(self.successors))
 
 
 class OfNginx(Subject):
@@ -262,7 +265,7 @@ class OfNginx(Subject):
     def change(self, origin: str) -> None:
         self.server.write(self.server.file.read_text().replace(f"server {self.origin};", f"server {origin};"))
         self.origin = origin
-        subprocess.run([*self.server.process.args, "-s", "reload"], check=True, capture_output=True)
+        run(*self.server.popen.args, "-s", "reload")
 
 
 class OfHaproxy(Subject):
@@ -285,17 +288,21 @@ class OfHaproxy(Subject):
 SUBJECTS = {"quorate": OfQuorate, "nginx": OfNginx, "haproxy": OfHaproxy}
 
 
-def trial(name: str, args: argparse.Namespace) -> None:
+@pytest.mark.parametrize(
+    ("name", "size"),
+    [pytest.param("quorate", SMALL, id="quorate-small"), *(pytest.param(name, FULL, id=f"{name}-full", marks=pytest.mark.long) for name in SUBJECTS)],
+)
+def test_what_clients_lose_in_upgrades_and_changes(binary, name, size):
     with contextlib.ExitStack() as stack:
         origins = [stack.enter_context(Origin(letter, functools.partial(answer, letter))) for letter in "abc"]
         echo = stack.enter_context(socketserver.ThreadingTCPServer((HOST, free_port()), Echo))
         echo.daemon_threads = True
         threading.Thread(target=echo.serve_forever, args=(0.05,), daemon=True).start()
         stack.callback(echo.shutdown)
-        subject = SUBJECTS[name](args.binary, origins[0].address, f"{HOST}:{echo.server_address[1]}")
+        subject = SUBJECTS[name](binary, origins[0].address, f"{HOST}:{echo.server_address[1]}")
         stack.enter_context(subject.server)
         stack.callback(subject.stop_successors)
-        load = Load(subject.port, subject.http2_port, args.connections)
+        load = Load(subject.port, subject.http2_port, size.connections)
         stack.callback(load.is_over.set)
 
         def is_answered_by(origin: Origin) -> bool:
@@ -306,11 +313,11 @@ def trial(name: str, args: argparse.Namespace) -> None:
                 return False
 
         until("each kind of client", lambda: all(load.counts[kind, "answered"] for kind in KINDS))
-        steps, began = args.upgrades + args.changes, time.monotonic()
+        steps, began = size.upgrades + size.changes, time.monotonic()
         for step in range(steps):
-            time.sleep(max(0, began + args.duration_s * step / steps - time.monotonic()))
+            time.sleep(max(0, began + size.duration_s * step / steps - time.monotonic()))
             origin = origins[(step + 1) % len(origins)]
-            is_upgrade = (step + 1) * args.upgrades // steps > step * args.upgrades // steps
+            is_upgrade = (step + 1) * size.upgrades // steps > step * size.upgrades // steps
             (subject.upgrade if is_upgrade else subject.change)(origin.address)
             until(f"step {step} in force", functools.partial(is_answered_by, origin))
             origin.requests.clear()
@@ -320,27 +327,11 @@ def trial(name: str, args: argparse.Namespace) -> None:
 
         cells = [f"{load.counts[kind, 'lost']} of {load.counts[kind, 'lost'] + load.counts[kind, 'answered']}" for kind in KINDS]
         unprocessed = load.counts["HTTP/2", "not processed"]
-        print(f"{name}, {args.upgrades} upgrades and {args.changes} changes in {took_s:.1f} s, lost: "
+        print(f"{name}, {size.upgrades} upgrades and {size.changes} changes in {took_s:.1f} s, lost: "
               + "; ".join(map(" ".join, zip(KINDS, cells))) + f"; streams not processed {unprocessed}")
         for reason, count in load.reasons.most_common(5):
             print(f"    {count} x {reason}")
         if name == "quorate":
             assert not load.reasons and not unprocessed, "clients noticed"
-            for process in [subject.server.process, *subject.successors][:-1]:
-                assert process.wait(PATIENCE_S) == 0, "a predecessor ends when its clients have left"
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", type=os.path.abspath)
-    parser.add_argument("--upgrades", type=int, default=4)
-    parser.add_argument("--changes", type=int, default=20)
-    parser.add_argument("--duration-s", type=float, default=3, help="over which the upgrades and changes are spread")
-    parser.add_argument("--connections", type=int, default=8, help="keep-alive clients; there is an HTTP/2 client for every four")
-    parser.add_argument("--proxies", nargs="+", choices=SUBJECTS, default=["quorate"])
-    args = parser.parse_args()
-    run("upgrades", {name: functools.partial(trial, name, args) for name in args.proxies})
-
-
-if __name__ == "__main__":
-    main()
+            for process in [subject.server, *subject.successors][:-1]:
+                assert process.exit_status(PATIENCE_S) == 0, "a predecessor ends when its clients have left"
