@@ -1,4 +1,4 @@
-"""The worker of the activity `book`, with boto3: bookkeeper.py ENDPOINT SOURCE TARGET. It books each operation id once."""
+"""The worker of the activity `book`, with boto3: python3 -m workflows.bookkeeper ENDPOINT SOURCE TARGET. It books each operation id once."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from typing import Any
 import boto3
 import psycopg2
 from botocore.exceptions import BotoCoreError, ClientError
-from nodes import ARN
+
+from .states import ARN
 
 ENDPOINT, SOURCE, TARGET = sys.argv[1:]
 CONNECTIONS: dict[str, Any] = {}

@@ -1,36 +1,20 @@
-"""Nodes that run workflows, and a client of their API that goes to the next node when one is down."""
+"""Definitions of workflows, and a client of the Step Functions API that goes to the next node when one is down."""
 
 from __future__ import annotations
 
-import http.client
+import contextlib
 import json
-import pathlib
-import subprocess
-import sys
-import tempfile
 import threading
 import time
-import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import boto3
 from botocore.config import Config
+from rig import PATIENCE_S, UNREACHABLE, Cluster, RefusedError, until
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from cluster import HOST, Cluster
-
-PATIENCE_S = 120
 ROLE = "arn:aws:iam::000000000000:role/test"
 ARN = "arn:aws:states:us-east-1:000000000000"
-
-
-def until(what: str, is_so: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + PATIENCE_S
-    while not (found := is_so()):
-        assert time.monotonic() < deadline, f"waited in vain until {what}"
-        time.sleep(0.05)
-    return found
 
 
 def sequence(*states: dict[str, Any], **fields: Any) -> dict[str, Any]:
@@ -51,51 +35,42 @@ def task(resource: str, **fields: Any) -> dict[str, Any]:
     return {"Type": "Task", "Resource": f"arn:aws:states:::{resource}" if ":" in resource else f"{ARN}:activity:{resource}", **fields}
 
 
-class RefusedError(Exception):
-    """An answer with a status below 500. The text is the exception's name and its message."""
+class ClosedError(Exception):
+    """The test is over, and the ports of its nodes may belong to another one."""
 
 
-class Nodes(Cluster):
-    """A cluster on neighbouring ports. `settings` is appended to each configuration."""
+class StepFunctions:
+    """A client for any number of threads. As a context manager, it ends its workers."""
 
-    def __init__(self, binary: str, home: str | pathlib.Path, count: int, base: int) -> None:
-        super().__init__("quorate", home, count, base, binary)
-        self.settings = ""
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
         self.local = threading.local()
+        self.is_closed = False
 
-    def endpoint(self, node: int) -> str:
-        return f"{HOST}:{self.base + 2 * node}"
+    def __enter__(self) -> StepFunctions:  # noqa: PYI034
+        return self
 
-    def peer(self, node: int) -> str:
-        return f"{HOST}:{self.base + 2 * node + 1}"
-
-    def reserve(self) -> None:
-        """The kernel gives none of these ports to connections."""
-
-    def command(self, node: int) -> list[str]:
-        command = super().command(node)
-        config = self.home / f"node-{node}.toml"
-        if str(config) in command:
-            config.write_text(config.read_text() + self.settings)
-        return command
-
-    def quorate(self, *words: str) -> subprocess.CompletedProcess[str]:
-        environment = {"QUORATE_ENDPOINTS": ",".join(self.endpoints())}
-        return subprocess.run([self.binary, *words], env=environment, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    def __exit__(self, *_: object) -> None:
+        self.is_closed = True
 
     def boto3(self, node: int = 0, key: tuple[str, str] = ("any", "any")) -> Any:
         config = Config(inject_host_prefix=False, read_timeout=70, retries={"max_attempts": 10})
         session = boto3.Session(*key, region_name="us-east-1")
-        return session.client("stepfunctions", endpoint_url=f"http://{self.endpoint(node)}", config=config)
+        return session.client("stepfunctions", endpoint_url=self.cluster[node].url, config=config)
 
     def call(self, operation: str, **request: Any) -> Any:
-        """Repeats a request until a node answers it. Each thread stays with one node for as long as that one answers."""
+        """Repeats a request until a node answers it. Each thread stays with one node for as long as that one answers.
+
+        An answer with a status below 500 raises RefusedError, with the exception's name and its message.
+        """
         deadline, local = time.monotonic() + PATIENCE_S, self.local
         target = operation if "." in operation else f"AWSStepFunctions.{operation}"
         while True:
+            if self.is_closed:
+                raise ClosedError
             if not getattr(local, "connection", None):
-                local.node = (getattr(local, "node", threading.get_native_id()) + 1) % self.nodes
-                local.connection = http.client.HTTPConnection(self.endpoint(local.node), timeout=70)
+                local.node = (getattr(local, "node", threading.get_native_id()) + 1) % len(self.cluster)
+                local.connection = self.cluster[local.node].connect(timeout=70)
             try:
                 local.connection.request("POST", "/", json.dumps(request).encode(), {"X-Amz-Target": target})
                 response = local.connection.getresponse()
@@ -104,7 +79,7 @@ class Nodes(Cluster):
                     return answer
                 if response.status < 500:
                     raise RefusedError(f"{answer['__type']}: {answer.get('message')}")
-            except (OSError, http.client.HTTPException) as error:
+            except UNREACHABLE as error:
                 answer = error
             local.connection.close()
             local.connection = None
@@ -157,26 +132,9 @@ class Nodes(Cluster):
                 except RefusedError as refusal:
                     assert "TaskTimedOut" in str(refusal), refusal  # a node took the answer, and died before it said so
 
+        def serve_until_closed() -> None:
+            with contextlib.suppress(ClosedError):
+                serve()
+
         for _ in range(count):
-            threading.Thread(target=serve, daemon=True).start()
-
-
-def main(name: str, binary: str, count: int, base: int, stories: list[Callable[[Nodes], Iterator[str]]]) -> None:
-    """Plays each story on new nodes, which the story starts. A story yields what it has shown."""
-    passed = failed = 0
-    for at, story in enumerate(stories):
-        with tempfile.TemporaryDirectory(prefix="quorate-workflow-") as home:
-            nodes = Nodes(binary, home, count, base + 2 * count * at)
-            try:
-                for shown in story(nodes):
-                    print(f"ok  {shown}", flush=True)
-                    passed += 1
-            except Exception:  # noqa: BLE001
-                failed += 1
-                traceback.print_exc()
-                for node in range(count):
-                    print(nodes.log(node).read_text()[-1500:] if nodes.log(node).exists() else "")
-            finally:
-                nodes.down(keep=True)
-    print(f"{name}: {passed} passed, {failed} failed", flush=True)
-    sys.exit(failed > 0)
+            threading.Thread(target=serve_until_closed, daemon=True).start()

@@ -1,4 +1,4 @@
-"""boto3 clients that check every raw answer against botocore's model, and a node for them to talk to.
+"""boto3 clients that check every raw answer against botocore's model.
 
 boto3 itself forgives much: it drops members that it does not know, and checks neither required members nor enumerations nor lengths.
 Other SDKs are stricter, so the check looks at the JSON as it was sent.
@@ -6,11 +6,7 @@ Other SDKs are stricter, so the check looks at the JSON as it was sent.
 
 from __future__ import annotations
 
-import contextlib
 import json
-import pathlib
-import sys
-import tempfile
 import threading
 from collections.abc import Iterator
 from typing import Any
@@ -18,9 +14,6 @@ from typing import Any
 import botocore.config
 import botocore.model
 import botocore.session
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
-from cluster import Cluster
 
 # Members that Quorate adds to AWS's answers.
 OWN_MEMBERS = {"GetActivityTaskOutput": {"operationId"}, "DescribeExecutionOutput": {"activeStates", "compensation"}}
@@ -92,14 +85,3 @@ def client(endpoint: str, region: str = "us-east-1", **options: Any) -> Any:
         )
     made.meta.events.register("after-call", check)
     return made
-
-
-@contextlib.contextmanager
-def node(binary: str, base_port: int) -> Iterator[str]:
-    """The URL of a new cluster of one node."""
-    cluster = Cluster("quorate", tempfile.mkdtemp(prefix="quorate-workflow-"), nodes=1, base=base_port, binary=binary)
-    try:
-        cluster.up()
-        yield f"http://{cluster.endpoint(0)}"
-    finally:
-        cluster.down()

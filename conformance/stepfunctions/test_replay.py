@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Replays recorded cases of AWS Step Functions against one node, and compares the answers.
 
 A case has its calls, each with the answer of an engine that agreed with AWS, and beside them AWS's own answers, with placeholders for
@@ -7,37 +6,35 @@ names and times. AWS's answers do not say which call they belong to; that is fou
 - An answer that AWS has recorded has to match AWS's, where a placeholder stands for any text.
   The names and ARNs that the placeholders hide have to be the engine's.
 - Any other answer has to match the engine's, apart from members of AWS's model that the engine lacks.
-- Both comparisons leave out the paths that the original test left out (`--strict` keeps them for AWS's, to show what differs there).
-- Every answer has to be valid by botocore's model (shapes.py).
+- Both comparisons leave out the paths that the original test left out (`--unrelaxed` keeps them for AWS's, to show what differs there).
+- Every answer has to be valid by botocore's model (tests/workflows/shapes.py).
 
 Each case runs in a region of its own, so cases do not see each other, and can be replayed again at the same endpoint.
 """
 
 from __future__ import annotations
 
-import argparse
 import concurrent.futures
 import contextlib
 import datetime
-import gzip
 import json
 import pathlib
 import re
 import secrets
-import subprocess
-import sys
-import tempfile
 import time
 from collections.abc import Iterator
 from typing import Any
 
 import botocore
 import botocore.exceptions
+import pytest
+from rig import Cluster
+from workflows import shapes
 
-import shapes
+from .recordings import missing, recorded_cases
 
 HERE = pathlib.Path(__file__).resolve().parent
-CASES = HERE.parents[2] / "shared/oracle/stepfunctions-cases.jsonl.gz"
+CASES_AT_ONCE = 16
 REGION = "us-east-1"
 PATIENCE_S = 60
 ENDS = {"ExecutionSucceeded", "ExecutionFailed", "ExecutionAborted", "ExecutionTimedOut"}
@@ -287,46 +284,35 @@ def replay(case: dict, endpoint: str, is_strict: bool) -> tuple[list[str], int]:
         run.client.close()
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", help="quorate; not used with --endpoint")
-    parser.add_argument("filters", nargs="*", help="replay only the cases whose names contain one of these")
-    parser.add_argument("--endpoint", help="the URL of a node that runs")
-    parser.add_argument("--cases", type=pathlib.Path, default=CASES, help="one JSON a line, with gzip if the name ends in .gz")
-    parser.add_argument("--base-port", type=int, default=2620)
-    parser.add_argument("--jobs", type=int, default=16, help="cases that run at once")
-    parser.add_argument("--strict", action="store_true", help="also compare the paths that the original tests left out")
-    args = parser.parse_intermixed_args()
-    if not args.cases.exists():
-        print(f"there is no {args.cases}\nworkflow-replay: 0 passed, 0 failed, 1 skipped")
-        return
-    with (gzip.open if args.cases.suffix == ".gz" else open)(args.cases, "rt", encoding="utf-8") as file:
-        cases = [case for case in map(json.loads, file) if not args.filters or any(word in case["id"] for word in args.filters)]
+def pytest_generate_tests(metafunc):
+    lines = (HERE / "expected-failures").read_text(encoding="utf-8").splitlines()
+    reasons = dict(line.split("  # ", 1) for line in lines if not line.startswith("#"))
+    parameters = []
+    for case in recorded_cases(metafunc.config):
+        name = json.dumps(case["id"].removeprefix("v2/"))[1:-1]  # one line, as in the list
+        marks = []
+        if not case["calls"]:
+            marks.append(pytest.mark.skip("it has no calls"))
+        elif name in reasons:
+            marks.append(pytest.mark.xfail(raises=AssertionError, reason=reasons[name]))
+        parameters.append(pytest.param(case, id=name.replace("::", " "), marks=marks))
+    metafunc.parametrize("case", parameters or [missing(metafunc.config)])
+
+
+@pytest.fixture(scope="module")
+def replays(request, module_folder):
+    """The future result of each chosen case, by its id. They run at the same time, since many of them wait."""
+    config = request.config
+    endpoint = config.getoption("endpoint") or Cluster(request.getfixturevalue("binary"), module_folder, 1).up()[0].url
+    cases = [item.callspec.params["case"] for item in request.session.items if item.path == request.path]
     # The cases that wait go first, so that the others run meanwhile.
     cases.sort(key=lambda case: not re.search("Wait|Retry|Timeout", json.dumps([call["params"] for call in case["calls"]])))
-    # A name is one line of the list of expected failures.
-    names = [json.dumps(case["id"].removeprefix("v2/"))[1:-1] for case in cases]
-    listed = (HERE / "replay.expected-failures").read_text(encoding="utf-8").splitlines()
-    listed = [line for line in listed if line.partition("  # ")[0] in names]
-
-    with contextlib.ExitStack() as stack:
-        endpoint = args.endpoint or stack.enter_context(shapes.node(args.binary, args.base_port))
-        with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
-            outcomes = list(pool.map(lambda case: replay(case, endpoint, args.strict), cases))
-    lines = []
-    for case, name, (problems, _) in zip(cases, names, outcomes):
-        lines.append(f"{'skip' if not case['calls'] else 'fail' if problems else 'pass'}\t{name}")
-        if problems and (args.filters or not any(line.startswith(f"{name}  # ") for line in listed)):
-            print(name, *problems[:4], sep="\n    ")
-    calls = sum(len(case["calls"]) for case in cases)
-    print(f"{calls} calls; {sum(compared for _, compared in outcomes)} were compared with AWS's own answer", flush=True)
-    with tempfile.TemporaryDirectory() as folder:
-        results, expected = pathlib.Path(folder, "results"), pathlib.Path(folder, "expected")
-        results.write_text("\n".join(lines), encoding="utf-8")
-        expected.write_text("\n".join(listed), encoding="utf-8")
-        judge = [sys.executable, HERE.parent / "judge.py", "--suite", "workflow-replay", "--format", "tsv", "--expected", expected, results]
-        sys.exit(subprocess.run(judge, check=False).returncode)
+    pool = concurrent.futures.ThreadPoolExecutor(CASES_AT_ONCE)
+    yield {case["id"]: pool.submit(replay, case, endpoint, config.getoption("unrelaxed")) for case in cases}
+    pool.shutdown(cancel_futures=True)
 
 
-if __name__ == "__main__":
-    main()
+def test_the_answers_are_those_of_aws(replays, case):
+    problems, compared = replays[case["id"]].result()
+    print(f"{len(case['calls'])} calls; {compared} were compared with AWS's own answer")
+    assert not problems, "\n".join(problems[:4])

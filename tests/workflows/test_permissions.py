@@ -1,0 +1,79 @@
+"""Who may do what with workflows, when requests are signed with SigV4."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from botocore.exceptions import ClientError
+from rig import Cluster, RefusedError, until
+
+from .states import ARN, ROLE, StepFunctions, sequence, task
+
+WRITE = sequence(task("quorate:txn", Parameters={"Then": [{"Put": {"Key.$": "$.key", "Value": "v"}}]}))
+CREATE = {"definition": json.dumps(WRITE), "roleArn": ROLE}
+GRANTS = {"root": [], "author": ["change workflow shop-*"], "runner": ["run workflow shop-*"], "nobody": []}
+
+
+@pytest.fixture(scope="module")
+def cluster(binary, module_folder):
+    return Cluster(binary, module_folder, 1).up()
+
+
+@pytest.fixture(scope="module")
+def keys(cluster):
+    """Switches authentication on, and returns the access key of each user. The workflow `shop-old` is older, and so has no author."""
+    StepFunctions(cluster).create("shop-old", WRITE)
+    keys = {}
+    for user, grants in GRANTS.items():
+        for words in [f"role add {user}", f"user add {user}:secret", f"user grant-role {user} {user}", *(f"role grant {user} {it}" for it in grants)]:
+            cluster.quorate(*words.split())
+        key = json.loads(cluster.quorate("user", "add-key", user, "--output=json"))
+        keys[user] = (key["id"], key["secret"])
+    cluster.quorate("role", "grant-permission", "author", "readwrite", "shop/", "--prefix")
+    cluster.quorate("auth", "enable")
+    return keys
+
+
+def refusal(method: Callable[..., Any], **request: Any) -> str:
+    with pytest.raises(ClientError) as refused:
+        method(**request)
+    return refused.value.response["Error"]["Code"]
+
+
+def test_no_operation_is_served_without_a_user_or_with_a_wrong_signature(api, keys):
+    forger = api.boto3(key=(keys["root"][0], "wrong"))
+    for operation in [*forger.meta.service_model.operation_names, "Quorate.ListOperations", "Quorate.PutSchedule"]:
+        with pytest.raises(RefusedError, match="MissingAuthenticationToken"):
+            api.call(operation)
+    assert refusal(forger.list_activities) == "InvalidSignatureException"
+
+
+def test_grants_name_workflows_and_activities(api, keys):
+    author, runner, nobody = (api.boto3(key=keys[user]) for user in ("author", "runner", "nobody"))
+    machine = author.create_state_machine(name="shop-put", **CREATE)["stateMachineArn"]
+    refusals = [
+        refusal(author.create_state_machine, name="other", **CREATE),
+        refusal(runner.update_state_machine, stateMachineArn=machine, **CREATE),
+        refusal(nobody.start_execution, stateMachineArn=machine),
+        refusal(nobody.describe_state_machine, stateMachineArn=machine),
+        refusal(runner.get_activity_task, activityArn=f"{ARN}:activity:any"),
+        refusal(runner.list_state_machines),
+    ]
+    assert set(refusals) == {"AccessDeniedException"}, refusals
+
+
+def test_a_task_has_the_rights_of_the_author_of_its_definition(api, keys):
+    author, runner = (api.boto3(key=keys[user]) for user in ("author", "runner"))
+    machine = author.create_state_machine(name="shop-owned", **CREATE)["stateMachineArn"]
+    unowned = f"{ARN}:stateMachine:shop-old"
+
+    def error_of(of: str, key: str) -> str:
+        execution = runner.start_execution(stateMachineArn=of, input=json.dumps({"key": key}))["executionArn"]
+        until("it ends", lambda: runner.describe_execution(executionArn=execution)["status"] != "RUNNING")
+        return runner.describe_execution(executionArn=execution).get("error", "none")
+
+    errors = [error_of(machine, "shop/a"), error_of(machine, "bank/a"), error_of(unowned, "shop/a")]
+    assert errors == ["none", "States.Permissions", "States.Permissions"], errors
