@@ -1,11 +1,13 @@
-#!/usr/bin/env python3
-"""Real QUIC connections (aioquic) through JLB, while their clients change port, address and ingress."""
+"""A QUIC server whose connection ids name its host, and a client that can move. Both use aioquic.
+
+    python3 -m jlb.quic HOST_NUMBER CERTIFICATE KEY
+"""
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import os
+import signal
 import socket
 import ssl
 import sys
@@ -18,8 +20,8 @@ from aioquic.quic.configuration import QuicConfiguration
 from aioquic.quic.connection import QuicConnection
 from aioquic.quic.events import StreamDataReceived
 from aioquic.quic.packet import pull_quic_header
-from checks import FAMILIES, PATHS, in_background
-from network import SERVICE, SERVICE6, Lab, Machine, enter_namespaces, shell
+
+from .network import FAMILIES, Lab, in_background
 
 PORT, ID_BYTES, PATIENCE_S = 443, 11, 20
 #: The hosts of the service on this port tell JLB nothing about their connection ids.
@@ -32,10 +34,10 @@ class Server:
     #: The one that runs in this process.
     number = 0
 
-    def __init__(self, lab: Lab, own: socket.socket) -> None:
+    def __init__(self, own: socket.socket, certificate: str, key: str) -> None:
         self.socket, self.connections = own, dict[bytes, QuicConnection]()
         self.configuration = QuicConfiguration(is_client=False, alpn_protocols=["echo"], connection_id_length=ID_BYTES)
-        self.configuration.load_cert_chain(lab.home / "cert.pem", lab.home / "key.pem")
+        self.configuration.load_cert_chain(certificate, key)
 
     @classmethod
     def random_bytes(cls, count: int) -> bytes:
@@ -69,19 +71,18 @@ def turn(connection: QuicConnection) -> list[StreamDataReceived]:
     return [event for event in iter(connection.next_event, None) if isinstance(event, StreamDataReceived)]
 
 
-def serve(lab: Lab, host: Machine) -> None:
+def serve(number: int, certificate: str, key: str) -> None:
     """In a process of its own, since the connection ids depend on the host."""
-    if os.fork():
-        return
-    Server.number = host.number
+    Server.number = number
     aioquic_connection.os = types.SimpleNamespace(urandom=Server.random_bytes)
     for family, (service, _) in FAMILIES.items():
         for port in (PORT, PLAIN_PORT):
-            own = host.socket(family, socket.SOCK_DGRAM)
+            own = socket.socket(family, socket.SOCK_DGRAM)
             own.setsockopt(socket.IPPROTO_IP, 15, 1)  # IP_FREEBIND, since the agent has yet to add the address
             own.bind((service, port))
-            in_background(Server(lab, own).run)
-    time.sleep(3600)
+            in_background(Server(own, certificate, key).run)
+    print("listening", flush=True)
+    signal.pause()
 
 
 class Client:
@@ -110,52 +111,5 @@ class Client:
         return answer[-1] if answer[:-1] == data else None
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("binary")
-    args = parser.parse_args()
-    enter_namespaces("jlb-quic")
-    lab, verdicts = Lab(args.binary), {}
-    shell(f"cd {lab.home}; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=echo -keyout key.pem -out cert.pem")
-    ingresses = [lab.add("ingress", f"--path {path}") for path in PATHS]
-    for _ in range(2):
-        lab.add("tracker")
-    hosts, plain = ([lab.prepare("host-agent", f"--path {path}") for path in PATHS] for _ in range(2))
-    for host in hosts:
-        host.flags += f" --serve {SERVICE}:{PORT}/udp,[{SERVICE6}]:{PORT}/udp --quic-server-id {host.number:08x}"
-    for host in plain:
-        host.flags += f" --serve {SERVICE}:{PLAIN_PORT}/udp"
-    for host in hosts + plain:
-        serve(lab, lab.start(host))
-    lab.route(*ingresses)
-    lab.settle()
-    clients = [Client(lab, family) for family in FAMILIES for _ in range(10)]
-
-    def all_stay(size: int = 100) -> bool:
-        return all(client.host and client.ask(size) == client.host for client in clients)
-
-    verdicts["connections open on several hosts, and carry 100 KB"] = len({client.host for client in clients}) > 1 and all_stay(100_000)
-    for path, ingress in zip(PATHS, ingresses):
-        lab.route(ingress)
-        verdicts[f"they go on over the {path} ingress"] = all_stay()
-        for client in clients:
-            client.move()
-        verdicts[f"they go on there from a new port, as behind NAT ({path})"] = all_stay()
-    lab.quorate(f"jlb drain 10.90.{clients[0].host}.2")
-    for client in clients:
-        client.connection.change_connection_id()
-        client.move("192.0.2.11" if client.family == socket.AF_INET else "")
-    verdicts["they migrate to a new address with a new connection id, also at a drained host"] = all_stay(10_000)
-    clients = [Client(lab, socket.AF_INET, PLAIN_PORT) for _ in range(15)]
-    verdicts["without --quic-server-id, connections open"] = all_stay()
-    for client in clients:
-        client.move()
-    verdicts["and some break when they move"] = any(client.ask(patience_s=2) is None for client in clients)
-    failed = sum(not holds for holds in verdicts.values())
-    print("".join(f"{'ok ' if holds else 'FAILED'} {claim}\n" for claim, holds in verdicts.items()) + (lab.logs() if failed else ""), end="")
-    print(f"jlb-quic: {len(verdicts) - failed} passed, {failed} failed, 0 skipped")
-    sys.exit(failed > 0)
-
-
 if __name__ == "__main__":
-    main()
+    serve(int(sys.argv[1]), sys.argv[2], sys.argv[3])

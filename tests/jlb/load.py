@@ -9,7 +9,9 @@ import pathlib
 import subprocess
 from typing import Any
 
-from network import HERE, SERVICE, Lab, Machine, shell
+from rig.process import processes
+
+from .network import HERE, SERVICE, Lab, Machine, shell
 
 
 def program(lab: Lab, name: str, libraries: str = "") -> str:
@@ -28,20 +30,18 @@ class Traffic:
 
     def __init__(self, lab: Lab, connections: int, interval_s: float, new_per_second: int) -> None:
         command = [*lab.client.enter, program(lab, "traffic"), "ask", SERVICE, str(connections), str(interval_s), str(new_per_second)]
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
-        assert self.process.stdout and self.process.stdout.readline() == "ready\n"
+        self.process = lab.run("clients", command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
+        assert self.process.popen.stdout.readline() == "ready\n"
         opened = self.tally()["lasting"]
         assert opened["broken"] == 0, f"{opened['broken']} connections did not open"
 
     def tally(self) -> Any:
         """What has happened since the last call."""
-        assert self.process.stdin and self.process.stdout
-        self.process.stdin.write("\n")
-        return json.loads(self.process.stdout.readline())
+        self.process.popen.stdin.write("\n")
+        return json.loads(self.process.popen.stdout.readline())
 
     def stop(self) -> None:
         self.process.kill()
-        self.process.wait()
 
 
 def leave_a_core_to_frames() -> None:
@@ -50,8 +50,8 @@ def leave_a_core_to_frames() -> None:
     Clients and servers then go first, since they would otherwise measure how long they wait for the core that they share with the fleet.
     """
     cores = os.sched_getaffinity(0)
-    for thread in pathlib.Path("/proc").glob("[0-9]*/task/*"):
-        if int(thread.name) != os.getpid():
+    for pid in filter(None, (process.pid for process in processes)):
+        for thread in pathlib.Path(f"/proc/{pid}/task").iterdir():
             with contextlib.suppress(ProcessLookupError, FileNotFoundError):
                 os.sched_setaffinity(int(thread.name), cores - {min(cores)} or cores)
                 if (thread / "comm").read_text() == "traffic\n":

@@ -1,39 +1,30 @@
-#!/usr/bin/env python3
-"""What JLB does with packets, in one fleet that has all three paths: each ingress and each host uses another."""
+"""What JLB does with packets, in one fleet that has all three paths: each ingress and each host uses another.
+
+The tests follow each other in that fleet, and change it. So one of the last can check that all of them together leave no state.
+"""
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import errno
 import json
 import os
-import signal
 import socket
 import struct
-import subprocess
-import sys
 import threading
 import time
-import traceback
 from collections.abc import Callable
+from typing import Any
 
-from load import send_frames
-from network import CLIENT, CLIENT6, CLUSTER, SERVICE, SERVICE6, Lab, Machine, enter_namespaces, shell, until
+import pytest
+from rig import Cluster, Process
 
-PATHS = ["native-xdp", "generic-xdp", "user-space"]
-FAMILIES = {socket.AF_INET: (SERVICE, CLIENT), socket.AF_INET6: (SERVICE6, CLIENT6)}
+from .load import send_frames
+from .network import CLIENT, CLIENT6, CLUSTER, FAMILIES, PATHS, SERVICE, SERVICE6, Lab, Machine, are_all_up, in_background, shell, until
+
 PATIENCE_S = 30
 #: Of the service on port 81, which only the hosts with a limit have.
 LIMIT = 3
-
-
-def in_background(work: Callable[..., object], *arguments: object) -> None:
-    def quietly() -> None:
-        with contextlib.suppress(OSError):
-            work(*arguments)
-
-    threading.Thread(target=quietly, daemon=True).start()
 
 
 def serve(host: Machine, port: int) -> None:
@@ -65,22 +56,22 @@ def serve(host: Machine, port: int) -> None:
         in_background(answer, own)
 
 
-class Fleet(Lab):
-    def __init__(self, binary: str) -> None:
-        super().__init__(binary)
-        self.ingresses = [self.add("ingress", f"--path {path}") for path in PATHS]
-        self.trackers = [self.add("tracker") for _ in range(3)]
+class Fleet:
+    def __init__(self, lab: Lab) -> None:
+        self.lab = lab
+        self.ingresses = [lab.add("ingress", f"--path {path}") for path in PATHS]
+        self.trackers = [lab.add("tracker") for _ in range(3)]
         services = f"--serve {SERVICE}:80,[{SERVICE6}]:80,{SERVICE}:80/udp,[{SERVICE6}]:80/udp --udp-idle 2s"
-        self.hosts = [self.add("host-agent", f"--path {path} {services} --quic-server-id 0000000{at}") for at, path in enumerate(PATHS)]
-        self.egresses = [self.add("egress", f"--path {path}") for path in PATHS]
+        self.hosts = [lab.add("host-agent", f"--path {path} {services} --quic-server-id 0000000{at}") for at, path in enumerate(PATHS)]
+        self.egresses = [lab.add("egress", f"--path {path}") for path in PATHS]
         for host in self.hosts:
             serve(host, 80)
-        self.route(*self.ingresses)
-        self.settle()
+        lab.route(*self.ingresses)
+        lab.settle()
 
     def connect(self, family: int = socket.AF_INET, port: int = 80) -> tuple[socket.socket, int]:
         """A connection, and the number of its host."""
-        connection = self.client.socket(family)
+        connection = self.lab.client.socket(family)
         connection.settimeout(PATIENCE_S)
         connection.connect((FAMILIES[family][0], port))
         return connection, connection.recv(1)[0]
@@ -97,13 +88,13 @@ class Fleet(Lab):
         return [found[host.number] for host in self.hosts]
 
     def datagrams(self, family: int = socket.AF_INET) -> socket.socket:
-        own = self.client.socket(family, socket.SOCK_DGRAM)
+        own = self.lab.client.socket(family, socket.SOCK_DGRAM)
         own.connect((FAMILIES[family][0], 80))
         own.settimeout(1)
         return own
 
     def dropped(self, machine: Machine, why: str) -> int:
-        return int(self.reports()[machine.address]["dropped"].get(why, 0))
+        return int(self.lab.reports()[machine.address]["dropped"].get(why, 0))
 
 
 def echoes(connection: socket.socket, size: int = 1) -> None:
@@ -126,14 +117,19 @@ def host_of(own: socket.socket, data: bytes = b"?") -> int:
     return until("an answer", ask)[0]
 
 
-def connections_keep_their_hosts_over_every_path_in_both_families(fleet: Fleet) -> None:
+@pytest.fixture(scope="module")
+def fleet(lab):
+    return Fleet(lab)
+
+
+def test_connections_keep_their_hosts_over_every_path_in_both_families(lab, fleet):
     connections = [connection for family in FAMILIES for connection in fleet.one_for_each_host(family)]
     connections += [fleet.connect(family)[0] for family in FAMILIES for _ in range(15)]  # so that each egress has some
     for ingress in fleet.ingresses:
-        fleet.route(ingress)
+        lab.route(ingress)
         for at, connection in enumerate(connections):
             echoes(connection, 300_000 if at < 6 else 3000)
-    reports = fleet.reports()
+    reports = lab.reports()
     for machines in (fleet.ingresses, fleet.hosts, fleet.egresses):
         for machine, path in zip(machines, PATHS):
             report = reports[machine.address]
@@ -141,153 +137,148 @@ def connections_keep_their_hosts_over_every_path_in_both_families(fleet: Fleet) 
     assert all(len(reports[ingress.address]["hosts"]) == 3 and len(reports[ingress.address]["services"]) == 2 for ingress in fleet.ingresses), reports
 
 
-def the_flow_command_names_the_host_and_the_tracker(fleet: Fleet) -> None:
+def test_the_flow_command_names_the_host_and_the_tracker(lab, fleet):
     connection, host = fleet.connect()
-    seen = {it["role"]: it for it in fleet.quorate(f"jlb flow {CLIENT}:{connection.getsockname()[1]}")["sightings"]}
+    seen = {it["role"]: it for it in lab.quorate(f"jlb flow {CLIENT}:{connection.getsockname()[1]}")["sightings"]}
     assert {it["host"] for it in seen.values()} == {f"10.90.{host}.2"} and seen["host"]["decided_by"] == seen["secondary"]["machine"], seen
     assert abs(seen["host"]["since_ms"] / 1000 - time.time()) < PATIENCE_S and {"ingress", "primary"} < set(seen), seen
 
 
-def datagrams_stay_at_their_host_and_quic_finds_it_from_a_new_port(fleet: Fleet) -> None:
+def test_datagrams_stay_at_their_host_and_quic_finds_it_from_a_new_port(lab, fleet):
     flows = [fleet.datagrams(family) for family in FAMILIES for _ in range(5)]
     hosts = [host_of(flow) for flow in flows]
     for ingress in fleet.ingresses:
-        fleet.route(ingress)
+        lab.route(ingress)
         assert [host_of(flow) for flow in flows] == hosts
     for at, host in enumerate(fleet.hosts):
         short_header = b"\x41\0" + at.to_bytes(4, "big") + os.urandom(30)
         assert {host_of(fleet.datagrams(family), short_header) for family in FAMILIES for _ in range(4)} == {host.number}
 
 
-def packet_too_big_reaches_the_host_of_the_flow(fleet: Fleet) -> None:
+def test_packet_too_big_reaches_the_host_of_the_flow(lab, fleet):
     connections = [connection for family in FAMILIES for connection in fleet.one_for_each_host(family)]
-    shell(f"ip route add {CLIENT} via {fleet.client.address} mtu lock 1300; ip route replace {CLIENT6} via 2001:db8:1::2 mtu lock 1300")
+    shell(f"ip route add {CLIENT} via {lab.client.address} mtu lock 1300; ip route replace {CLIENT6} via 2001:db8:1::2 mtu lock 1300")
     for connection, ingress in zip(connections, fleet.ingresses * 2):
-        fleet.route(ingress)
+        lab.route(ingress)
         echoes(connection, 100_000)
     for host in fleet.hosts:
         assert all("mtu 1300" in host.shell(f"ip route get {client} from {service}") for service, client in FAMILIES.values())
     shell(f"ip route delete {CLIENT}; ip route replace {CLIENT6} via 2001:db8:1::2")
 
 
-def a_packet_that_does_not_fit_into_gue_is_answered_with_the_mtu(fleet: Fleet) -> None:
+def test_a_packet_that_does_not_fit_into_gue_is_answered_with_the_mtu(lab, fleet):
     for ingress in fleet.ingresses:
-        fleet.route(ingress)
+        lab.route(ingress)
         for family, header in ((socket.AF_INET, 28), (socket.AF_INET6, 48)):
-            fleet.client.shell("ip route flush cache; ip -6 route flush cache")
+            lab.client.shell("ip route flush cache; ip -6 route flush cache")
             own = fleet.datagrams(family)
             host_of(own, bytes(1460 - header))
-            try:
+            with pytest.raises(OSError) as refusal:
                 host_of(own, bytes(1461 - header))
-            except OSError as error:
-                assert error.errno == errno.EMSGSIZE, error
-            else:
-                raise AssertionError("it was forwarded")
-    fleet.client.shell("ip route flush cache; ip -6 route flush cache")
+            assert refusal.value.errno == errno.EMSGSIZE
+    lab.client.shell("ip route flush cache; ip -6 route flush cache")
 
 
-def forged_malformed_and_fragmented_packets_are_dropped_and_counted(fleet: Fleet) -> None:
+def test_forged_malformed_and_fragmented_packets_are_dropped_and_counted(lab, fleet):
     def is_counted(machine: Machine, why: str, send: Callable[[], object]) -> None:
         before = fleet.dropped(machine, why)
         until(f"{machine.address} counts {why}", lambda: send() and fleet.dropped(machine, why) > before)
 
-    stranger, insider = (machine.socket(kind=socket.SOCK_DGRAM) for machine in (fleet.client, fleet.trackers[0]))
+    stranger, insider = (machine.socket(kind=socket.SOCK_DGRAM) for machine in (lab.client, fleet.trackers[0]))
     for machine in [*fleet.hosts, *fleet.egresses, *fleet.ingresses, fleet.trackers[1]]:
         for sender, why, data in ((stranger, "unknown_sender", bytes(60)), (insider, "forged", b"\2\4" + bytes(58)), (insider, "malformed", b"\2")):
-            is_counted(machine, why, lambda sender=sender, data=data, to=machine.address: sender.sendto(data, (to, 6080)))  # type: ignore[misc]
-    raw = fleet.client.socket(kind=socket.SOCK_RAW, protocol=socket.IPPROTO_RAW)
+            is_counted(machine, why, lambda sender=sender, data=data, to=machine.address: sender.sendto(data, (to, 6080)))
+    raw = lab.client.socket(kind=socket.SOCK_RAW, protocol=socket.IPPROTO_RAW)
     for ingress in fleet.ingresses:
-        fleet.route(ingress)
+        lab.route(ingress)
         for why, fragment, protocol, payload in (
             ("fragment", 0x2000, 6, struct.pack("!HH8xBB10x", 1, 80, 0x50, 2)), ("malformed", 0, 6, struct.pack("!HH8xBB6x", 1, 80, 0x10, 2)),
             ("no_flow", 0, 6, struct.pack("!HH8xBB6x", 1, 80, 0x50, 16)), ("no_service", 0, 6, struct.pack("!HH8xBB6x", 1, 79, 0x50, 2)),
             ("other_protocol", 0, 132, bytes(20)),
         ):
             packet = struct.pack("!B5xHBBxx", 0x45, fragment, 64, protocol) + socket.inet_aton(CLIENT) + socket.inet_aton(SERVICE) + payload
-            is_counted(ingress, why, lambda packet=packet: raw.sendto(packet, (SERVICE, 0)))  # type: ignore[misc]
+            is_counted(ingress, why, lambda packet=packet: raw.sendto(packet, (SERVICE, 0)))
     echoes(fleet.connect()[0])
 
 
-def flows_go_on_while_a_process_is_dead_and_its_successor_adopts_them(fleet: Fleet) -> None:
+def test_flows_go_on_while_a_process_is_dead_and_its_successor_adopts_them(lab, fleet):
     for ingress, at in zip(fleet.ingresses, range(3)):
-        fleet.route(ingress)
+        lab.route(ingress)
         connection, host = fleet.one_for_each_host()[at], fleet.hosts[at]
         echoes(connection)
         for machine in (ingress, host):
             machine.kill()
             if PATHS[at] != "user-space":
                 echoes(connection, 10_000)
-            fleet.start(machine)
-            fleet.settle()
+            lab.start(machine)
+            lab.settle()
             echoes(connection, 10_000)
-        fleet.route(fleet.ingresses[at - 1])
+        lab.route(fleet.ingresses[at - 1])
         echoes(connection)
 
 
-def an_idle_udp_flow_and_a_drain_survive_a_restart(fleet: Fleet) -> None:
+def test_an_idle_udp_flow_and_a_drain_survive_a_restart(lab, fleet):
     host = fleet.hosts[0]
     flow = until("a flow at this host", lambda: (flow := fleet.datagrams()) and host_of(flow) == host.number and flow)
-    fleet.quorate(f"jlb drain {host.address}")
+    lab.quorate(f"jlb drain {host.address}")
     host.kill()
-    fleet.start(host)
-    fleet.settle()
+    lab.start(host)
+    lab.settle()
     assert flow and host_of(flow) == host.number and all(fleet.connect()[1] != host.number for _ in range(20))
-    fleet.quorate(f"jlb undrain {host.address}")
+    lab.quorate(f"jlb undrain {host.address}")
 
 
-def a_paused_machine_loses_only_its_role_as_a_tracker(fleet: Fleet) -> None:
-    machine = fleet.add("ingress", "--also tracker --path generic-xdp")
-    fleet.settle()
-    fleet.route(machine)
+def test_a_paused_machine_loses_only_its_role_as_a_tracker(lab, fleet):
+    machine = lab.add("ingress", "--also tracker --path generic-xdp")
+    lab.settle()
+    lab.route(machine)
     connection = fleet.one_for_each_host()[0]
     echoes(connection)
 
     def roles() -> object:
-        return json.loads(fleet.attempt("get quorate/jlb/fleet").stdout.splitlines()[-1])["machines"][machine.address]["roles"]
+        return json.loads(lab.attempt("get quorate/jlb/fleet").stdout.splitlines()[-1])["machines"][machine.address]["roles"]
 
-    assert machine.process
-    machine.process.send_signal(signal.SIGSTOP)
+    machine.pause()
     until("it is no tracker", lambda: roles() == ["ingress"])
     echoes(connection)
-    machine.process.send_signal(signal.SIGCONT)
+    machine.resume()
     until("it is one again", lambda: roles() == ["ingress", "tracker"])
-    machine.process.terminate()
-    machine.process.wait()
-    fleet.quorate(f"jlb remove {machine.address}")
+    machine.stop()
+    lab.quorate(f"jlb remove {machine.address}")
 
 
-def a_host_that_was_taken_for_dead_gets_back_the_flows_that_no_other_has(fleet: Fleet) -> None:
-    fleet.route(fleet.ingresses[0])
+def test_a_host_that_was_taken_for_dead_gets_back_the_flows_that_no_other_has(lab, fleet):
+    lab.route(fleet.ingresses[0])
     for at, host in enumerate(fleet.hosts):
         connection = fleet.one_for_each_host()[at]
-        moving = until("a flow at this host", lambda number=host.number: (flow := fleet.datagrams()) and host_of(flow) == number and flow)  # type: ignore[misc]
-        assert host.process and moving
-        host.process.send_signal(signal.SIGSTOP)
-        fleet.quorate(f"jlb remove {host.address}")
-        until("the flow has started over", lambda flow=moving, number=host.number: host_of(flow) != number)  # type: ignore[misc]
+        moving = until("a flow at this host", lambda number=host.number: (flow := fleet.datagrams()) and host_of(flow) == number and flow)
+        host.pause()
+        lab.quorate(f"jlb remove {host.address}")
+        until("the flow has started over", lambda flow=moving, number=host.number: host_of(flow) != number)
         other = host_of(moving)
         if at == 1:
             host.kill()
-            fleet.start(host)
+            lab.start(host)
         else:
-            host.process.send_signal(signal.SIGCONT)
-        fleet.settle()
+            host.resume()
+        lab.settle()
         echoes(connection, 10_000)
         assert host_of(moving) == other
-        sightings = fleet.quorate(f"jlb flow {CLIENT}:{moving.getsockname()[1]}")["sightings"]
+        sightings = lab.quorate(f"jlb flow {CLIENT}:{moving.getsockname()[1]}")["sightings"]
         assert {it["host"] for it in sightings} == {f"10.90.{other}.2"}, sightings
 
 
-def a_client_gets_in_during_a_flood(fleet: Fleet) -> None:
-    ingress = fleet.add("ingress", "--path native-xdp --new-flows-max 8")
-    fleet.settle()
-    fleet.route(ingress)
+@pytest.mark.quiet  # the clients race the flood, which takes a core
+def test_a_client_gets_in_during_a_flood(lab, fleet):
+    ingress = lab.add("ingress", "--path native-xdp --new-flows-max 8")
+    lab.settle()
+    lab.route(ingress)
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(cores)})  # each core has its own budget
-    flood = threading.Thread(target=send_frames, args=(fleet, ingress, "tcp", "198.18.0.0", 160_000, 160_000, 20_000))
+    flood = threading.Thread(target=send_frames, args=(lab, ingress, "tcp", "198.18.0.0", 160_000, 160_000, 20_000))
     flood.start()
-    until("the flood", lambda: fleet.dropped(ingress, "over_budget"))
     try:
+        until("the flood", lambda: fleet.dropped(ingress, "over_budget"))
         for family in FAMILIES:
             echoes(fleet.connect(family)[0])
         for _ in range(2):
@@ -299,39 +290,39 @@ def a_client_gets_in_during_a_flood(fleet: Fleet) -> None:
         os.sched_setaffinity(0, cores)
         flood.join()
         ingress.kill()
-        fleet.quorate(f"jlb remove {ingress.address}")
-        fleet.route(*fleet.ingresses)
+        lab.quorate(f"jlb remove {ingress.address}")
+        lab.route(*fleet.ingresses)
 
 
-def new_trackers_learn_the_flows_from_the_hosts(fleet: Fleet) -> None:
-    fleet.route(fleet.ingresses[0])
+def test_new_trackers_learn_the_flows_from_the_hosts(lab, fleet):
+    lab.route(fleet.ingresses[0])
     connections = [fleet.connect()[0] for _ in range(100)]
     for tracker in fleet.trackers:
         tracker.kill()
-    fleet.trackers = [fleet.add("tracker") for _ in range(2)]
-    fleet.settle()
-    fleet.route(fleet.ingresses[1])
+    fleet.trackers = [lab.add("tracker") for _ in range(2)]
+    lab.settle()
+    lab.route(fleet.ingresses[1])
     for connection in connections:
         echoes(connection)
 
 
-def a_deleted_fleet_is_written_again(fleet: Fleet) -> None:
+def test_a_deleted_fleet_is_written_again(lab, fleet):
     connection, _ = fleet.connect()
-    fleet.quorate("del quorate/jlb/fleet")
-    fleet.settle()
-    fleet.route(fleet.ingresses[2])
+    lab.quorate("del quorate/jlb/fleet")
+    lab.settle()
+    lab.route(fleet.ingresses[2])
     echoes(connection)
 
 
-def a_host_at_its_limit_rejects_and_no_flow_is_refused(fleet: Fleet) -> None:
-    hosts = [fleet.add("host-agent", f"--path {path} --serve {SERVICE}:81 --limit {LIMIT}") for path in PATHS]
+def test_a_host_at_its_limit_rejects_and_no_flow_is_refused(lab, fleet):
+    hosts = [lab.add("host-agent", f"--path {path} --serve {SERVICE}:81 --limit {LIMIT}") for path in PATHS]
     for host in hosts:
         serve(host, 81)
-    fleet.settle()
+    lab.settle()
 
     def fills_evenly() -> bool:
         """Each host gets its limit, and beyond it the last offers go to the least loaded."""
-        until("no load", lambda: not any(fleet.reports()[host.address]["load"] for host in hosts))
+        until("no load", lambda: not any(lab.reports()[host.address]["load"] for host in hosts))
         held = [fleet.connect(port=81) for _ in range(3 * (LIMIT + 4))]
         numbers = [number for _, number in held]
         for connection, _ in held:
@@ -339,81 +330,58 @@ def a_host_at_its_limit_rejects_and_no_flow_is_refused(fleet: Fleet) -> None:
         return all(numbers[: 3 * each].count(host.number) == each for host in hosts for each in (LIMIT, LIMIT + 4))
 
     until("an even spread", fills_evenly)  # on a busy machine, a host may answer late and be left out for a moment
-    assert all(fleet.reports()[host.address]["rejected"] > 0 for host in hosts)
+    assert all(lab.reports()[host.address]["rejected"] > 0 for host in hosts)
     shell(f"ip link set {hosts[0].cable} down")
     hosts[0].kill()
     assert all(fleet.connect(port=81)[1] != hosts[0].number for _ in range(10))
-    fleet.settle()
+    lab.settle()
 
 
-def without_an_egress_hosts_reply_themselves(fleet: Fleet) -> None:
+def test_without_an_egress_hosts_reply_themselves(fleet):
     connections = [connection for family in FAMILIES for connection in fleet.one_for_each_host(family)]
     for egress in fleet.egresses:
-        assert egress.process
-        egress.process.send_signal(signal.SIGTERM)
-        assert egress.process.wait() == 0
+        assert egress.stop() == 0
         shell(f"ip link set {egress.cable} down")
     for connection in connections:
         echoes(connection, 100_000)
 
 
-def closed_and_idle_flows_leave_no_state(fleet: Fleet) -> None:
-    fleet.client.shell("ss --kill --tcp > /dev/null || true")
+def test_closed_and_idle_flows_leave_no_state(lab, fleet):
+    lab.client.shell("ss --kill --tcp > /dev/null || true")
     others = [machine.address for machine in fleet.ingresses + fleet.trackers + fleet.hosts]
-    until("empty tables", lambda: not any(any(report["flows"].values()) for name, report in fleet.reports().items() if name in others), 120)
+    until("empty tables", lambda: not any(any(report["flows"].values()) for name, report in lab.reports().items() if name in others), patience_s=120)
 
 
-def a_node_can_have_a_role_and_clean_removes_all(fleet: Fleet) -> None:
-    machine = fleet.plug()
-    config = fleet.home / "node.toml"
-    config.write_text(f'cluster = "own"\nnode = 1\ndata = "{fleet.home}/node"\n[[member]]\nid = 1\nclient = "127.0.0.1:2379"\npeer = "127.0.0.1:2380"\n')
-    role = f"host-agent --also tracker,egress --serve {SERVICE}:80 --path generic-xdp --pins {fleet.home}/pins"
-    node = fleet.run(machine.address, [*machine.enter, fleet.binary, "serve", "--found", "--config", str(config), "--jlb", role])
-    until("the role", lambda: "tracker,host-agent,egress  generic-xdp  up" in machine.shell(f"{fleet.binary} jlb status || true"))
-    node.terminate()
-    assert node.wait() == 0 and "xdp" in machine.shell("ip link")
-    fleet.clean(machine)
+def test_a_node_can_have_a_role_and_clean_removes_all(lab):
+    machine = lab.plug()
+    [node] = Cluster(lab.binary, lab.home / "own", 1, base_port=2379)
+    node.prefix = machine.enter
+    role = f"host-agent --also tracker,egress --serve {SERVICE}:80 --path generic-xdp --pins {lab.home}/pins"
+    node.found("--jlb", role)
+
+    def status() -> Any:
+        found = json.loads(machine.shell(f"{lab.binary} jlb status --output json || true") or '{"machines": []}')
+        return found["machines"] if are_all_up(found) else []
+
+    [own] = until("the role", status)
+    assert (own["roles"], own["report"]["path"], own["draining"]) == (["tracker", "host-agent", "egress"], "generic-xdp", False)
+    assert node.stop() == 0 and "xdp" in machine.shell("ip link")
+    lab.clean(machine)
     until("nothing is left", lambda: not any(word in machine.shell("ip link; ip rule") for word in ("xdp", "quorate0", "6080")))
 
 
-def mistakes_are_explained(fleet: Fleet) -> None:
+def test_mistakes_are_explained(lab, fleet):
     for line, why in (
         ("host-agent", "--serve"), (f"host-agent --serve {SERVICE}", "port"), (f"tracker --serve {SERVICE}:80", "host-agent"),
         (f"ingress --also host-agent --serve {SERVICE}:80", "cannot be an ingress"), ("tracker --address 10.90.250.2", "address of this machine"),
         (f"host-agent --address {CLUSTER} --serve {fleet.trackers[0].address}:80", "address of a machine"), ("jlb drain 10.90.250.2", "no machine"),
         (f"jlb drain {fleet.trackers[0].address}", "no host"), ("jlb flow 192.0.2.99:1", "no machine knows"),
     ):
-        done = fleet.attempt(line)
+        done = lab.attempt(line)
         assert done.returncode and why in done.stderr, (line, done.stderr)
 
 
-def dev_forwards_a_connection(fleet: Fleet) -> None:
-    with subprocess.Popen([fleet.binary, "dev", "--jlb"], stdout=subprocess.PIPE, text=True) as dev:
-        assert dev.stdout and any("was answered: hello" in line for line in dev.stdout)
-        dev.terminate()
-    assert dev.returncode == 0
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("binary")
-    parser.add_argument("words", nargs="*", help="only checks whose names have one of them")
-    args = parser.parse_args()
-    enter_namespaces("jlb")
-    fleet, failed = Fleet(args.binary), 0
-    checks = [check for name, check in globals().items() if callable(check) and getattr(check, "__annotations__", {}).get("fleet") == "Fleet"]
-    checks = [check for check in checks if not args.words or any(word in check.__name__ for word in args.words)]
-    for check in checks:
-        began = time.monotonic()
-        try:
-            check(fleet)
-            print(f"ok  {check.__name__} ({time.monotonic() - began:.1f} s)", flush=True)
-        except (AssertionError, OSError):
-            failed += 1
-            print(f"FAILED {check.__name__}\n{traceback.format_exc()}{fleet.attempt('jlb status').stdout}{fleet.logs()}", flush=True)
-    print(f"jlb: {len(checks) - failed} passed, {failed} failed, 0 skipped")
-    sys.exit(failed > 0)
-
-
-if __name__ == "__main__":
-    main()
+def test_dev_forwards_a_connection(lab):
+    dev = Process(lab.home / "dev.log").spawn(lab.binary, "dev", "--jlb", cwd=lab.home)
+    dev.says("was answered: hello")
+    assert dev.stop() == 0

@@ -1,0 +1,210 @@
+"""A fleet of JLB under real TCP, while its machines die: 2 ingresses, 3 trackers, 3 hosts and an egress behind a router with ECMP.
+
+Within two seconds an ingress loses power, a tracker is killed, a host is added, a host is drained, and the ingress returns without its
+flows and gets a route again. Then a flood of forged SYNs, ten times the size of the flow table, hits one ingress, while 100 real connections open in each second.
+
+In the small run the load is light, and nothing that depends on speed is judged. `cargo xtask lab jlb` starts the full one, and prints its figures.
+`--seed` chooses which machines die.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import time
+from typing import Any, NamedTuple
+
+import pytest
+
+from .conftest import lab_or_skip
+from .load import Traffic, leave_a_core_to_frames, send_frames, serve
+from .network import SERVICE, Lab, shell
+
+#: After so long, traffic.c calls an unanswered request broken.
+BROKEN_AFTER_S = 5.5
+
+
+class Size(NamedTuple):
+    connections: int
+    new_per_second: int
+    flows_max: int
+    syns_per_second: int
+    #: For how long the calm phases are measured, and how long the connections get to settle before the flood.
+    calm_s: float
+    settling_s: float
+    ingress_flags: str
+
+
+SMALL = Size(500, 100, 5000, 50_000, 1, 1, "--new-flows-max 2000")
+FULL = Size(10_000, 2000, 500_000, 1_050_000, 4, 6, "")
+
+
+class Trial:
+    """The fleet under load. `phases` has what the clients saw in each phase."""
+
+    def __init__(self, lab: Lab, size: Size, path: str) -> None:
+        self.lab, self.size = lab, size
+        flags = f"--path {path} --flows-max {size.flows_max}"
+        self.ingresses = [lab.add("ingress", f"{flags} {size.ingress_flags}") for _ in range(2)]
+        self.trackers = [lab.add("tracker") for _ in range(3)]
+        self.hosts = [lab.prepare("host-agent", f"{flags} --serve {SERVICE}:80") for _ in range(4)]
+        lab.add("egress", flags)
+        for host in self.hosts:
+            serve(lab, host)
+        for host in self.hosts[:3]:
+            lab.start(host)
+        lab.route(*self.ingresses)
+        lab.settle()
+        self.traffic = Traffic(lab, size.connections, 2, size.new_per_second)
+        self.phases: dict[str, Any] = {}
+
+    def measure(self, phase: str, seconds: float) -> None:
+        time.sleep(seconds)
+        self.phases[phase] = self.traffic.tally()
+        for tally in self.phases[phase].values():
+            tally["hosts"] = {f"10.90.{number}.2": count for number, count in enumerate(tally["hosts"]) if count}
+
+    def cause_faults(self, chance: random.Random) -> None:
+        def at(seconds: float) -> None:
+            time.sleep(max(0, self.began + seconds - time.monotonic()))
+
+        lab = self.lab
+        self.measure("calm", self.size.calm_s)
+        dying, self.staying = chance.sample(self.ingresses, 2)
+        self.drained = chance.choice(self.hosts[:3])
+        self.began = time.monotonic()
+        shell(f"ip link set {dying.cable} down")  # the router notices at once, and spreads all flows anew
+        dying.kill()
+        self.died = time.monotonic()
+        lab.clean(dying)
+        at(0.4)
+        chance.choice(self.trackers).kill()
+        at(0.8)
+        lab.start(self.hosts[3])
+        lab.route(self.staying)
+        shell(f"ip link set {dying.cable} up; ip address replace 2001:db8:{dying.number}::1/64 dev {dying.cable}")
+        lab.start(dying)
+        at(1.2)
+        lab.quorate(f"jlb drain {self.drained.address}")
+        at(1.6)
+        lab.settle()
+        lab.route(dying, self.staying)
+        self.took_s = time.monotonic() - self.began
+        self.measure("faults", BROKEN_AFTER_S)
+        self.measure("after", 1)
+
+    def flood(self) -> None:
+        lab, size = self.lab, self.size
+        self.traffic.stop()
+        self.traffic = Traffic(lab, size.connections, 2, 100)
+        leave_a_core_to_frames()
+        self.measure("settling", size.settling_s)
+        self.measure("no flood", size.calm_s)
+        sent = send_frames(lab, self.staying, "tcp", "198.18.0.0", 10 * size.flows_max, 10 * size.flows_max, size.syns_per_second)
+        self.measure("flood", 0)
+        self.measure("after it", BROKEN_AFTER_S)
+        self.syns, self.syns_per_second = sent["sent"], sent["sent"] / sent["seconds"]
+        self.dropped = lab.reports()[self.staying.address]["dropped"].get("over_budget", 0)
+        self.p99_ratio = self.phases["flood"]["lasting"]["p99_ms"] / self.phases["no flood"]["lasting"]["p99_ms"]
+
+    def broken(self, *phases: str) -> int:
+        return sum(tally["broken"] for phase in phases for tally in self.phases[phase].values())
+
+    def report(self) -> None:
+        for phase, tallies in self.phases.items():
+            for kind, it in tallies.items():
+                figures = f"p50 {it['p50_ms']:.2f} ms, p99 {it['p99_ms']:.2f} ms, at most {it['max_ms']:.0f} ms, {it['over_300_ms']} over 300 ms"
+                if it["answers"] or it["broken"]:
+                    print(f"{phase:8} {kind:8} {it['answers']:6} answers, {it['broken']} broken; {figures}")
+        print(f"the faults came within {self.took_s:.1f} s")
+        if "flood" in self.phases:
+            print(f"{self.syns:,} SYNs, {self.syns_per_second:,.0f} a second, {self.dropped:,} dropped; p99 {self.p99_ratio:.1f} times as high")
+
+
+@pytest.fixture(scope="module")
+def trial(request, binary, module_folder):
+    """A trial that has been played, in a lab for its size alone."""
+    seed, path = request.config.getoption("seed"), request.config.getoption("path")
+    seed = random.randrange(1000) if seed is None else seed
+    print(f"\nseed {seed}")
+    with lab_or_skip(binary) as lab:
+        trial = Trial(lab, request.param, path)
+        trial.cause_faults(random.Random(seed))
+        if path != "user-space":
+            trial.flood()
+        trial.traffic.stop()
+        if request.config.getoption("json"):
+            print(json.dumps({"seed": seed, "phases": trial.phases}))
+        else:
+            trial.report()
+        yield trial
+
+
+@pytest.fixture
+def flooded(trial):
+    if "flood" not in trial.phases:
+        pytest.skip("the user-space path is not flooded")
+    return trial
+
+
+AT_FULL_SIZE = pytest.param(FULL, id="full", marks=[pytest.mark.long, pytest.mark.quiet])
+at_both_sizes = pytest.mark.parametrize("trial", [pytest.param(SMALL, id="small"), AT_FULL_SIZE], indirect=True)
+at_full_size = pytest.mark.parametrize("trial", [AT_FULL_SIZE], indirect=True)
+
+
+@at_both_sizes
+def test_no_connection_breaks(trial):
+    assert trial.broken("calm", "faults", "after") == 0
+
+
+@at_both_sizes
+def test_every_lasting_connection_has_answered_since(trial):
+    assert trial.phases["faults"]["lasting"]["answers"] >= 2 * trial.size.connections
+
+
+@at_both_sizes
+def test_new_flows_go_to_the_new_host_and_not_to_the_drained_one(trial):
+    assert set(trial.phases["after"]["new"]["hosts"]) == {host.address for host in trial.hosts if host is not trial.drained}
+
+
+@at_both_sizes
+def test_the_drained_host_keeps_its_flows(trial):
+    assert trial.drained.address in trial.phases["after"]["lasting"]["hosts"]
+
+
+@at_both_sizes
+def test_all_connections_survive_the_flood(flooded):
+    assert flooded.broken("flood", "after it") == 0
+
+
+@at_both_sizes
+def test_the_ingress_counts_the_syns_as_dropped(flooded):
+    assert flooded.dropped > (0.99 * flooded.syns if flooded.size == FULL else 0)
+
+
+@at_full_size
+def test_the_faults_came_within_2_s(trial):
+    assert trial.took_s <= 2
+
+
+@at_full_size
+def test_no_lasting_connection_stalls_for_300_ms(trial):
+    assert trial.phases["faults"]["lasting"]["over_300_ms"] == 0
+
+
+@at_full_size
+def test_no_new_connection_stalls_unless_it_began_as_the_ingress_died(trial):
+    """A SYN that is inside the ingress when it dies is lost, and TCP sends it again after a second."""
+    new = trial.phases["faults"]["new"]
+    first, last = new["stalls_began"]
+    assert not new["over_300_ms"] or (trial.began - 0.1 < first and last < trial.died)
+
+
+@at_full_size
+def test_a_million_syns_came_in_a_second(flooded):
+    assert flooded.syns_per_second >= 1_000_000
+
+
+@at_full_size
+def test_the_flood_at_most_doubles_the_p99_of_the_lasting_connections(flooded):
+    assert flooded.p99_ratio <= 2
