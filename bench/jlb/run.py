@@ -15,15 +15,16 @@ import argparse
 import asyncio
 import pathlib
 import random
+import resource
 import socket
 import sys
 import time
 from collections.abc import Iterator
 
-sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[2] / folder) for folder in ("bench", "conformance/jlb")]
+sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[2] / folder) for folder in ("bench", "tests")]
 from common import ROOT, percentile, process_cpu_seconds, say, table
-from load import Traffic, frames, send_frames, serve
-from network import CLIENT, SERVICE, Lab, Machine, enter_namespaces, until
+from jlb.load import Traffic, frames, send_frames, serve
+from jlb.network import CLIENT, SERVICE, Lab, Machine, open_lab, until
 
 FLOW_COUNTS = (1, 10_000, 500_000)
 HOSTS, WORKERS, SLOWNESS, UTILIZATION = 32, 2, 5, 0.8
@@ -32,13 +33,12 @@ LIGHT_S, HEAVY_S, HEAVY_SHARE = 0.08, 1.6, 0.05
 
 
 def cpu_seconds(machines: list[Machine]) -> float:
-    return sum(process_cpu_seconds(machine.process.pid) for machine in machines if machine.process)
+    return sum(process_cpu_seconds(machine.pid) for machine in machines if machine.pid)
 
 
 def stop(lab: Lab) -> None:
     for machine in lab.machines:
-        if machine.process and machine.process.poll() is None:
-            machine.kill()
+        machine.kill()
     lab.quorate("del quorate/jlb/fleet")
 
 
@@ -155,12 +155,14 @@ def main() -> None:
     parser.add_argument("--binary", default=str(ROOT / "target/release/quorate"))
     parser.add_argument("--parts", nargs="+", choices=parts, default=list(parts))
     args = parser.parse_args()
-    enter_namespaces("jlb-bench")
-    lab, texts = Lab(args.binary), []
-    for name in args.parts:
-        texts += parts[name](lab)
-        print(texts[-1], file=sys.stderr, flush=True)
-        stop(lab)
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    texts = []
+    with open_lab(args.binary) as lab:
+        for name in args.parts:
+            texts += parts[name](lab)
+            print(texts[-1], file=sys.stderr, flush=True)
+            stop(lab)
     say("\n\n".join(texts))
 
 

@@ -35,17 +35,17 @@ import platform
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from typing import Any, NamedTuple
 
-sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[2] / folder) for folder in ("bench", "conformance/workflow")]
+sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[2] / folder) for folder in ("bench", "tests")]
 from common import ROOT, TICKS, say, short, spread, table
-from databases import Database
-from nodes import ARN, HOST, ROLE, Nodes, sequence, task, until
+from rig import HOST, Cluster, until, workspace
+from workflows.databases import Database
+from workflows.states import ARN, ROLE, StepFunctions, sequence, task
 
 RESTATE, RESTATE_SDK, DBOS, MOTO = "1.7.12", "1.17.2", "3.4.0", "5.2.5"
 NPM_PACKAGES = [f"@restatedev/restate-server@{RESTATE}", f"@restatedev/restate-sdk@{RESTATE_SDK}"]
@@ -84,7 +84,7 @@ class Rig(ExitStack):
 
     def __init__(self) -> None:
         super().__init__()
-        self.home = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(prefix="bench-workflows-")))
+        self.home = self.enter_context(workspace())
         self.log = self.enter_context((self.home / "log").open("a"))
         self.processes: list[subprocess.Popen[str]] = []
 
@@ -154,24 +154,21 @@ def family_cpu_seconds(pids: list[int]) -> float:
     return sum(int(ticks) for pid in family for ticks in stats[pid][11:15]) / TICKS
 
 
-def quorate(rig: Rig) -> Nodes:
-    nodes = Nodes(ARGS.binary, rig.home, 1, QUORATE_PORT)
-    rig.callback(nodes.down, keep=True)
-    nodes.up()
-    return nodes
+def quorate(rig: Rig) -> StepFunctions:
+    return StepFunctions(Cluster(ARGS.binary, rig.home, 1, base_port=QUORATE_PORT).up())
 
 
 def quorate_passes(rig: Rig) -> Figures:
-    nodes = quorate(rig)
-    machine = nodes.call("CreateStateMachine", name="ten", definition=json.dumps(PASSES), roleArn=ROLE, type="EXPRESS")["stateMachineArn"]
-    return rig.wrk(QUORATE_PORT, "/", {"stateMachineArn": machine, "input": "0"}, '"status":"SUCCEEDED"', [nodes.pid(0)])
+    api = quorate(rig)
+    machine = api.call("CreateStateMachine", name="ten", definition=json.dumps(PASSES), roleArn=ROLE, type="EXPRESS")["stateMachineArn"]
+    return rig.wrk(QUORATE_PORT, "/", {"stateMachineArn": machine, "input": "0"}, '"status":"SUCCEEDED"', [api.cluster[0].pid])
 
 
 def quorate_activities(rig: Rig) -> Figures:
-    nodes = quorate(rig)
-    machine = nodes.create("ten", sequence(*[task("step")] * 10), "step")
+    api = quorate(rig)
+    machine = api.create("ten", sequence(*[task("step")] * 10), "step")
     load = rig.start("node", PROGRAMS / "quorate_activities.js", QUORATE_PORT, machine, f"{ARN}:activity:step", is_load=True)
-    return rig.program([load], CLIENTS, [nodes.pid(0), load.pid])
+    return rig.program([load], CLIENTS, [api.cluster[0].pid, load.pid])
 
 
 def restate(rig: Rig) -> Figures:
@@ -195,12 +192,10 @@ admin.disable-web-ui = true
 
 
 def dbos(rig: Rig) -> Figures:
-    database = Database(rig.home / "postgres", POSTGRES_PORT)
-    rig.callback(database.crash)
-    postgres = int((database.folder / "postmaster.pid").read_text().split()[0])
+    database = Database(rig.home / "postgres", port=POSTGRES_PORT)
     url = f"postgresql://postgres@{HOST}:{POSTGRES_PORT}/postgres"
     loads = [rig.start(PYTHON, PROGRAMS / "dbos_load.py", url, at, is_load=True) for at in range(CORES)]
-    return rig.program(loads, DBOS_THREADS, [postgres, *(load.pid for load in loads)])
+    return rig.program(loads, DBOS_THREADS, [database.pid, *(load.pid for load in loads)])
 
 
 def moto(rig: Rig) -> Figures:

@@ -59,7 +59,7 @@ enum Lab {
     /// A fleet of JLB in network namespaces, under TCP load, while machines die. Needs root, clang-14, libbpf-dev and ethtool.
     #[command(disable_help_flag = true)]
     Jlb {
-        /// Such as --small, --seed or --json; --help lists them.
+        /// --small, or options of `tests/run` such as --seed, --path or --json; --help lists them.
         #[arg(allow_hyphen_values = true)]
         flags: Vec<String>,
     },
@@ -89,10 +89,11 @@ fn cluster(root: &Path, minutes: f64, seed: u64, json: bool) -> anyhow::Result<(
 
 fn jlb(root: &Path, flags: &[String]) -> anyhow::Result<()> {
     cargo(root, "build", &["build", "--release"])?;
-    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-    let mut lab = Command::new("python3");
-    lab.arg("conformance/jlb/lab.py").arg(Path::new(&target).join("release/quorate")).args(flags);
-    Err(lab.current_dir(root).exec()).context("cannot run python3")
+    let (small, others): (Vec<_>, Vec<_>) = flags.iter().partition(|flag| *flag == "--small");
+    let marks = if small.is_empty() { "long" } else { "not long" };
+    let mut lab = Command::new(root.join("tests/run"));
+    lab.args(["tests/jlb/test_lab.py", "-s", "-v", "-m", marks]).args(others);
+    Err(lab.current_dir(root).exec()).context("cannot run tests/run")
 }
 
 fn cargo(root: &Path, name: &str, words: &[&str]) -> anyhow::Result<()> {

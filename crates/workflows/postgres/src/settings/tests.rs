@@ -1,4 +1,4 @@
-//! `conformance/workflow/connections.py` compares connection strings with libpq itself.
+//! `tests/workflows/test_connections.py` compares connection strings with libpq itself.
 
 use super::*;
 

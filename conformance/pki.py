@@ -1,1 +1,0 @@
-../tests/rig/pki.py
