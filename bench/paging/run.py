@@ -41,7 +41,7 @@ def row(binary: str, count: int, page: int) -> str:
         try:
             cluster.up()
             settle(cluster)
-            fill(cluster, count)
+            fill(cluster, count, leases=[])
             time.sleep(5)
             connection = http.client.HTTPConnection(cluster[0].address, timeout=120)
             whole = min(timed(connection, "k/", 0) for _ in range(3))
