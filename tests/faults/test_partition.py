@@ -36,7 +36,7 @@ WHOLE_WITHIN_S = 30
 
 
 class Recorder:
-    """Sends requests to one node, counted from 1, and records each call for `quorate-chaos judge` (`../chaos/src/promise.rs`)."""
+    """Sends requests to one node, counted from 1, and records each call for `quorate-chaos judge` (`tests/chaos/src/promise.rs`)."""
 
     def __init__(self, cluster, node, calls):
         self.node, self.calls = node, calls

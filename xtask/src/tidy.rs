@@ -115,7 +115,7 @@ pub fn tidy(root: &Path) -> anyhow::Result<()> {
 
 fn code_files(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    let mut folders = vec![root.join("crates"), root.join("xtask"), root.join("conformance"), root.join("fuzz")];
+    let mut folders = vec![root.join("crates"), root.join("xtask"), root.join("tests"), root.join("fuzz")];
     while let Some(folder) = folders.pop() {
         let Ok(entries) = fs::read_dir(&folder) else { continue }; // not every folder exists
         for entry in entries {

@@ -1,4 +1,4 @@
-//! Judges histories that other programs recorded, such as `conformance/partition.py`, each by what its store guarantees.
+//! Judges histories that other programs recorded, such as `tests/faults/test_partition.py`, each by what its store guarantees.
 //!
 //! A line of a file is one call of a client:
 //!
