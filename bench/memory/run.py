@@ -30,8 +30,9 @@ from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "tests"))
 from rig import Dev, free_port
+from rig.cluster import DEV_PORTS
 
-PORT = free_port((0, 1))
+PORT = free_port((0, 1), DEV_PORTS)
 VALUE_BYTES = 1_000_000
 PAUSE_S = 3
 WINDOW = 2**31 - 1
