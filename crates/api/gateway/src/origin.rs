@@ -62,7 +62,7 @@ impl Origin {
         let Self::Allowed(site) = self else { return };
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, site.clone());
         headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(ANY));
-        let methods = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
+        let methods = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE, PATCH, HEAD");
         headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
         let usual = || HeaderValue::from_static("accept, content-type, authorization");
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, requested_headers.cloned().unwrap_or_else(usual));
@@ -95,6 +95,20 @@ mod tests {
             let request = request.body(()).expect("a request");
             assert_eq!(Origin::of(&request, &sites), expected, "{path} {origin:?}");
             assert_ne!(Origin::of(&request, &["*".to_owned()]), Origin::Denied, "{path} {origin:?}");
+        }
+    }
+
+    #[test]
+    fn a_preflight_allows_every_method_of_the_api() {
+        let mut headers = HeaderMap::new();
+        Origin::Allowed(HeaderValue::from_static(ANY)).add_cors_headers(None, &mut headers);
+        let allowed = headers[header::ACCESS_CONTROL_ALLOW_METHODS].to_str().expect("text").to_lowercase();
+        let api: serde_json::Value = serde_json::from_str(include_str!("v1/openapi.json")).expect("JSON");
+        for (path, members) in api["paths"].as_object().expect("it has paths") {
+            let members = members.as_object().expect("a path has methods");
+            for (method, _) in members.iter().filter(|(_, member)| member.get("responses").is_some()) {
+                assert!(allowed.split(", ").any(|one| one == method), "{method} {path}");
+            }
         }
     }
 }
