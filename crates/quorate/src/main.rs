@@ -1,17 +1,23 @@
 //! The `quorate` program: see `quorate --help`.
 
+use std::ffi::OsString;
 use std::io::{IsTerminal, Write as _};
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate::bench;
-use quorate::cli::{Output, client, dev, import, key, latency, man, prove, recover, serve, snapshot, wal};
+use quorate::cli::terminal::{harmless, harmless_lines};
+use quorate::cli::{
+    Output, client, dev, help, import, key, latency, leading_flags, man, prove, recover, serve, snapshot, wal,
+};
+use tracing_subscriber::field::MakeExt as _;
+use tracing_subscriber::fmt::format::debug_fn;
 
 // The system's allocator takes twice as long for the small, short-lived buffers of requests.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A coordination server: an etcd-compatible store that is replicated along a chain, and the tools that prove it.
+/// The command line. Its title is the description of the package.
 #[derive(Parser, Debug)]
 #[command(name = "quorate", version, about, long_about = None)]
 #[command(after_help = "Start here:
@@ -23,6 +29,7 @@ struct Cli {
     command: Command,
 }
 
+/// Each command also has a place in [`help::GROUPS`].
 #[derive(Subcommand, Debug)]
 enum Command {
     /// Start a cluster on this machine, to try things out.
@@ -44,6 +51,7 @@ enum Command {
         args: client::PutArgs,
     },
     /// Delete keys.
+    #[command(visible_alias = "delete")]
     Del {
         #[command(flatten)]
         target: client::Target,
@@ -96,7 +104,7 @@ enum Command {
     #[command(hide = true)]
     Guarded {
         #[arg(last = true, required = true)]
-        run: Vec<std::ffi::OsString>,
+        run: Vec<OsString>,
     },
     /// Evaluate JSONata for the process that started this.
     #[command(hide = true)]
@@ -139,7 +147,7 @@ enum Command {
         #[command(subcommand)]
         command: Box<client::ServiceCommand>,
     },
-    /// Add, drain and remove the servers of a service.
+    /// List, add, drain and remove the servers of a service.
     #[command(after_help = client::SERVICE_STORY)]
     Target {
         #[command(flatten)]
@@ -147,13 +155,13 @@ enum Command {
         #[command(subcommand)]
         command: client::TargetCommand,
     },
-    /// JLB: take the packets of clients, and send each to the host of its flow.
+    /// Take the packets of clients, and send each to the host of its flow.
     Ingress(Box<JlbMachine>),
-    /// JLB: know the host of each flow, and find one for a new flow.
+    /// Know the host of each flow, and find one for a new flow.
     Tracker(Box<JlbMachine>),
-    /// JLB: accept flows for the servers on this machine.
+    /// Accept flows for the servers on this machine.
     HostAgent(Box<JlbMachine>),
-    /// JLB: send the replies of hosts to clients.
+    /// Send the replies of hosts to clients.
     Egress(Box<JlbMachine>),
     /// Look at JLB, the packet balancer that survives the loss of any machine; drain its hosts.
     #[command(after_help = client::JLB_STORY)]
@@ -191,6 +199,13 @@ enum Command {
         #[command(subcommand)]
         command: client::SettingsCommand,
     },
+    /// List and end alarms: the store is full, or the data of a node differs.
+    Alarm {
+        #[command(flatten)]
+        target: client::Target,
+        #[command(subcommand)]
+        command: client::AlarmCommand,
+    },
     /// Show and resolve the branches of two-phase commit that need a person.
     #[command(after_help = "Examples:
   quorate commit list
@@ -202,7 +217,7 @@ enum Command {
         #[command(subcommand)]
         command: client::CommitCommand,
     },
-    /// Add users, and give them roles and access keys.
+    /// Create users, and give them roles and access keys.
     User {
         #[command(flatten)]
         target: client::Target,
@@ -316,14 +331,8 @@ impl JlbMachine {
 }
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
-    let colors = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    tracing_subscriber::fmt()
-        .with_target(false)
-        .with_ansi(colors)
-        .with_writer(std::io::stderr)
-        .log_internal_errors(false) // they would go to standard error, and panic when nobody reads that
-        .init();
+    let cli = parse(&Vec::from_iter(std::env::args_os())).unwrap_or_else(|error| error.exit());
+    start_log();
     match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if is_closed_output(&error) => ExitCode::SUCCESS, // the reader of our output has read enough
@@ -332,6 +341,37 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// The whole command line, as its help and its manual pages show it.
+fn program() -> clap::Command {
+    help::grouped(leading_flags::declared(Cli::command()))
+}
+
+fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
+    let mut program = program();
+    let words = leading_flags::moved(&program, words);
+    let mut matches = program.try_get_matches_from_mut(words)?;
+    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut program))
+}
+
+/// Logs to standard error. Messages quote what clients and other machines have sent, so each is made harmless.
+fn start_log() {
+    let colors = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let fields = debug_fn(|writer, field, value| {
+        let value = format!("{value:?}");
+        match field.name() {
+            "message" => write!(writer, "{}", harmless(&value)),
+            name => write!(writer, "{name}={}", harmless(&value)),
+        }
+    });
+    tracing_subscriber::fmt()
+        .with_target(false)
+        .with_ansi(colors)
+        .with_writer(std::io::stderr)
+        .log_internal_errors(false) // they would go to standard error, and panic when nobody reads that
+        .fmt_fields(fields.delimited(" "))
+        .init();
 }
 
 fn run(command: Command) -> anyhow::Result<()> {
@@ -359,6 +399,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Chain { target, command } => asynchronously(client::chain(&target, command)),
         Command::Node { target, command } => asynchronously(client::node(&target, command)),
         Command::Settings { target, command } => asynchronously(client::settings(&target, command)),
+        Command::Alarm { target, command } => asynchronously(client::alarm(&target, command)),
         Command::Commit { target, command } => asynchronously(client::commit(&target, command)),
         Command::User { target, command } => asynchronously(client::user(&target, command)),
         Command::Role { target, command } => asynchronously(client::role(&target, command)),
@@ -379,11 +420,11 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::HostAgent(machine) => machine.run(client::JlbRole::HostAgent),
         Command::Egress(machine) => machine.run(client::JlbRole::Egress),
         Command::Jlb { target, command } => asynchronously(client::jlb(&target, command)),
-        Command::Bench(args) => asynchronously(bench::run_and_print(args)),
-        Command::Man(args) => man::run(&args, Cli::command()),
+        Command::Bench(args) => asynchronously(bench::run(args)),
+        Command::Man(args) => man::run(&args, program()),
         Command::Completion { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "quorate", &mut script);
+            clap_complete::generate(shell, &mut program(), "quorate", &mut script);
             Ok(std::io::Write::write_all(&mut std::io::stdout(), &script)?)
         }
     }
@@ -397,10 +438,10 @@ fn is_closed_output(error: &anyhow::Error) -> bool {
     error.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
-/// The error in one line. If a request was refused, only what the node said, with its code.
+/// The error with its causes. If a request was refused, only what the node said, with its code.
 fn explain(error: &anyhow::Error) -> String {
     if let Some(status) = error.downcast_ref::<tonic::Status>() {
-        return client::refusal(status);
+        return harmless(&client::refusal(status)).into_owned();
     }
     let mut line = error.to_string();
     for cause in error.chain().skip(1).map(ToString::to_string) {
@@ -408,27 +449,111 @@ fn explain(error: &anyhow::Error) -> String {
             line = line + ": " + &cause; // some errors contain their cause themselves
         }
     }
-    line
+    // Our own errors may have several lines, as that of a configuration does. What a node says may quote another user.
+    if error.chain().any(is_from_a_node) { harmless(&line).into_owned() } else { harmless_lines(&line) }
+}
+
+fn is_from_a_node(error: &(dyn std::error::Error + 'static)) -> bool {
+    error.is::<quorate_cluster_client::Error>()
+        || error.is::<quorate_client::Error>()
+        || error.is::<quorate_client::AcquireError>()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn parsed(line: &str) -> Result<Cli, clap::Error> {
+        parse(&Vec::from_iter(["quorate"].into_iter().chain(line.split(' ')).map(OsString::from)))
+    }
+
+    /// All commands below `command` that the help shows, each with its whole name.
+    fn all_below<'c>(command: &'c clap::Command, name: &str) -> Vec<(String, &'c clap::Command)> {
+        let mut all = Vec::new();
+        for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
+            let name = format!("{name} {}", inner.get_name());
+            all.extend(all_below(inner, &name));
+            all.push((name, inner));
+        }
+        all
+    }
+
     #[test]
     fn command_lines_of_earlier_releases_are_still_understood() {
         for line in [
             "bench put --duration-s 0.5 --patience-s 2 --clients 8",
+            "chain resize 3 --keyspace 0",
             "check gossip --time-max-s 60",
             "check chain --time-max-s 60",
             "dev --patience-ms 7000 --ephemeral",
             "get a --endpoints 127.0.0.1:2379,127.0.0.1:22379 --timeout-s 3",
             "lease grant 60",
+            "lease ttl 7",
+            "node restore 2",
+            "role add orders",
             "simulate chain --for-s 5",
             "simulate cluster --first 3 --seeds 4",
+            "snapshot status backup.db",
+            "target set web a:80 --ready",
+            "user add alice --no-password",
+            "user add-key alice",
+            "workflow schedule put report often --every 10m",
         ] {
-            let parsed = Cli::try_parse_from(std::iter::once("quorate").chain(line.split(' ')));
-            assert!(parsed.is_ok(), "{line}: {parsed:?}");
+            assert!(parsed(line).is_ok(), "{line}: {:?}", parsed(line));
+        }
+    }
+
+    #[test]
+    fn every_command_is_in_one_group_of_the_help() {
+        let mut program = program();
+        let shown = program.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut commands = Vec::from_iter(shown.map(|command| command.get_name().to_owned()));
+        let mut grouped = Vec::from_iter(help::GROUPS.iter().flat_map(|(_, names)| names.iter().copied()));
+        commands.sort();
+        grouped.sort_unstable();
+        assert_eq!(commands, grouped, "put each command into `help::GROUPS`");
+
+        let help = program.render_help().to_string();
+        let title = help.lines().next().expect("a title");
+        for product in ["store", "workflow engine", "proxy", "packet balancer"] {
+            assert!(title.contains(product), "{title}");
+        }
+        assert!(help.contains("\nWorkflows:\n  workflow    Create "), "{help}");
+    }
+
+    #[test]
+    fn a_verb_and_its_opposite_are_the_same_everywhere() {
+        let program = program();
+        for (name, command) in all_below(&program, "quorate") {
+            let is_current = |inner: &clap::Command| {
+                !inner.get_about().is_some_and(|about| about.to_string().starts_with("The earlier name"))
+            };
+            let has = |verb: &str| command.find_subcommand(verb).is_some_and(is_current);
+            for (verb, opposite) in [("create", "delete"), ("add", "remove"), ("drain", "undrain")] {
+                assert!(!has(verb) || has(opposite), "`{name} {verb}` needs `{opposite}`");
+            }
+            assert!(!has("delete") || has("create"), "`{name} delete` needs `create`");
+            assert!(!has("delete") || has("list"), "`{name} delete` needs `list`");
+        }
+    }
+
+    #[test]
+    fn flags_before_the_command_mean_what_they_mean_after_it() {
+        for (before, after) in [
+            ("--endpoints a:1 --output=json get k", "get k --endpoints a:1 --output json"),
+            ("--endpoints a:1 --endpoints b:2 status", "status --endpoints a:1,b:2"),
+            ("--timeout-s 3 --user ann:pw lock list", "lock list --timeout 3 --user ann:pw"),
+            ("--insecure-skip-tls-verify node ca show", "node ca show --insecure-skip-tls-verify"),
+            ("--output json lock job -- ls --output x", "lock job --output json -- ls --output x"),
+            ("--output json --endpoints a:1 get k --output text", "get k --endpoints a:1"),
+            ("--output json check all", "check all --output json"),
+            ("--endpoints a:1 bench put", "bench put --endpoints a:1"),
+        ] {
+            let [before, after] = [before, after].map(|line| format!("{:?}", parsed(line).expect(line)));
+            assert_eq!(before, after);
+        }
+        for line in ["--endpoints a:1 check all", "--output json", "--output", "--output get k", "--prefix get k"] {
+            assert!(parsed(line).is_err(), "{line}");
         }
     }
 }

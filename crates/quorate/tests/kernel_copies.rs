@@ -69,7 +69,7 @@ async fn writes_wait_for_the_chosen_copies_and_a_member_without_data_joins_again
     let live_count = || cluster.nodes[0].counter("quorate_chain_members{keyspace=\"default\"}");
     until("a metric says that too few members live", || (live_count() == 2).then_some(()));
     let shown = quorate(&cluster.nodes[0], &["status"]);
-    assert!(shown.contains("warning: keyspace 0: The chain is short, and writes wait"), "{shown}");
+    assert!(shown.contains("warning: keyspace default: The chain is short, and writes wait"), "{shown}");
 
     std::fs::remove_dir_all(&cluster.nodes[2].settings.data).expect("it has a folder");
     cluster.nodes[2].start();

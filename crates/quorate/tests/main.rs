@@ -16,6 +16,7 @@ mod http_locks;
 mod http_versions;
 mod kernel_api;
 mod kernel_bad_input;
+mod kernel_commands;
 mod kernel_connections;
 mod kernel_copies;
 mod kernel_dev;

@@ -10,12 +10,11 @@ use bytes::Bytes;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
-use tokio::time::sleep_until;
 
 use super::connection::{CallError, Link};
 use super::plan::{AUTHENTICATE, PUT, Plan, RANGE, TXN, compare_and_set, get, put, revision_after};
 use super::report::{Kind, Report, Tally};
-use super::{BenchArgs, BenchError, Workload};
+use super::{BenchArgs, BenchError, Stop, Workload};
 use quorate_etcd_messages::etcdserverpb as pb;
 
 /// The CPU time that this process has used since it started.
@@ -79,11 +78,11 @@ where
 }
 
 /// Runs all workloads except `watch`.
-pub(super) fn run(args: &BenchArgs) -> Result<Report, BenchError> {
+pub(super) fn run(args: &BenchArgs, stop: &Stop) -> Result<Report, BenchError> {
     on_threads(args, async |thread, ready| {
         let links = links(args, thread).await;
         ready.wait(); // also after an error, because the other threads would wait for ever
-        Ok(clients(args, thread, links?).await)
+        Ok(clients(args, thread, links?, stop).await)
     })
 }
 
@@ -95,7 +94,7 @@ struct Shared {
     next_key: Cell<u64>,
 }
 
-async fn clients(args: &BenchArgs, thread: u32, links: Vec<Rc<Link>>) -> Tally {
+async fn clients(args: &BenchArgs, thread: u32, links: Vec<Rc<Link>>, stop: &Stop) -> Tally {
     let (part, parts) = (u64::from(thread), u64::from(args.thread_count()));
     let total = args.count.or((args.workload == Workload::Fill).then_some(args.keys));
     let shared = Rc::new(Shared {
@@ -106,6 +105,7 @@ async fn clients(args: &BenchArgs, thread: u32, links: Vec<Rc<Link>>) -> Tally {
             left: Cell::new(total.map_or(u64::MAX, |total| share(total, part, parts))),
             interval: args.rate.map(|rate| Duration::from_secs_f64(parts as f64 / rate)),
             taken: Cell::new(0),
+            stop: stop.clone(),
         },
         next_key: Cell::new(args.keys * part / parts),
     });
@@ -130,6 +130,7 @@ struct Schedule {
     left: Cell<u64>,
     interval: Option<Duration>,
     taken: Cell<u64>,
+    stop: Stop,
 }
 
 impl Schedule {
@@ -148,14 +149,15 @@ impl Schedule {
                     if self.until.is_some_and(|until| due > until) {
                         return None;
                     }
-                    sleep_until(due.into()).await;
+                    self.stop.sleep_until(due).await;
                     Instant::now()
                 } else {
                     due
                 }
             }
         };
-        self.until.is_none_or(|until| Instant::now() < until).then_some(from)
+        let is_over = self.stop.is_requested() || self.until.is_some_and(|until| Instant::now() >= until);
+        (!is_over).then_some(from)
     }
 }
 

@@ -3,6 +3,7 @@
 //! | file         | what it does                                                   |
 //! |--------------|----------------------------------------------------------------|
 //! | `connection` | gRPC with as little CPU as HTTP/2 allows                       |
+//! | `folder`     | keeps a run under a prefix of its own, and deletes its keys    |
 //! | `plan`       | draws keys, values and requests, all from one seed             |
 //! | `load`       | runs clients, in a closed or an open loop                      |
 //! | `watch`      | measures how late events arrive, with many watchers            |
@@ -13,6 +14,7 @@
 //! of threads, the measurement shows the limit of the client, not of the server.
 
 pub mod connection;
+mod folder;
 mod load;
 mod plan;
 mod report;
@@ -21,11 +23,14 @@ mod watch;
 use std::time::Duration;
 
 use connection::CallError;
+use folder::Folder;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::endpoints::Endpoints;
+use crate::cli::terminal::{Output, aside};
 pub use report::{Latency, Report};
 
-use quorate_node::duration::number_of_seconds;
+use quorate_timing::duration::number_of_seconds;
 
 /// Puts a load on a server of etcd's API and prints what it did.
 #[derive(Clone, Debug, clap::Args)]
@@ -34,7 +39,11 @@ use quorate_node::duration::number_of_seconds;
   quorate bench get --serializable --clients 1000 --connections 100
   quorate bench mixed --writes-percent 10 --rate 5000
   quorate bench login --user app:secret --cacert ca.crt
-  quorate bench watch --clients 100 --rate 200 --output json")]
+  quorate bench watch --clients 100 --rate 200 --output json
+  quorate bench fill --keys 1000000 --keep && quorate bench get --keys 1000000 --no-fill
+
+All keys begin with --prefix and `quorate-bench/`; no other key is read or written. They are deleted at the end, also after Ctrl-C.
+Their old versions take space until the store is compacted.")]
 pub struct BenchArgs {
     /// What to do.
     #[arg(value_enum)]
@@ -87,9 +96,12 @@ pub struct BenchArgs {
     /// The seed of all random choices: the same seed makes the same requests.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Leave out writing all keys before a workload that reads.
+    /// Do not write all keys before a workload that reads: use those that a run with --keep has left, and leave them.
     #[arg(long)]
     pub no_fill: bool,
+    /// Do not delete the keys at the end. They are under --prefix and `quorate-bench/kept/`.
+    #[arg(long, env = "QUORATE_BENCH_KEEP")]
+    pub keep: bool,
     /// How to print the result.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
@@ -100,7 +112,7 @@ pub struct BenchArgs {
 pub enum Workload {
     /// Write a random key.
     Put,
-    /// Write the keys one after the other, each once: fills a store.
+    /// Write the keys one after the other, each once. With --keep, this fills a store.
     Fill,
     /// Read a random key.
     Get,
@@ -116,15 +128,6 @@ pub enum Workload {
     Login,
 }
 
-/// How the result is printed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Output {
-    /// For people.
-    Text,
-    /// One line of JSON.
-    Json,
-}
-
 /// Why there is no result.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
@@ -133,7 +136,7 @@ pub enum BenchError {
     Argument(String),
     /// The keys could not all be written beforehand. Some may have been.
     #[error(
-        "cannot write all keys at first: {0}; `bench fill` writes them one by one, and `--no-fill` goes on with what is there"
+        "cannot write all keys at first: {0}; `bench fill --keep` writes them one by one, and `--no-fill` goes on with what is there"
     )]
     Prepare(#[source] CallError),
     /// A connection to an endpoint or a watch on it could not be opened. Nothing was measured.
@@ -180,21 +183,99 @@ impl BenchArgs {
     }
 }
 
-/// Runs the workload. Its threads have their own runtimes, and the caller's runtime only waits.
+/// Runs `quorate bench`: measures, prints the result, and deletes the keys.
 ///
 /// # Errors
-/// See [`BenchError`]. A failed request is no error here: the report counts it.
-pub async fn run(args: BenchArgs) -> Result<Report, BenchError> {
+/// See [`BenchError`], or why the result could not be printed. A failed request is no error here: the report counts it.
+pub async fn run(args: BenchArgs) -> anyhow::Result<()> {
     args.check()?;
+    let (stopper, stopped) = tokio::sync::watch::channel(());
+    let stop = Stop(stopped);
+    if args.workload == Workload::Login {
+        return print(&measure(args.clone(), stop).await?, args.output); // it has no keys
+    }
+    let folder = Folder::choose(&args).await?;
+    let mut measuring = Box::pin(measure(BenchArgs { prefix: folder.prefix.clone(), ..args.clone() }, stop));
+    if folder.is_kept {
+        return print(&measuring.await?, args.output);
+    }
+
+    let mut signals = Signals::listen()?;
+    let ended = tokio::select! {
+        outcome = &mut measuring => Ended::Measured(outcome),
+        kind = signals.next() => Ended::Interrupted(kind),
+    };
+    drop(stopper);
+    let clean_up = async {
+        if matches!(ended, Ended::Interrupted(_)) {
+            aside("deleting the keys of this run; Ctrl-C again leaves them");
+            // A write that is still in flight would land after the deletion.
+            drop(measuring.await);
+        }
+        folder.remove(&args).await;
+    };
+    tokio::select! {
+        () = clean_up => {}
+        _ = signals.next() => aside(&format!("warning: the keys of this run are left. {}", folder.advice())),
+    }
+    match ended {
+        Ended::Measured(outcome) => print(&outcome?, args.output),
+        Ended::Interrupted(kind) => std::process::exit(128 + kind.as_raw_value()), // as shells report a signal
+    }
+}
+
+/// How a run has ended.
+enum Ended {
+    Measured(Result<Report, BenchError>),
+    Interrupted(SignalKind),
+}
+
+/// The signals that ask a program to end.
+struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    fn listen() -> std::io::Result<Self> {
+        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
+    }
+
+    async fn next(&mut self) -> SignalKind {
+        tokio::select! {
+            _ = self.interrupt.recv() => SignalKind::interrupt(),
+            _ = self.terminate.recv() => SignalKind::terminate(),
+        }
+    }
+}
+
+/// Tells the threads of a run to send no further request. It is requested by dropping the sender.
+#[derive(Clone)]
+struct Stop(tokio::sync::watch::Receiver<()>);
+
+impl Stop {
+    fn is_requested(&self) -> bool {
+        self.0.has_changed().is_err()
+    }
+
+    /// Sleeps until `due`, or until a stop is requested.
+    async fn sleep_until(&self, due: std::time::Instant) {
+        let mut stopped = self.0.clone();
+        let _ = tokio::time::timeout_at(due.into(), stopped.changed()).await; // the caller asks which it was
+    }
+}
+
+/// Runs the workload on the keys that begin with `args.prefix`. Its threads have their own runtimes, and the caller's runtime only waits.
+async fn measure(args: BenchArgs, stop: Stop) -> Result<Report, BenchError> {
     let fills = matches!(args.workload, Workload::Get | Workload::Cas | Workload::Range | Workload::Mixed);
     if fills && !args.no_fill {
-        plan::fill(&args).await?;
+        plan::fill(&args, &stop).await?;
     }
     let (done, finished) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().name("bench".into()).spawn(move || {
         let outcome = match args.workload {
-            Workload::Watch => watch::run(&args),
-            _ => load::run(&args),
+            Workload::Watch => watch::run(&args, &stop),
+            _ => load::run(&args, &stop),
         };
         // Sending fails only when the caller was stopped, and then nobody wants the result.
         drop(done.send(outcome));
@@ -202,16 +283,6 @@ pub async fn run(args: BenchArgs) -> Result<Report, BenchError> {
     finished.await.unwrap_or_else(|_| Err(BenchError::Argument("the load stopped without a result".into())))
 }
 
-/// Runs the workload and prints the result.
-///
-/// # Errors
-/// See [`BenchError`], or why the result could not be printed.
-pub async fn run_and_print(args: BenchArgs) -> anyhow::Result<()> {
-    let output = args.output;
-    let report = run(args).await?;
-    let text = match output {
-        Output::Text => report.to_string(),
-        Output::Json => serde_json::to_string(&report)? + "\n",
-    };
-    Ok(std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes())?)
+fn print(report: &Report, output: Output) -> anyhow::Result<()> {
+    output.print(report, || report.lines())
 }

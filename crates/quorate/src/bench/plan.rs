@@ -9,21 +9,22 @@ use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinSet;
 
 use super::connection::{CallError, Link};
-use super::{BenchArgs, BenchError};
+use super::{BenchArgs, BenchError, Stop};
 use quorate_etcd_messages::etcdserverpb as pb;
 
 /// How many keys one transaction writes while the store is filled. etcd accepts 128 operations in a transaction.
 const FILL_BATCH: u64 = 100;
 /// The largest size of such a transaction, in bytes. etcd accepts 1.5 MiB.
 const FILL_BATCH_BYTES: u64 = 1 << 20;
-/// How long to wait before such a transaction is sent again.
-const FILL_PAUSE: Duration = Duration::from_millis(100);
 /// How many such transactions are in flight.
 const FILL_WIDTH: usize = 8;
+/// How long to wait before a request that fills or deletes is sent again.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(super) const PUT: &str = "/etcdserverpb.KV/Put";
+pub(super) const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
 pub(super) const TXN: &str = "/etcdserverpb.KV/Txn";
 pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
@@ -137,22 +138,25 @@ async fn write_until_answered(
     let until = Instant::now() + request_timeout;
     loop {
         match link.unary(TXN, request, request_timeout).await {
-            Err(_) if Instant::now() < until => tokio::time::sleep(FILL_PAUSE).await,
+            Err(_) if Instant::now() < until => tokio::time::sleep(RETRY_PAUSE).await,
             answered => return answered,
         }
     }
 }
 
 /// Writes every key once, in large transactions.
-pub(super) async fn fill(args: &BenchArgs) -> Result<(), BenchError> {
+pub(super) async fn fill(args: &BenchArgs, stop: &Stop) -> Result<(), BenchError> {
     let link = Arc::new(Link::secured(&args.endpoints[0], args.endpoints.credentials().clone()));
     let mut plan = Plan::new(args, u32::MAX);
     let pair_bytes = u64::from(args.key_bytes) + u64::from(args.value_bytes);
     let batch = (FILL_BATCH_BYTES / pair_bytes).clamp(1, FILL_BATCH);
     let mut in_flight: JoinSet<Result<pb::TxnResponse, CallError>> = JoinSet::new();
     let mut next = 0;
-    while next < args.keys || !in_flight.is_empty() {
-        if next < args.keys && in_flight.len() < FILL_WIDTH {
+    let mut failure = None;
+    // Also after a failure or a stop, every transaction is awaited: none may land after the keys are deleted.
+    loop {
+        let goes_on = next < args.keys && failure.is_none() && !stop.is_requested();
+        if goes_on && in_flight.len() < FILL_WIDTH {
             let until = (next + batch).min(args.keys);
             let success = (next..until)
                 .map(|number| pb::RequestOp {
@@ -164,8 +168,10 @@ pub(super) async fn fill(args: &BenchArgs) -> Result<(), BenchError> {
             in_flight.spawn(async move { write_until_answered(&link, &request, request_timeout).await });
             next = until;
         } else if let Some(outcome) = in_flight.join_next().await {
-            outcome.map_err(|_| BenchError::Argument("a filling task stopped".into()))?.map_err(BenchError::Prepare)?;
+            let outcome = outcome.expect("a filling task returns its error and does not panic");
+            failure = failure.or(outcome.err());
+        } else {
+            return failure.map_or(Ok(()), |why| Err(BenchError::Prepare(why)));
         }
     }
-    Ok(())
 }

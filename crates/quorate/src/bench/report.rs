@@ -1,13 +1,13 @@
 //! The results of a benchmark, for people and for programs.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use super::BenchArgs;
+use crate::cli::terminal::{Line, Table, left, right};
 
 /// Histograms keep latencies to three digits, from 1 us to an hour.
 const DIGITS: u8 = 3;
@@ -137,33 +137,33 @@ impl Report {
             client_cores: cpu.as_secs_f64() / seconds,
         }
     }
-}
 
-impl fmt::Display for Report {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            out,
-            "{}: {} clients on {} connections, {:.1} s\n\n  {:.0}/s  ({} answers)",
-            self.workload, self.clients, self.connections, self.seconds, self.per_second, self.operations
-        )?;
+    /// The report for people.
+    pub(super) fn lines(&self) -> Vec<Line> {
+        let Self { workload, clients, connections, seconds, per_second, operations, .. } = self;
+        let mut lines: Vec<Line> = vec![
+            format!("{workload}: {clients} clients on {connections} connections, {seconds:.1} s").into(),
+            format!("{per_second:.0}/s ({operations} answers)").into(),
+            "".into(),
+        ];
+        let columns = [left("ms"), right("p50"), right("p90"), right("p99"), right("p99.9"), right("max")];
+        let mut table = Table::new(&columns);
         for (kind, latency) in &self.latency {
-            writeln!(
-                out,
-                "  {kind:<6} p50 {:.2} ms   p90 {:.2}   p99 {:.2}   p99.9 {:.2}   max {:.2}",
-                latency.p50_ms, latency.p90_ms, latency.p99_ms, latency.p999_ms, latency.max_ms
-            )?;
+            let Latency { p50_ms, p90_ms, p99_ms, p999_ms, max_ms, .. } = latency;
+            let [p50, p90, p99, p999, max] = [p50_ms, p90_ms, p99_ms, p999_ms, max_ms].map(|ms| format!("{ms:.2}"));
+            table.row(&[kind, &p50, &p90, &p99, &p999, &max]);
         }
+        lines.extend(table.lines());
+        lines.push("".into());
         if self.races_lost > 0 {
-            writeln!(out, "  {} compare-and-sets lost their race", self.races_lost)?;
+            lines.push(format!("{} compare-and-sets lost their race", self.races_lost).into());
         }
         for (kind, count) in &self.errors {
-            writeln!(out, "  {count} errors: {kind}")?;
+            lines.push(format!("{count} errors: {kind}").into());
         }
-        writeln!(
-            out,
-            "  the load itself: {:.1} us of CPU an answer, {:.2} cores",
-            self.client_cpu_us_per_operation, self.client_cores
-        )
+        let (cpu_us, cores) = (self.client_cpu_us_per_operation, self.client_cores);
+        lines.push(format!("the load itself: {cpu_us:.1} us of CPU an answer, {cores:.2} cores").into());
+        lines
     }
 }
 

@@ -9,16 +9,17 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use pb::watch_request::RequestUnion;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::connection::{CallError, Incoming, Link, Outgoing};
 use super::load::{links, on_threads};
 use super::plan::{PUT, Plan, WATCH, put};
 use super::report::{Kind, Report, Tally};
-use super::{BenchArgs, BenchError};
+use super::{BenchArgs, BenchError, Stop};
 use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_node::parse::prefix_end;
 
 /// Writes per second without `--rate`: so few that no server is saturated, and the delay is that of the watch alone.
 const RATE_DEFAULT: f64 = 200.0;
@@ -28,13 +29,12 @@ const LAST_EVENT_TIMEOUT: Duration = Duration::from_secs(5);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time at the beginning of a value takes so many bytes.
 const STAMP_BYTES: usize = 8;
-/// The prefix of all watched keys. It sorts after the keys of the other workloads, which are digits.
+/// What the watched keys begin with, after the prefix of the run. The keys of the other workloads begin with digits.
 const PREFIX: &str = "watched/";
-const PREFIX_END: &str = "watched0";
 /// Stands for the number of writes until the writer is done.
 const UNKNOWN: u64 = u64::MAX;
 
-pub(super) fn run(args: &BenchArgs) -> Result<Report, BenchError> {
+pub(super) fn run(args: &BenchArgs, stop: &Stop) -> Result<Report, BenchError> {
     let epoch = Instant::now();
     let written = AtomicU64::new(UNKNOWN);
     on_threads(args, async |thread, ready| {
@@ -49,7 +49,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<Report, BenchError> {
         let listening: Vec<_> =
             watchers.into_iter().map(|watcher| tokio::task::spawn_local(listen(watcher, received.clone()))).collect();
         if thread == 0 {
-            written.store(write(args, &links[0], &received).await, Ordering::Release);
+            written.store(write(args, &links[0], &received, stop).await, Ordering::Release);
         }
         let missing = wait_for_events(&written, watcher_count, &received).await;
         for task in listening {
@@ -69,10 +69,11 @@ type Watcher = (Outgoing, Incoming);
 /// Connects, and starts this thread's watchers. The server has confirmed each of them.
 async fn start(args: &BenchArgs, thread: u32) -> Result<(Vec<Rc<Link>>, Vec<Watcher>), BenchError> {
     let links = links(args, thread).await?;
+    let prefix = format!("{}{PREFIX}", args.prefix);
     let create = pb::WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
-            key: Bytes::from_static(PREFIX.as_bytes()),
-            range_end: Bytes::from_static(PREFIX_END.as_bytes()),
+            range_end: prefix_end(prefix.as_bytes()),
+            key: prefix.into(),
             ..Default::default()
         })),
     };
@@ -122,15 +123,18 @@ async fn listen((_outgoing, mut incoming): Watcher, received: Rc<Received>) {
 }
 
 /// Writes at the requested rate, and returns how many writes were acknowledged.
-async fn write(args: &BenchArgs, link: &Link, received: &Received) -> u64 {
+async fn write(args: &BenchArgs, link: &Link, received: &Received, stop: &Stop) -> u64 {
     let mut plan = Plan::new(args, 0);
     let interval = Duration::from_secs_f64(1.0 / args.rate.unwrap_or(RATE_DEFAULT));
     let (began, mut sent, mut acknowledged) = (Instant::now(), 0_u64, 0);
     let until = began + Duration::from_secs_f64(args.duration_s);
     while args.count.map_or_else(|| Instant::now() < until, |count| sent < count) {
-        sleep_until((began + interval.mul_f64(sent as f64)).into()).await;
+        stop.sleep_until(began + interval.mul_f64(sent as f64)).await;
+        if stop.is_requested() {
+            break;
+        }
         sent += 1;
-        let key = format!("{PREFIX}{}", plan.some_number()).into();
+        let key = format!("{}{PREFIX}{}", args.prefix, plan.some_number()).into();
         let filler = plan.some_value();
         let mut value = BytesMut::with_capacity(filler.len());
         value.put_u64(u64::try_from(received.epoch.elapsed().as_nanos()).expect("a run ends within 500 years"));

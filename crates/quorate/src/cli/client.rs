@@ -1,5 +1,6 @@
 //! The commands that talk to a cluster as any etcd client would.
 
+mod alarm;
 mod chain;
 mod commit;
 mod elect;
@@ -21,7 +22,6 @@ mod version;
 mod watch;
 mod workflow;
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -31,16 +31,17 @@ use quorate_kv::{Delete, LeaseId, Op, OpDone, Put, Span};
 use serde::Serialize;
 use tonic::Status;
 
-use super::Output;
 use super::endpoints::Endpoints;
+use super::terminal::{Line, Output};
 use pb::kv_client::KvClient;
 use quorate_etcd::{client, convert};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::metadata::OPERATION_ID;
 use quorate_frontend::compare_and_set;
-use quorate_node::duration::some_seconds;
 use quorate_node::parse::{self, Fence, prefix_end};
+use quorate_timing::duration::some_seconds;
 
+pub use alarm::{AlarmCommand, alarm};
 pub use chain::{ChainCommand, chain, places};
 pub use commit::{CommitCommand, commit};
 pub use elect::{ElectArgs, elect};
@@ -206,19 +207,22 @@ pub async fn get(target: &Target, args: GetArgs) -> anyhow::Result<()> {
         ..Default::default()
     };
     let answer = target.range(&request).await?;
-    print(target, &answer, |answer| {
+    target.output.print(&answer, || {
         if args.count_only {
             return vec![answer.count.to_string().into()];
         }
         if args.print_value_only {
-            return answer.kvs.iter().map(|kv| kv.value.clone()).collect();
+            return answer.kvs.iter().map(|kv| Line::Value(kv.value.clone())).collect();
         }
         answer.kvs.iter().flat_map(|kv| lines(&kv.key, (!args.keys_only).then_some(&kv.value))).collect()
     })
 }
 
-fn lines(key: &Bytes, value: Option<&Bytes>) -> Vec<Bytes> {
-    [Some(key), value].into_iter().flatten().cloned().collect()
+/// A key, and its value on the next line.
+fn lines(key: &Bytes, value: Option<&Bytes>) -> Vec<Line> {
+    let mut lines = vec![Line::key(key)];
+    lines.extend(value.cloned().map(Line::Value));
+    lines
 }
 
 /// Writes a key.
@@ -273,8 +277,8 @@ pub async fn put(target: &Target, args: PutArgs) -> anyhow::Result<()> {
             }
         }
     };
-    print(target, &answer, |answer| {
-        let mut out = vec![Bytes::from_static(b"OK")];
+    target.output.print(&answer, || {
+        let mut out = vec![Line::from("OK")];
         out.extend(answer.prev_kv.iter().flat_map(|kv| lines(&kv.key, Some(&kv.value))));
         out
     })
@@ -363,7 +367,7 @@ pub async fn del(target: &Target, args: DelArgs) -> anyhow::Result<()> {
             _ => bail!(OTHER_ANSWER),
         },
     };
-    print(target, &answer, |answer| {
+    target.output.print(&answer, || {
         let mut out = vec![answer.deleted.to_string().into()];
         out.extend(answer.prev_kvs.iter().flat_map(|kv| lines(&kv.key, Some(&kv.value))));
         out
@@ -387,24 +391,10 @@ pub struct CompactArgs {
 pub async fn compact(target: &Target, args: CompactArgs) -> anyhow::Result<()> {
     let request = pb::CompactionRequest { revision: args.revision, physical: false };
     let answer = target.call(async |node| KvClient::new(node).compact(target.request(request)).await).await?;
-    print(target, &answer, |_| vec![format!("compacted revision {}", args.revision).into()])
+    target.output.say(&answer, format!("compacted revision {}", args.revision))
 }
 
 /// Prints one answer: as JSON, or as the lines that `text` makes of it.
-fn print<T: Serialize>(target: &Target, answer: &T, text: impl FnOnce(&T) -> Vec<Bytes>) -> anyhow::Result<()> {
-    match target.output {
-        Output::Json => emit(&[serde_json::to_string(answer)?.into()]),
-        Output::Text => emit(&text(answer)),
-    }
-}
-
-/// Writes lines to standard output, byte for byte.
-fn emit(lines: &[Bytes]) -> anyhow::Result<()> {
-    let mut out = std::io::stdout().lock();
-    for line in lines {
-        out.write_all(line)?;
-        out.write_all(b"\n")?;
-    }
-    out.flush()?;
-    Ok(())
+fn print<T: Serialize>(target: &Target, answer: &T, text: impl FnOnce(&T) -> Vec<Line>) -> anyhow::Result<()> {
+    target.output.print(answer, || text(answer))
 }

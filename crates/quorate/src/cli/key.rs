@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use quorate_model::hash::{DIGITS_MAX, hashed, plain, shard};
 use serde_json::json;
 
-use super::{Output, say};
+use super::terminal::{Line, Output};
 
 /// Makes hashed keys, and turns them back into plain ones.
 #[derive(clap::Subcommand, Debug)]
@@ -57,24 +57,20 @@ pub fn run(command: &KeyCommand, output: Output) -> anyhow::Result<()> {
         KeyCommand::Hash { keys, shards, prefix_len } => each(keys, |key| {
             let hashed = String::from_utf8(hashed(key.as_bytes(), (*prefix_len).into())).expect("digits before text");
             let shard = shards.map(|shards| shard(key.as_bytes(), shards));
-            match (output, shard) {
-                (Output::Json, None) => say!("{}", json!({ "key": key, "hashed": hashed })),
-                (Output::Json, Some(shard)) => say!("{}", json!({ "key": key, "hashed": hashed, "shard": shard })),
-                (Output::Text, None) => say!("{hashed}"),
-                (Output::Text, Some(shard)) => say!("{shard}\t{hashed}"),
+            let mut answer = json!({ "key": key, "hashed": hashed });
+            let mut line = hashed;
+            if let Some(shard) = shard {
+                answer["shard"] = shard.into();
+                line = format!("{shard}\t{line}");
             }
-            Ok(())
+            output.say(&answer, Line::Value(line.into()))
         }),
         KeyCommand::Plain { keys } => each(keys, |hashed| {
             let Some(key) = plain(hashed.as_bytes()) else {
                 bail!("`{hashed}` is not a hashed key: what stands before its first slash is no hash of the rest");
             };
             let key = std::str::from_utf8(key).expect("a slash ends no letter");
-            match output {
-                Output::Json => say!("{}", json!({ "key": key, "hashed": hashed })),
-                Output::Text => say!("{key}"),
-            }
-            Ok(())
+            output.say(&json!({ "key": key, "hashed": hashed }), Line::Value(key.to_owned().into()))
         }),
     }
 }

@@ -14,11 +14,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use quorate_timing::duration::approximate;
 use rand::seq::SliceRandom as _;
 use rustix::fs::{Advice, fadvise};
 use serde::Serialize;
 
-use super::{Output, say};
+use super::terminal::{Output, Table, left, right};
 
 /// Measures how long operations take here, from a register to a disk.
 #[derive(clap::Args, Debug)]
@@ -27,7 +28,7 @@ use super::{Output, say};
   quorate latency --dir /var/lib/quorate      on the disk that a node writes to
   quorate latency --peer 10.0.0.2:2380        and the way to another node
 
-The column `felt` is what it would be if one operation of a register took a second.")]
+The column `scaled` is how long it would take if one operation of a register took a second.")]
 pub struct LatencyArgs {
     /// Where to write a file, and read it. It is deleted.
     #[arg(long, default_value = ".")]
@@ -78,17 +79,16 @@ pub fn run(args: &LatencyArgs) -> anyhow::Result<()> {
         notes_nanoseconds,
     };
     let rows = measured.map(row);
-    if args.output == Output::Json {
-        say!("{}", serde_json::to_string(&rows)?);
-        return Ok(());
-    }
-    say!("{:<28} {:>12} {:>10} {:>12}   typical", "", "cycles", "time", "felt");
-    for row in rows {
-        let felt = Duration::from_secs_f64(row.cycles);
-        let [time, notes] = [row.nanoseconds, row.notes_nanoseconds].map(short);
-        say!("{:<28} {:>12.0} {time:>10} {:>12}   {notes}", row.what, row.cycles, long(felt));
-    }
-    Ok(())
+    args.output.print(&rows, || {
+        let mut table =
+            Table::new(&[left("operation"), right("cycles"), right("time"), right("scaled"), right("typical")]);
+        for row in &rows {
+            let scaled = approximate(Duration::from_secs_f64(row.cycles));
+            let [time, typical] = [row.nanoseconds, row.notes_nanoseconds].map(short);
+            table.row(&[&row.what, &format!("{:.0}", row.cycles), &time, &scaled, &typical]);
+        }
+        table.lines()
+    })
 }
 
 fn short(nanoseconds: f64) -> String {
@@ -96,15 +96,6 @@ fn short(nanoseconds: f64) -> String {
         ..1e3 => format!("{nanoseconds:.2} ns"),
         ..1e6 => format!("{:.1} us", nanoseconds / 1e3),
         _ => format!("{:.2} ms", nanoseconds / 1e6),
-    }
-}
-
-fn long(time: Duration) -> String {
-    match time.as_secs() {
-        ..100 => format!("{:.0} s", time.as_secs_f64()),
-        100..6_000 => format!("{} min", time.as_secs() / 60),
-        6_000..172_800 => format!("{} h", time.as_secs() / 3_600),
-        _ => format!("{} days", time.as_secs() / 86_400),
     }
 }
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::bail;
 use indicatif::ProgressBar;
 use quorate_runtime::clock;
+use quorate_timing::duration::approximate;
 
-use super::{Output, say};
+use super::terminal::{Output, Table, left, right, say};
 use quorate_node::config::Config;
 use quorate_node::recovery::{CONFIG_NAME, Draft, Holding, KeyspaceSurvey, Survey};
 
@@ -122,21 +123,21 @@ fn show(survey: &Survey) -> anyhow::Result<()> {
         survey.node,
         survey.cluster,
         time(survey.last_write),
-        words(age)
+        approximate(age)
     );
     let others = survey.nodes.iter().filter(|node| node.node != survey.node);
     let others: Vec<_> = others.map(|node| format!("{} ({})", node.node, node.peer)).collect();
     say!("other nodes that it knew: {}", if others.is_empty() { "none".to_owned() } else { others.join(", ") });
     say!("");
-    say!(
-        "{:<20} {:<10} {:<10} {:>12} {:>10} {:>12}  here is",
-        "keyspace",
-        "how",
-        "on nodes",
-        "revision",
-        "keys",
-        "entry"
-    );
+    let mut table = Table::new(&[
+        left("keyspace"),
+        left("replication"),
+        left("nodes"),
+        right("revision"),
+        right("keys"),
+        right("index"),
+        left("this node has"),
+    ]);
     for keyspace in &survey.keyspaces {
         let nodes: Vec<_> = keyspace.nodes.iter().map(ToString::to_string).collect();
         let (nodes, content) = (nodes.join(","), &keyspace.content);
@@ -149,10 +150,12 @@ fn show(survey: &Survey) -> anyhow::Result<()> {
             Holding::Nothing => "nothing: it will begin empty",
         };
         let KeyspaceSurvey { name, replication, .. } = keyspace;
-        let (revision, keys, index) = (content.revision, content.keys, content.index);
-        say!("{name:<20} {replication:<10} {nodes:<10} {revision:>12} {keys:>10} {index:>12}  {what}");
-        for warning in &content.warnings {
-            say!("  warning: {warning}");
+        table.row(&[name, replication, &nodes, &content.revision, &content.keys, &content.index, &what]);
+    }
+    table.flush()?;
+    for keyspace in &survey.keyspaces {
+        for warning in &keyspace.content.warnings {
+            say!("warning: keyspace {}: {warning}", keyspace.name);
         }
     }
     say!("");
@@ -165,18 +168,6 @@ fn show(survey: &Survey) -> anyhow::Result<()> {
 
 fn now() -> i64 {
     i64::try_from(clock::wall_ms() / 1_000).expect("the clock is no further than 64 bits of seconds")
-}
-
-/// A duration in its largest unit.
-fn words(age: Duration) -> String {
-    let seconds = age.as_secs();
-    let (count, unit) = match seconds {
-        0..120 => (seconds, "second"),
-        120..7_200 => (seconds / 60, "minute"),
-        7_200..172_800 => (seconds / 3_600, "hour"),
-        _ => (seconds / 86_400, "day"),
-    };
-    format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
 }
 
 /// A moment in seconds since 1970, as people write it.
@@ -211,9 +202,5 @@ mod tests {
         ] {
             assert_eq!(time(seconds), text);
         }
-        assert_eq!(
-            [1, 119, 120, 7_200, 172_800].map(|it| words(Duration::from_secs(it))),
-            ["1 second", "119 seconds", "2 minutes", "2 hours", "2 days"]
-        );
     }
 }

@@ -34,7 +34,7 @@ const PUTS_AT_ONCE: usize = 32;
 #[derive(clap::Subcommand, Debug)]
 #[command(after_help = "Examples:
   quorate snapshot save backup.db            # or: etcdctl snapshot save backup.db
-  quorate snapshot status backup.db
+  quorate snapshot show backup.db
   quorate snapshot list --config /etc/quorate.toml              # scheduled backups
   quorate snapshot fetch backup.db --config /etc/quorate.toml   # the newest of them
   quorate snapshot restore backup.db --config /etc/quorate.toml --new-cluster orders-2 \\
@@ -52,7 +52,7 @@ pub enum SnapshotCommand {
         without: Vec<String>,
     },
     /// Check a file, and say what it holds.
-    Status {
+    Show {
         /// The file.
         #[arg(value_parser = folder::named)]
         file: PathBuf,
@@ -99,6 +99,12 @@ pub enum SnapshotCommand {
         #[arg(long)]
         keyspace: String,
     },
+    /// The earlier name of `show`.
+    Status {
+        /// The file.
+        #[arg(value_parser = folder::named)]
+        file: PathBuf,
+    },
 }
 
 /// Runs `quorate snapshot`.
@@ -113,7 +119,7 @@ pub async fn run(target: &Target, command: SnapshotCommand) -> anyhow::Result<()
             download(target.connect().await?, &without, ASSEMBLY_MAX, &mut part).await?;
             keep(part, &file, output)
         }
-        SnapshotCommand::Status { file } => {
+        SnapshotCommand::Show { file } | SnapshotCommand::Status { file } => {
             Contents::of(&file).with_context(|| format!("cannot read {}", file.display()))?.print(&file, output)
         }
         SnapshotCommand::Load { file, keyspace } => load(target, &file, &keyspace).await,
@@ -213,7 +219,7 @@ async fn load(target: &Target, file: &Path, name: &str) -> anyhow::Result<()> {
     let (mut shards, mut puts) = (snapshot.keyspaces()?, Vec::new());
     shards.retain(|saved| saved.wish.name == name && saved.totals.is_some() && !saved.is_on_log());
     if shards.is_empty() {
-        bail!("the file has no keyspace {name} of the kind `quorum` or `gossip`: see `quorate snapshot status`");
+        bail!("the file has no keyspace {name} of the kind `quorum` or `gossip`: see `quorate snapshot show`");
     }
     let KeyspaceList { keyspaces, .. } = target.http_get(KEYSPACES_PATH).await?;
     let prefix = String::from_utf8_lossy(&shards[0].wish.prefix).into_owned();
@@ -282,7 +288,7 @@ impl Contents {
             say!("{answer}");
             return Ok(());
         }
-        say!("{} is whole: revision {}, {keys} keys, {leases} leases, {file_bytes} bytes", file.display(), revision.0);
+        say!("{} is intact: revision {}, {keys} keys, {leases} leases, {file_bytes} bytes", file.display(), revision.0);
         for saved in &self.keyspaces[1..] {
             let holds = match saved.totals {
                 None => "LEFT OUT".to_owned(),

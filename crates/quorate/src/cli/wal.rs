@@ -1,6 +1,5 @@
 //! `quorate wal`: inspects a write-ahead log without running a node on it.
 
-use std::io::Write as _;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
@@ -16,12 +15,12 @@ use super::{Output, say};
   quorate wal verify /var/lib/quorate/log
   quorate wal inspect /var/lib/quorate/log --output json | head")]
 pub enum WalCommand {
-    /// Prints every segment, batch and record.
+    /// Print every segment, batch and record.
     Inspect {
         /// The folder of the log: `log` in a node's data folder.
         folder: PathBuf,
     },
-    /// Checks everything, and says whether a node would start from it.
+    /// Check everything, and say whether a node would start from it.
     Verify {
         /// The folder of the log: `log` in a node's data folder.
         folder: PathBuf,
@@ -36,8 +35,7 @@ pub fn run(command: &WalCommand, output: Output) -> anyhow::Result<()> {
     match command {
         WalCommand::Inspect { folder } => {
             let disk = open(folder)?;
-            let mut out = std::io::stdout().lock();
-            let verdict = inspect(&disk, &mut |row, _| match print_row(&mut out, &row, output) {
+            let verdict = inspect(&disk, &mut |row, _| match print_row(&row, output) {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(_) => ControlFlow::Break(()), // the reader of our output has gone
             })?;
@@ -62,36 +60,25 @@ fn open(folder: &Path) -> anyhow::Result<Folder> {
     Folder::open(folder).with_context(|| format!("cannot open {}", folder.display()))
 }
 
-fn print_row(out: &mut impl std::io::Write, row: &Row, output: Output) -> anyhow::Result<()> {
-    if output == Output::Json {
-        serde_json::to_writer(&mut *out, row)?;
-        out.write_all(b"\n")?;
-        return Ok(());
-    }
-    match row {
+fn print_row(row: &Row, output: Output) -> anyhow::Result<()> {
+    let line = match row {
         Row::Segment { file, generation, is_base, .. } => {
-            writeln!(
-                out,
-                "segment {file}, generation {generation}{}",
-                if *is_base { ", compacted start" } else { "" }
-            )?;
+            format!("segment {file}, generation {generation}{}", if *is_base { ", compacted start" } else { "" })
         }
         Row::Batch { place, batch, record_count, body_bytes, .. } => {
-            writeln!(
-                out,
+            format!(
                 "  batch {batch} at {}: {record_count} records, {body_bytes} bytes",
                 at(place.segment, place.offset)
-            )?;
+            )
         }
         Row::Record { place, sequence, stream, payload_bytes } => {
-            writeln!(
-                out,
+            format!(
                 "    record {sequence} of {stream:#x} at {}: {payload_bytes} bytes",
                 at(place.segment, place.offset)
-            )?;
+            )
         }
-    }
-    Ok(())
+    };
+    output.say(row, line)
 }
 
 fn at(segment: u64, offset: u64) -> String {
@@ -120,7 +107,6 @@ fn print_verdict(verdict: &Verdict, output: Output) -> anyhow::Result<()> {
             );
         }
     }
-    std::io::stdout().flush()?;
     match &verdict.damage {
         Some(damage) => bail!("{damage}"),
         None => Ok(()),

@@ -9,24 +9,29 @@ use quorate_model::NodeId;
 use quorate_protocols::chain::membership::Pace;
 use serde::Serialize;
 
-use super::{Target, emit};
+use super::Target;
 use crate::cli::endpoints::Endpoints;
-use crate::cli::{Output, place, say};
+use crate::cli::place;
+use crate::cli::terminal::{Line, Output, Table, left, right, say};
 use quorate_gateway::v1::{
     CHAINS_PATH, ChainList, ChainRow, Copies, Head, KEYSPACES_PATH, KeyspaceList, Length, OwnRow,
 };
 
+/// The keyspace with the number 0, which every cluster has.
+const DEFAULT_KEYSPACE: &str = "default";
+
 /// Looks at chains, and changes how long they are.
 #[derive(clap::Subcommand, Debug)]
 pub enum ChainCommand {
-    /// Show the members of each chain: what each acts on, how far it is, what is left of its lease.
+    /// Show the members of each chain: how far each is, and what is left of its lease.
     #[command(after_help = "Examples:
   quorate chain show
   quorate chain show --output json | jq '.chains[0].members'
 
-`prefix` counts the joins and leaves that led to the members; each member moves to a longer one at its own pace. `lag` is
+`config` numbers the lists of members that a chain has had; each member moves to the newest at its own pace. `lag` is
 how many entries a member has not committed that another has. A member without a `lease` asks the others before it
 answers a read. `distance` is the round trip to the node that decides on members, and `sync` the time that its disk takes.")]
+    #[command(visible_alias = "list")]
     Show,
     /// Set the number of members of a chain. Nodes join one at a time, or leave, while writes go on.
     #[command(after_help = "Examples:
@@ -35,8 +40,8 @@ answers a read. `distance` is the round trip to the node that decides on members
     Resize {
         /// How many members.
         length: u32,
-        /// The name of the chain's keyspace, or its number; 0 is the default one.
-        #[arg(long, default_value = "0")]
+        /// The name of the chain's keyspace.
+        #[arg(long, default_value = DEFAULT_KEYSPACE)]
         keyspace: String,
     },
     /// Set on how many disks a write must be. The chain keeps that many members, and writes wait rather than go to fewer.
@@ -51,8 +56,8 @@ answers a read. `distance` is the round trip to the node that decides on members
         /// Return to the default: half of the wanted members, rounded up.
         #[arg(long)]
         default: bool,
-        /// The name of the chain's keyspace, or its number; 0 is the default one.
-        #[arg(long, default_value = "0")]
+        /// The name of the chain's keyspace.
+        #[arg(long, default_value = DEFAULT_KEYSPACE)]
         keyspace: String,
     },
     /// Make a member the head, where writes are ordered. Choose the one that most writes come from.
@@ -64,8 +69,8 @@ answers a read. `distance` is the round trip to the node that decides on members
         /// The member's number.
         #[arg(value_parser = node_number)]
         node: NodeId,
-        /// The name of the chain's keyspace, or its number; 0 is the default one.
-        #[arg(long, default_value = "0")]
+        /// The name of the chain's keyspace.
+        #[arg(long, default_value = DEFAULT_KEYSPACE)]
         keyspace: String,
     },
 }
@@ -74,6 +79,8 @@ answers a read. `distance` is the round trip to the node that decides on members
 #[derive(Debug, Serialize)]
 struct ChainReport {
     keyspace: u32,
+    /// The name of the keyspace.
+    name: String,
     wanted: u32,
     least_copies: u32,
     held: bool,
@@ -134,7 +141,7 @@ async fn change(
         let path = format!("{CHAINS_PATH}/{number}/{property}");
         let answer: serde_json::Value = target.http(Method::POST, &path, Some(body)).await?;
         if target.output == Output::Json {
-            emit(&[answer.to_string().into()])?;
+            say!("{answer}");
         }
     }
     if target.output == Output::Text {
@@ -145,6 +152,9 @@ async fn change(
 
 /// The number of a keyspace that the user names by its name or its number. A hashed keyspace has one for each shard.
 async fn numbers_of(target: &Target, keyspace: &str) -> anyhow::Result<Vec<u32>> {
+    if keyspace == DEFAULT_KEYSPACE {
+        return Ok(vec![0]); // a user who may not list keyspaces can still name this one
+    }
     if let Ok(number) = keyspace.parse() {
         return Ok(vec![number]);
     }
@@ -157,6 +167,25 @@ async fn numbers_of(target: &Target, keyspace: &str) -> anyhow::Result<Vec<u32>>
         "no keyspace {keyspace} is a chain: `quorate keyspace list` shows names and kinds"
     );
     Ok(numbers)
+}
+
+/// The names of keyspaces by their numbers, which is all that a list of chains has.
+struct KeyspaceNames(BTreeMap<u32, String>);
+
+impl KeyspaceNames {
+    /// Asks the cluster. Chains are shown even if that fails, since they are looked at when something is wrong.
+    async fn ask(target: &Target) -> Self {
+        let rows = target.http_get::<KeyspaceList>(KEYSPACES_PATH).await.map(|list| list.keyspaces);
+        Self(rows.into_iter().flatten().map(|row| (row.keyspace, row.name)).collect())
+    }
+
+    fn of(&self, number: u32) -> String {
+        match self.0.get(&number) {
+            Some(name) => name.clone(),
+            None if number == 0 => DEFAULT_KEYSPACE.to_owned(),
+            None => number.to_string(),
+        }
+    }
 }
 
 /// The place of each registered node in the first chain, by the node's number, as `node` knows it. `None` if that node does
@@ -175,32 +204,30 @@ pub async fn places(node: Endpoints) -> Option<BTreeMap<u32, &'static str>> {
 
 async fn show(target: &Target) -> anyhow::Result<()> {
     let list: ChainList = target.http_get(CHAINS_PATH).await?;
-    let own_lists = own_lists(target, &list).await;
-    let chains: Vec<_> = list.chains.iter().map(|row| report(&list, row, &own_lists)).collect();
-    if target.output == Output::Json {
-        return emit(&[serde_json::to_string(&serde_json::json!({ "chains": chains }))?.into()]);
-    }
-    let no_majority = no_majority(&list, &own_lists);
-    for chain in &chains {
-        print(chain)?;
-        // Without a majority, a command that lowers the copies would not help now, and would take effect later.
-        if let Some(warning) = why_writes_wait(chain).or_else(|| shortage(chain)).filter(|_| no_majority.is_none()) {
-            say!("{warning}");
+    let (own_lists, names) = tokio::join!(own_lists(target, &list), KeyspaceNames::ask(target));
+    let chains: Vec<_> = list.chains.iter().map(|row| report(&list, row, &own_lists, &names)).collect();
+    target.output.print(&serde_json::json!({ "chains": chains }), || {
+        let no_majority = no_majority(&list, &own_lists);
+        let mut lines = Vec::new();
+        for chain in &chains {
+            lines.extend(chain_lines(chain));
+            // Without a majority, a command that lowers the copies would not help now, and would take effect later.
+            if no_majority.is_none() {
+                lines.extend(why_writes_wait(chain).or_else(|| shortage(chain)).map(Line::from));
+            }
         }
-    }
-    if chains.is_empty() {
-        say!("node {} knows of no chain yet", list.asked);
-    }
-    if let Some(warning) = no_majority {
-        say!("{warning}");
-    }
-    Ok(())
+        if chains.is_empty() {
+            lines.push(format!("node {} knows of no chain yet", list.asked).into());
+        }
+        lines.extend(no_majority.map(Line::from));
+        lines
+    })
 }
 
 /// What `quorate status` says about the chains of one cluster: where writes wait. `lists` are the answers of its endpoints.
 pub(super) async fn warnings(target: &Target, lists: &[&ChainList]) -> Vec<String> {
     let Some(list) = lists.iter().max_by_key(|list| list.revision) else { return Vec::new() };
-    let mut own_lists = own_lists(target, list).await;
+    let (mut own_lists, names) = tokio::join!(own_lists(target, list), KeyspaceNames::ask(target));
     // An endpoint may be another address of a node than the registered one.
     own_lists.extend(lists.iter().map(|own| (own.asked, ChainList::clone(own))));
     if let Some(warning) = no_majority(list, &own_lists) {
@@ -210,12 +237,12 @@ pub(super) async fn warnings(target: &Target, lists: &[&ChainList]) -> Vec<Strin
     }
     let mut waiting = BTreeMap::<_, Vec<_>>::new();
     for row in &list.chains {
-        if let Some(why) = why_writes_wait(&report(list, row, &own_lists)) {
-            waiting.entry(why).or_default().push(row.keyspace.to_string());
+        if let Some(why) = why_writes_wait(&report(list, row, &own_lists, &names)) {
+            waiting.entry(why).or_default().push(names.of(row.keyspace));
         }
     }
-    let warning = |(why, numbers): (&str, Vec<String>)| {
-        format!("keyspace {}: {why}. `quorate chain show` has the members", numbers.join(", "))
+    let warning = |(why, keyspaces): (&str, Vec<String>)| {
+        format!("keyspace {}: {why}. `quorate chain show` has the members", keyspaces.join(", "))
     };
     waiting.into_iter().map(warning).collect()
 }
@@ -225,7 +252,7 @@ fn no_majority(list: &ChainList, own_lists: &BTreeMap<u32, ChainList>) -> Option
     let answering = list.system.iter().filter(|node| own_lists.get(node).is_some_and(|own| own.revision > 0)).count();
     (!list.chains.is_empty() && 2 * answering <= list.system.len()).then(|| {
         format!(
-            "Only {answering} of the {} nodes that decide on members answer with their data, and nothing is decided without a majority.\n\
+            "Only {answering} of the {} nodes that decide on members answer with their data, and nothing is decided without a majority. \
              Start the others. If their folders are lost, `quorate recover` begins a new cluster with the data of one node.",
             list.system.len()
         )
@@ -241,7 +268,12 @@ async fn own_lists(target: &Target, list: &ChainList) -> BTreeMap<u32, ChainList
     asked.iter().zip(answers).filter_map(|(registered, answer)| Some((registered.node, answer?))).collect()
 }
 
-fn report(list: &ChainList, row: &ChainRow, own_lists: &BTreeMap<u32, ChainList>) -> ChainReport {
+fn report(
+    list: &ChainList,
+    row: &ChainRow,
+    own_lists: &BTreeMap<u32, ChainList>,
+    names: &KeyspaceNames,
+) -> ChainReport {
     let count = row.members.len();
     let places = (0..count).map(|at| place(at, count)).chain(["joiner"]);
     let mut members = Vec::new();
@@ -262,66 +294,77 @@ fn report(list: &ChainList, row: &ChainRow, own_lists: &BTreeMap<u32, ChainList>
         member.lag = member.own.as_ref().map(|own| committed - own.committed);
     }
     let ChainRow { keyspace, wanted, least_copies, held, prefix_len, swami, .. } = *row;
-    ChainReport { keyspace, wanted, least_copies: least_copies.max(1), held, prefix_len, swami, members }
+    let name = names.of(keyspace);
+    ChainReport { keyspace, name, wanted, least_copies: least_copies.max(1), held, prefix_len, swami, members }
 }
 
-fn print(chain: &ChainReport) -> anyhow::Result<()> {
-    let swami = chain.swami.map_or_else(|| "nobody".to_owned(), |node| format!("node {node}"));
+fn chain_lines(chain: &ChainReport) -> Vec<Line> {
+    let ChainReport { name, wanted, prefix_len, least_copies, .. } = chain;
+    let decider = chain.swami.map_or_else(|| "nobody".to_owned(), |node| format!("node {node}"));
     let count = chain.members.iter().filter(|member| member.place != "joiner").count();
-    say!(
-        "chain of keyspace {}: {count} of {} members, prefix {}; {swami} decides on members; least copies: {}",
-        chain.keyspace,
-        chain.wanted,
-        chain.prefix_len,
-        chain.least_copies
+    let title = format!(
+        "chain of keyspace {name}: {count} of {wanted} members, configuration {prefix_len}; {decider} decides on members; \
+         least copies: {least_copies}"
     );
+    let mut lines = vec![title.into()];
     let lacking = (chain.wanted as usize).saturating_sub(chain.members.len());
     if lacking > 0 {
-        say!(
+        let advice = format!(
             "{lacking} more will join when there are nodes for it: start those that `quorate node list` shows as dead, add one with \
              `quorate node join`, or do without by `quorate chain resize`"
         );
+        lines.push(advice.into());
     }
-    say!(
-        "{:>4} {:<7} {:<22} {:>6} {:>10} {:>6} {:>9} {:>9} {:>9} serving",
-        "node",
-        "place",
-        "clients",
-        "prefix",
-        "committed",
-        "lag",
-        "lease",
-        "distance",
-        "sync"
-    );
+    lines.extend(member_table(&chain.members));
     for member in &chain.members {
-        let head = format!("{:>4} {:<7} {:<22}", member.node, member.place, member.client);
-        let Some(own) = &member.own else {
-            say!("{head} does not answer");
+        lines.extend(remarks(member).iter().map(|remark| format!("node {}: {remark}", member.node).into()));
+    }
+    lines
+}
+
+fn member_table(members: &[Member]) -> Vec<Line> {
+    let mut table = Table::new(&[
+        right("node"),
+        left("place"),
+        left("client"),
+        right("config"),
+        right("committed"),
+        right("lag"),
+        right("lease"),
+        right("distance"),
+        right("sync"),
+        left("serving"),
+    ]);
+    for Member { node, place, client, own, lag, .. } in members {
+        let Some(own) = own else {
+            table.row(&[node, place, client, &"", &"", &"", &"", &"", &"", &"does not answer"]);
             continue;
         };
+        let [lease, distance, sync] = [own.lease_ms, own.round_trip_ms, own.sync_ms].map(|ms| format!("{ms}ms"));
         let serving = if own.serving { "yes" } else { "no" };
-        let lag = member.lag.unwrap_or(0);
-        let OwnRow { acts_on, committed, lease_ms, round_trip_ms, sync_ms, .. } = own;
-        say!(
-            "{head} {acts_on:>6} {committed:>10} {lag:>6} {lease_ms:>6} ms {round_trip_ms:>6} ms {sync_ms:>6} ms {serving}"
-        );
-        if member.place == "joiner" && Duration::from_millis(*sync_ms) >= Pace::SYNC_QUICK {
-            say!(
-                "     while its disk is far slower than those of the members, it only follows them, and no write waits for it"
-            );
-        }
-        if let Some(trouble) = &own.trouble {
-            say!("     {trouble}");
-        }
-        if member.wanted == "draining" {
-            say!(
-                "     it leaves when another node has taken its place: if there is none, `quorate node join` adds one, and `quorate chain \
-                 resize` lets the chain do without"
-            );
-        }
+        let lag = lag.unwrap_or(0);
+        table.row(&[node, place, client, &own.acts_on, &own.committed, &lag, &lease, &distance, &sync, &serving]);
     }
-    Ok(())
+    table.lines()
+}
+
+/// What the table cannot say about a member.
+fn remarks(member: &Member) -> Vec<&str> {
+    let Some(own) = &member.own else { return Vec::new() };
+    let mut remarks = Vec::new();
+    if member.place == "joiner" && Duration::from_millis(own.sync_ms) >= Pace::SYNC_QUICK {
+        remarks.push(
+            "while its disk is far slower than those of the members, it only follows them, and no write waits for it",
+        );
+    }
+    remarks.extend(own.trouble.as_deref());
+    if member.wanted == "draining" {
+        remarks.push(
+            "it leaves when another node has taken its place: if there is none, `quorate node join` adds one, and `quorate chain \
+             resize` lets the chain do without",
+        );
+    }
+    remarks
 }
 
 /// Why writes to the chain wait, if they do so until a node returns or an operator acts.

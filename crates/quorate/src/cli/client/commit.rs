@@ -5,8 +5,9 @@ use quorate_frontend::two_phase_commit::{Report, Trouble};
 use quorate_gateway::v1::{BranchList, COMMITS_PATH, Resolve, Resolved, ShownBranch};
 use serde_json::Value;
 
-use super::user::{encoded, say};
-use super::{Target, print};
+use super::Target;
+use super::user::encoded;
+use crate::cli::terminal::{Line, Table, facts, left};
 
 /// Works with the branches of transactions that need a person.
 #[derive(clap::Subcommand, Debug)]
@@ -59,11 +60,11 @@ pub async fn commit(target: &Target, command: CommitCommand) -> anyhow::Result<(
     match command {
         CommitCommand::List => {
             let list: BranchList = target.http_get(COMMITS_PATH).await?;
-            print(target, &list, |list| table(&list.branches).into_iter().map(Into::into).collect())
+            target.output.print(&list, || table(&list.branches))
         }
         CommitCommand::Show { id } => {
             let shown: ShownBranch = target.http_get(&format!("{COMMITS_PATH}/{}", encoded(&id))).await?;
-            print(target, &shown, |shown| details(shown).into_iter().map(Into::into).collect())
+            target.output.print(&shown, || details(&shown))
         }
         CommitCommand::Resolve { id, commit, abort, operations, .. } => {
             let (resolved, done) = match (commit, abort) {
@@ -74,18 +75,20 @@ pub async fn commit(target: &Target, command: CommitCommand) -> anyhow::Result<(
             let body = serde_json::to_vec(&Resolve { resolved, operations })?;
             let path = format!("{COMMITS_PATH}/{}/resolve", encoded(&id));
             let answer = target.http_bytes(Method::POST, &path, body.into()).await?;
-            say(target, &serde_json::from_slice::<Value>(answer.body())?, format!("{id} {done}"))
+            target.output.say(&serde_json::from_slice::<Value>(answer.body())?, format!("{id} {done}"))
         }
     }
 }
 
-fn table(branches: &[Report]) -> Vec<String> {
+fn table(branches: &[Report]) -> Vec<Line> {
     if branches.is_empty() {
-        return vec!["no branch needs a person".to_owned()];
+        return vec!["no branch needs a person".into()];
     }
-    let line = |id: &str, state: &str, place: &str, reason: &str| format!("{id:<41} {state:<10} {place:<20} {reason}");
-    let rows = branches.iter().map(|branch| line(&branch.id, branch.state.name(), &place(branch), &branch.reason));
-    [line("branch", "state", "in", "reason")].into_iter().chain(rows).collect()
+    let mut table = Table::new(&[left("branch"), left("state"), left("in"), left("reason")]);
+    for branch in branches {
+        table.row(&[&branch.id, &branch.state.name(), &place(branch), &branch.reason]);
+    }
+    table.lines()
 }
 
 fn place(branch: &Report) -> String {
@@ -96,7 +99,7 @@ fn place(branch: &Report) -> String {
     }
 }
 
-fn details(ShownBranch { branch, decision, others }: &ShownBranch) -> Vec<String> {
+fn details(ShownBranch { branch, decision, others }: &ShownBranch) -> Vec<Line> {
     let advice = match branch.state {
         Trouble::Undecided => "find out how the other branches have ended, then resolve it with --commit or --abort",
         Trouble::Unknown if decision.is_none() => {
@@ -108,23 +111,23 @@ fn details(ShownBranch { branch, decision, others }: &ShownBranch) -> Vec<String
         _ => "look at the data of all branches, put it right, then resolve it with --repaired",
     };
     let mut fields = vec![
-        ("branch", Some(branch.id.clone())),
-        ("state", Some(branch.state.name().to_owned())),
-        ("reason", Some(branch.reason.clone())),
-        ("decision", Some(decision.as_deref().unwrap_or("not known").to_owned())),
-        ("in", Some(place(branch))),
-        ("execution", branch.execution.clone()),
-        ("gid", branch.gid.clone()),
-        ("host", branch.host.clone()),
-        ("server", branch.server.clone()),
-        ("xid", branch.xid.map(|xid| xid.to_string())),
+        ("branch", branch.id.clone()),
+        ("state", branch.state.name().to_owned()),
+        ("reason", branch.reason.clone()),
+        ("decision", decision.as_deref().unwrap_or("not known").to_owned()),
+        ("in", place(branch)),
+        ("execution", branch.execution.clone().unwrap_or_default()),
+        ("gid", branch.gid.clone().unwrap_or_default()),
+        ("host", branch.host.clone().unwrap_or_default()),
+        ("server", branch.server.clone().unwrap_or_default()),
+        ("xid", branch.xid.map(|xid| xid.to_string()).unwrap_or_default()),
     ];
     for (index, operation) in branch.operations.iter().enumerate() {
-        fields.push(("operation", Some(format!("{index}: {operation}"))));
+        fields.push(("operation", format!("{index}: {operation}")));
     }
     for other in others {
-        fields.push(("also listed", Some(format!("{} in {}: {}", other.id, place(other), other.state.name()))));
+        fields.push(("also listed", format!("{} in {}: {}", other.id, place(other), other.state.name())));
     }
-    fields.push(("what to do", Some(advice.to_owned())));
-    fields.into_iter().filter_map(|(name, value)| Some(format!("{name:<12} {}", value?))).collect()
+    fields.push(("what to do", advice.to_owned()));
+    facts(&fields)
 }

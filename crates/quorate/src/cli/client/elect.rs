@@ -7,7 +7,8 @@ use anyhow::bail;
 use clap::builder::NonEmptyStringValueParser;
 
 use super::lock::{client, lock_duration, run_while_held};
-use super::{RETRY_PAUSE, Target, print};
+use super::{RETRY_PAUSE, Target};
+use crate::cli::terminal::Line;
 use quorate_etcd_messages::v3electionpb::LeaderRequest;
 use quorate_etcd_messages::v3electionpb::election_client::ElectionClient;
 
@@ -54,7 +55,7 @@ async fn observe(target: &Target, name: String) -> anyhow::Result<()> {
             };
             let Ok(Some(leader)) = leader else { break }; // the loop goes on with another node
             silent = 0;
-            print(target, &leader, |leader| leader.kv.iter().map(|kv| kv.value.clone()).collect())?;
+            target.output.print(&leader, || leader.kv.iter().map(|kv| Line::key(&kv.value)).collect())?;
         }
         silent += 1;
         if target.timeout < RETRY_PAUSE * silent {

@@ -1,14 +1,15 @@
 //! `quorate keyspace`: gives key prefixes keyspaces of their own, each with its own replication.
 
 use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
 
-use anyhow::bail;
+use anyhow::ensure;
 use http::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::Target;
 use super::chain::node_number;
-use super::{Target, emit};
-use crate::cli::{Output, say};
+use crate::cli::terminal::{Table, confirm, left, right};
 use quorate_gateway::v1::{
     CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceRow, KeyspaceWish, Places, Revision, Shards,
 };
@@ -26,9 +27,13 @@ pub enum KeyspaceCommand {
 From then on requests for such keys go there, as to a folder where a disk is mounted: what was there under the prefix is hidden until the
 keyspace is deleted, so this is refused if there is anything, unless --hide-existing says that it is meant. Each keyspace has a log, a store, a thread and revisions of its own.")]
     Create(CreateArgs),
-    /// Show all keyspaces.
+    /// List all keyspaces.
+    #[command(after_help = "Example:
+  quorate keyspace list --output json | jq -r '.keyspaces[].name'")]
     List,
-    /// Show one.
+    /// Show a keyspace, or all shards of a hashed one.
+    #[command(after_help = "Example:
+  quorate keyspace show orders")]
     Show {
         /// Its name.
         name: String,
@@ -53,8 +58,8 @@ and `gossip` it has to give that first. `quorate node drain` and `quorate node r
     Delete {
         /// Its name.
         name: String,
-        /// Confirm that all its keys are to be deleted, on all nodes.
-        #[arg(long)]
+        /// Confirm that all its keys are to be deleted, on all nodes. Without it, this asks on a terminal, and fails elsewhere.
+        #[arg(long, short)]
         yes: bool,
     },
     /// Spread a hashed keyspace over another number of shards.
@@ -144,25 +149,7 @@ fn number(text: &str) -> Result<u32, String> {
 /// When no node answers, or the cluster refuses the request.
 pub async fn keyspace(target: &Target, command: KeyspaceCommand) -> anyhow::Result<()> {
     match command {
-        KeyspaceCommand::Create(wish) => {
-            let wish = KeyspaceWish::from(wish);
-            let KeyspaceWish { name, prefix, .. } = &wish;
-            let done: Value = target.http(Method::POST, KEYSPACES_PATH, Some(&wish)).await?;
-            let is_ready = done["ready"] == true;
-            let path = format!("{KEYSPACES_PATH}/{name}");
-            let made = target.http_get::<KeyspaceList>(&path).await.map_or_else(|_| Vec::new(), |list| list.keyspaces);
-            print_done(target, &done, || {
-                let lacks = made.iter().find_map(lacking).unwrap_or_default();
-                let hidden = done["hidden"].as_u64().map(|count| format!("; {count} keys that were there are hidden"));
-                let lacks = lacks + &hidden.unwrap_or_default();
-                match is_ready {
-                    true => format!("keys that begin with {prefix} are in keyspace {name} now{lacks}"),
-                    false => format!(
-                        "keyspace {name} is made; any node takes requests for it as soon as its nodes have begun it, in a moment{lacks}"
-                    ),
-                }
-            })
-        }
+        KeyspaceCommand::Create(args) => create(target, &args.into()).await,
         KeyspaceCommand::List => {
             let list: KeyspaceList = target.http_get(KEYSPACES_PATH).await?;
             print(target, &with_revisions(target, list.keyspaces).await?)
@@ -173,38 +160,59 @@ pub async fn keyspace(target: &Target, command: KeyspaceCommand) -> anyhow::Resu
         }
         KeyspaceCommand::Move { name, on } => {
             let path = format!("{KEYSPACES_PATH}/{name}/move");
-            let done = target.http(Method::POST, &path, Some(&Places { on: on.clone() })).await?;
-            print_done(target, &done, || {
-                format!(
-                    "keyspace {name} moves to {}; `quorate keyspace show {name}` shows when it is there",
-                    listed(&on, ", ")
-                )
-            })
+            let done: Value = target.http(Method::POST, &path, Some(&Places { on: on.clone() })).await?;
+            let on = listed(&on, ", ");
+            let line = format!("keyspace {name} moves to {on}; `quorate keyspace show {name}` shows when it is there");
+            target.output.say(&done, line)
         }
-        KeyspaceCommand::Delete { name, yes: false } => {
-            bail!("this deletes all keys of keyspace {name} on all nodes: say --yes if that is meant")
-        }
-        KeyspaceCommand::Delete { name, yes: true } => {
-            let done = target.http(Method::DELETE, &format!("{KEYSPACES_PATH}/{name}"), None::<&()>).await?;
-            print_done(target, &done, || format!("keyspace {name} is deleted"))
+        KeyspaceCommand::Delete { name, yes } => {
+            if !yes {
+                ensure!(
+                    std::io::stdin().is_terminal(),
+                    "this deletes all keys of keyspace {name} on all nodes: say --yes if that is meant"
+                );
+                confirm(&format!("Delete keyspace {name}, and all its keys on all nodes?"))?;
+            }
+            let done: Value = target.http(Method::DELETE, &format!("{KEYSPACES_PATH}/{name}"), None::<&()>).await?;
+            target.output.say(&done, format!("keyspace {name} is deleted"))
         }
         KeyspaceCommand::Reshard { name, shards } => {
             let path = format!("{KEYSPACES_PATH}/{name}/shards");
             let done: Value = target.http(Method::POST, &path, Some(&Shards { shards })).await?;
-            let is_ready = done["ready"] == true;
-            print_done(target, &done, || match is_ready {
-                true => format!("keyspace {name} has {shards} shards now"),
-                false => format!(
+            let line = if done["ready"] == true {
+                format!("keyspace {name} has {shards} shards now")
+            } else {
+                format!(
                     "keys of {name} move to {shards} shards; `quorate keyspace show {name}` has them when it is done"
-                ),
-            })
+                )
+            };
+            target.output.say(&done, line)
         }
         KeyspaceCommand::Compact { name, revision } => {
             let path = format!("{KEYSPACES_PATH}/{name}/compact");
-            let done = target.http(Method::POST, &path, Some(&Revision { revision })).await?;
-            print_done(target, &done, || format!("compacted revision {revision} of keyspace {name}"))
+            let done: Value = target.http(Method::POST, &path, Some(&Revision { revision })).await?;
+            target.output.say(&done, format!("compacted revision {revision} of keyspace {name}"))
         }
     }
+}
+
+async fn create(target: &Target, wish: &KeyspaceWish) -> anyhow::Result<()> {
+    let KeyspaceWish { name, prefix, .. } = wish;
+    let done: Value = target.http(Method::POST, KEYSPACES_PATH, Some(wish)).await?;
+    let mut line = if done["ready"] == true {
+        format!("keys that begin with {prefix} are in keyspace {name} now")
+    } else {
+        format!(
+            "keyspace {name} is made; any node takes requests for it as soon as its nodes have begun it, in a moment"
+        )
+    };
+    if let Ok(made) = target.http_get::<KeyspaceList>(&format!("{KEYSPACES_PATH}/{name}")).await {
+        line.extend(made.keyspaces.iter().find_map(lacking));
+    }
+    if let Some(count) = done["hidden"].as_u64() {
+        line += &format!("; {count} keys that were there are hidden");
+    }
+    target.output.say(&done, line)
 }
 
 /// If a chain has fewer nodes than it should have, says so.
@@ -231,36 +239,34 @@ async fn with_revisions(target: &Target, mut rows: Vec<KeyspaceRow>) -> anyhow::
     Ok(rows)
 }
 
-fn print_done(target: &Target, done: &Value, text: impl FnOnce() -> String) -> anyhow::Result<()> {
-    match target.output {
-        Output::Json => emit(&[done.to_string().into()]),
-        Output::Text => emit(&[text().into()]),
-    }
+fn print(target: &Target, rows: &[KeyspaceRow]) -> anyhow::Result<()> {
+    target.output.print(&json!({ "keyspaces": rows }), || {
+        let columns =
+            [left("keyspace"), left("prefix"), left("replication"), left("layout"), right("revision"), left("nodes")];
+        let mut table = Table::new(&columns);
+        for row in rows {
+            let revision = row.revision.map(|revision| revision.to_string()).unwrap_or_default();
+            let layout = row.shard.map_or_else(|| "ordered".to_owned(), |shard| format!("hashed/{}", shard.count));
+            table.row(&[&row.name, &row.prefix, &row.replication, &layout, &revision, &nodes_of(row)]);
+        }
+        table.lines()
+    })
 }
 
-fn print(target: &Target, rows: &[KeyspaceRow]) -> anyhow::Result<()> {
-    if target.output == Output::Json {
-        return emit(&[serde_json::to_string(&serde_json::json!({ "keyspaces": rows }))?.into()]);
+/// Where a keyspace is, and what is special about that.
+fn nodes_of(row: &KeyspaceRow) -> String {
+    let mut nodes = listed(&row.nodes, " > ");
+    if let (Some(read), Some(write)) = (row.read_quorum, row.write_quorum) {
+        nodes += &format!(" (reads ask {read}, writes need {write})");
     }
-    say!("{:>3} {:<16} {:<24} {:<11} {:<10} {:>9} nodes", "#", "name", "prefix", "replication", "layout", "revision");
-    for row in rows {
-        let KeyspaceRow { keyspace, name, prefix, replication, .. } = row;
-        let revision = row.revision.map_or_else(|| "-".to_owned(), |revision| revision.to_string());
-        let layout = row.shard.map_or_else(|| "ordered".to_owned(), |shard| format!("hashed/{}", shard.count));
-        let mut nodes = listed(&row.nodes, " > ");
-        if let (Some(read), Some(write)) = (row.read_quorum, row.write_quorum) {
-            nodes += &format!(" (reads ask {read}, writes need {write})");
-        }
-        nodes += &lacking(row).unwrap_or_default();
-        if !row.moves_to.is_empty() {
-            nodes += &format!(", moves to {}", listed(&row.moves_to, ", "));
-        }
-        if row.sleeps {
-            nodes += ", sleeps until it is used";
-        }
-        say!("{keyspace:>3} {name:<16} {prefix:<24} {replication:<11} {layout:<10} {revision:>9} {nodes}");
+    nodes.extend(lacking(row));
+    if !row.moves_to.is_empty() {
+        nodes += &format!(", moves to {}", listed(&row.moves_to, ", "));
     }
-    Ok(())
+    if row.sleeps {
+        nodes += ", sleeps until it is used";
+    }
+    nodes
 }
 
 fn listed(nodes: &[u32], between: &str) -> String {

@@ -6,11 +6,12 @@ use anyhow::bail;
 use quorate_cluster_client::{Session, whole_seconds};
 use quorate_kv::LeaseId;
 
-use super::{Target, emit, print};
+use super::Target;
+use crate::cli::terminal::Line;
 use pb::lease_client::LeaseClient;
 use quorate_etcd_messages::etcdserverpb as pb;
-use quorate_node::duration::some_seconds;
 use quorate_node::parse;
+use quorate_timing::duration::some_seconds;
 
 /// Works with leases.
 #[derive(clap::Subcommand, Debug)]
@@ -20,19 +21,19 @@ use quorate_node::parse;
   quorate lease keep-alive 694d7550
   quorate lease revoke 694d7550")]
 pub enum LeaseCommand {
-    /// Makes a lease.
+    /// Make a lease.
     Grant {
         /// How long it lasts without renewal, like 30s or 30, in whole seconds; the node raises it to 2.
         #[arg(value_parser = some_seconds, allow_negative_numbers = true)]
         ttl: Duration,
     },
-    /// Ends a lease and deletes its keys.
+    /// End a lease and delete its keys.
     Revoke {
         /// The lease, in hexadecimal.
         #[arg(value_parser = parse::lease)]
         lease: LeaseId,
     },
-    /// Renews a lease until Ctrl-C, at whichever node answers.
+    /// Renew a lease until Ctrl-C, at whichever node answers.
     KeepAlive {
         /// The lease, in hexadecimal.
         #[arg(value_parser = parse::lease)]
@@ -41,14 +42,20 @@ pub enum LeaseCommand {
         #[arg(long)]
         once: bool,
     },
-    /// Says how long a lease has left, and its keys.
+    /// Show how long a lease has left, and its keys.
+    Show {
+        /// The lease, in hexadecimal.
+        #[arg(value_parser = parse::lease)]
+        lease: LeaseId,
+    },
+    /// List all leases.
+    List,
+    /// The earlier name of `show`.
     Ttl {
         /// The lease, in hexadecimal.
         #[arg(value_parser = parse::lease)]
         lease: LeaseId,
     },
-    /// Lists all leases.
-    List,
 }
 
 /// Runs `quorate lease`.
@@ -61,37 +68,37 @@ pub async fn lease(target: &Target, command: LeaseCommand) -> anyhow::Result<()>
             let request = pb::LeaseGrantRequest { ttl: whole_seconds(ttl), id: 0 };
             let answer =
                 target.call(async |node| LeaseClient::new(node).lease_grant(target.request(request)).await).await?;
-            print(target, &answer, |answer| vec![format!("lease {:x} granted with {} s", answer.id, answer.ttl).into()])
+            target.output.say(&answer, format!("lease {:x} granted with {} s", answer.id, answer.ttl))
         }
         LeaseCommand::Revoke { lease: LeaseId(lease) } => {
             let request = pb::LeaseRevokeRequest { id: lease };
             let answer =
                 target.call(async |node| LeaseClient::new(node).lease_revoke(target.request(request)).await).await?;
-            print(target, &answer, |_| vec![format!("lease {lease:x} revoked").into()])
+            target.output.say(&answer, format!("lease {lease:x} revoked"))
         }
         LeaseCommand::KeepAlive { lease: LeaseId(lease), once } => tokio::select! {
             ended = keep_alive(target, lease, once) => ended,
             _ = tokio::signal::ctrl_c() => Ok(()),
         },
-        LeaseCommand::Ttl { lease: LeaseId(lease) } => {
+        LeaseCommand::Show { lease: LeaseId(lease) } | LeaseCommand::Ttl { lease: LeaseId(lease) } => {
             let request = pb::LeaseTimeToLiveRequest { id: lease, keys: true };
             let send = async |node| LeaseClient::new(node).lease_time_to_live(target.request(request)).await;
             let answer = target.call(send).await?;
             if answer.ttl < 0 {
                 bail!("there is no lease {lease:x}");
             }
-            print(target, &answer, |answer| {
+            target.output.print(&answer, || {
                 let head = format!("lease {lease:x}: {} s left of {} s", answer.ttl, answer.granted_ttl);
-                std::iter::once(head.into()).chain(answer.keys.iter().cloned()).collect()
+                std::iter::once(head.into()).chain(answer.keys.iter().map(|key| Line::key(key))).collect()
             })
         }
         LeaseCommand::List => {
             let send =
                 async |node| LeaseClient::new(node).lease_leases(target.request(pb::LeaseLeasesRequest {})).await;
             let answer = target.call(send).await?;
-            print(target, &answer, |answer| {
-                answer.leases.iter().map(|lease| format!("{:x}", lease.id).into()).collect()
-            })
+            target
+                .output
+                .print(&answer, || answer.leases.iter().map(|lease| format!("{:x}", lease.id).into()).collect())
         }
     }
 }
@@ -103,9 +110,9 @@ async fn keep_alive(target: &Target, lease: i64, once: bool) -> anyhow::Result<(
         if answer.ttl <= 0 {
             bail!("lease {lease:x} is gone: it ran out or was revoked");
         }
-        print(target, &answer, |answer| vec![format!("lease {lease:x} renewed: {} s", answer.ttl).into()])?;
+        target.output.say(&answer, format!("lease {lease:x} renewed: {} s", answer.ttl))?;
         if once {
-            return emit(&[]);
+            return Ok(());
         }
         let third = Duration::from_millis(answer.ttl.unsigned_abs() * 1000 / 3);
         tokio::time::sleep(third).await;

@@ -20,8 +20,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::{Target, emit, print};
-use quorate_node::duration::duration;
+use super::Target;
+use crate::cli::terminal::{Line, say};
+use quorate_timing::duration;
 
 /// The environment variable with the leases of all locks around this one. With it, the cluster detects clients that wait for each other in
 /// a ring.
@@ -41,7 +42,7 @@ const DURATION_MIN: Duration = Duration::from_millis(200);
 /// # Errors
 /// When the text is no time, or a time too short for a holder to renew its lock.
 pub(super) fn lock_duration(text: &str) -> Result<Duration, String> {
-    let lasts = duration(text)?;
+    let lasts = duration::parse(text)?;
     if lasts < DURATION_MIN { Err("a lock lasts 200ms or longer".to_owned()) } else { Ok(lasts) }
 }
 
@@ -85,7 +86,7 @@ struct Wanted {
     #[arg(long, value_enum, default_value_t)]
     when_cut_off: CutOff,
     /// How long to wait for the lock; by default as long as it takes.
-    #[arg(long, value_parser = duration)]
+    #[arg(long, value_parser = duration::parse)]
     wait: Option<Duration>,
     /// What the lock is for; shown to those who wait.
     #[arg(long)]
@@ -106,19 +107,19 @@ enum CutOff {
 
 #[derive(clap::Subcommand, Debug)]
 enum LockCommand {
-    /// Lists locks, and who has them.
+    /// List locks, and who has them.
     List {
         /// Those whose names begin with this.
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Shows who has a lock and who waits for it.
+    /// Show who has a lock and who waits for it.
     Show {
         /// Its name.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         name: String,
     },
-    /// Takes a lock from its holder. That is noted, and shown with the lock.
+    /// Take a lock from its holder. That is noted, and shown with the lock.
     Break {
         /// Its name.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -137,16 +138,16 @@ pub async fn lock(target: &Target, args: LockArgs) -> anyhow::Result<()> {
     match (args.command, args.wanted) {
         (Some(LockCommand::List { prefix }), _) => {
             let list: LockList = target.http_get(&format!("{LOCKS_PATH}?prefix={}", encoded(&prefix))).await?;
-            print(target, &list, |list| list.locks.iter().flat_map(lines).map(Into::into).collect())
+            target.output.print(&list, || list.locks.iter().flat_map(lines).collect())
         }
         (Some(LockCommand::Show { name }), _) => {
             let row: LockRow = target.http_get(&path_of(&name)).await?;
-            print(target, &row, |row| lines(row).into_iter().map(Into::into).collect())
+            target.output.print(&row, || lines(&row))
         }
         (Some(LockCommand::Break { name, reason }), _) => {
             let path = format!("{}?break={}", path_of(&name), encoded(&reason));
             let row: LockRow = target.http(Method::DELETE, &path, None::<&()>).await?;
-            print(target, &row, |row| lines(row).into_iter().map(Into::into).collect())
+            target.output.print(&row, || lines(&row))
         }
         (None, Some(wanted)) => hold(target, wanted).await,
         (None, None) => bail!("say which lock: see `quorate lock --help`"),
@@ -154,7 +155,7 @@ pub async fn lock(target: &Target, args: LockArgs) -> anyhow::Result<()> {
 }
 
 /// The lines that describe a lock.
-fn lines(row: &LockRow) -> Vec<String> {
+fn lines(row: &LockRow) -> Vec<Line> {
     let now_ms = quorate_runtime::clock::wall_ms();
     let claim = |claim: &ClaimRow, what: &str| {
         let owner =
@@ -176,7 +177,7 @@ fn lines(row: &LockRow) -> Vec<String> {
         let ago = now_ms.saturating_sub(broken.at_ms) / 1_000;
         out.push(format!("  taken from {} {ago} s ago: {}", broken.owner, broken.reason));
     }
-    out
+    out.into_iter().map(Line::from).collect()
 }
 
 /// Names this process to clients that wait.
@@ -253,7 +254,7 @@ async fn run_under(lock: Lock, run: &[OsString]) -> anyhow::Result<Option<ExitSt
         }
     };
     if run.is_empty() {
-        emit(&[format!("{} is held with fence {}", lock.name(), lock.fence().unwrap_or_default()).into()])?;
+        say!("{} is held with fence {}", lock.name(), lock.fence().unwrap_or_default());
         tokio::select! {
             () = ended => {}
             Ok(loss) = failure => return Err(lost(loss)),

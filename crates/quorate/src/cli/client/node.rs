@@ -5,28 +5,39 @@ mod trust;
 
 use std::time::Duration;
 
+use anyhow::{Context as _, ensure};
 use http::Method;
 use quorate_model::NodeId;
+use quorate_timing::duration::approximate;
+use serde_json::{Value, json};
 
+use super::Target;
 use super::chain::node_number;
-use super::{Target, emit};
-use crate::cli::{Output, say};
+use crate::cli::terminal::{Line, Table, facts, left, right};
 use join::{JoinArgs, join};
-use quorate_gateway::v1::{NODES_PATH, NodeList, NodeRow};
+use quorate_gateway::v1::{KEYSPACES_PATH, KeyspaceList, NODES_PATH, NodeList, NodeRow};
 use trust::{CaCommand, TicketArgs};
 
 /// Looks at the nodes of a cluster, and changes which there are.
 #[derive(clap::Subcommand, Debug)]
 pub enum NodeCommand {
-    /// Show all nodes, as far as the node that answers knows them.
+    /// List all nodes, as far as the node that answers knows them.
     #[command(after_help = "Examples:
   quorate node list                               asks the first endpoint that answers
   quorate node list --endpoints 127.0.0.1:22379   what that node knows
   quorate node list --output json | jq '.nodes[] | select(.standing != \"alive\") | .name'
 
 A node is alive, suspected (it did not answer, and has time to), dead, left (it was stopped in good order), or unknown
-(configured and never heard of). One that is removed can be stopped, and is forgotten some time after. `life` grows with each start of a node; `news` is how long ago it last had any.")]
+(configured and never heard of). One that is removed can be stopped, and is forgotten some time after. `seen` is how long ago the
+node that answers last heard of it.")]
     List,
+    /// Show a node: its addresses, its version, and the keyspaces that it holds.
+    #[command(after_help = "Examples:
+  quorate node show 2
+  quorate node show 2 --output json | jq -r '.keyspaces[]'
+
+`epoch` grows with each start of the node.")]
+    Show(NodeNumber),
     /// Add a node: registers it with any node of the cluster, and writes the configuration that it starts with.
     #[command(after_help = "Examples:
   quorate node join 10.0.0.1:2380 --ticket quorate1-... --data /var/lib/quorate --client 10.0.0.4:2379 --peer 10.0.0.4:2380
@@ -37,6 +48,7 @@ A node is alive, suspected (it did not answer, and has time to), dead, left (it 
 With TLS between nodes, use a ticket from `quorate node ticket`: it needs no other credentials, and fetches the CA and the gossip keys.
 Without a ticket, a cluster with `gossip_keys` (`quorate dev` has one) needs --gossip-keys-from: the configuration of a node,
 copied here. The same --peer gives the same node again, so this can be run again.")]
+    #[command(visible_alias = "add")]
     Join(Box<JoinArgs>),
     /// Print a ticket that admits one node within one hour, to a cluster with TLS between its nodes.
     #[command(after_help = "Examples:
@@ -53,16 +65,15 @@ Keep a ticket like the password of root: a node can read and change everything."
   quorate node ca rotate              clients are served meanwhile"
     )]
     Ca(CaCommand),
-    /// Move a node out of all keyspaces, each as another node takes its place; `restore` lets it have new ones again.
-    Drain {
-        /// Its number.
-        node: String,
-    },
-    /// Return a node that drains to service.
-    Restore {
-        /// Its number.
-        node: String,
-    },
+    /// Move a node out of all keyspaces, each as another node takes its place.
+    #[command(after_help = "Examples:
+  quorate node drain 3
+  quorate node show 3                 until it holds no keyspace")]
+    Drain(NodeNumber),
+    /// Return a drained node to service, so that it gets keyspaces again.
+    #[command(after_help = "Example:
+  quorate node undrain 3")]
+    Undrain(NodeNumber),
     /// Move a node out of all keyspaces and forget it. It can be stopped when `quorate node list` calls it removed.
     #[command(after_help = "Examples:
   quorate node remove 3
@@ -72,12 +83,22 @@ With as many nodes as a chain wants members nobody can take its place: add a nod
 of another kind would keep it this is refused, and says which. A node that is down leaves chains by itself, and others go on without it;
 but what only it has, as the last writes of a keyspace by `gossip`, is waited for until it is back or --lost.")]
     Remove {
-        /// Its number.
-        node: String,
+        /// Which node.
+        #[command(flatten)]
+        node: NodeNumber,
         /// The node is gone for good: do not wait for data that only it had.
         #[arg(long)]
         lost: bool,
     },
+    /// The earlier name of `undrain`.
+    Restore(NodeNumber),
+}
+
+/// Which node.
+#[derive(clap::Args, Debug)]
+pub struct NodeNumber {
+    /// Its number, which `quorate node list` shows.
+    node: String,
 }
 
 /// Runs `quorate node`.
@@ -86,134 +107,108 @@ but what only it has, as the last writes of a keyspace by `gossip`, is waited fo
 /// When no node answers, or the cluster refuses the request.
 pub async fn node(target: &Target, command: NodeCommand) -> anyhow::Result<()> {
     match command {
-        NodeCommand::List => print(&target.http_get(NODES_PATH).await?, target.output),
+        NodeCommand::List => {
+            let list: NodeList = target.http_get(NODES_PATH).await?;
+            target.output.print(&list, || list_lines(&list))
+        }
+        NodeCommand::Show(which) => show(target, node_number(&which.node)?).await,
         NodeCommand::Join(args) => join(target, *args).await,
         NodeCommand::Ticket(args) => trust::ticket(target, &args).await,
         NodeCommand::Ca(command) => trust::ca(target, command).await,
-        NodeCommand::Drain { node } => {
-            let node = node_number(&node)?;
-            change(
-                target,
-                Method::POST,
-                node,
-                "/drain",
-                "leaves its keyspaces as others take its places: `quorate keyspace list` shows how far it is",
-            )
-            .await
+        NodeCommand::Drain(node) => {
+            let done = "leaves its keyspaces as others take its places: `quorate keyspace list` shows how far it is";
+            change(target, Method::POST, &node, "/drain", done).await
         }
-        NodeCommand::Restore { node } => {
-            change(target, Method::POST, node_number(&node)?, "/restore", "is in service").await
+        NodeCommand::Undrain(node) | NodeCommand::Restore(node) => {
+            change(target, Method::POST, &node, "/restore", "is in service").await
         }
         NodeCommand::Remove { node, lost } => {
-            let (node, how) = (node_number(&node)?, if lost { "?lost=1" } else { "" });
-            change(
-                target,
-                Method::DELETE,
-                node,
-                how,
-                "leaves its keyspaces; stop it when `quorate node list` calls it removed",
-            )
-            .await
+            let done = "leaves its keyspaces; stop it when `quorate node list` calls it removed";
+            change(target, Method::DELETE, &node, if lost { "?lost=1" } else { "" }, done).await
         }
     }
 }
 
-async fn change(target: &Target, method: Method, node: NodeId, verb: &str, done: &str) -> anyhow::Result<()> {
-    let path = format!("{NODES_PATH}/{}{verb}", node.0);
-    let answer: serde_json::Value = target.http(method, &path, None::<&()>).await?;
-    match target.output {
-        Output::Json => emit(&[answer.to_string().into()]),
-        Output::Text => {
-            say!("node {} {done}", node.0);
-            Ok(())
-        }
-    }
+async fn change(target: &Target, method: Method, which: &NodeNumber, verb: &str, done: &str) -> anyhow::Result<()> {
+    let NodeId(node) = node_number(&which.node)?;
+    let answer: Value = target.http(method, &format!("{NODES_PATH}/{node}{verb}"), None::<&()>).await?;
+    target.output.say(&answer, format!("node {node} {done}"))
 }
 
-fn print(list: &NodeList, output: Output) -> anyhow::Result<()> {
-    if output == Output::Json {
-        return emit(&[serde_json::to_string(list)?.into()]);
-    }
-    say!(
-        "{:>4} {:<12} {:<10} {:<10} {:>8} {:<22} {:<22} {:<10} {:>5} {:<8} {:>13} roles",
-        "node",
-        "name",
-        "standing",
-        "wanted",
-        "news",
-        "clients",
-        "nodes",
-        "zone",
-        "load",
-        "version",
-        "life"
-    );
+fn list_lines(list: &NodeList) -> Vec<Line> {
+    let mut table = Table::new(&[
+        right("node"),
+        left("name"),
+        left("health"),
+        left("membership"),
+        right("seen"),
+        left("client"),
+        left("peer"),
+        left("zone"),
+        right("load"),
+        left("version"),
+        left("roles"),
+    ]);
     for row in &list.nodes {
-        say_row(row)?;
+        let membership = row.wanted.as_deref().unwrap_or_default();
+        let [client, peer, zone, load, version, roles] = profile_of(row);
+        let (health, seen) = (row.standing.name(), approximate(Duration::from_millis(row.news_ms)));
+        table.row(&[&row.node, &row.name, &health, &membership, &seen, &client, &peer, &zone, &load, &version, &roles]);
     }
-    for node in &list.unstarted {
-        say!(
-            "node {node} is registered and never ran: start it with what `quorate node join` wrote, or `quorate node remove {node}`"
-        );
-    }
+    let mut lines = table.lines();
+    lines.extend(list.unstarted.iter().map(|node| never_ran(*node).into()));
     if list.health_signs > 0 {
-        say!("node {} hears badly ({} signs), so it may be wrong about others", list.asked, list.health_signs);
+        lines.push(format!("node {} misses messages of other nodes, so it may be wrong about them", list.asked).into());
     }
-    Ok(())
+    lines
 }
 
-fn say_row(row: &NodeRow) -> anyhow::Result<()> {
-    let (life, count) = row.incarnation;
-    let news = age(Duration::from_millis(row.news_ms));
-    let wanted = row.wanted.as_deref().unwrap_or("-");
-    let head = format!("{:>4} {:<12} {:<10} {wanted:<10} {news:>8}", row.node, plain(&row.name), row.standing.name());
-    let Some(profile) = &row.profile else {
-        say!("{head}");
-        return Ok(());
-    };
-    say!(
-        "{head} {:<22} {:<22} {:<10} {:>4}% {:<8} {:>13} {}",
-        plain(&profile.client),
-        plain(&profile.peer),
-        plain(&profile.zone),
-        profile.load_per_mille / 10,
-        plain(&profile.version),
-        format!("{life}.{count}"),
-        plain(&profile.roles.join(","))
-    );
-    Ok(())
+/// What a node has said about itself: its addresses for clients and for nodes, its zone, load, version and roles.
+fn profile_of(row: &NodeRow) -> [String; 6] {
+    let Some(profile) = row.profile.clone() else { return Default::default() };
+    let load = format!("{}%", profile.load_per_mille / 10);
+    [profile.client, profile.peer, profile.zone, load, profile.version, profile.roles.join(",")]
 }
 
-/// What a node said about itself, without characters that a terminal would take for commands.
-fn plain(text: &str) -> String {
-    if text.is_empty() { "-".to_owned() } else { text.escape_debug().to_string() }
+fn never_ran(node: u32) -> String {
+    format!(
+        "node {node} is registered and never ran: start it with what `quorate node join` wrote, or `quorate node remove {node}`"
+    )
 }
 
-/// A duration in its two largest units.
-fn age(lasted: Duration) -> String {
-    let seconds = lasted.as_secs();
-    match seconds {
-        0..10 => format!("{:.1}s", lasted.as_secs_f64()),
-        10..60 => format!("{seconds}s"),
-        60..3_600 => format!("{}m{}s", seconds / 60, seconds % 60),
-        3_600..86_400 => format!("{}h{}m", seconds / 3_600, seconds / 60 % 60),
-        _ => format!("{}d{}h", seconds / 86_400, seconds / 3_600 % 24),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_age_has_its_two_largest_units() {
-        let ages = [900, 9_999, 12_000, 61_000, 3_720_000, 90_000_000].map(|ms| age(Duration::from_millis(ms)));
-        assert_eq!(ages, ["0.9s", "10.0s", "12s", "1m1s", "1h2m", "1d1h"]);
-    }
-
-    #[test]
-    fn nothing_that_a_node_says_about_itself_controls_the_terminal() {
-        assert_eq!(plain("rack\u{1b}[2J\n"), "rack\\u{1b}[2J\\n");
-        assert_eq!(plain(""), "-");
-    }
+async fn show(target: &Target, NodeId(node): NodeId) -> anyhow::Result<()> {
+    let list: NodeList = target.http_get(NODES_PATH).await?;
+    let row = list.nodes.iter().find(|row| row.node == node);
+    ensure!(row.is_some() || !list.unstarted.contains(&node), never_ran(node));
+    let row = row.with_context(|| format!("there is no node {node}: `quorate node list` shows which there are"))?;
+    // What gossip knows is worth showing also to a user who may not list keyspaces.
+    let keyspaces = target.http_get::<KeyspaceList>(KEYSPACES_PATH).await.ok().map(|list| {
+        let held = list.keyspaces.into_iter().filter(|keyspace| keyspace.nodes.contains(&node));
+        Vec::from_iter(held.map(|keyspace| keyspace.name))
+    });
+    let mut answer = json!(row);
+    answer["keyspaces"] = json!(keyspaces);
+    target.output.print(&answer, || {
+        let [client, peer, zone, load, version, roles] = profile_of(row);
+        let keyspaces = match keyspaces {
+            None => "not known".to_owned(),
+            Some(names) if names.is_empty() => "none".to_owned(),
+            Some(names) => names.join(", "),
+        };
+        facts(&[
+            ("node", node.to_string()),
+            ("name", row.name.clone()),
+            ("health", row.standing.name().to_owned()),
+            ("membership", row.wanted.clone().unwrap_or_default()),
+            ("seen", format!("{} ago, by node {}", approximate(Duration::from_millis(row.news_ms)), list.asked)),
+            ("client", client),
+            ("peer", peer),
+            ("zone", zone),
+            ("load", load),
+            ("version", version),
+            ("epoch", row.incarnation.0.to_string()),
+            ("roles", roles),
+            ("keyspaces", keyspaces),
+        ])
+    })
 }

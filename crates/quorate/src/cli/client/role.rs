@@ -8,8 +8,9 @@ use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_kv::Span;
 use serde_json::json;
 
-use super::user::{encoded, list, say, text, v1, v3};
-use super::{Target, print};
+use super::Target;
+use super::user::{encoded, list, text, v1, v3};
+use crate::cli::terminal::Line;
 
 /// The kinds of permissions, in the order of etcd's numbers.
 const ACCESS: [&str; 3] = ["read", "write", "readwrite"];
@@ -17,14 +18,14 @@ const ACCESS: [&str; 3] = ["read", "write", "readwrite"];
 /// Works with roles.
 #[derive(clap::Subcommand, Debug)]
 #[command(after_help = "Examples:
-  quorate role add orders
+  quorate role create orders
   quorate role grant-permission orders readwrite orders/ --prefix
   quorate role grant orders change keyspace 'orders*'
   quorate role grant orders see node '*'
   quorate role show orders")]
 pub enum RoleCommand {
-    /// Add a role.
-    Add {
+    /// Create a role.
+    Create {
         /// The role.
         role: String,
     },
@@ -64,6 +65,11 @@ pub enum RoleCommand {
     Grant(GrantArgs),
     /// Remove such a grant.
     Revoke(GrantArgs),
+    /// The earlier name of `create`.
+    Add {
+        /// The role.
+        role: String,
+    },
 }
 
 /// The keys of a permission.
@@ -103,7 +109,9 @@ pub struct GrantArgs {
 /// When no node answers, or the cluster refuses.
 pub async fn role(target: &Target, command: RoleCommand) -> anyhow::Result<()> {
     let (call, request, done) = match command {
-        RoleCommand::Add { role } => ("role/add", json!({ "name": role }), format!("role {role} added")),
+        RoleCommand::Create { role } | RoleCommand::Add { role } => {
+            ("role/add", json!({ "name": role }), format!("role {role} added"))
+        }
         RoleCommand::Delete { role } => ("role/delete", json!({ "role": role }), format!("role {role} deleted")),
         RoleCommand::GrantPermission { role, access, keys } => {
             let (key, range_end) = keys.range();
@@ -120,7 +128,7 @@ pub async fn role(target: &Target, command: RoleCommand) -> anyhow::Result<()> {
         RoleCommand::Grant(grant) => return grant.send(target, Method::PUT).await,
         RoleCommand::Revoke(grant) => return grant.send(target, Method::DELETE).await,
     };
-    say(target, &v3(target, call, request).await?, done)
+    target.output.say(&v3(target, call, request).await?, done)
 }
 
 impl PermittedKeys {
@@ -139,7 +147,7 @@ impl GrantArgs {
     async fn send(self, target: &Target, method: Method) -> anyhow::Result<()> {
         let Self { role, verb, resource, name } = self;
         let path = format!("{}?verb={verb}&resource={resource}&name={}", grants_path(&role), encoded(&name));
-        say(target, &v1(target, method, &path).await?, format!("role {role} changed"))
+        target.output.say(&v1(target, method, &path).await?, format!("role {role} changed"))
     }
 }
 
@@ -151,10 +159,10 @@ async fn show(target: &Target, role: &str) -> anyhow::Result<()> {
     let keys: pb::AuthRoleGetResponse = serde_json::from_value(v3(target, "role/get", json!({ "role": role })).await?)?;
     let mut answer = v1(target, Method::GET, &grants_path(role)).await?;
     answer["permissions"] = json!(keys.perm);
-    print(target, &answer, |answer| {
+    target.output.print(&answer, || {
         let grants = answer["grants"].as_array().into_iter().flatten();
         let grants = grants.map(|grant| ["verb", "resource", "name"].map(|field| text(&grant[field])).join(" "));
-        keys.perm.iter().map(line).chain(grants).map(Bytes::from).collect()
+        keys.perm.iter().map(line).chain(grants).map(Line::from).collect()
     })
 }
 

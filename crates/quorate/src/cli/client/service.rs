@@ -10,15 +10,14 @@ mod settings;
 mod show;
 mod targets;
 
-use std::fmt::Write as _;
-
 use anyhow::{Context, bail};
 use http::Method;
 use quorate_service_catalog::check_name;
 use quorate_service_catalog::stored::{Changed, ServiceList, ServiceRow};
 use serde_json::Value;
 
-use super::{Target, print};
+use super::Target;
+use crate::cli::terminal::{Consent, Line, Table, left, right};
 pub use proxy::{ProxyArgs, proxy};
 use settings::Settings;
 pub use targets::{TargetCommand, target};
@@ -35,7 +34,7 @@ pub const STORY: &str = "Example:
 /// Works with services.
 #[derive(clap::Subcommand, Debug)]
 pub enum ServiceCommand {
-    /// Creates a service, which every proxy then serves.
+    /// Create a service, which every proxy then serves.
     #[command(after_help = "Examples:
   quorate service create web --listen :8080 --policy two-choices
   quorate service create web --listen :8080 --to 10.0.0.5:80,10.0.0.6:80 --health /healthz
@@ -49,7 +48,7 @@ pub enum ServiceCommand {
         #[command(flatten)]
         settings: Settings,
     },
-    /// Changes the settings that are named; with --file, replaces them all.
+    /// Change the settings that are named; with --file, replace them all.
     #[command(after_help = "Examples:
   quorate service update web --policy least-connections
   quorate service update web --group default=90 --group canary=10 --sticky cookie:group
@@ -66,19 +65,23 @@ pub enum ServiceCommand {
         #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
         if_revision: Option<u64>,
     },
-    /// Lists the services.
+    /// List the services.
     #[command(after_help = "Example:
   quorate service list --output json")]
     List,
-    /// Shows rate, errors and latency of each target, and compares the groups of an experiment.
+    /// Show rate, errors and latency of each target, and compare the groups of an experiment.
     Show(show::ShowArgs),
-    /// Deletes a service and its targets.
-    #[command(after_help = "Example:
-  quorate service delete web")]
+    /// Delete a service and its targets.
+    #[command(after_help = "Examples:
+  quorate service delete web          asks first, on a terminal
+  quorate service delete web --yes")]
     Delete {
         /// Its name.
         #[arg(value_parser = name)]
         name: String,
+        /// Whether to ask first.
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -109,10 +112,11 @@ pub async fn service(target: &Target, command: ServiceCommand) -> anyhow::Result
         }
         ServiceCommand::List => {
             let list: ServiceList = target.http_get(PATH).await?;
-            print(target, &list, |list| list_lines(list).into_iter().map(Into::into).collect())
+            target.output.print(&list, || list_lines(&list))
         }
         ServiceCommand::Show(args) => show::show(target, &args).await,
-        ServiceCommand::Delete { name } => {
+        ServiceCommand::Delete { name, consent } => {
+            consent.ask(&format!("Delete the service {name} and its targets? All proxies stop serving it."))?;
             let changed = change(target, Method::DELETE, &path_of(&name), &Value::Null).await?;
             if !changed.changed {
                 bail!("there is no service {name}: `quorate service list` shows which there are");
@@ -139,21 +143,23 @@ async fn change(target: &Target, method: Method, path: &str, fields: &Value) -> 
 
 fn say_changed(target: &Target, changed: &Changed, done: &str) -> anyhow::Result<()> {
     let line = if changed.changed { done } else { "the change is valid; nothing was written" };
-    print(target, changed, |_| vec![line.to_owned().into()])
+    target.output.say(changed, line)
 }
 
-fn list_lines(list: &ServiceList) -> Vec<String> {
+fn list_lines(list: &ServiceList) -> Vec<Line> {
     if list.services.is_empty() {
-        return vec!["there are no services: `quorate service create --help` shows how to create one".to_owned()];
+        return vec!["there are no services: `quorate service create --help` shows how to create one".into()];
     }
-    let rows = list.services.iter().map(|row| {
+    let columns =
+        [left("service"), left("listen"), left("protocol"), left("policy"), right("targets"), right("revision")];
+    let mut table = Table::new(&columns);
+    for row in &list.services {
         let [listen, protocol, policy] = summary(&row.settings);
-        [row.name.clone(), listen, protocol, policy, row.targets.len().to_string(), row.revision.to_string()]
-    });
-    let mut lines = table(["service", "listen", "protocol", "policy", "targets", "revision"], 4, rows);
-    lines.extend(
-        list.services.iter().flat_map(|row| &row.problems).map(|problem| format!("problem: {}", plain(problem))),
-    );
+        table.row(&[&row.name, &listen, &protocol, &policy, &row.targets.len(), &row.revision]);
+    }
+    let mut lines = table.lines();
+    let problems = list.services.iter().flat_map(|row| &row.problems);
+    lines.extend(problems.map(|problem| format!("problem: {problem}").into()));
     lines
 }
 
@@ -170,28 +176,5 @@ fn summary(settings: &Value) -> [String; 3] {
 
 /// Text that others have written, without what would control a terminal.
 pub(super) fn plain(text: &str) -> String {
-    text.replace(char::is_control, " ")
-}
-
-/// The lines of a table whose first `text_columns` are aligned left, and the others right.
-pub(super) fn table<const N: usize>(
-    head: [&str; N],
-    text_columns: usize,
-    rows: impl Iterator<Item = [String; N]>,
-) -> Vec<String> {
-    const CELL_CHARS_MAX: usize = 300;
-    let rows = rows.map(|row| row.map(|cell| cell.chars().take(CELL_CHARS_MAX).collect()));
-    let rows: Vec<_> = std::iter::once(head.map(String::from)).chain(rows).collect();
-    let widths: [usize; N] =
-        std::array::from_fn(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0));
-    let line = |row: &[String; N]| {
-        let mut line = String::new();
-        for (at, (cell, width)) in row.iter().zip(widths).enumerate() {
-            let written =
-                if at < text_columns { write!(line, "{cell:width$}  ") } else { write!(line, "{cell:>width$}  ") };
-            written.expect("a String takes all");
-        }
-        plain(line.trim_end())
-    };
-    rows.iter().map(line).collect()
+    crate::cli::terminal::harmless(text).into_owned()
 }

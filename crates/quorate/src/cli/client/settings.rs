@@ -6,8 +6,9 @@ use quorate_node::config::settings::NAMES;
 use quorate_node::settings::Overview;
 use serde_json::Value;
 
-use super::user::{encoded, say};
-use super::{Target, print};
+use super::Target;
+use super::user::encoded;
+use crate::cli::terminal::{Line, Table, left, right};
 
 /// Works with the settings of the cluster.
 #[derive(clap::Subcommand, Debug)]
@@ -19,6 +20,7 @@ use super::{Target, print};
   quorate settings unset quota_bytes")]
 pub enum SettingsCommand {
     /// Show what is in force, and the nodes whose files differ.
+    #[command(visible_alias = "list")]
     Show,
     /// Set a value on all nodes, whatever their files say. No node has to restart.
     Set {
@@ -55,7 +57,7 @@ pub async fn settings(target: &Target, command: SettingsCommand) -> anyhow::Resu
     let (method, key, body, done) = match command {
         SettingsCommand::Show => {
             let overview: Overview = target.http_get(SETTINGS_PATH).await?;
-            return print(target, &overview, |overview| lines(overview).into_iter().map(Into::into).collect());
+            return target.output.print(&overview, || lines(&overview));
         }
         SettingsCommand::Set { key, value } => {
             let done = format!("is {value}");
@@ -67,22 +69,18 @@ pub async fn settings(target: &Target, command: SettingsCommand) -> anyhow::Resu
     let query = keyspace.as_ref().map(|keyspace| format!("?keyspace={}", encoded(keyspace))).unwrap_or_default();
     let answer = target.http_bytes(method, &format!("{SETTINGS_PATH}/{name}{query}"), body.into()).await?;
     let of = keyspace.map(|keyspace| format!(" of keyspace {keyspace}")).unwrap_or_default();
-    say(target, &serde_json::from_slice::<Value>(answer.body())?, format!("{name}{of} {done}"))
+    target.output.say(&serde_json::from_slice::<Value>(answer.body())?, format!("{name}{of} {done}"))
 }
 
-fn lines(overview: &Overview) -> Vec<String> {
-    let line = |name: &str, keyspace: &str, value: &str, source: &str| {
-        format!("{name:<26} {keyspace:<16} {value:>16}  {source}")
-    };
-    let mut lines = vec![line("setting", "keyspace", "value", "from")];
+fn lines(overview: &Overview) -> Vec<Line> {
+    let mut table = Table::new(&[left("setting"), left("keyspace"), right("value"), left("from")]);
     for row in &overview.settings {
-        lines.push(line(&row.name, row.keyspace.as_deref().unwrap_or("*"), &row.value, &row.source));
+        table.row(&[&row.name, &row.keyspace.as_deref().unwrap_or("*"), &row.value, &row.source]);
     }
-    lines.extend(overview.differences.iter().map(|difference| format!("warning: {difference}")));
+    let mut lines = table.lines();
+    lines.extend(overview.differences.iter().map(|difference| format!("warning: {difference}").into()));
     if !overview.is_shared {
-        lines.push(
-            "These are the values of one node: below feature level 5, each node follows its own file.".to_owned(),
-        );
+        lines.push("These are the values of one node: below feature level 5, each node follows its own file.".into());
     }
     lines
 }

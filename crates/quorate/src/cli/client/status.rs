@@ -11,8 +11,8 @@ use quorate_gateway::v1::{CHAINS_PATH, ChainList, SETTINGS_PATH};
 use quorate_node::settings::Overview;
 use serde::Serialize;
 
-use super::{START, Target, chain, emit, places, read_refusal, settings};
-use crate::cli::{Output, say};
+use super::{START, Target, chain, places, read_refusal, settings};
+use crate::cli::terminal::{Line, Table, left, right};
 use pb::maintenance_client::MaintenanceClient;
 use quorate_etcd_messages::etcdserverpb as pb;
 
@@ -60,17 +60,7 @@ pub async fn status(target: &Target) -> anyhow::Result<()> {
         rows.push(Row { endpoint: endpoint.clone(), place, error, status, warnings: Vec::new() });
     }
     add_warnings(target, &mut rows).await;
-    if target.output == Output::Json {
-        emit(&[serde_json::to_string(&rows)?.into()])?;
-    } else {
-        say!("{:<24} {:>6} {:>6} {:>10} {:>10} {:>12}", "endpoint", "member", "place", "revision", "applied", "bytes");
-        for row in &rows {
-            say_row(row)?;
-        }
-        for warning in rows.iter().flat_map(|row| &row.warnings).collect::<BTreeSet<_>>() {
-            say!("warning: {warning}");
-        }
-    }
+    target.output.print(&rows, || lines(&rows))?;
     if rows.iter().all(|row| row.status.is_none()) {
         match refusal {
             Some(why) => bail!("no node tells its status: {why}"),
@@ -117,21 +107,30 @@ async fn status_of(target: &Target, endpoint: &str) -> Result<(pb::StatusRespons
     Ok((status, place))
 }
 
-fn say_row(row: &Row) -> anyhow::Result<()> {
-    let Some(status) = &row.status else {
-        say!("{:<24} {}", row.endpoint, row.error.as_deref().unwrap_or("does not answer"));
-        return Ok(());
-    };
-    let header = status.header.unwrap_or_default();
-    say!(
-        "{:<24} {:>6x} {:>6} {:>10} {:>10} {:>12}{}",
-        row.endpoint,
-        header.member_id,
-        row.place.unwrap_or("?"),
-        header.revision,
-        status.raft_applied_index,
-        status.db_size,
-        status.errors.iter().map(|error| format!("  {}", error.trim_end())).collect::<String>()
-    );
-    Ok(())
+fn lines(rows: &[Row]) -> Vec<Line> {
+    let numbers = ["member", "place", "revision", "applied", "bytes"].map(right);
+    let mut table = Table::new(&[&[left("endpoint")][..], &numbers, &[left("problems")]].concat());
+    for Row { endpoint, place, error, status, .. } in rows {
+        let Some(status) = status else {
+            table.row(&[endpoint, &"", &"", &"", &"", &"", &error.as_deref().unwrap_or("does not answer")]);
+            continue;
+        };
+        let header = status.header.unwrap_or_default();
+        let member = format!("{:x}", header.member_id);
+        let place = place.unwrap_or("?");
+        let problems = Vec::from_iter(status.errors.iter().map(|error| error.trim_end())).join("  ");
+        table.row(&[
+            endpoint,
+            &member,
+            &place,
+            &header.revision,
+            &status.raft_applied_index,
+            &status.db_size,
+            &problems,
+        ]);
+    }
+    let warnings: BTreeSet<_> = rows.iter().flat_map(|row| &row.warnings).collect();
+    let mut lines = table.lines();
+    lines.extend(warnings.iter().map(|warning| format!("warning: {warning}").into()));
+    lines
 }

@@ -14,9 +14,10 @@ use quorate_model::time::DRIFT_PER_MILLION;
 use quorate_runtime::clock;
 use serde::Serialize;
 
-use super::{Bytes, Target, print};
+use super::{Bytes, Target};
+use crate::cli::terminal::{Table, left, right};
 use quorate_gateway::v1::{TIME_PATH, TimeRow};
-use quorate_node::duration::duration;
+use quorate_timing::duration;
 
 /// How often to read a clock. The reading with the shortest request counts.
 const READINGS: usize = 10;
@@ -24,7 +25,7 @@ const READINGS: usize = 10;
 /// Shows clocks.
 #[derive(clap::Subcommand, Debug)]
 pub enum TimeCommand {
-    /// Shows the monotonic clock of each node, and how fast it runs against the clock of this machine.
+    /// Show the monotonic clock of each node, and how fast it runs against the clock of this machine.
     #[command(after_help = "Examples:
   quorate time show
   quorate time show --over 60s       the longer, the more exact
@@ -33,7 +34,7 @@ A lock or a lease lasts so many seconds on two clocks. Whoever grants it waits f
 shown here, or one of them is broken.")]
     Show {
         /// How long to watch the clocks.
-        #[arg(long, default_value = "5s", value_parser = duration)]
+        #[arg(long, default_value = "5s", value_parser = duration::parse)]
         over: Duration,
     },
 }
@@ -80,21 +81,25 @@ pub async fn time(target: &Target, TimeCommand::Show { over }: TimeCommand) -> a
         let last = read(&connections, endpoint).await.with_context(|| endpoint.clone())?;
         report.push(compare(endpoint, &first, last));
     }
-    print(target, &report, |report| {
-        let heads = ["", "source", "processor", "NTP steers"];
-        let line = |[node, source, mhz, steered]: [&str; 4], drift: &str| {
-            format!("{node:<24} {source:<10} {mhz:>10} {steered:>10}   {drift}")
-        };
-        let mut lines = vec![line(heads, "against this machine's clock")];
-        lines.extend(report.iter().map(|it| {
-            let mhz = it.clock.processor_mhz.map(|mhz| format!("{mhz:.0} MHz")).unwrap_or_default();
-            let steered = format!("{:+.1} ppm", it.steered_per_million);
-            let drift = format!("{:+.1} ppm, give or take {:.1}", it.drift_per_million, it.error_per_million);
-            line([&it.endpoint, &it.clock.source, &mhz, &steered], &drift)
-        }));
-        lines.push(format!("whoever grants a lease allows for {DRIFT_PER_MILLION} ppm between two clocks"));
-        lines.extend(why.iter().map(|why| format!("no answer from {why}")));
-        lines.into_iter().map(Into::into).collect()
+    target.output.print(&report, || {
+        let columns = [
+            left("endpoint"),
+            left("source"),
+            right("processor"),
+            right("NTP steers"),
+            left("against this machine's clock"),
+        ];
+        let mut table = Table::new(&columns);
+        for node in &report {
+            let mhz = node.clock.processor_mhz.map(|mhz| format!("{mhz:.0} MHz")).unwrap_or_default();
+            let steered = format!("{:+.1} ppm", node.steered_per_million);
+            let drift = format!("{:+.1} ppm, give or take {:.1}", node.drift_per_million, node.error_per_million);
+            table.row(&[&node.endpoint, &node.clock.source, &mhz, &steered, &drift]);
+        }
+        let mut lines = table.lines();
+        lines.push(format!("whoever grants a lease allows for {DRIFT_PER_MILLION} ppm between two clocks").into());
+        lines.extend(why.iter().map(|why| format!("no answer from {why}").into()));
+        lines
     })
 }
 

@@ -4,7 +4,8 @@ use anyhow::bail;
 use bytes::Bytes;
 use quorate_kv::Txn;
 
-use super::{Target, lines, print};
+use super::{Target, lines};
+use crate::cli::terminal::Line;
 use pb::kv_client::KvClient;
 use quorate_etcd::client;
 use quorate_etcd_messages::etcdserverpb as pb;
@@ -50,21 +51,21 @@ pub async fn txn(target: &Target, args: TxnArgs) -> anyhow::Result<()> {
     let (request, id) = (client::txn(txn, false), args.operation_id.as_ref());
     let send = async |node| KvClient::new(node).txn(target.request_once(request.clone(), id)).await;
     let answer = target.call(send).await?;
-    print(target, &answer, |answer| {
+    target.output.print(&answer, || {
         let verdict = if answer.succeeded { "SUCCESS" } else { "FAILURE" };
-        let mut out = vec![Bytes::from_static(verdict.as_bytes())];
+        let mut out = vec![Line::from(verdict)];
         out.extend(answer.responses.iter().flat_map(answer_lines));
         out
     })
 }
 
-fn answer_lines(answer: &pb::ResponseOp) -> Vec<Bytes> {
+fn answer_lines(answer: &pb::ResponseOp) -> Vec<Line> {
     use pb::response_op::Response;
     match &answer.response {
         Some(Response::ResponseRange(range)) => {
             range.kvs.iter().flat_map(|kv| lines(&kv.key, Some(&kv.value))).collect()
         }
-        Some(Response::ResponsePut(_)) => vec![Bytes::from_static(b"OK")],
+        Some(Response::ResponsePut(_)) => vec!["OK".into()],
         Some(Response::ResponseDeleteRange(delete)) => vec![delete.deleted.to_string().into()],
         Some(Response::ResponseTxn(_)) | None => Vec::new(),
     }

@@ -12,7 +12,8 @@ use quorate_node::config::Config;
 use quorate_node::folder;
 use serde_json::{Value, json};
 
-use super::{Target, print};
+use super::Target;
+use crate::cli::terminal::Line;
 
 /// How much of standard input is read for a password.
 const LINE_BYTES_MAX: u64 = 4_096;
@@ -20,7 +21,7 @@ const LINE_BYTES_MAX: u64 = 4_096;
 /// Turns authentication on and off.
 #[derive(clap::Subcommand, Debug)]
 #[command(after_help = "Examples:
-  quorate user add root
+  quorate user create root
   quorate user grant-role root root
   quorate auth enable
   quorate auth disable --user root")]
@@ -36,21 +37,15 @@ pub enum AuthCommand {
 /// Works with users.
 #[derive(clap::Subcommand, Debug)]
 #[command(after_help = "Examples:
-  quorate user add alice                   # asks for the password
-  quorate user add shop < password.txt
-  quorate user add api.example --no-password
+  quorate user create alice                # asks for the password
+  quorate user create shop < password.txt
+  quorate user create api.example --no-password
   quorate user grant-role alice orders
-  quorate user add-key shop
+  quorate user create-key shop
   quorate user reset-root --config /etc/quorate.toml")]
 pub enum UserCommand {
-    /// Add a user. The password comes from the terminal, or from the first line of standard input.
-    Add {
-        /// The user, or NAME:PASSWORD.
-        name: String,
-        /// The user only has a certificate or access keys.
-        #[arg(long)]
-        no_password: bool,
-    },
+    /// Create a user. The password comes from the terminal, or from the first line of standard input.
+    Create(NewUser),
     /// Delete a user.
     Delete {
         /// The user.
@@ -96,8 +91,8 @@ Examples:
         /// The role.
         role: String,
     },
-    /// Make an access key for signed requests, and print ID:SECRET. The secret is never shown again.
-    AddKey {
+    /// Create an access key for signed requests, and print ID:SECRET. The secret is never shown again.
+    CreateKey {
         /// The user.
         name: String,
     },
@@ -108,6 +103,23 @@ Examples:
         /// The id of the access key.
         id: String,
     },
+    /// The earlier name of `create`.
+    Add(NewUser),
+    /// The earlier name of `create-key`.
+    AddKey {
+        /// The user.
+        name: String,
+    },
+}
+
+/// A user to create.
+#[derive(clap::Args, Debug)]
+pub struct NewUser {
+    /// The user, or NAME:PASSWORD.
+    name: String,
+    /// The user only has a certificate or access keys.
+    #[arg(long)]
+    no_password: bool,
 }
 
 /// Runs `quorate auth`.
@@ -122,7 +134,7 @@ pub async fn auth(target: &Target, command: AuthCommand) -> anyhow::Result<()> {
     };
     let answer = v3(target, call, json!({})).await.context(context)?;
     let is_on = matches!(command, AuthCommand::Enable) || answer["enabled"] == true;
-    say(target, &json!({ "enabled": is_on }), format!("authentication is {}", if is_on { "on" } else { "off" }))
+    target.output.say(&json!({ "enabled": is_on }), format!("authentication is {}", if is_on { "on" } else { "off" }))
 }
 
 /// Runs `quorate user`.
@@ -132,7 +144,7 @@ pub async fn auth(target: &Target, command: AuthCommand) -> anyhow::Result<()> {
 pub async fn user(target: &Target, command: UserCommand) -> anyhow::Result<()> {
     let keys = |name: &str| format!("/v1/users/{}/access-keys", encoded(name));
     let (call, request, done) = match command {
-        UserCommand::Add { name, no_password } => {
+        UserCommand::Create(NewUser { name, no_password }) | UserCommand::Add(NewUser { name, no_password }) => {
             let (name, password) = if no_password { (&*name, String::new()) } else { with_password(&name)? };
             let request = json!({ "name": name, "password": password, "options": { "no_password": no_password } });
             ("user/add", request, format!("user {name} added"))
@@ -146,7 +158,7 @@ pub async fn user(target: &Target, command: UserCommand) -> anyhow::Result<()> {
             let config = Config::read(&config)?;
             let (name, password) = with_password("root")?;
             reset_root_password(&config, &password, target.timeout).await?;
-            return say(target, &json!({ "user": name }), format!("password of {name} changed"));
+            return target.output.say(&json!({ "user": name }), format!("password of {name} changed"));
         }
         UserCommand::GrantRole { name, role } => {
             ("user/grant", json!({ "user": name, "role": role }), format!("role {role} granted to {name}"))
@@ -159,19 +171,19 @@ pub async fn user(target: &Target, command: UserCommand) -> anyhow::Result<()> {
             let roles = texts(&v3(target, "user/get", json!({ "name": name })).await?["roles"]);
             let ids = texts(&v1(target, Method::GET, &keys(&name)).await?["access_keys"]);
             let line = |items: &[String]| if items.is_empty() { "none".to_owned() } else { items.join(" ") };
-            let shown = format!("roles: {}\naccess keys: {}", line(&roles), line(&ids));
-            return say(target, &json!({ "roles": roles, "access_keys": ids }), shown);
+            let shown = vec![format!("roles: {}", line(&roles)).into(), format!("access keys: {}", line(&ids)).into()];
+            return target.output.print(&json!({ "roles": roles, "access_keys": ids }), || shown);
         }
-        UserCommand::AddKey { name } => {
+        UserCommand::CreateKey { name } | UserCommand::AddKey { name } => {
             let key = v1(target, Method::POST, &keys(&name)).await?;
-            return say(target, &key, format!("{}:{}", text(&key["id"]), text(&key["secret"])));
+            return target.output.say(&key, format!("{}:{}", text(&key["id"]), text(&key["secret"])));
         }
         UserCommand::DeleteKey { name, id } => {
             let answer = v1(target, Method::DELETE, &format!("{}?id={}", keys(&name), encoded(&id))).await?;
-            return say(target, &answer, format!("access key {id} deleted"));
+            return target.output.say(&answer, format!("access key {id} deleted"));
         }
     };
-    say(target, &v3(target, call, request).await?, done)
+    target.output.say(&v3(target, call, request).await?, done)
 }
 
 /// Splits `NAME:PASSWORD`, or reads the password.
@@ -207,11 +219,7 @@ pub(super) async fn v1(target: &Target, method: Method, path: &str) -> anyhow::R
 
 pub(super) async fn list(target: &Target, call: &str, field: &str) -> anyhow::Result<()> {
     let names = texts(&v3(target, call, json!({})).await?[field]);
-    print(target, &json!({ field: names }), |_| names.iter().cloned().map(Bytes::from).collect())
-}
-
-pub(super) fn say(target: &Target, answer: &Value, text: String) -> anyhow::Result<()> {
-    print(target, answer, |_| vec![text.into()])
+    target.output.print(&json!({ field: names }), || names.into_iter().map(Line::from).collect())
 }
 
 pub(super) fn encoded(name: &str) -> String {

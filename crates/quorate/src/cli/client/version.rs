@@ -6,8 +6,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Bytes, Target, emit, value};
-use crate::cli::Output;
+use super::{Bytes, Target, value};
+use crate::cli::terminal::{Line, Output, emit};
 use quorate_gateway::v1::VERSIONS_PATH;
 
 /// An example that explains versions.
@@ -112,10 +112,7 @@ pub async fn version(target: &Target, command: VersionCommand) -> anyhow::Result
         VersionCommand::Forget { name, before } => {
             let path = path(&name, &format!("before={before}"));
             target.http_bytes(Method::DELETE, &path, Bytes::new()).await?;
-            match target.output {
-                Output::Json => emit(&[json!({ "oldest": before }).to_string().into()]),
-                Output::Text => emit(&[format!("{name} begins with version {before}").into()]),
-            }
+            target.output.say(&json!({ "oldest": before }), format!("{name} begins with version {before}"))
         }
     }
 }
@@ -135,12 +132,9 @@ async fn get(target: &Target, name: &str, detail: Option<&str>, version: Option<
     let base = read(query).await?;
     let version = version_of(&base)?;
     if target.output == Output::Text {
-        return emit(
-            &[Some(format!("version {version}").into()), Some(base.into_body()), detail]
-                .into_iter()
-                .flatten()
-                .collect::<Vec<_>>(),
-        );
+        let mut lines = vec![format!("version {version}").into(), Line::Value(base.into_body())];
+        lines.extend(detail.map(Line::Value));
+        return Ok(emit(&lines)?);
     }
     let text = |bytes: Bytes| {
         String::from_utf8(bytes.into()).context("it is no text, which JSON cannot hold: read it without --output json")
@@ -149,7 +143,7 @@ async fn get(target: &Target, name: &str, detail: Option<&str>, version: Option<
     if let Some(detail) = detail {
         found["detail"] = text(detail)?.into();
     }
-    emit(&[found.to_string().into()])
+    Ok(emit(&[found.to_string().into()])?)
 }
 
 async fn list(target: &Target, name: &str, version: Option<u32>) -> anyhow::Result<()> {
@@ -175,10 +169,8 @@ async fn list(target: &Target, name: &str, version: Option<u32>) -> anyhow::Resu
 }
 
 fn print_done(target: &Target, done: &Response<Bytes>, text: impl FnOnce(u32) -> String) -> anyhow::Result<()> {
-    match target.output {
-        Output::Json => emit(&[done.body().clone()]),
-        Output::Text => emit(&[text(version_of(done)?).into()]),
-    }
+    let answer: Value = serde_json::from_slice(done.body())?;
+    target.output.say(&answer, text(version_of(done)?))
 }
 
 /// The version that an answer is about.

@@ -1,12 +1,12 @@
 //! `quorate watch`: prints each change once and in order, whichever node reports it.
 
 use anyhow::anyhow;
-use bytes::Bytes;
 use quorate_cluster_client::{Error, Watch};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::mvccpb::Event;
 
-use super::{KeyArgs, Target, lines, print};
+use super::{KeyArgs, Target, lines};
+use crate::cli::terminal::Line;
 
 /// Prints changes as they come.
 #[derive(clap::Args, Debug)]
@@ -52,9 +52,13 @@ async fn follow(target: &Target, args: &WatchArgs) -> anyhow::Result<()> {
     let mut watch = Watch::new(&target.cluster(), create);
     loop {
         let answer = watch.next().await.map_err(|error| with_advice(error, watch.next_revision()))?;
-        print(target, &answer, |answer| {
+        target.output.print(&answer, || {
             if args.print_value_only {
-                return answer.events.iter().filter_map(|event| Some(event.kv.as_ref()?.value.clone())).collect();
+                return answer
+                    .events
+                    .iter()
+                    .filter_map(|event| Some(Line::Value(event.kv.as_ref()?.value.clone())))
+                    .collect();
             }
             answer.events.iter().flat_map(event_lines).collect()
         })?;
@@ -73,9 +77,9 @@ fn with_advice(error: Error, from: i64) -> anyhow::Error {
     }
 }
 
-fn event_lines(event: &Event) -> Vec<Bytes> {
+fn event_lines(event: &Event) -> Vec<Line> {
     let kind = if event.r#type == 0 { "PUT" } else { "DELETE" };
-    let mut out = vec![Bytes::from_static(kind.as_bytes())];
+    let mut out = vec![Line::from(kind)];
     if let Some(kv) = &event.prev_kv {
         out.extend(lines(&kv.key, Some(&kv.value)));
     }

@@ -18,7 +18,7 @@ use quorate_states_language::definition::DEFINITION_BYTES_MAX;
 use serde_json::Value;
 
 use super::Target;
-use crate::cli::{Output, say};
+use crate::cli::terminal::{Consent, Line, Table, left};
 use service::Service;
 pub use worker::{WorkerArgs, worker};
 
@@ -147,11 +147,15 @@ pub enum WorkflowCommand {
         limit: usize,
     },
     /// Delete a state machine with its versions, aliases and schedules.
-    #[command(after_help = "Example:
-  quorate workflow delete order")]
+    #[command(after_help = "Examples:
+  quorate workflow delete order          asks first, on a terminal
+  quorate workflow delete order --yes")]
     Delete {
         /// The state machine.
         machine: String,
+        /// Whether to ask first.
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Draw a definition as SVG. For an execution, mark where it is.
     #[command(after_help = "Examples:
@@ -222,7 +226,7 @@ pub async fn workflow(target: &Target, command: WorkflowCommand) -> anyhow::Resu
         WorkflowCommand::List { machine: Some(machine), status, limit } => {
             executions::list(service, &machine, status, limit).await
         }
-        WorkflowCommand::Delete { machine } => machines::delete(service, &machine).await,
+        WorkflowCommand::Delete { machine, consent } => machines::delete(service, &machine, consent).await,
         WorkflowCommand::Graph { source } => machines::graph(service, &source).await,
         WorkflowCommand::Schedule { command } => schedules::run(service, command).await,
         WorkflowCommand::Operations { resource } => executions::operations(service, &resource).await,
@@ -271,14 +275,14 @@ fn short(arn: &Value) -> String {
     arn.strip_prefix(ARN_PREFIX).and_then(|rest| rest.split_once(':')).map_or(arn.clone(), |(_, name)| name.into())
 }
 
-/// A value for a terminal: a string without its quotes, on one line, and without characters that would control the terminal.
+/// A value as text: a string without its quotes. JSON and causes often have several lines, which read better joined than escaped.
 fn word(value: &Value) -> String {
     let text = match value {
         Value::Null => String::new(),
         Value::String(text) => text.trim_end().into(),
         other => other.to_string(),
     };
-    text.replace(char::is_control, " ")
+    text.replace(['\n', '\r', '\t'], " ")
 }
 
 /// The API counts seconds since 1970.
@@ -327,27 +331,22 @@ fn read_input(argument: &str) -> anyhow::Result<String> {
 
 impl Service<'_> {
     /// Prints the answer as JSON, or else these lines.
-    fn print(&self, answer: &Value, lines: impl IntoIterator<Item = String>) -> anyhow::Result<()> {
-        if self.target.output == Output::Json {
-            say!("{answer}");
-            return Ok(());
-        }
-        for line in lines {
-            say!("{line}");
-        }
-        Ok(())
+    fn print(&self, answer: &Value, lines: impl IntoIterator<Item = impl Into<Line>>) -> anyhow::Result<()> {
+        self.target.output.print(answer, || lines.into_iter().map(Into::into).collect())
     }
 }
 
-/// The lines of a table. Without rows it has none.
-fn table<const N: usize>(head: [&str; N], items: &Value, row: impl Fn(&Value) -> [String; N]) -> Vec<String> {
-    let mut rows: Vec<_> = items.as_array().into_iter().flatten().map(row).collect();
-    if !rows.is_empty() {
-        rows.insert(0, head.map(String::from));
+/// A definition, an output or a picture, which a pipe gets unchanged.
+fn document(text: &str) -> Line {
+    Line::Value(text.to_owned().into())
+}
+
+/// The lines of a table with a row for each item. Without items it has none.
+fn table(titles: &[&'static str], items: &Value, cells: fn(&Value) -> Vec<String>) -> Vec<Line> {
+    let Some(items) = items.as_array().filter(|items| !items.is_empty()) else { return Vec::new() };
+    let mut table = Table::new(&Vec::from_iter(titles.iter().copied().map(left)));
+    for item in items {
+        table.row_of(cells(item));
     }
-    let widths: [usize; N] =
-        std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
-    let line =
-        |row: &[String; N]| row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  ")).collect::<String>();
-    rows.iter().map(|row| line(row).trim_end().into()).collect()
+    table.lines()
 }

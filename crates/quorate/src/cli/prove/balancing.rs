@@ -7,10 +7,10 @@ use anyhow::{Context, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Command};
 use quorate_balance::simulation::{Plot, Row, Scenario, Setup};
-use quorate_node::duration::seconds;
+use quorate_timing::duration::seconds;
 
 use super::examples;
-use crate::cli::{Output, say};
+use crate::cli::terminal::{Output, Table, emit_paragraph, left, right, say};
 
 /// The name of the subcommand.
 pub const BALANCING: &str = "balancing";
@@ -58,9 +58,16 @@ fn scenario() -> impl TypedValueParser<Value = Scenario> {
 /// When the duration is out of range, or the plot cannot be written.
 pub fn simulate_balancing(args: &BalancingArgs, output: Output) -> anyhow::Result<()> {
     ensure!((Duration::from_secs(1)..=DURATION_MAX).contains(&args.duration), "--duration must be from 1s to 1h");
-    if output == Output::Text {
-        say!("{}", Row::HEADING);
-    }
+    let mut table = Table::new(&[
+        left("scenario").at_least(8),
+        right("balancers").at_least(9),
+        left("policy").at_least(17),
+        right("p50 ms").at_least(7),
+        right("p99 ms").at_least(7),
+        right("p99.9 ms").at_least(8),
+        right("spread").at_least(6),
+        right("errors").at_least(7),
+    ]);
     let mut rows = Vec::new();
     for setup in Setup::all(&args.scenarios, &args.balancers, args.duration, args.seed) {
         let row = setup.run();
@@ -70,13 +77,20 @@ pub fn simulate_balancing(args: &BalancingArgs, output: Output) -> anyhow::Resul
             "p50_ms": row.p50_ms, "p99_ms": row.p99_ms, "p999_ms": row.p999_ms,
         });
         match output {
-            Output::Text => say!("{row}"),
+            Output::Text => {
+                let (scenario, policy) = (setup.scenario.name(), setup.contender.name());
+                let [p99, p999] = [row.p99_ms, row.p999_ms].map(|ms| format!("{ms:.0}"));
+                let (p50, spread) = (format!("{:.1}", row.p50_ms), format!("{:.2}", row.spread));
+                table.row(&[&scenario, &setup.balancers, &policy, &p50, &p99, &p999, &spread, &row.errors]);
+                table.flush()?;
+            }
             Output::Json => say!("{json}"),
         }
         rows.push(row);
     }
     if output == Output::Text {
-        say!("\n{}", Row::LEGEND);
+        say!("");
+        emit_paragraph(Row::LEGEND)?;
     }
     let Some(path) = &args.plot else { return Ok(()) };
     std::fs::write(path, Plot(&rows).to_string()).with_context(|| format!("cannot write {}", path.display()))

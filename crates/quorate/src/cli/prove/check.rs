@@ -10,8 +10,8 @@ use quorate_checker::protocols::{Instance, PROTOCOLS, Protocol, Setting, Setting
 use serde::Serialize;
 
 use super::{ALL, draw_to, examples, progress_bar, subcommand, threads};
-use crate::cli::{Output, say};
-use quorate_node::duration::seconds;
+use crate::cli::terminal::{Line, Output, Table, emit_paragraph, left, right, say};
+use quorate_timing::duration::seconds;
 
 /// What to explore.
 #[derive(Debug)]
@@ -133,6 +133,34 @@ impl CheckReport {
             costs: costs.collect(),
         }
     }
+
+    fn lines(&self) -> Vec<Line> {
+        let rate = self.states as f64 / self.seconds.max(1e-9);
+        let verdict = format!("{} ({:.1} s, {rate:.0} states/s)", self.verdict, self.seconds);
+        let mut lines = Vec::from_iter(verdict.lines().map(Line::from));
+        if self.costs.is_empty() {
+            return lines;
+        }
+        let mut table = Table::new(&[
+            left("operation"),
+            right("messages"),
+            right("delays"),
+            right("durable writes"),
+            right("writes in sequence"),
+        ]);
+        for row in &self.costs {
+            table.row(&[
+                &row.operation,
+                &row.messages_between_nodes,
+                &row.delays,
+                &row.durable_writes,
+                &row.writes_in_sequence,
+            ]);
+        }
+        lines.push("".into());
+        lines.extend(table.lines());
+        lines
+    }
 }
 
 /// Runs `quorate check`.
@@ -151,7 +179,7 @@ pub fn check(command: CheckCommand, output: Output) -> anyhow::Result<()> {
 fn check_one(protocol: &'static str, instance: &dyn Instance, args: &CheckArgs, output: Output) -> anyhow::Result<()> {
     let run = explore(protocol, instance, args.limit.time_max);
     let report = CheckReport::new(protocol, instance, &run);
-    print(&report, output)?;
+    output.print(&report, || report.lines())?;
     if let Some(path) = &args.diagram {
         let trace = if run.trace.is_empty() { instance.example() } else { run.trace.clone() };
         draw_to(path, &trace)?;
@@ -164,9 +192,7 @@ fn check_one(protocol: &'static str, instance: &dyn Instance, args: &CheckArgs, 
 }
 
 fn check_all(time_max: Duration, output: Output) -> anyhow::Result<()> {
-    if output == Output::Text {
-        say!("{:<16} {:>8}  verdict", "protocol", "seconds");
-    }
+    let mut table = Table::new(&[left("protocol").at_least(16), right("seconds").at_least(7), left("verdict")]);
     let mut broken = Vec::new();
     for protocol in PROTOCOLS {
         let small = &protocol.exploration;
@@ -175,7 +201,10 @@ fn check_all(time_max: Duration, output: Output) -> anyhow::Result<()> {
         let report = CheckReport::new(protocol.name, &*instance, &run);
         match output {
             Output::Json => say!("{}", serde_json::to_string(&report)?),
-            Output::Text => say!("{:<16} {:>8.1}  {}", report.protocol, report.seconds, report.verdict),
+            Output::Text => {
+                table.row(&[&report.protocol, &format!("{:.1}", report.seconds), &report.verdict]);
+                table.flush()?;
+            }
         }
         if !report.holds {
             broken.push((protocol.name, run));
@@ -183,7 +212,7 @@ fn check_all(time_max: Duration, output: Output) -> anyhow::Result<()> {
     }
     for (protocol, run) in &broken {
         if output == Output::Text {
-            say!("\n{protocol}: {}", run.verdict);
+            emit_paragraph(&format!("\n{protocol}: {}", run.verdict))?;
         }
         print_counterexample(run, output)?;
     }
@@ -207,32 +236,8 @@ const DIAGRAM_WIDTH: usize = 120;
 
 fn print_counterexample(run: &Exploration, output: Output) -> anyhow::Result<()> {
     if output == Output::Text && !run.trace.is_empty() {
-        say!("\n{}", quorate_checker::space_time_diagram::text(&run.trace, DIAGRAM_WIDTH));
-    }
-    Ok(())
-}
-
-fn print(report: &CheckReport, output: Output) -> anyhow::Result<()> {
-    if output == Output::Json {
-        say!("{}", serde_json::to_string(report)?);
-        return Ok(());
-    }
-    let rate = report.states as f64 / report.seconds.max(1e-9);
-    say!("{} ({:.1} s, {rate:.0} states/s)", report.verdict, report.seconds);
-    if report.costs.is_empty() {
-        return Ok(());
-    }
-    say!("");
-    say!("{:<10} {:>10} {:>8} {:>16} {:>20}", "alone", "messages", "delays", "durable writes", "writes in sequence");
-    for row in &report.costs {
-        say!(
-            "{:<10} {:>10} {:>8} {:>16} {:>20}",
-            row.operation,
-            row.messages_between_nodes,
-            row.delays,
-            row.durable_writes,
-            row.writes_in_sequence
-        );
+        say!("");
+        emit_paragraph(&quorate_checker::space_time_diagram::text(&run.trace, DIAGRAM_WIDTH))?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::simulate::SeedArgs;
 use super::{examples, progress_bar, threads};
-use crate::cli::{Output, say};
+use crate::cli::terminal::{Output, emit_paragraph, say};
 
 /// The name of the subcommand.
 pub const HERD: &str = "herd";
@@ -56,7 +56,7 @@ pub fn simulate_herd(args: &HerdArgs, output: Output) -> anyhow::Result<()> {
                 say!("{line}");
             }
             let verdict = if report.failure.is_none() { "holds in " } else { "" };
-            say!("{HERD}: {verdict}{report}");
+            emit_paragraph(&format!("{HERD}: {verdict}{report}"))?;
             let missing = report.never_happened();
             if report.failure.is_none() && args.seed.is_none() && !missing.is_empty() {
                 say!("never happens: {}", missing.join(", "));

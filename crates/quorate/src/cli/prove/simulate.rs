@@ -13,8 +13,8 @@ use serde::Serialize;
 use super::balancing::{BALANCING, BalancingArgs, simulate_balancing};
 use super::herd::{HERD, HerdArgs, simulate_herd};
 use super::{ALL, draw_to, examples, progress_bar, subcommand, threads};
-use crate::cli::{Output, say};
-use quorate_node::duration::seconds;
+use crate::cli::terminal::{Output, Table, emit_paragraph, left, right, say};
+use quorate_timing::duration::seconds;
 
 /// What to simulate.
 #[derive(Debug)]
@@ -166,7 +166,7 @@ fn simulate_one(protocol: &Protocol, args: &SimulateArgs, output: Output) -> any
             say!("{}", serde_json::to_string(&SimulateRow::new(protocol, simulation, &report))?);
         } else {
             let verdict = if report.holds() { "holds in " } else { "" };
-            say!("{machine}: {verdict}{report}");
+            emit_paragraph(&format!("{machine}: {verdict}{report}"))?;
         }
         if let Some(failure) = &report.failure {
             if let Some(path) = &args.diagram {
@@ -182,9 +182,14 @@ fn simulate_one(protocol: &Protocol, args: &SimulateArgs, output: Output) -> any
 }
 
 fn simulate_all(seeds: &SeedArgs, output: Output) -> anyhow::Result<()> {
-    if output == Output::Text {
-        say!("{:<16} {:>8} {:>10} {:>10} {:>8}  verdict", "protocol", "runs", "operations", "faults", "seconds");
-    }
+    let mut table = Table::new(&[
+        left("protocol").at_least(16),
+        right("runs").at_least(8),
+        right("operations").at_least(10),
+        right("faults").at_least(10),
+        right("seconds").at_least(7),
+        left("verdict"),
+    ]);
     let time_max = seeds.time_max(PROTOCOLS.iter().map(|protocol| protocol.simulations.len()).sum());
     let mut broken = Vec::new();
     for protocol in PROTOCOLS {
@@ -201,14 +206,11 @@ fn simulate_all(seeds: &SeedArgs, output: Output) -> anyhow::Result<()> {
             };
             match output {
                 Output::Json => say!("{}", serde_json::to_string(&row)?),
-                Output::Text => say!(
-                    "{:<16} {:>8} {:>10} {:>10} {:>8.1}  {verdict}",
-                    row.protocol,
-                    row.runs,
-                    row.operations,
-                    row.faults,
-                    row.seconds
-                ),
+                Output::Text => {
+                    let seconds = format!("{:.1}", row.seconds);
+                    table.row(&[&row.protocol, &row.runs, &row.operations, &row.faults, &seconds, &verdict]);
+                    table.flush()?;
+                }
             }
             if report.failure.is_some() {
                 broken.push(format!("{}: {verdict}", protocol.name));

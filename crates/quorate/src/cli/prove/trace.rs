@@ -7,7 +7,7 @@ use quorate_model::time::{Order, happens_before, message_path};
 use quorate_model::trace::{Step, Trace, What};
 use serde::Serialize;
 
-use crate::cli::{Output, say};
+use crate::cli::terminal::{Output, Table, left, right, say};
 
 /// Looks at one history step by step.
 #[derive(clap::Subcommand, Debug)]
@@ -133,12 +133,11 @@ fn before(trace: &Trace, (first, second): (usize, usize), output: Output) -> any
 
 fn show(index: usize, step: &Step, output: Output) -> anyhow::Result<()> {
     let row = StepRow { number: index + 1, process: step.at.to_string(), what: words(&step.what) };
-    if output == Output::Json {
-        say!("{}", serde_json::to_string(&row)?);
-    } else {
-        say!("{:>6}  {:<12} {}", row.number, row.process, row.what);
-    }
-    Ok(())
+    output.print(&row, || {
+        let mut table = Table::untitled(&[right("step").at_least(6), left("process").at_least(11), left("what")]);
+        table.row(&[&row.number, &row.process, &row.what]);
+        table.lines()
+    })
 }
 
 fn words(what: &What) -> String {

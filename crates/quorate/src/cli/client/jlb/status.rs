@@ -10,9 +10,9 @@ use quorate_datapath::stored::{StoredFleet, StoredMachine};
 use quorate_protocols::gossip::Roles;
 use serde::Serialize;
 
-use crate::cli::client::service::{plain, table};
+use crate::cli::client::Target;
 use crate::cli::client::workflow::date;
-use crate::cli::client::{Target, print};
+use crate::cli::terminal::{Line, Table, left, right};
 
 /// How many machines are asked at a time.
 const ASKED_MAX: usize = 64;
@@ -48,36 +48,56 @@ async fn ask(fleet: &StoredFleet, client: Option<SocketAddr>) -> Vec<Row<'_>> {
 pub(super) async fn status(target: &Target, fleet: &StoredFleet) -> anyhow::Result<()> {
     let machines = ask(fleet, None).await;
     let status = Status { revision: fleet.revision, problems: problems(fleet, &machines), machines };
-    print(target, &status, |status| {
-        let head = ["machine", "roles", "path", "state", "flows", "load", "rejected", "by XDP", "by user space"];
-        let mut lines = table(head, 4, status.machines.iter().map(|row| cells(row, fleet.revision)));
-        let mut traffic = BTreeMap::<&str, Traffic>::new();
-        let reports = status.machines.iter().filter_map(|row| Some((row.address, row.report.as_ref()?)));
-        for (service, own) in
-            reports.clone().filter(|(_, it)| it.flows.contains_key("ingress")).flat_map(|(_, it)| &it.services)
-        {
-            traffic.entry(service).or_default().add(own.packets, own.bytes);
+    target.output.print(&status, || {
+        let mut lines = machine_table(&status.machines, fleet.revision);
+        lines.push("".into());
+        lines.extend(service_table(fleet, &status.machines));
+        let notes = status.machines.iter().filter_map(dropped).chain(status.problems.iter().cloned());
+        let notes = Vec::from_iter(notes.map(Line::from));
+        if !notes.is_empty() {
+            lines.push("".into());
+            lines.extend(notes);
         }
-        let services = fleet.fleet().services().clone().into_iter().map(|(service, hosts)| {
-            let Traffic { packets, bytes } = traffic.get(&*service.to_string()).copied().unwrap_or_default();
-            [service.to_string(), hosts.len().to_string(), packets.to_string(), bytes.to_string()]
-        });
-        lines.push(String::new());
-        lines.extend(table(["service", "hosts for new flows", "packets in", "bytes in"], 1, services));
-        let dropped = reports.filter(|(_, report)| !report.dropped.is_empty()).map(|(address, report)| {
-            let counts: Vec<_> = report.dropped.iter().map(|(why, count)| format!("{count} {why}")).collect();
-            format!("{address} has dropped: {}", counts.join(", "))
-        });
-        let notes: Vec<_> = dropped.chain(status.problems.iter().cloned()).map(|note| plain(&note)).collect();
-        lines.extend((!notes.is_empty()).then(String::new).into_iter().chain(notes));
-        lines.into_iter().map(Into::into).collect()
+        lines
     })
 }
 
-fn cells(row: &Row<'_>, revision: u64) -> [String; 9] {
+fn machine_table(rows: &[Row<'_>], revision: u64) -> Vec<Line> {
+    let names = ["machine", "roles", "path", "state"].map(left);
+    let numbers = ["flows", "load", "rejected", "by XDP", "by user space"].map(right);
+    let mut table = Table::new(&[&names[..], &numbers].concat());
+    for row in rows {
+        table.row_of(cells(row, revision));
+    }
+    table.lines()
+}
+
+fn service_table(fleet: &StoredFleet, rows: &[Row<'_>]) -> Vec<Line> {
+    let mut traffic = BTreeMap::<&str, Traffic>::new();
+    let reports = rows.iter().filter_map(|row| row.report.as_ref());
+    let of_ingresses = reports.filter(|report| report.flows.contains_key("ingress"));
+    for (service, own) in of_ingresses.flat_map(|report| &report.services) {
+        traffic.entry(service).or_default().add(own.packets, own.bytes);
+    }
+    let mut table =
+        Table::new(&[left("service"), right("hosts for new flows"), right("packets in"), right("bytes in")]);
+    for (service, hosts) in fleet.fleet().services() {
+        let Traffic { packets, bytes } = traffic.get(&*service.to_string()).copied().unwrap_or_default();
+        table.row(&[service, &hosts.len(), &packets, &bytes]);
+    }
+    table.lines()
+}
+
+fn dropped(row: &Row<'_>) -> Option<String> {
+    let report = row.report.as_ref().filter(|report| !report.dropped.is_empty())?;
+    let counts: Vec<_> = report.dropped.iter().map(|(why, count)| format!("{count} {why}")).collect();
+    Some(format!("{} has dropped: {}", row.address, counts.join(", ")))
+}
+
+fn cells(row: &Row<'_>, revision: u64) -> Vec<String> {
     let (address, roles) = (row.address.to_string(), row.machine.roles.join(","));
     let Some(report) = &row.report else {
-        return [&*address, &roles, "", "no answer", "", "", "", "", ""].map(str::to_owned);
+        return vec![address, roles, String::new(), "no answer".to_owned()];
     };
     let state = match () {
         () if report.revision < revision => "behind",
@@ -88,7 +108,7 @@ fn cells(row: &Row<'_>, revision: u64) -> [String; 9] {
     };
     let limit = report.limit.map(|limit| format!(" of {limit}")).unwrap_or_default();
     let of_packets = |count: u64| if report.path.is_none() { String::new() } else { count.to_string() };
-    [
+    vec![
         address,
         roles,
         report.path.clone().unwrap_or_default(),
@@ -160,16 +180,18 @@ pub(super) async fn flow(target: &Target, fleet: &StoredFleet, client: SocketAdd
         found.sightings.iter().map(|seen| &seen.sighting)
     {
         let Some(since) = since_ms.map(|ms| date(&(ms as f64 / 1e3).into())) else { continue };
-        lines.push(plain(&match (decided_by, revision) {
+        lines.push(Line::from(match (decided_by, revision) {
             (Some(tracker), Some(revision)) => {
                 format!("{client} to {service} is at {host}, by an offer of the tracker {tracker} at {since} (revision {revision})")
             }
             _ => format!("{client} to {service} is at {host}, whose agent found it when it started at {since}"),
         }));
     }
-    let rows = found.sightings.iter().map(|Seen { machine, sighting }| {
-        [sighting.role.clone(), machine.to_string(), sighting.service.clone(), sighting.host.to_string()]
-    });
-    lines.extend(table(["known to", "machine", "service", "host"], 4, rows).into_iter().chain(silent));
-    print(target, &found, |_| lines.into_iter().map(Into::into).collect())
+    let mut table = Table::new(&["known to", "machine", "service", "host"].map(left));
+    for Seen { machine, sighting } in &found.sightings {
+        table.row(&[&sighting.role, machine, &sighting.service, &sighting.host]);
+    }
+    lines.extend(table.lines());
+    lines.extend(silent.map(Line::from));
+    target.output.print(&found, || lines)
 }

@@ -11,7 +11,7 @@ use quorate_node::folder;
 use quorate_node::peer_tls::{Admission, Secrets, Ticket};
 use quorate_tls::{Identity, Trust};
 
-use super::super::{Target, emit};
+use super::super::Target;
 use crate::cli::{Output, say};
 
 /// Where a new node will be.
@@ -120,7 +120,8 @@ pub(super) async fn join(target: &Target, args: JoinArgs) -> anyhow::Result<()> 
     }
     config.write(&path)?;
     if target.output == Output::Json {
-        return emit(&[serde_json::json!({ "node": welcome.node, "config": path }).to_string().into()]);
+        say!("{}", serde_json::json!({ "node": welcome.node, "config": path }));
+        return Ok(());
     }
     say!("node {} of cluster {} is registered. Start it:", welcome.node, welcome.cluster);
     say!("  quorate serve --config {}", path.display());

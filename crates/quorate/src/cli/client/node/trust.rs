@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use http::Method;
 use quorate_gateway::v1::{AcceptedTicket, CaStatus, NewTicket};
-use quorate_node::duration::some_seconds;
 use quorate_node::hex;
 use quorate_node::peer_tls::Ticket;
+use quorate_timing::duration::some_seconds;
 use serde_json::json;
 
 use super::super::Target;
-use crate::cli::{Output, say};
+use crate::cli::terminal::{Output, aside, say};
 
 /// How often the progress of a change is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -43,8 +43,8 @@ pub(super) async fn ticket(target: &Target, args: &TicketArgs) -> anyhow::Result
         say!("{}", json!({ "ticket": ticket.to_string(), "expires_ms": expires_ms, "address": peer }));
     } else {
         say!("{ticket}");
-        eprintln!("It admits one node within {:?}. On the new machine:", args.ttl);
-        eprintln!("  quorate node join {peer} --ticket TICKET --data FOLDER --client HOST:2379 --peer HOST:2380");
+        aside(&format!("It admits one node within {:?}. On the new machine:", args.ttl));
+        aside(&format!("  quorate node join {peer} --ticket TICKET --data FOLDER --client HOST:2379 --peer HOST:2380"));
     }
     Ok(())
 }
@@ -72,7 +72,7 @@ async fn rotate(target: &Target) -> anyhow::Result<CaStatus> {
         }
         if progress(&status) != last {
             (last, since) = (progress(&status), Instant::now());
-            eprintln!("{last}");
+            aside(&last);
         }
         ensure!(
             since.elapsed() < target.timeout,

@@ -8,7 +8,8 @@ use quorate_service_catalog::report::Counts;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{plain, summary, table};
+use super::summary;
+use crate::cli::terminal::{Line, Table, facts, left, right};
 
 /// A service and its live figures.
 #[derive(Serialize)]
@@ -96,22 +97,18 @@ impl Figures {
 }
 
 impl Overview {
-    pub fn lines(&self) -> Vec<String> {
+    pub fn lines(&self) -> Vec<Line> {
         let serving = self.proxies.iter().filter(|proxy| proxy.serves).count();
         let settings = self.settings.as_ref().map(summary);
         let settings = settings.map(|[listen, protocol, policy]| format!("{protocol} on {listen}, {policy}; "));
-        let (name, settings, all, seconds) =
-            (&self.name, settings.unwrap_or_default(), self.proxies.len(), self.seconds);
-        let mut lines =
-            vec![plain(&format!("{name}: {settings}served by {serving} of {all} proxies; last {seconds:.1} s"))];
-        if self.targets.is_empty() {
-            lines.push("no targets".to_owned());
-        } else {
-            let head = ["target", "group", "state", "weight", "in flight", "requests/s", "errors", "p50", "p99"];
-            lines.extend(table(head, 3, self.targets.iter().map(TargetLine::cells)));
-        }
+        let settings = settings.unwrap_or_default();
+        let Self { name, seconds, .. } = self;
+        let title =
+            format!("{name}: {settings}served by {serving} of {} proxies; last {seconds:.1} s", self.proxies.len());
+        let mut lines = vec![title.into()];
+        lines.extend(self.target_table());
         if self.queued > 0 || self.refused > 0 {
-            lines.push(format!("{} requests wait in queues, and {} were refused", self.queued, self.refused));
+            lines.push(format!("{} requests wait in queues, and {} were refused", self.queued, self.refused).into());
         }
         let reasons =
             self.targets.iter().filter_map(|line| Some(format!("{}: {}", line.address, line.reason.as_ref()?)));
@@ -119,9 +116,22 @@ impl Overview {
         let of_proxies = self.proxies.iter().flat_map(|proxy| {
             proxy.problems.iter().map(|problem| format!("problem of the proxy {}: {problem}", proxy.name))
         });
-        lines.extend(reasons.chain(problems).chain(of_proxies).map(|line| plain(&line)));
+        lines.extend(reasons.chain(problems).chain(of_proxies).map(Line::from));
         lines.extend(self.experiment.iter().flat_map(Experiment::lines));
         lines
+    }
+
+    fn target_table(&self) -> Vec<Line> {
+        if self.targets.is_empty() {
+            return vec!["no targets".into()];
+        }
+        let names = ["target", "group", "state"].map(left);
+        let numbers = ["weight", "in flight", "requests/s", "errors", "p50", "p99"].map(right);
+        let mut table = Table::new(&[&names[..], &numbers].concat());
+        for target in &self.targets {
+            table.row_of(target.cells().into());
+        }
+        table.lines()
     }
 }
 
@@ -142,13 +152,15 @@ impl TargetLine {
 }
 
 impl Experiment {
-    fn lines(&self) -> Vec<String> {
-        let rows = self.groups.iter().map(|group| {
+    fn lines(&self) -> Vec<Line> {
+        let numbers = ["weight", "requests", "requests/s", "errors", "p50", "p99"].map(right);
+        let mut table = Table::new(&[&[left("group")][..], &numbers].concat());
+        for group in &self.groups {
             let [rate, errors, p50, p99] = group.figures.cells();
-            [group.name.clone(), group.weight.to_string(), group.figures.requests.to_string(), rate, errors, p50, p99]
-        });
-        let mut lines = vec![String::new(), format!("experiment: last {:.1} s", self.seconds)];
-        lines.extend(table(["group", "weight", "requests", "requests/s", "errors", "p50", "p99"], 1, rows));
+            table.row(&[&group.name, &group.weight, &group.figures.requests, &rate, &errors, &p50, &p99]);
+        }
+        let mut lines = vec!["".into(), format!("experiment: last {:.1} s", self.seconds).into()];
+        lines.extend(table.lines());
         let mut has_intervals = false;
         for (name, comparison) in self.groups.iter().filter_map(|group| Some((&group.name, group.comparison?))) {
             let verdict = match comparison.verdict {
@@ -159,12 +171,14 @@ impl Experiment {
                 Verdict::Better => "better",
                 Verdict::Worse => "worse",
             };
-            lines.push(plain(&format!("{name} against {}: {verdict}", self.baseline)));
+            lines.push(format!("{name} against {}: {verdict}", self.baseline).into());
             if comparison.verdict != Verdict::TooFewRequests {
                 has_intervals = true;
-                lines.push(difference("errors", comparison.errors, 100.0, "points"));
-                lines.push(difference("p50", comparison.p50_ms, 1.0, "ms"));
-                lines.push(difference("p99", comparison.p99_ms, 1.0, "ms"));
+                lines.extend(facts(&[
+                    ("  errors", difference(comparison.errors, 100.0, "points")),
+                    ("  p50", difference(comparison.p50_ms, 1.0, "ms")),
+                    ("  p99", difference(comparison.p99_ms, 1.0, "ms")),
+                ]));
             }
         }
         if has_intervals {
@@ -179,9 +193,9 @@ impl Experiment {
     }
 }
 
-fn difference(measure: &str, difference: Option<Difference>, scale: f64, unit: &str) -> String {
+fn difference(difference: Option<Difference>, scale: f64, unit: &str) -> String {
     let Some(Difference { observed, low, high }) = difference else {
-        return format!("  {measure:6}  too few requests");
+        return "too few requests".to_owned();
     };
-    format!("  {measure:6}  {:+.2} {unit} ({:+.2} to {:+.2})", observed * scale, low * scale, high * scale)
+    format!("{:+.2} {unit} ({:+.2} to {:+.2})", observed * scale, low * scale, high * scale)
 }

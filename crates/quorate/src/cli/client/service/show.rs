@@ -4,25 +4,22 @@
 //! weights of its groups change: adding up times with different weights would blame the group that had more weight in a bad time.
 
 use std::collections::BTreeMap;
-use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use anyhow::bail;
-use quorate_node::duration::some_seconds;
 use quorate_service_catalog::DEFAULT_GROUP;
 use quorate_service_catalog::experiment::compare;
 use quorate_service_catalog::live::{ProxyReport, ServedReport, Window};
 use quorate_service_catalog::stored::ServiceRow;
+use quorate_timing::duration::some_seconds;
 use tokio::time::{Instant, sleep};
 
 use super::overview::{Experiment, Figures, GroupLine, Overview, ProxyLine, TargetLine};
 use super::reports::{self, Reports};
 use super::{name, path_of};
+use crate::cli::client::Target;
 use crate::cli::client::nodes::explained;
-use crate::cli::client::{Target, print};
-
-/// Moves to the top of the terminal, and clears it.
-const CLEAR: &str = "\x1b[H\x1b[2J";
+use crate::cli::terminal::{Output, next_screen};
 
 /// Shows a service.
 #[derive(clap::Args, Debug)]
@@ -81,13 +78,10 @@ async fn measure(target: &Target, args: &ShowArgs) -> anyhow::Result<()> {
             experiment = Window::default();
         }
         let overview = overview(args, &sources, &later, &window, &experiment)?;
-        print(target, &overview, |overview| {
-            let mut lines = overview.lines();
-            if args.watch {
-                lines[0].insert_str(0, if std::io::stdout().is_terminal() { CLEAR } else { "\n" });
-            }
-            lines.into_iter().map(Into::into).collect()
-        })?;
+        if args.watch && target.output == Output::Text {
+            next_screen()?;
+        }
+        target.output.print(&overview, || overview.lines())?;
         if !args.watch {
             return Ok(());
         }

@@ -3,17 +3,28 @@
 use anyhow::bail;
 use http::Method;
 use quorate_client::api::encoded;
-use quorate_service_catalog::split_address;
+use quorate_service_catalog::stored::{ServiceList, ServiceRow};
+use quorate_service_catalog::{DEFAULT_GROUP, split_address};
 use serde_json::{Value, json};
 
 use super::register::{RegisterArgs, register};
-use super::{change, name, path_of, say_changed};
+use super::{PATH, change, name, path_of, say_changed};
 use crate::cli::client::Target;
+use crate::cli::terminal::{Line, Table, left, right};
 
 /// Works with the targets of a service.
 #[derive(clap::Subcommand, Debug)]
 pub enum TargetCommand {
-    /// Adds a target, which stays until it is removed.
+    /// List the targets of a service, or of all. `quorate service show` has their health and their traffic.
+    #[command(after_help = "Examples:
+  quorate target list web
+  quorate target list --output json | jq -r '.targets[] | select(.draining) | .address'")]
+    List {
+        /// The name of the service.
+        #[arg(value_parser = name)]
+        service: Option<String>,
+    },
+    /// Add a target, which stays until it is removed.
     #[command(after_help = "Examples:
   quorate target add web 10.0.0.5:80 --weight 3
   quorate target add web 10.0.0.9:80 --group canary")]
@@ -25,33 +36,40 @@ pub enum TargetCommand {
         #[command(flatten)]
         settings: TargetSettings,
     },
-    /// Changes the settings of a target that are named.
-    #[command(after_help = "Examples:
-  quorate target set web 10.0.0.5:80 --weight 1 --limit 16
-  quorate target set web 10.0.0.5:80 --ready       after a drain")]
-    Set {
-        /// Which target.
-        #[command(flatten)]
-        name: TargetName,
-        /// What changes.
-        #[command(flatten)]
-        settings: TargetSettings,
-        /// End a drain.
-        #[arg(long)]
-        ready: bool,
-    },
-    /// Sends a target no new requests; those in flight finish.
+    /// Change the settings of a target that are named.
+    #[command(after_help = "Example:
+  quorate target update web 10.0.0.5:80 --weight 1 --limit 16")]
+    Update(TargetChange),
+    /// Send a target no new requests; those in flight finish.
     #[command(after_help = "Example:
   quorate target drain web 10.0.0.5:80      `quorate service show web` shows what is still in flight")]
     Drain(TargetName),
-    /// Removes a target; requests in flight finish.
+    /// Send a drained target requests again.
+    #[command(after_help = "Example:
+  quorate target undrain web 10.0.0.5:80")]
+    Undrain(TargetName),
+    /// Remove a target; requests in flight finish.
     #[command(after_help = "Example:
   quorate target remove web 10.0.0.5:80
 
 A target whose `quorate target register` still runs comes back: stop that, or drain the target.")]
     Remove(TargetName),
-    /// Adds a target for as long as this process, or a command, runs.
+    /// Add a target for as long as this process, or a command, runs.
     Register(RegisterArgs),
+    /// The earlier name of `update`.
+    Set(TargetChange),
+}
+
+/// A change of a target.
+#[derive(clap::Args, Debug)]
+pub struct TargetChange {
+    #[command(flatten)]
+    name: TargetName,
+    #[command(flatten)]
+    settings: TargetSettings,
+    /// Also end a drain, as `quorate target undrain` does.
+    #[arg(long)]
+    ready: bool,
 }
 
 /// Which target.
@@ -103,8 +121,10 @@ impl TargetSettings {
 /// When no node answers, or the change is refused.
 pub async fn target(target: &Target, command: TargetCommand) -> anyhow::Result<()> {
     let (name, method, query, fields, done) = match command {
+        TargetCommand::List { service } => return list(target, service.as_deref()).await,
         TargetCommand::Add { name, settings } => (name, Method::PUT, "?if_revision=0", settings.fields(), "added"),
-        TargetCommand::Set { name, settings, ready } => {
+        TargetCommand::Update(change) | TargetCommand::Set(change) => {
+            let TargetChange { name, settings, ready } = change;
             let mut fields = settings.fields();
             if ready {
                 fields["draining"] = false.into();
@@ -115,13 +135,57 @@ pub async fn target(target: &Target, command: TargetCommand) -> anyhow::Result<(
             (name, Method::PATCH, "", fields, "updated")
         }
         TargetCommand::Drain(name) => (name, Method::PATCH, "", json!({ "draining": true }), "draining"),
+        TargetCommand::Undrain(name) => (name, Method::PATCH, "", json!({ "draining": false }), "undrained"),
         TargetCommand::Remove(name) => (name, Method::DELETE, "", Value::Null, "removed"),
         TargetCommand::Register(args) => return register(target, args).await,
     };
     let changed = change(target, method, &(name.path() + query), &fields).await?;
     let TargetName { service, address } = name;
     if !changed.changed {
-        bail!("{service} has no target {address}: `quorate service show {service}` shows its targets");
+        bail!("{service} has no target {address}: `quorate target list {service}` shows its targets");
     }
     say_changed(target, &changed, &format!("{done} {address}"))
+}
+
+async fn list(target: &Target, service: Option<&str>) -> anyhow::Result<()> {
+    let services: Vec<ServiceRow> = match service {
+        Some(service) => vec![target.http_get(&path_of(service)).await?],
+        None => target.http_get::<ServiceList>(PATH).await?.services,
+    };
+    let mut rows = Vec::new();
+    for service in &services {
+        for row in &service.targets {
+            let mut row = json!(row);
+            row["service"] = service.name.as_str().into();
+            rows.push(row);
+        }
+    }
+    target.output.print(&json!({ "targets": rows }), || {
+        if rows.is_empty() {
+            return vec!["there are no targets: `quorate target add --help` shows how to add one".into()];
+        }
+        table(&services)
+    })
+}
+
+fn table(services: &[ServiceRow]) -> Vec<Line> {
+    let mut table = Table::new(&[
+        left("service"),
+        left("target"),
+        left("group"),
+        left("state"),
+        right("weight"),
+        right("limit"),
+        left("lease"),
+    ]);
+    for service in services {
+        for row in &service.targets {
+            let group = row.group.as_deref().unwrap_or(DEFAULT_GROUP);
+            let state = if row.draining { "draining" } else { "active" };
+            let limit = row.connections_max.map(|limit| limit.to_string()).unwrap_or_default();
+            let lease = row.lease.as_deref().unwrap_or_default();
+            table.row(&[&service.name, &row.address, &group, &state, &row.weight, &limit, &lease]);
+        }
+    }
+    table.lines()
 }

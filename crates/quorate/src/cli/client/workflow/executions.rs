@@ -10,9 +10,9 @@ use quorate_states_language::execution::SKIP;
 use serde_json::{Value, json};
 
 use super::history::{Reader, is_parked};
-use super::service::{Call, Service, aside};
-use super::{Type, arn, date, read_input, short, table, unique_name, word};
-use crate::cli::Output;
+use super::service::{Call, Service};
+use super::{Type, arn, date, document, read_input, short, table, unique_name, word};
+use crate::cli::terminal::{Line, Output, aside, facts};
 
 /// The longest that an express workflow runs.
 const EXPRESS_TIME_MAX: Duration = Duration::from_secs(300);
@@ -93,8 +93,8 @@ async fn send_redrive(service: &Service<'_>, arn: &str) -> anyhow::Result<Value>
 }
 
 async fn watch(service: &Service<'_>, mut reader: Reader<'_>) -> anyhow::Result<()> {
-    let print = |line: String| {
-        aside(&line);
+    let print = |line: Line| {
+        aside(&line.to_string());
         Ok(())
     };
     conclude(service, &reader.follow(print).await?)
@@ -102,7 +102,7 @@ async fn watch(service: &Service<'_>, mut reader: Reader<'_>) -> anyhow::Result<
 
 /// Prints the output of an execution that has come to rest, or fails with its error.
 fn conclude(service: &Service, execution: &Value) -> anyhow::Result<()> {
-    service.print(execution, execution["output"].as_str().map(String::from))?;
+    service.print(execution, execution["output"].as_str().map(document))?;
     let name = short(&execution["executionArn"]);
     if is_parked(execution) {
         let reason = word(&execution["compensation"]["reason"]);
@@ -126,7 +126,7 @@ pub(super) async fn show(service: &Service<'_>, arn: &str) -> anyhow::Result<()>
     let failing = &compensation["failing"];
     let attempts = |error: &str| format!("{error} (attempts in a row: {})", failing["attempts"]);
     let states: Vec<_> = execution["activeStates"].as_array().into_iter().flatten().map(word).collect();
-    let facts = [
+    let known = [
         ("execution", short(&execution["executionArn"])),
         ("status", word(&execution["status"])),
         ("at", states.join(", ")),
@@ -142,10 +142,7 @@ pub(super) async fn show(service: &Service<'_>, arn: &str) -> anyhow::Result<()>
         ("error", word(&execution["error"])),
         ("cause", word(&execution["cause"])),
     ];
-    service.print(
-        &execution,
-        facts.iter().filter(|(_, fact)| !fact.is_empty()).map(|(name, fact)| format!("{name:13} {fact}")),
-    )
+    service.print(&execution, facts(&known))
 }
 
 pub(super) async fn stop(
@@ -197,17 +194,17 @@ pub(super) async fn list(
     let answer = service.list("ListExecutions", request, "executions", limit).await?;
     let row = |one: &Value| {
         let status = if is_parked(one) { &one["compensation"]["status"] } else { &one["status"] };
-        [short(&one["executionArn"]), word(status), date(&one["startDate"]), date(&one["stopDate"])]
+        vec![short(&one["executionArn"]), word(status), date(&one["startDate"]), date(&one["stopDate"])]
     };
-    service.print(&answer, table(["EXECUTION", "STATUS", "STARTED", "STOPPED"], &answer["executions"], row))
+    service.print(&answer, table(&["execution", "status", "started", "stopped"], &answer["executions"], row))
 }
 
 pub(super) async fn list_parked(service: &Service<'_>, machine: Option<&str>, limit: usize) -> anyhow::Result<()> {
     let request = json!({"stateMachineArn": machine.map(|machine| arn("stateMachine", machine))});
     let answer = service.list("Quorate.ListParkedExecutions", request, "executions", limit).await?;
     let row =
-        |one: &Value| [short(&one["executionArn"]), date(&one["startDate"]), word(&one["compensation"]["reason"])];
-    service.print(&answer, table(["EXECUTION", "STARTED", "PARKED BECAUSE"], &answer["executions"], row))?;
+        |one: &Value| vec![short(&one["executionArn"]), date(&one["startDate"]), word(&one["compensation"]["reason"])];
+    service.print(&answer, table(&["execution", "started", "parked because"], &answer["executions"], row))?;
     if service.target.output == Output::Text && answer["executions"][0].is_object() {
         aside(&advice("EXECUTION"));
     }
@@ -224,6 +221,6 @@ fn advice(name: &str) -> String {
 
 pub(super) async fn operations(service: &Service<'_>, resource: &str) -> anyhow::Result<()> {
     let answer = service.call("Quorate.ListOperations", json!({"resource": resource})).await?;
-    let row = |one: &Value| [word(&one["operationId"]), word(&one["state"]), short(&one["executionArn"])];
-    service.print(&answer, table(["OPERATION", "STATE", "EXECUTION"], &answer["operations"], row))
+    let row = |one: &Value| vec![word(&one["operationId"]), word(&one["state"]), short(&one["executionArn"])];
+    service.print(&answer, table(&["operation", "state", "execution"], &answer["operations"], row))
 }

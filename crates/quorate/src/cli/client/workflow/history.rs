@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::service::{Call, CallError, Service};
 use super::{date, short, word};
-use crate::cli::{Output, say};
+use crate::cli::terminal::{Line, Output, Table, emit, left, right};
 
 /// What follows the name of a state in the events of its compensation.
 const COMPENSATION: &str = " (compensation)";
@@ -30,9 +30,8 @@ pub(super) async fn follow(service: &Service<'_>, arn: &str) -> anyhow::Result<(
     Reader::new(service, arn).follow(say_line).await.map(drop)
 }
 
-fn say_line(line: String) -> anyhow::Result<()> {
-    say!("{line}");
-    Ok(())
+fn say_line(line: Line) -> anyhow::Result<()> {
+    Ok(emit(&[line])?)
 }
 
 /// Whether an execution waits for a person.
@@ -62,7 +61,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Prints events until the execution has ended or is parked, and returns its description.
-    pub async fn follow(&mut self, mut print: impl FnMut(String) -> anyhow::Result<()>) -> anyhow::Result<Value> {
+    pub async fn follow(&mut self, mut print: impl FnMut(Line) -> anyhow::Result<()>) -> anyhow::Result<Value> {
         let (service, mut pause) = (self.service, PAUSE_MIN);
         loop {
             // The status is read first, so that no event can come after the last read.
@@ -115,9 +114,9 @@ fn details(event: &Value) -> &Value {
     members.find(|(name, _)| name.ends_with("EventDetails")).map_or(&Value::Null, |(_, details)| details)
 }
 
-fn line(service: &Service, event: &Value) -> String {
+fn line(service: &Service, event: &Value) -> Line {
     if service.target.output == Output::Json {
-        return event.to_string();
+        return event.to_string().into();
     }
     let (details, kind) = (details(event), word(&event["type"]));
     let data: &[&str] =
@@ -128,7 +127,10 @@ fn line(service: &Service, event: &Value) -> String {
     if let Some((end, _)) = detail.char_indices().nth(DETAIL_CHARACTERS_MAX) {
         detail.replace_range(end.., "...");
     }
-    format!("{:>4}  {}  {kind:24} {detail}", word(&event["id"]), date(&event["timestamp"])).trim_end().into()
+    let mut table =
+        Table::untitled(&[right("id").at_least(4), left("time"), left("event").at_least(23), left("detail")]);
+    table.row(&[&word(&event["id"]), &date(&event["timestamp"]), &kind, &detail]);
+    table.lines().remove(0)
 }
 
 /// What has last happened to each state of an execution.

@@ -11,7 +11,8 @@ use quorate_states_language::{Definition, Diagnostic};
 use serde_json::{Value, json};
 
 use super::service::{Service, note};
-use super::{ARN_PREFIX, Type, arn, date, history, is_execution, read_text, short, table, word};
+use super::{ARN_PREFIX, Type, arn, date, document, history, is_execution, read_text, short, table, word};
+use crate::cli::terminal::{Consent, harmless};
 
 /// The API demands a role. Tasks run with the rights of the user who wrote the definition, so it means nothing.
 const ROLE_ARN: &str = "arn:aws:iam::000000000000:role/quorate";
@@ -22,7 +23,7 @@ pub(super) fn validate(service: &Service, file: &Path, kind: Type) -> anyhow::Re
         .map(|one| json!({"severity": "ERROR", "code": one.code, "message": one.message, "location": one.location}))
         .collect();
     let answer = json!({"result": if diagnostics.is_empty() { "OK" } else { "FAIL" }, "diagnostics": listed});
-    service.print(&answer, diagnostics.is_empty().then(|| "OK".into()))?;
+    service.print(&answer, diagnostics.is_empty().then_some("OK"))?;
     if diagnostics.is_empty() { Ok(()) } else { Err(invalid(&file.display().to_string(), &diagnostics)) }
 }
 
@@ -74,19 +75,21 @@ pub(super) async fn create(service: &Service<'_>, name: &str, file: &Path, kind:
 
 pub(super) async fn show(service: &Service<'_>, name: &str) -> anyhow::Result<()> {
     let machine = service.call("DescribeStateMachine", json!({"stateMachineArn": arn("stateMachine", name)})).await?;
-    service.print(&machine, machine["definition"].as_str().map(|text| text.trim_end().into()))
+    service.print(&machine, machine["definition"].as_str().map(|text| document(text.trim_end())))
 }
 
 pub(super) async fn list(service: &Service<'_>, limit: usize) -> anyhow::Result<()> {
     let answer = service.list("ListStateMachines", json!({}), "stateMachines", limit).await?;
-    let row =
-        |machine: &Value| [short(&machine["stateMachineArn"]), word(&machine["type"]), date(&machine["creationDate"])];
-    service.print(&answer, table(["MACHINE", "TYPE", "CREATED"], &answer["stateMachines"], row))
+    let row = |machine: &Value| {
+        vec![short(&machine["stateMachineArn"]), word(&machine["type"]), date(&machine["creationDate"])]
+    };
+    service.print(&answer, table(&["machine", "type", "created"], &answer["stateMachines"], row))
 }
 
-pub(super) async fn delete(service: &Service<'_>, name: &str) -> anyhow::Result<()> {
+pub(super) async fn delete(service: &Service<'_>, name: &str, consent: Consent) -> anyhow::Result<()> {
     let request = json!({"stateMachineArn": arn("stateMachine", name)});
     service.call("DescribeStateMachine", request.clone()).await?; // the API deletes a mistyped name without a word
+    consent.ask(&format!("Delete the state machine {name}, with its versions, aliases and schedules?"))?;
     service.print(&service.call("DeleteStateMachine", request).await?, [format!("deleted {name}")])
 }
 
@@ -107,7 +110,7 @@ pub(super) async fn graph(service: &Service<'_>, source: &str) -> anyhow::Result
     };
     let definition = parse(described["definition"].as_str().unwrap_or_default(), Type::Standard);
     let svg = quorate_states_language::graph(&definition.map_err(|flaws| invalid(source, &flaws))?, &marks);
-    service.print(&json!({"svg": svg}), [svg.trim_end().into()])
+    service.print(&json!({"svg": svg}), [document(svg.trim_end())])
 }
 
 fn parse(text: &str, kind: Type) -> Result<Definition, Vec<Diagnostic>> {
@@ -116,7 +119,7 @@ fn parse(text: &str, kind: Type) -> Result<Definition, Vec<Diagnostic>> {
 }
 
 fn invalid(source: &str, diagnostics: &[Diagnostic]) -> anyhow::Error {
-    let lines: String = diagnostics.iter().map(|one| format!("\n  {}", word(&one.to_string().into()))).collect();
+    let lines: String = diagnostics.iter().map(|one| format!("\n  {}", harmless(&one.to_string()))).collect();
     anyhow!("{source} is not a valid definition:{lines}")
 }
 

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use quorate_node::duration::some_seconds;
+use quorate_timing::duration::some_seconds;
 use serde_json::{Value, json};
 
 use super::service::Service;
 use super::{arn, date, read_input, table, word};
 
 pub(super) const EXAMPLES: &str = r#"Examples:
-  quorate workflow schedule put report nightly --cron '30 2 * * *' --input '{"full": true}'
-  quorate workflow schedule put report often --every 10m
+  quorate workflow schedule create report nightly --cron '30 2 * * *' --input '{"full": true}'
+  quorate workflow schedule create report often --every 10m
   quorate workflow schedule list report
   quorate workflow schedule delete report often"#;
 
@@ -20,21 +20,7 @@ pub(super) const EXAMPLES: &str = r#"Examples:
 pub enum ScheduleCommand {
     /// Create or change a schedule.
     #[command(after_help = EXAMPLES)]
-    Put {
-        /// The state machine, which may have `:VERSION` or `:ALIAS` after it.
-        machine: String,
-        /// The name of the schedule. Its executions have this name, followed by their time.
-        name: String,
-        /// When, in UTC: minute, hour, day, month, day of the week.
-        #[arg(long, required_unless_present = "every", conflicts_with = "every")]
-        cron: Option<String>,
-        /// How often, in whole seconds.
-        #[arg(long, value_parser = some_seconds)]
-        every: Option<Duration>,
-        /// The input of each execution; `-` is standard input.
-        #[arg(long, default_value = "{}")]
-        input: String,
-    },
+    Create(NewSchedule),
     /// List the schedules of a state machine.
     #[command(after_help = EXAMPLES)]
     List {
@@ -49,27 +35,40 @@ pub enum ScheduleCommand {
         /// The name of the schedule.
         name: String,
     },
+    /// The earlier name of `create`.
+    Put(NewSchedule),
+}
+
+/// A schedule to create.
+#[derive(clap::Args, Debug)]
+pub struct NewSchedule {
+    /// The state machine, which may have `:VERSION` or `:ALIAS` after it.
+    machine: String,
+    /// The name of the schedule. Its executions have this name, followed by their time.
+    name: String,
+    /// When, in UTC: minute, hour, day, month, day of the week.
+    #[arg(long, required_unless_present = "every", conflicts_with = "every")]
+    cron: Option<String>,
+    /// How often, in whole seconds.
+    #[arg(long, value_parser = some_seconds)]
+    every: Option<Duration>,
+    /// The input of each execution; `-` is standard input.
+    #[arg(long, default_value = "{}")]
+    input: String,
 }
 
 pub(super) async fn run(service: &Service<'_>, command: ScheduleCommand) -> anyhow::Result<()> {
     match command {
-        ScheduleCommand::Put { machine, name, cron, every, input } => {
-            ensure!(every.is_none_or(|every| every.subsec_nanos() == 0), "--every takes whole seconds");
-            let (machine, seconds, input) =
-                (arn("stateMachine", &machine), every.map(|every| every.as_secs()), read_input(&input)?);
-            let request = json!({"stateMachineArn": machine, "name": name, "cron": cron, "everySeconds": seconds, "input": input});
-            let answer = service.call("Quorate.PutSchedule", request).await?;
-            service.print(&answer, [format!("{name} starts next at {}", date(&answer["nextDate"]))])
-        }
+        ScheduleCommand::Create(schedule) | ScheduleCommand::Put(schedule) => create(service, schedule).await,
         ScheduleCommand::List { machine } => {
             let answer = list(service, &machine).await?;
             let row = |schedule: &Value| {
                 let when = schedule["everySeconds"]
                     .as_u64()
                     .map_or_else(|| word(&schedule["cron"]), |every| format!("every {every}s"));
-                [word(&schedule["name"]), when, date(&schedule["nextDate"]), word(&schedule["input"])]
+                vec![word(&schedule["name"]), when, date(&schedule["nextDate"]), word(&schedule["input"])]
             };
-            service.print(&answer, table(["SCHEDULE", "WHEN", "NEXT", "INPUT"], &answer["schedules"], row))
+            service.print(&answer, table(&["schedule", "when", "next", "input"], &answer["schedules"], row))
         }
         ScheduleCommand::Delete { machine, name } => {
             // The API deletes a mistyped name without a word.
@@ -81,6 +80,20 @@ pub(super) async fn run(service: &Service<'_>, command: ScheduleCommand) -> anyh
             service.print(&service.call("Quorate.DeleteSchedule", request).await?, [format!("deleted {name}")])
         }
     }
+}
+
+async fn create(service: &Service<'_>, schedule: NewSchedule) -> anyhow::Result<()> {
+    let NewSchedule { machine, name, cron, every, input } = schedule;
+    ensure!(every.is_none_or(|every| every.subsec_nanos() == 0), "--every takes whole seconds");
+    let request = json!({
+        "stateMachineArn": arn("stateMachine", &machine),
+        "name": name,
+        "cron": cron,
+        "everySeconds": every.map(|every| every.as_secs()),
+        "input": read_input(&input)?,
+    });
+    let answer = service.call("Quorate.PutSchedule", request).await?;
+    service.print(&answer, [format!("{name} starts next at {}", date(&answer["nextDate"]))])
 }
 
 async fn list(service: &Service<'_>, machine: &str) -> anyhow::Result<Value> {
