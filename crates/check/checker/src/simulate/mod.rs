@@ -208,8 +208,8 @@ impl fmt::Display for FaultCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} lost, {} walled, {} copied, {} damaged, {} crashes, {} torn, {} failed syncs, {} pauses, {} partitions, \
-             {} slow disks, {} lost disks",
+            "{} lost, {} stopped by partitions, {} duplicated, {} damaged, {} crashes, {} torn, {} failed syncs, \
+             {} pauses, {} partitions, {} slow disks, {} lost disks",
             self.lost,
             self.walled,
             self.copied,
