@@ -7,7 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::range_request::{SortOrder, SortTarget};
-use quorate_frontend::{Call, Cluster, Error, Frontend, Limits, Listener, WatchRequest, WatchSpec, WatchStream};
+use quorate_frontend::{Call, Cluster, Error, Frontend, Limits, Listener, NodeParts, WatchRequest, WatchSpec};
 use quorate_kv::Span;
 
 use crate::support::{PATIENCE, Watching, of_key, soon, start, store};
@@ -101,9 +101,11 @@ async fn a_call_with_long_metadata_is_answered() {
 #[tokio::test]
 async fn a_watch_stream_ends_after_its_error() {
     let cluster = Cluster { name: "test".to_owned(), keyed: false, id: 9, member_id: 7, members: Vec::new() };
-    let frontend = Frontend::new(store::start(1, PATIENCE), cluster, Limits::default(), Arc::default());
+    let frontend =
+        Frontend::new(store::start(1, PATIENCE), cluster, Limits::default(), Arc::default(), NodeParts::default());
     let requests = stream::iter([Ok(WatchRequest::Create(WatchSpec::new(Span::all())))]);
     let of_another_keyspace = Listener { requires_leader: false, forwarded_for: Some(5) };
-    let answers = WatchStream::open(frontend, &Call::of_node(), requests, of_another_keyspace).await.expect("a stream");
+    let answers =
+        frontend.watches.open(&Call::of_node(), Box::pin(requests), of_another_keyspace).await.expect("a stream");
     assert_eq!(soon(answers.collect::<Vec<_>>()).await, [Err(Error::NoLeader)]);
 }

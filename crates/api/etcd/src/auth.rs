@@ -20,11 +20,11 @@ type Answer<T> = Result<Response<T>, Status>;
 
 impl Auth {
     fn header(&self) -> Option<pb::ResponseHeader> {
-        Some(header(&self.0, self.0.revision()))
+        Some(header(&self.0, self.0.keyspace.revision()))
     }
 
     async fn change(&self, caller: &Caller, change: Change) -> Result<Option<pb::ResponseHeader>, Status> {
-        self.0.change_users(caller, change).await.or_status()?;
+        self.0.users.change(caller, change).await.or_status()?;
         Ok(self.header())
     }
 }
@@ -32,7 +32,7 @@ impl Auth {
 #[tonic::async_trait]
 impl auth_server::Auth for Auth {
     async fn auth_enable(&self, request: Request<pb::AuthEnableRequest>) -> Answer<pb::AuthEnableResponse> {
-        self.0.enable_auth(&call::caller(&request)).await.or_status()?;
+        self.0.users.enable_auth(&call::caller(&request)).await.or_status()?;
         Ok(Response::new(pb::AuthEnableResponse { header: self.header() }))
     }
 
@@ -42,13 +42,13 @@ impl auth_server::Auth for Auth {
     }
 
     async fn auth_status(&self, _: Request<pb::AuthStatusRequest>) -> Answer<pb::AuthStatusResponse> {
-        let (enabled, auth_revision) = self.0.auth_status().await.or_status()?;
+        let (enabled, auth_revision) = self.0.users.status().await.or_status()?;
         Ok(Response::new(pb::AuthStatusResponse { header: self.header(), enabled, auth_revision }))
     }
 
     async fn authenticate(&self, request: Request<pb::AuthenticateRequest>) -> Answer<pb::AuthenticateResponse> {
         let (caller, request) = split(request);
-        let token = self.0.log_in(&caller, &request.name, request.password.as_bytes()).await.or_status()?;
+        let token = self.0.auth.log_in(&caller, &request.name, request.password.as_bytes()).await.or_status()?;
         Ok(Response::new(pb::AuthenticateResponse { header: self.header(), token }))
     }
 
@@ -57,7 +57,7 @@ impl auth_server::Auth for Auth {
         let hash = match request.options {
             Some(options) if options.no_password => None,
             // etcd ignores a hash here, and gives the user the empty password.
-            _ => Some(self.0.hash_password(&request.password, &request.hashed_password).await.or_status()?),
+            _ => Some(self.0.auth.hash_password(&request.password, &request.hashed_password).await.or_status()?),
         };
         let header = self.change(&caller, Change::AddUser(request.name, hash)).await?;
         Ok(Response::new(pb::AuthUserAddResponse { header }))
@@ -65,14 +65,14 @@ impl auth_server::Auth for Auth {
 
     async fn user_get(&self, request: Request<pb::AuthUserGetRequest>) -> Answer<pb::AuthUserGetResponse> {
         let (call, name) = (call::with_caller(&self.0, &request).or_status()?, request.into_inner().name);
-        self.0.authorize(&call, Action::ShowUser(&name)).await.or_status()?;
-        let table = self.0.users().await.or_status()?;
+        self.0.gate.authorize(&call, Action::ShowUser(&name)).await.or_status()?;
+        let table = self.0.users.table().await.or_status()?;
         let roles = table.users.get(&name).ok_or(Refusal::UserNotFound).or_status()?.roles.iter().cloned().collect();
         Ok(Response::new(pb::AuthUserGetResponse { header: self.header(), roles }))
     }
 
     async fn user_list(&self, _: Request<pb::AuthUserListRequest>) -> Answer<pb::AuthUserListResponse> {
-        let users = self.0.users().await.or_status()?.users.keys().cloned().collect();
+        let users = self.0.users.table().await.or_status()?.users.keys().cloned().collect();
         Ok(Response::new(pb::AuthUserListResponse { header: self.header(), users }))
     }
 
@@ -87,7 +87,7 @@ impl auth_server::Auth for Auth {
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Answer<pb::AuthUserChangePasswordResponse> {
         let (caller, request) = split(request);
-        let hash = self.0.hash_password(&request.password, &request.hashed_password).await.or_status()?;
+        let hash = self.0.auth.hash_password(&request.password, &request.hashed_password).await.or_status()?;
         let header = self.change(&caller, Change::SetPassword(request.name, hash)).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
@@ -118,8 +118,8 @@ impl auth_server::Auth for Auth {
 
     async fn role_get(&self, request: Request<pb::AuthRoleGetRequest>) -> Answer<pb::AuthRoleGetResponse> {
         let (call, name) = (call::with_caller(&self.0, &request).or_status()?, request.into_inner().role);
-        self.0.authorize(&call, Action::ShowRole(&name)).await.or_status()?;
-        let table = self.0.users().await.or_status()?;
+        self.0.gate.authorize(&call, Action::ShowRole(&name)).await.or_status()?;
+        let table = self.0.users.table().await.or_status()?;
         let role = table.roles.get(&name).ok_or(Refusal::RoleNotFound).or_status()?;
         let all = KeyRange { key: "".into(), range_end: "\0".into() };
         let perm = if name == ROOT {
@@ -131,7 +131,7 @@ impl auth_server::Auth for Auth {
     }
 
     async fn role_list(&self, _: Request<pb::AuthRoleListRequest>) -> Answer<pb::AuthRoleListResponse> {
-        let roles = self.0.users().await.or_status()?.roles.keys().cloned().collect();
+        let roles = self.0.users.table().await.or_status()?.roles.keys().cloned().collect();
         Ok(Response::new(pb::AuthRoleListResponse { header: self.header(), roles }))
     }
 

@@ -30,12 +30,12 @@ pub struct Cluster(pub Frontend);
 impl Cluster {
     /// The configuration master's state, as this node knows it.
     async fn state(&self) -> Result<State, Status> {
-        Ok(self.0.decided().await.or_status()?.state)
+        Ok(self.0.topology.decided().await.or_status()?.state)
     }
 
     /// Sends a request to the configuration master.
     async fn ask(&self, request: LogRequest<Command, Query>) -> Result<Answer, Status> {
-        match self.0.decide(request).await.or_status()? {
+        match self.0.topology.decide(request).await.or_status()? {
             Answer::Refused(refusal) => Err(refused(&refusal)),
             answer => Ok(answer),
         }
@@ -78,12 +78,12 @@ impl Cluster {
     }
 
     fn peer_url(&self, address: &str) -> String {
-        format!("{}://{address}", if self.0.dials_tls() { "https" } else { "http" })
+        format!("{}://{address}", if self.0.peers.dials_tls() { "https" } else { "http" })
     }
 
     /// The address in the URLs that a client gave. Whoever says `https` must not get plain TCP.
     fn peer_address(&self, urls: &[String]) -> Result<String, Status> {
-        if self.0.peer_tls().is_none() && urls.iter().any(|url| url.starts_with("https://")) {
+        if self.0.peers.tls().is_none() && urls.iter().any(|url| url.starts_with("https://")) {
             return Err(Status::invalid_argument(
                 "quorate: there is no TLS between these nodes: say http://, or configure [peer_tls]",
             ));
@@ -132,7 +132,7 @@ impl cluster_server::Cluster for Cluster {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        self.0.check_leader(&call::of(&self.0, request.metadata()).or_status()?).or_status()?;
+        self.0.leader.check(&call::of(&self.0, request.metadata()).or_status()?).or_status()?;
         let state = if request.get_ref().linearizable {
             match self.ask(LogRequest::Query(Query::Since(u64::MAX))).await? {
                 Answer::Everything(state) => *state,

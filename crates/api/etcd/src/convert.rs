@@ -252,7 +252,7 @@ pub fn header(frontend: &Frontend, revision: Revision) -> pb::ResponseHeader {
         cluster_id: frontend.cluster.id,
         member_id: frontend.cluster.member_id,
         revision: wire(revision.0),
-        raft_term: frontend.term(),
+        raft_term: frontend.term.announced(),
     }
 }
 

@@ -22,7 +22,7 @@ impl election_server::Election for Election {
         let call = call::with_caller(&self.0, &request).or_status()?;
         let pb::CampaignRequest { name, lease, value } = request.into_inner();
         let (revision, place) =
-            self.0.campaign(&call, name.clone(), LeaseId(lease), value).await.map_err(queue_status)?;
+            self.0.elections.campaign(&call, name.clone(), LeaseId(lease), value).await.map_err(queue_status)?;
         let leader = pb::LeaderKey { name, key: place.key, rev: convert::wire(place.created.0), lease: place.lease.0 };
         Ok(Response::new(pb::CampaignResponse { header: Some(header(&self.0, revision)), leader: Some(leader) }))
     }
@@ -31,13 +31,13 @@ impl election_server::Election for Election {
         let call = call::with_caller(&self.0, &request).or_status()?;
         let pb::ProclaimRequest { leader, value } = request.into_inner();
         let place = place(leader.ok_or(EtcdError::MissingLeader)?);
-        let revision = self.0.proclaim(&call, place, value).await.map_err(queue_status)?;
+        let revision = self.0.elections.proclaim(&call, place, value).await.map_err(queue_status)?;
         Ok(Response::new(pb::ProclaimResponse { header: Some(header(&self.0, revision)) }))
     }
 
     async fn leader(&self, request: Request<pb::LeaderRequest>) -> Result<Response<pb::LeaderResponse>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
-        let event = self.0.leader(&call, request.into_inner().name).await.map_err(queue_status)?;
+        let event = self.0.elections.leader(&call, request.into_inner().name).await.map_err(queue_status)?;
         Ok(Response::new(response(&self.0, event)))
     }
 
@@ -45,8 +45,11 @@ impl election_server::Election for Election {
 
     async fn observe(&self, request: Request<pb::LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
-        let leaders =
-            LeaderRequired::new(&self.0, &call, self.0.observe(&call, request.into_inner().name).or_status()?);
+        let leaders = LeaderRequired::new(
+            &self.0.leader,
+            &call,
+            self.0.elections.observe(&call, request.into_inner().name).or_status()?,
+        );
         let frontend = self.0.clone();
         Ok(Response::new(leaders.map(move |event| Ok(response(&frontend, event.map_err(queue_status)?))).boxed()))
     }
@@ -54,7 +57,7 @@ impl election_server::Election for Election {
     async fn resign(&self, request: Request<pb::ResignRequest>) -> Result<Response<pb::ResignResponse>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
         let place = place(request.into_inner().leader.ok_or(EtcdError::MissingLeader)?);
-        let revision = self.0.resign(&call, place).await.map_err(queue_status)?;
+        let revision = self.0.elections.resign(&call, place).await.map_err(queue_status)?;
         Ok(Response::new(pb::ResignResponse { header: Some(header(&self.0, revision)) }))
     }
 }

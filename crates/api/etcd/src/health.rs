@@ -36,14 +36,14 @@ impl health_server::Health for Health {
         if !SERVICES.contains(&request.get_ref().service.as_str()) {
             return Err(Status::not_found("unknown service"));
         }
-        Ok(Response::new(answer(self.0.has_leader())))
+        Ok(Response::new(answer(self.0.leader.has_leader())))
     }
 
     type WatchStream = Answers<HealthCheckResponse, Status>;
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let known = SERVICES.contains(&request.get_ref().service.as_str());
-        let mut leadership = self.0.leadership();
+        let mut leadership = self.0.leader.changes();
         Ok(Response::new(Answers::of(|sender| async move {
             if !known {
                 let status = ServingStatus::ServiceUnknown as i32;

@@ -13,7 +13,6 @@ use super::convert::{self, header};
 use super::streamed_answer::{Form, StreamedResponse};
 use super::{call, previous};
 use quorate_etcd_messages::etcdserverpb::{self as pb, kv_server};
-use quorate_frontend::auth::Action;
 use quorate_frontend::{
     Error, Frontend, MemoryPermit, RangeReply, RangeRequest, WholeRange, after, are_slow_to_encode, offload,
 };
@@ -42,7 +41,7 @@ impl kv_server::Kv for Kv {
         let serializable = request.serializable;
         let range = convert::range(request)?;
         let request = RangeRequest { range, serializable, page_bytes, accepts_stream: form.is_some(), shard };
-        match (frontend.range(&call, request).await.map_err(Error::of_read).or_status()?, form) {
+        match (frontend.keys.range(&call, request).await.map_err(Error::of_read).or_status()?, form) {
             (RangeReply::Whole(WholeRange { revision, found, permit, is_slow_to_encode }), _) => {
                 Ok(held(convert::found(Some(header(frontend, revision)), found), permit, is_slow_to_encode))
             }
@@ -55,8 +54,7 @@ impl kv_server::Kv for Kv {
                 response.extensions_mut().insert(streamed);
                 Ok(response)
             }
-            // This request did not accept a streamed answer.
-            (RangeReply::Streamed(_), None) => Err(errors::status(&Error::UnexpectedReply)),
+            (RangeReply::Streamed(_), None) => Err(errors::status(&Error::UnexpectedReply)), // the request accepted none
         }
     }
 
@@ -67,7 +65,7 @@ impl kv_server::Kv for Kv {
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
-        self.0.check_leader(&call).or_status()?;
+        self.0.leader.check(&call).or_status()?;
         let request = request.into_inner();
         let serializable = request.serializable;
         let range = convert::range(request)?;
@@ -79,9 +77,8 @@ impl kv_server::Kv for Kv {
         if filtered.iter().any(|revision| *revision != Revision(0)) {
             return Err(Status::unimplemented("etcdserver: RangeStream does not support revision filters"));
         }
-        self.0.authorize(&call, Action::Read(&range.span)).await.or_status()?;
         let (view, in_use, count) =
-            self.0.view_to_walk(&range, serializable).await.map_err(Error::of_read).or_status()?;
+            self.0.keys.view_to_walk(&call, &range, serializable).await.map_err(Error::of_read).or_status()?;
         let header = header(&self.0, view.revision());
         let left = (range.limit > 0).then_some(range.limit);
         let chunks = RangeChunks { header, view: Arc::new(view), range, left, count, done: false, _in_use: in_use };
@@ -89,12 +86,12 @@ impl kv_server::Kv for Kv {
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        if let Some(done) = previous::reshard(&self.0, &request).await {
-            return done;
+        if let Some(shard) = previous::shard(&self.0, request.metadata()) {
+            return previous::reshard(&self.0, shard, request).await;
         }
         let call = call::with_caller(&self.0, &request).or_status()?;
         let put = convert::put(fits(&self.0, request.into_inner()).or_status()?).or_status()?;
-        let (revision, prev_kv, permit) = self.0.put(&call, put).await.or_status()?;
+        let (revision, prev_kv, permit) = self.0.keys.put(&call, put).await.or_status()?;
         Ok(held(convert::put_done(Some(header(&self.0, revision)), prev_kv), permit, false))
     }
 
@@ -104,7 +101,7 @@ impl kv_server::Kv for Kv {
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
         let delete = convert::delete(fits(&self.0, request.into_inner()).or_status()?).or_status()?;
-        let (revision, count, prev_kvs, permit) = self.0.delete(&call, delete).await.or_status()?;
+        let (revision, count, prev_kvs, permit) = self.0.keys.delete(&call, delete).await.or_status()?;
         let is_slow_to_encode = are_slow_to_encode(&prev_kvs);
         Ok(held(convert::delete_done(Some(header(&self.0, revision)), count, prev_kvs), permit, is_slow_to_encode))
     }
@@ -114,7 +111,7 @@ impl kv_server::Kv for Kv {
         let request = fits(&self.0, request.into_inner()).or_status()?;
         let serializable = !reads(&request).is_empty() && reads(&request).iter().all(|range| range.serializable);
         let txn = convert::txn(request, self.0.limits.txn_ops_max)?;
-        let reply = self.0.txn(&call, txn, serializable).await.or_status()?;
+        let reply = self.0.keys.txn(&call, txn, serializable).await.or_status()?;
         let response = convert::txn_done(header(&self.0, reply.revision), reply.done);
         Ok(held(response, reply.permit, reply.is_slow_to_encode))
     }
@@ -127,7 +124,7 @@ impl kv_server::Kv for Kv {
         // A compacted revision cannot be read once this call returns, even if its bytes have yet to be freed. So there
         // is nothing more to wait for if the request sets `physical`.
         let revision = convert::revision(request.into_inner().revision);
-        let revision = self.0.compact(&call, revision).await.or_status()?;
+        let revision = self.0.keys.compact(&call, revision).await.or_status()?;
         Ok(Response::new(pb::CompactionResponse { header: Some(header(&self.0, revision)) }))
     }
 }

@@ -46,7 +46,7 @@ impl lease_server::Lease for Lease {
         };
         let prolongs = exact_ms.is_some() && id != 0;
         let (revision, LeaseId(id), term_ms) =
-            self.0.grant_lease(&call, LeaseId(id), term_ms, prolongs).await.or_status()?;
+            self.0.leases.grant(&call, LeaseId(id), term_ms, prolongs).await.or_status()?;
         let (header, ttl) = (Some(header(&self.0, revision)), in_seconds(term_ms));
         Ok(Response::new(pb::LeaseGrantResponse { header, id, ttl, error: String::new() }))
     }
@@ -56,7 +56,7 @@ impl lease_server::Lease for Lease {
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
-        let revision = self.0.revoke_lease(&call, LeaseId(request.into_inner().id)).await.or_status()?;
+        let revision = self.0.leases.revoke(&call, LeaseId(request.into_inner().id)).await.or_status()?;
         Ok(Response::new(pb::LeaseRevokeResponse { header: Some(header(&self.0, revision)) }))
     }
 
@@ -67,7 +67,7 @@ impl lease_server::Lease for Lease {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
-        self.0.check_leader(&call).or_status()?;
+        self.0.leader.check(&call).or_status()?;
         Ok(Response::new(keep_alive(&self.0, &call, request.into_inner())))
     }
 
@@ -77,7 +77,7 @@ impl lease_server::Lease for Lease {
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        let found = self.0.time_to_live(&call, LeaseId(id), keys).await.or_status()?;
+        let found = self.0.leases.time_to_live(&call, LeaseId(id), keys).await.or_status()?;
         let (ttl, granted_ttl) =
             found.time.map_or((-1, 0), |time| (time.remaining_ms / 1_000, in_seconds(time.granted_ms)));
         let header = Some(header(&self.0, found.revision));
@@ -90,7 +90,7 @@ impl lease_server::Lease for Lease {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let (revision, leases) =
-            self.0.all_leases(&call::with_caller(&self.0, &request).or_status()?).await.or_status()?;
+            self.0.leases.list(&call::with_caller(&self.0, &request).or_status()?).await.or_status()?;
         let is_long = leases.len() > SHORT_LIST_LEN_MAX;
         let leases = leases.into_iter().map(|LeaseId(id)| pb::LeaseStatus { id }).collect();
         Ok(held(pb::LeaseLeasesResponse { header: Some(header(&self.0, revision)), leases }, None, is_long))
@@ -126,7 +126,7 @@ where
         }
         Ok(())
     });
-    let answers = LeaderRequired::new(frontend, call, renewals);
+    let answers = LeaderRequired::new(&frontend.leader, call, renewals);
     answers.map(|answer| answer.unwrap_or_else(|error| Err(errors::status(&error)))).boxed()
 }
 
@@ -136,8 +136,8 @@ async fn renew(
     request: Result<pb::LeaseKeepAliveRequest, Status>,
 ) -> Result<pb::LeaseKeepAliveResponse, Status> {
     let id = request?.id;
-    let revision = frontend.revision();
-    frontend.announce_term().await;
-    let ttl = frontend.keep_alive(call, LeaseId(id)).await.or_status()?.map_or(0, in_seconds);
+    let revision = frontend.keyspace.revision();
+    frontend.term.announce().await;
+    let ttl = frontend.leases.keep_alive(call, LeaseId(id)).await.or_status()?.map_or(0, in_seconds);
     Ok(pb::LeaseKeepAliveResponse { header: Some(header(frontend, revision)), id, ttl })
 }

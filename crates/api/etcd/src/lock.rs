@@ -21,7 +21,7 @@ impl lock_server::Lock for Lock {
         let pb::LockRequest { name, lease } = request.into_inner();
         let wanted = LockRequest::new(name, LeaseId(lease));
         let wanted = if let Some(claim) = claim { claim.of(wanted) } else { wanted };
-        let (revision, place) = self.0.lock(&call, wanted).await.map_err(queue_status)?;
+        let (revision, place) = self.0.locks.lock(&call, wanted).await.map_err(queue_status)?;
         let mut response = Response::new(pb::LockResponse { header: Some(header(&self.0, revision)), key: place.key });
         previous::set_fence(&mut response, place.created);
         Ok(response)
@@ -29,7 +29,7 @@ impl lock_server::Lock for Lock {
 
     async fn unlock(&self, request: Request<pb::UnlockRequest>) -> Result<Response<pb::UnlockResponse>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
-        let revision = self.0.unlock(&call, request.into_inner().key).await.map_err(queue_status)?;
+        let revision = self.0.locks.unlock(&call, request.into_inner().key).await.map_err(queue_status)?;
         Ok(Response::new(pb::UnlockResponse { header: Some(header(&self.0, revision)) }))
     }
 }

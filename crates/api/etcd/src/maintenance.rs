@@ -37,29 +37,29 @@ impl maintenance_server::Maintenance for Maintenance {
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
         use pb::alarm_request::AlarmAction;
         let call = call::with_caller(&self.0, &request).or_status()?;
-        self.0.check_leader(&call).or_status()?;
+        self.0.leader.check(&call).or_status()?;
         let request = request.into_inner();
         let action = if request.action() == AlarmAction::Get { Action::Use } else { Action::Administer("Alarm") };
-        self.0.authorize(&call, action).await.or_status()?;
+        self.0.gate.authorize(&call, action).await.or_status()?;
         let (id, kind) = (request.member_id, kind(request.alarm()));
         let is_wanted = |alarm: &Alarm| (id == 0 || alarm.member == id) && kind.is_none_or(|kind| alarm.kind == kind);
         let (revision, alarms) = match (request.action(), kind) {
-            (AlarmAction::Get, _) => self.0.alarms(is_wanted).await.or_status()?,
-            (AlarmAction::Activate, Some(kind)) => self.0.raise_alarm(Alarm { member: id, kind }).await.or_status()?,
-            (AlarmAction::Deactivate, Some(_)) => self.0.lower_alarms(is_wanted).await.or_status()?,
-            (AlarmAction::Activate | AlarmAction::Deactivate, None) => (self.0.revision(), Vec::new()),
+            (AlarmAction::Get, _) => self.0.alarms.list(&is_wanted).await.or_status()?,
+            (AlarmAction::Activate, Some(kind)) => self.0.alarms.raise(Alarm { member: id, kind }).await.or_status()?,
+            (AlarmAction::Deactivate, Some(_)) => self.0.alarms.lower(&is_wanted).await.or_status()?,
+            (AlarmAction::Activate | AlarmAction::Deactivate, None) => (self.0.keyspace.revision(), Vec::new()),
         };
         let alarms = alarms.into_iter().map(member).collect();
         Ok(Response::new(pb::AlarmResponse { header: Some(header(&self.0, revision)), alarms }))
     }
 
     async fn status(&self, _: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        let status = self.0.status().await.or_status()?;
+        let status = self.0.leader.status().await.or_status()?;
         // The data with which a node starts may be outdated, so the node reports nothing about the data before it has
         // caught up.
         let (view, mut errors) = match self.0.keyspace.peek().await {
             Err(refusal @ Refused::Behind) => {
-                let hindrance = self.0.decided().await.ok().and_then(|cluster| cluster.hindrance());
+                let hindrance = self.0.topology.decided().await.ok().and_then(|cluster| cluster.hindrance());
                 match hindrance.filter(Hindrance::is_trouble) {
                     Some(trouble) => (None, vec![format!("quorate: {trouble}")]),
                     None if status.has_part => (None, vec![format!("quorate: {refusal}")]),
@@ -97,7 +97,7 @@ impl maintenance_server::Maintenance for Maintenance {
     async fn defragment(&self, _: Request<pb::DefragmentRequest>) -> Result<Response<pb::DefragmentResponse>, Status> {
         // Compacted data is freed piece by piece in the background. As in etcd, this call returns when all of it has
         // been freed.
-        while self.0.local_view().await.or_status()?.is_sweeping() {
+        while self.0.stores.default_store().local_view().await.or_status()?.is_sweeping() {
             tokio::time::sleep(SWEPT_LOOK).await;
         }
         // etcd sends no header in this answer, and its Rust client relies on that.
@@ -105,13 +105,13 @@ impl maintenance_server::Maintenance for Maintenance {
     }
 
     async fn hash(&self, _: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
-        let view = self.0.local_view().await.or_status()?;
+        let view = self.0.stores.default_store().local_view().await.or_status()?;
         let header = Some(header(&self.0, view.revision()));
         Ok(Response::new(pb::HashResponse { header, hash: fold(view.digest()) }))
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
-        let view = self.0.local_view().await.or_status()?;
+        let view = self.0.stores.default_store().local_view().await.or_status()?;
         let at = convert::revision(request.into_inner().revision);
         let (newest, compacted) = (view.revision(), view.compacted());
         let at = if at == Revision(0) { newest } else { at };
@@ -128,12 +128,12 @@ impl maintenance_server::Maintenance for Maintenance {
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         // Once more, since the message may arrive long after the headers that were checked.
         let call = call::with_caller(&self.0, &request).or_status()?;
-        self.0.authorize(&call, Action::Administer("Snapshot")).await.or_status()?;
+        self.0.gate.authorize(&call, Action::Administer("Snapshot")).await.or_status()?;
         let without = request.metadata().get_all(WITHOUT_KEYSPACE).into_iter();
         let without: Vec<_> = without.filter_map(|name| name.to_str().ok()).map(str::to_owned).collect();
         let frontend = self.0.clone();
         Ok(Response::new(Answers::of(|sender| async move {
-            let mut file = frontend.snapshot(&without).await.map_err(snapshot_status)?;
+            let mut file = frontend.snapshots.take(&without).await.map_err(snapshot_status)?;
             let header = Some(header(&frontend, file.revision));
             while file.remaining_bytes > 0 {
                 let (blob, remaining_bytes) = (file.read().await.map_err(snapshot_status)?, file.remaining_bytes);
@@ -152,7 +152,7 @@ impl maintenance_server::Maintenance for Maintenance {
         let target = request.into_inner().target_id;
         let node = u32::try_from(target).map_err(|_| EtcdError::BadTransferee)?;
         let command = swami::Command::Lead { chain: 0, node: NodeId(node) };
-        match self.0.decide(LogRequest::Command(command)).await.or_status()? {
+        match self.0.topology.decide(LogRequest::Command(command)).await.or_status()? {
             Answer::Refused(Refusal::Unfit(ChangeError::Leads(_))) => {} // the node is the leader already
             Answer::Refused(_) => return Err(EtcdError::BadTransferee.into()),
             _ => {}
@@ -162,7 +162,7 @@ impl maintenance_server::Maintenance for Maintenance {
                 tokio::time::sleep(MOVED_LOOK).await;
             }
         };
-        tokio::time::timeout(self.0.leases.patience(), moved).await.map_err(|_| Error::TimedOut).or_status()?;
+        tokio::time::timeout(self.0.keyspace.patience(), moved).await.map_err(|_| Error::TimedOut).or_status()?;
         Ok(Response::new(pb::MoveLeaderResponse { header: Some(header_without_revision(&self.0)) }))
     }
 

@@ -16,7 +16,7 @@ use super::{call, convert};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 use quorate_etcd_messages::etcdserverpb::{self as pb, watch_server};
-use quorate_frontend::{Call, Error, Frontend, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream};
+use quorate_frontend::{Call, Error, Frontend, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
 
 /// The service.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ impl watch_server::Watch for Watch {
 
     async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<Answers>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
-        self.0.check_leader(&call).or_status()?;
+        self.0.leader.check(&call).or_status()?;
         let (answers, slow_item) = watch(&self.0, &call, request.into_inner()).await.or_status()?;
         let mut response = Response::new(answers);
         response.extensions_mut().insert(slow_item);
@@ -60,7 +60,7 @@ where
             }
         })
     });
-    let answers = WatchStream::open(frontend.clone(), call, requests, listener).await?;
+    let answers = frontend.watches.open(call, requests.boxed(), listener).await?;
     let (answers, slow_item) =
         flag_slow_items(answers, |answer| answer.as_ref().is_ok_and(|answer| answer.events.is_slow_to_encode()));
     let (frontend, bytes_max) = (frontend.clone(), frontend.limits.message_bytes_max());

@@ -137,7 +137,7 @@ async fn unhealthy(frontend: &Frontend, query: Query<'_>) -> Option<String> {
             return Some(format!("ALARM {kind}"));
         }
     }
-    if !serializable && !frontend.has_leader() {
+    if !serializable && !frontend.leader.has_leader() {
         return Some("RAFT NO LEADER".to_owned());
     }
     let check = if serializable { Check::SerializableRead } else { Check::LinearizableRead };
@@ -182,16 +182,16 @@ impl Check {
                 Err(refusal) => Some(refusal.to_string()),
             },
             // Before it reads any keys, the node must know which keyspace holds them.
-            Self::LinearizableRead if frontend.store_of(std::iter::empty()).is_err() => {
+            Self::LinearizableRead if frontend.stores.store_of(&[]).is_err() => {
                 Some("it is not known yet which keyspaces there are".to_owned())
             }
-            Self::LinearizableRead if !frontend.knows_users().await => {
+            Self::LinearizableRead if !frontend.auth.knows_users().await => {
                 Some("it is not known which permissions users have now".to_owned())
             }
             Self::LinearizableRead => {
                 frontend.keyspace.read(vec![Span::all()]).await.err().map(|refusal| refusal.to_string())
             }
-            Self::NonLearner => match frontend.status().await {
+            Self::NonLearner => match frontend.leader.status().await {
                 Ok(status) if status.serving => None,
                 Ok(_) => Some(why_behind(frontend).await),
                 Err(error) => Some(errors::text(&error)),
@@ -202,7 +202,7 @@ impl Check {
 
 /// Why this node does not answer from its own data.
 async fn why_behind(frontend: &Frontend) -> String {
-    let hindrance = frontend.decided().await.ok().and_then(|cluster| cluster.hindrance());
+    let hindrance = frontend.topology.decided().await.ok().and_then(|cluster| cluster.hindrance());
     hindrance.map_or_else(|| Refusal::Behind.to_string(), |hindrance| hindrance.to_string())
 }
 

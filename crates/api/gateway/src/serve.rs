@@ -69,7 +69,7 @@ async fn accept(
 ) -> io::Result<()> {
     // Response headers contain the configuration, so the gateway asks for it first. A keyspace that cannot answer yet is served all the
     // same, because serializable reads and health checks do not need the configuration.
-    if let Err(error) = frontend.status().await {
+    if let Err(error) = frontend.leader.status().await {
         tracing::debug!(?error, "the keyspace does not answer yet");
     }
     let mut background = JoinSet::new();

@@ -110,7 +110,7 @@ impl Services {
     }
 
     pub async fn authorize(&self, action: Action<'_>) -> Result<(), Error> {
-        self.0.frontend.authorize(&self.call(), action).await.map(drop)
+        self.0.frontend.gate.authorize(&self.call(), action).await.map(drop)
     }
 
     pub fn metrics(&self) -> Arc<Metrics> {
@@ -138,12 +138,12 @@ impl Services {
 
     fn call_grpc_if_allowed(&self, rpc: Rpc, request: Request<TimedBody>) -> BoxFuture<Response<Body>, Infallible> {
         let action = permission::action(rpc);
-        if action.is_none() && self.0.frontend.is_term_announced() {
+        if action.is_none() && self.0.frontend.term.is_announced() {
             return self.call_grpc(rpc, request);
         }
         let services = self.for_sender(&request);
         Box::pin(async move {
-            services.frontend().announce_term().await;
+            services.frontend().term.announce().await;
             if let Some(action) = action
                 && let Err(error) = services.authorize(action).await
             {
@@ -381,7 +381,7 @@ impl Services {
         }
         let rpc = Rpc::at_json_path(request.uri().path());
         if rpc.is_some() {
-            self.0.frontend.announce_term().await;
+            self.0.frontend.term.announce().await;
         }
         match rpc {
             Some(rpc) if websocket::is_upgrade(&request) => websocket.open(&services, rpc, request),

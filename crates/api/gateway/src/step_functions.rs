@@ -48,7 +48,8 @@ async fn answer(services: &Services, workflows: &Workflows, request: Request<Inc
         }
         let payload_hash = &sigv4::sha256_hex(&body);
         let signed = sigv4::Request { method: &head.method, uri: &head.uri, headers: &head.headers, payload_hash };
-        caller = frontend.verify_signature(&caller, authorization, &signed).await.map_err(|error| exception(&error))?;
+        caller =
+            frontend.auth.verify_signature(&caller, authorization, &signed).await.map_err(|error| exception(&error))?;
     }
     let region = signature.map_or_else(|| REGION.to_owned(), |signature| signature.region);
     let is_plain = region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');

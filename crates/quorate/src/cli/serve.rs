@@ -25,9 +25,8 @@ use listen::{listen, listen_for_metrics};
 use net_metrics::put_net_metrics;
 use quorate_etcd::previous;
 use quorate_frontend::auth::Auth;
-use quorate_frontend::forward::{self, ClientPorts, Peers};
-use quorate_frontend::snapshot::back_up_regularly;
-use quorate_frontend::{Cluster, Frontend, Limits, Member, move_keys};
+use quorate_frontend::peers::ClientPorts;
+use quorate_frontend::{Cluster, Frontend, Limits, Member, NodeParts, serve_nodes};
 use quorate_gateway::{ClientTls, serve as serve_gateway, serve_metrics};
 use quorate_node::bootstrap;
 use quorate_node::config::GossipKey;
@@ -209,15 +208,19 @@ async fn serve(config: Config, args: &ServeArgs) -> anyhow::Result<()> {
     }
     let frontend = first.frontend();
     peers::start(args, &node, &peer_tls, &membership, frontend.clone());
-    tokio::task::spawn_local(frontend.clone().follow_users());
-    tokio::task::spawn_local(frontend.clone().recover_transactions());
-    tokio::task::spawn_local(move_keys(frontend.clone(), node.directory()));
+    tokio::task::spawn_local(frontend.users.follow());
+    tokio::task::spawn_local(frontend.transactions.recover());
+    tokio::task::spawn_local(frontend.resharder.run(node.directory()));
     for (listener, tls) in metrics_ports {
         tokio::task::spawn_local(serve_metrics(listener, frontend.clone(), tls));
     }
     if let Some(destination) = backups {
         let begun_s = folder::begun_s(&config.data);
-        tokio::task::spawn_local(back_up_regularly(frontend.clone(), config.backup.clone(), destination, begun_s));
+        tokio::task::spawn_local(frontend.snapshots.clone().back_up_regularly(
+            config.backup.clone(),
+            destination,
+            begun_s,
+        ));
     }
     let gateway = tokio::task::spawn_local(first.serve(clients, frontend, workflows, stopped.clone()));
     tracing::info!(
@@ -281,11 +284,14 @@ struct GatewayParts {
 
 impl GatewayParts {
     fn frontend(&self) -> Frontend {
-        Frontend::new(self.keyspace.clone(), self.cluster.clone(), self.limits.clone(), Arc::clone(&self.metrics))
-            .with_membership(self.membership.clone())
-            .with_auth(Arc::clone(&self.auth))
-            .with_mounts(self.mounts.clone())
-            .with_peers(Peers::new(self.exchange.clone(), Arc::clone(&self.as_client)))
+        let node = NodeParts {
+            mounts: self.mounts.clone(),
+            membership: Some(self.membership.clone()),
+            auth: Arc::clone(&self.auth),
+            exchange: Some(self.exchange.clone()),
+            client_ports: Some(Arc::clone(&self.as_client)),
+        };
+        Frontend::new(self.keyspace.clone(), self.cluster.clone(), self.limits.clone(), Arc::clone(&self.metrics), node)
     }
 
     /// Serves clients and other nodes until the node is stopped.
@@ -296,7 +302,7 @@ impl GatewayParts {
         workflows: Workflows,
         stopped: watch::Receiver<bool>,
     ) -> impl Future<Output = std::io::Result<()>> + use<> {
-        let nodes = forward::serve(frontend.clone(), self.exchange.clone(), stopped.clone()).map(Ok);
+        let nodes = serve_nodes(frontend.clone(), self.exchange.clone(), stopped.clone()).map(Ok);
         let clients =
             serve_gateway(clients, frontend, Some(workflows), self.client_tls.clone(), until_stopped(stopped).boxed());
         async move { tokio::try_join!(clients, nodes).map(drop) }

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 
 use futures_util::{SinkExt as _, StreamExt as _, stream};
 use quorate_etcd_messages::etcdserverpb as pb;
-use quorate_frontend::{Call, Listener, WatchRequest, WatchSpec, WatchStream};
+use quorate_frontend::{Call, Listener, WatchRequest, WatchSpec};
 use quorate_kv::{Revision, Span};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -141,7 +141,7 @@ async fn turns_while_catching_up(key_count: usize, watcher_count: usize) -> usiz
     let start = Some(Revision(delete(&server, "k").await.unsigned_abs()));
     let create = Ok(WatchRequest::Create(WatchSpec { start, ..WatchSpec::new(Span::all()) }));
     let requests = stream::iter(vec![create; watcher_count]);
-    let opened = WatchStream::open(server.frontend.clone(), &Call::default(), requests, Listener::default()).await;
+    let opened = server.frontend.watches.open(&Call::default(), Box::pin(requests), Listener::default()).await;
     let mut answers = opened.expect("a stream");
     let reading = tokio::spawn(async move {
         let mut count = 0;
@@ -182,7 +182,7 @@ async fn a_watcher_catches_up_while_others_on_its_stream_come_and_go() {
         request
     });
     let requests = Box::pin(stream::iter([create(1, start)]).chain(others).map(Ok));
-    let opened = WatchStream::open(server.frontend.clone(), &Call::default(), requests, Listener::default()).await;
+    let opened = server.frontend.watches.open(&Call::default(), Box::pin(requests), Listener::default()).await;
     let mut answers = opened.expect("a stream");
     for _ in 0..2_000 {
         let answer = soon(answers.next()).await.expect("no end").expect("no error");

@@ -10,7 +10,7 @@ use quorate_etcd_messages::etcdserverpb::{
     self as pb, cluster_client::ClusterClient, kv_client::KvClient, lease_client::LeaseClient,
     maintenance_client::MaintenanceClient, watch_client::WatchClient,
 };
-use quorate_frontend::{Cluster, Frontend, Limits, Member};
+use quorate_frontend::{Cluster, Frontend, Limits, Member, NodeParts};
 use quorate_node::keyspace::Keyspace;
 use quorate_node::metrics::Metrics;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -45,7 +45,7 @@ pub async fn start_with(head: u64, limits: Limits) -> Server {
     let url = format!("http://{address}");
     let members = vec![Member { id: 7, name: "one".into(), peer_urls: vec![], client_urls: vec![url.clone()] }];
     let cluster = Cluster { name: "test".to_owned(), keyed: false, id: 9, member_id: 7, members };
-    let frontend = Frontend::new(keyspace.clone(), cluster, limits, metrics);
+    let frontend = Frontend::new(keyspace.clone(), cluster, limits, metrics, NodeParts::default());
     tokio::spawn(quorate_gateway::serve(listener, frontend.clone(), None, None, Box::pin(std::future::pending())));
     let channel = Endpoint::from_shared(url).expect("a URL").connect().await.expect("it listens");
     Server { address, channel, keyspace, frontend }

@@ -7,7 +7,6 @@
 use bytes::Bytes;
 use quorate_kv::lock::created;
 use quorate_kv::{Compare, Comparison, Op, OpDone, Operand, Range, Revision, Span, Txn, TxnDone};
-
 use quorate_node::parse::Fence;
 
 /// The condition that the revision of the last change of `key` compares to `revision` as `result` says. A key that does

@@ -2,13 +2,13 @@
 //! if there is any.
 //!
 //! Code decides by the variant, never by the text. Each API translates the variants: `etcd/errors` has the gRPC codes
-//! and the text prefixes that etcd's clients look for, and `http/v1/error` has the HTTP statuses.
+//! and the text prefixes that etcd's clients look for, and `gateway/v1/error` has the HTTP statuses.
 
 use bytes::Bytes;
 use quorate_kv::Refused;
-use quorate_model::{Wire, wire_enum};
-
+use quorate_model::{DecodeError, Wire, wire_enum};
 use quorate_node::keyspace::Refusal;
+use quorate_node::mounts::RoutingError;
 
 macro_rules! table {
     ($($(#[$doc:meta])* $name:ident: $text:literal $(, $advice:literal)?;)*) => {
@@ -299,6 +299,29 @@ impl From<Refused> for Error {
             Refused::Elsewhere | Refused::Superseded | Refused::Early => Self::KeysMoved,
             Refused::Prepared => Self::KeysPrepared,
         }
+    }
+}
+
+impl From<RoutingError> for Error {
+    fn from(why: RoutingError) -> Self {
+        match why {
+            RoutingError::Unknown => Self::NoLeader,
+            RoutingError::Spread(one, other) => Self::SeveralKeyspaces(one, other),
+            RoutingError::Hashed(name) => Self::SeveralShards(name),
+        }
+    }
+}
+
+impl From<quorate_control::auth::Refusal> for Error {
+    fn from(refusal: quorate_control::auth::Refusal) -> Self {
+        Self::Users(refusal)
+    }
+}
+
+/// For a value that a system of the cluster has stored, and cannot read back.
+impl From<DecodeError> for Error {
+    fn from(_: DecodeError) -> Self {
+        Self::UnexpectedReply
     }
 }
 

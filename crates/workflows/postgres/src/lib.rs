@@ -47,8 +47,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::BoxFuture;
-use quorate_frontend::two_phase_commit::Decisions;
-use quorate_frontend::{Error, Frontend};
+use quorate_frontend::Error;
+use quorate_frontend::two_phase_commit::{Decisions, Transactions};
 use quorate_kv::Txn;
 use serde_json::Value;
 use tokio::sync::{Notify, OnceCell, Semaphore};
@@ -136,7 +136,7 @@ pub struct Committer(Arc<Shared>);
 
 struct Shared {
     /// `None` in tests, which have decisions but no keyspaces.
-    frontend: Option<Frontend>,
+    transactions: Option<Transactions>,
     decisions: OnceCell<Decisions>,
     /// See [`Decisions::identity`].
     identity: OnceCell<String>,
@@ -158,11 +158,11 @@ impl Committer {
     /// # Errors
     /// Which connection string is wrong, and why.
     pub fn new(
-        frontend: Frontend,
+        transactions: Transactions,
         databases: &BTreeMap<String, String>,
         engine: Arc<dyn Engine>,
     ) -> Result<Self, String> {
-        Self::with(Some(frontend), None, databases, engine)
+        Self::with(Some(transactions), None, databases, engine)
     }
 
     /// Checks the connection strings, without connecting.
@@ -174,14 +174,14 @@ impl Committer {
     }
 
     fn with(
-        frontend: Option<Frontend>,
+        transactions: Option<Transactions>,
         decisions: Option<Decisions>,
         databases: &BTreeMap<String, String>,
         engine: Arc<dyn Engine>,
     ) -> Result<Self, String> {
         let databases = databases.iter().map(|(name, text)| Ok((name.clone(), Database::new(name, text)?)));
         Ok(Self(Arc::new(Shared {
-            frontend,
+            transactions,
             decisions: OnceCell::new_with(decisions),
             identity: OnceCell::new(),
             lost_at_ms: OnceCell::new(),
@@ -218,7 +218,7 @@ impl Committer {
 
 impl Shared {
     async fn decisions(&self) -> Result<&Decisions, Error> {
-        self.decisions.get_or_try_init(async || self.frontend()?.decisions().await).await
+        self.decisions.get_or_try_init(async || self.transactions()?.decisions().await).await
     }
 
     async fn identity(&self) -> Result<&String, Error> {
@@ -227,19 +227,19 @@ impl Shared {
 
     /// Whether the feature level allows rosters and timelines in the decisions.
     fn stores_rosters(&self) -> bool {
-        self.frontend.as_ref().is_none_or(|frontend| frontend.known_level() >= roster::LEVEL)
+        self.transactions.as_ref().is_none_or(|transactions| transactions.level() >= roster::LEVEL)
     }
 
     /// Whether the decisions can be used without creating them.
     fn has_decisions(&self) -> bool {
-        self.frontend.as_ref().is_none_or(|frontend| frontend.existing_decisions().is_some())
+        self.transactions.as_ref().is_none_or(|transactions| transactions.existing_decisions().is_some())
     }
 
     fn without_strangers(&self) -> MutexGuard<'_, BTreeMap<String, Heard>> {
         self.without_strangers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn frontend(&self) -> Result<&Frontend, Error> {
-        self.frontend.as_ref().ok_or(Error::NoLeader)
+    fn transactions(&self) -> Result<&Transactions, Error> {
+        self.transactions.as_ref().ok_or(Error::NoLeader)
     }
 }

@@ -184,9 +184,11 @@ impl Call<'_> {
                 return Ok(Some(Outcome::InDoubt(format!("{cause}. See `quorate commit show {}`", report.id))));
             }
         }
-        if let Some(frontend) = &self.shared.frontend {
-            let is_committed = frontend.commit_in_keyspaces(&Kind::Databases.key(run.as_bytes()), keys.clone()).await;
-            if is_committed && frontend.key_branches(txn, None).is_ok_and(|branches| branches.count() <= keys.len()) {
+        if let Some(transactions) = &self.shared.transactions {
+            let is_committed =
+                transactions.commit_in_keyspaces(&Kind::Databases.key(run.as_bytes()), keys.clone()).await;
+            if is_committed && transactions.key_branches(txn, None).is_ok_and(|branches| branches.count() <= keys.len())
+            {
                 return Ok(None);
             }
         }

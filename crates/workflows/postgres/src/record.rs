@@ -89,7 +89,7 @@ pub(crate) struct Recorded {
 
 impl Recorded {
     pub fn decode(value: Bytes) -> Result<Self, Error> {
-        Self::from_bytes(value).map_err(|_| Error::UnexpectedReply)
+        Ok(Self::from_bytes(value)?)
     }
 
     /// The claim of a transaction that waits for a person's decision about `run`. Its result is no JSON, so a node that knows no such

@@ -278,7 +278,7 @@ async fn withdraw_ended(shared: &Shared, reports: &[Report]) -> Result<(), Error
 }
 
 async fn forget(shared: &Shared) {
-    let Some(frontend) = &shared.frontend else { return };
+    let Some(transactions) = &shared.transactions else { return };
     let (mut ages, mut claims_due) = (Ages::default(), Instant::now());
     let mut awake_until = Instant::now();
     loop {
@@ -287,10 +287,10 @@ async fn forget(shared: &Shared) {
         if shared.has_young_rosters.swap(false, Ordering::Relaxed) {
             awake_until = Instant::now() + KEPT_FOR + 3 * FORGET_INTERVAL;
         }
-        if let Some(decisions) = frontend.existing_decisions().filter(|_| Instant::now() < awake_until) {
+        if let Some(decisions) = transactions.existing_decisions().filter(|_| Instant::now() < awake_until) {
             let _ = decisions.identity().await; // any read keeps them awake
         }
-        let Some((decisions, up_to)) = frontend.old_decisions(&mut ages).await else { continue };
+        let Some((decisions, up_to)) = transactions.old_decisions(&mut ages).await else { continue };
         let mut forgotten = forget_runs(shared, &decisions, up_to).await;
         let began = Instant::now();
         if began >= claims_due {
@@ -343,8 +343,8 @@ async fn finished(shared: &Shared, unfinished: &BTreeSet<String>, decisions: Vec
         }
         finished.extend(is_finished.then_some((key, decision)));
     }
-    match &shared.frontend {
-        Some(frontend) => frontend.finished_in_keyspaces(finished).await,
+    match &shared.transactions {
+        Some(transactions) => transactions.finished_in_keyspaces(finished).await,
         None => finished.into_iter().map(|(run, _)| run).collect(),
     }
 }

@@ -175,7 +175,7 @@ impl<'r> Running<'r> {
             self.results[place] = match branch {
                 Branch::Database(branch) => self.work_in_database(branch, &mut room_bytes).await?,
                 Branch::Keys(txn) => {
-                    let keys = self.shared.frontend().and_then(|frontend| frontend.key_branches(txn, None));
+                    let keys = self.shared.transactions().and_then(|transactions| transactions.key_branches(txn, None));
                     let keys = self.keys.insert(keys.map_err(of_keys)?);
                     if keys.count() == 0 {
                         return Err((Failure::Invalid, "the `Keys` branch names no key".to_owned()));

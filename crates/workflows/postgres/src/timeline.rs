@@ -98,7 +98,7 @@ impl Shared {
         loop {
             let held = decisions.read(&timelines.key).await?;
             let stored = held.clone().map(Vec::<Latest>::from_bytes).transpose();
-            let stored = stored.map_err(|_| Error::UnexpectedReply)?.unwrap_or_default();
+            let stored = stored?.unwrap_or_default();
             for latest in &stored {
                 timelines.learn(latest.clone());
             }

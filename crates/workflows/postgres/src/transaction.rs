@@ -79,7 +79,7 @@ impl Call<'_> {
     async fn rosters(&self) -> Result<Vec<Roster>, Error> {
         let mut rosters = self.unstored.clone();
         for (_, value) in self.decisions.entries(Kind::Rosters, &Run::prefix_of(&self.id.hash())).await? {
-            rosters.push(Roster::from_bytes(value).map_err(|_| Error::UnexpectedReply)?);
+            rosters.push(Roster::from_bytes(value)?);
         }
         rosters.retain(|roster| roster.id == *self.id);
         Ok(rosters)
@@ -151,11 +151,13 @@ impl Call<'_> {
 
     /// Waits until the keyspaces have committed a run.
     async fn finish_in_keyspaces(&self, run: &str, decision: &Decision) -> Result<(), Error> {
-        let (Some(frontend), Decision::Commit { keys, .. }) = (&self.shared.frontend, decision) else { return Ok(()) };
+        let (Some(transactions), Decision::Commit { keys, .. }) = (&self.shared.transactions, decision) else {
+            return Ok(());
+        };
         let key = Kind::Databases.key(run.as_bytes());
         // A restore numbers the keyspaces anew, so those of an older run may not exist.
         let is_ours = Run::is_under(run, self.shared.identity().await?);
-        while !frontend.commit_in_keyspaces(&key, keys.clone()).await && is_ours {
+        while !transactions.commit_in_keyspaces(&key, keys.clone()).await && is_ours {
             sleep(ASK_INTERVAL).await;
         }
         Ok(())

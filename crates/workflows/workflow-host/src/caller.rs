@@ -22,7 +22,7 @@ pub(crate) struct Sender<'t> {
 impl<'t> Sender<'t> {
     /// Fails unless the caller is a user, or authentication is off.
     pub async fn identified(tasks: &'t NodeTasks, caller: Caller, region: String) -> Result<Self, Exception> {
-        let user = tasks.frontend.user_of(&caller).await.map_err(|error| exception(&error))?;
+        let user = tasks.frontend.auth.user_of(&caller).await.map_err(|error| exception(&error))?;
         Ok(Self { tasks, call: Call { caller, ..Call::default() }, user, region, invocation_id: None })
     }
 
@@ -73,7 +73,7 @@ impl quorate_stepfunctions::Caller for Sender<'_> {
             Need::Activity(right, name) => on(right, Resource::Activity, name),
         };
         Box::pin(async move {
-            self.tasks.frontend.authorize(&self.call, action).await.map(drop).map_err(|error| exception(&error))
+            self.tasks.frontend.gate.authorize(&self.call, action).await.map(drop).map_err(|error| exception(&error))
         })
     }
 

@@ -22,10 +22,11 @@ struct Shard(Internal);
 impl Cluster for NodeCluster {
     fn open<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, HerdError>> {
         Box::pin(async move {
-            let internal = self.frontend.internal(name, Replication::Chain).await.map_err(|error| match error {
-                Error::NotUpgraded => HerdError::Refused(error.to_string()),
-                error => HerdError::Unavailable(error.to_string()),
-            })?;
+            let internal =
+                self.frontend.internals.open(name, Replication::Chain).await.map_err(|error| match error {
+                    Error::NotUpgraded => HerdError::Refused(error.to_string()),
+                    error => HerdError::Unavailable(error.to_string()),
+                })?;
             Ok(Arc::new(Shard(internal)) as Arc<dyn Store>)
         })
     }

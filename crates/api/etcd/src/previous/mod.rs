@@ -2,7 +2,7 @@
 //!
 //! Nodes of the previous release forward requests in this way, with additional metadata. While such a node may be in
 //! the cluster, this node understands that metadata and sends it. From feature level 2 on, nodes use their node ports
-//! (`frontend/forward`), and a request with such metadata is refused. To ignore the metadata would be wrong: a node that
+//! (`frontend/route`), and a request with such metadata is refused. To ignore the metadata would be wrong: a node that
 //! has not heard of the new level yet would take all keys for those of one shard, or write twice. A node that was removed
 //! is refused at the node ports, so it forwards its clients' ordinary requests to the client ports, without metadata.
 //!
@@ -18,10 +18,12 @@
 mod reserving;
 mod send;
 
-use crate::errors;
+use crate::errors::OrStatus;
+use futures_util::future::BoxFuture;
 use quorate_kv::Revision;
 use quorate_kv::lock::Mode;
 use quorate_kv::once::ForwardedId;
+use quorate_kv::share::Page;
 use quorate_model::Wire;
 use serde::{Deserialize, Serialize};
 use tonic::metadata::{KeyRef, MetadataMap};
@@ -29,7 +31,7 @@ use tonic::{Request, Response, Status};
 
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::{mvccpb, v3lockpb};
-use quorate_frontend::{Call, Error, Frontend, LockRequest, Reply, ReshardRequest, Shard, TERM_MS_MIN};
+use quorate_frontend::{Call, Error, Frontend, LockRequest, Reply, ReshardRequest, Shard, TERM_MS_MIN, typed};
 pub use send::{error, nodes};
 
 const FORWARDED_FOR: &str = "quorate-passed-on";
@@ -42,7 +44,7 @@ const FENCE: &str = "quorate-fence";
 
 /// The metadata value `name`, if a node of the previous release may have sent it.
 fn metadata_value<T: std::str::FromStr>(frontend: &Frontend, metadata: &MetadataMap, name: &str) -> Option<T> {
-    let value = metadata.get(name).filter(|_| frontend.may_have_previous_release())?;
+    let value = metadata.get(name).filter(|_| frontend.topology.may_have_previous_release())?;
     value.to_str().ok()?.parse().ok()
 }
 
@@ -55,7 +57,7 @@ pub(super) fn call(frontend: &Frontend, metadata: &MetadataMap) -> Result<Call, 
         KeyRef::Ascii(key) => [FORWARDED_FOR, FORWARDED_ID, SHARD, PAGE_BYTES, TERM_MS].contains(&key.as_str()),
         KeyRef::Binary(key) => key.as_str() == CLAIM,
     };
-    if !frontend.may_have_previous_release() && metadata.keys().any(is_of_nodes) {
+    if !frontend.topology.may_have_previous_release() && metadata.keys().any(is_of_nodes) {
         return Err(Error::NodesOnly);
     }
     let id = |text: String| {
@@ -69,7 +71,7 @@ pub(super) fn call(frontend: &Frontend, metadata: &MetadataMap) -> Result<Call, 
     })
 }
 
-fn shard(frontend: &Frontend, metadata: &MetadataMap) -> Option<Shard> {
+pub(super) fn shard(frontend: &Frontend, metadata: &MetadataMap) -> Option<Shard> {
     let text: String = metadata_value(frontend, metadata, SHARD)?;
     let (number, count) = text.split_once('/')?;
     Some(Shard { number: number.parse().ok()?, count: count.parse().ok()? })
@@ -85,27 +87,23 @@ pub(super) fn term_ms(frontend: &Frontend, metadata: &MetadataMap) -> Option<i64
     metadata_value(frontend, metadata, TERM_MS).map(|term_ms| i64::max(term_ms, TERM_MS_MIN))
 }
 
-/// Answers a put if it contains a resharder's request.
-pub(super) async fn reshard(
+/// Answers a put that names a shard: it contains a resharder's request.
+pub(super) fn reshard(
     frontend: &Frontend,
-    request: &Request<pb::PutRequest>,
-) -> Option<Result<Response<pb::PutResponse>, Status>> {
-    let shard = shard(frontend, request.metadata())?;
-    let call = match call(frontend, request.metadata()) {
-        Ok(call) => call,
-        Err(error) => return Some(Err(errors::status(&error))),
-    };
-    let Ok(wanted) = ReshardRequest::from_bytes(request.get_ref().value.clone()) else {
-        return Some(Err(errors::status(&Error::UnexpectedReply)));
-    };
-    let value = match frontend.answer_or_forward(&call, quorate_frontend::Request::Reshard(shard, wanted)).await {
-        Ok(Reply::Resharded(answer)) => answer.to_bytes(),
-        Ok(Reply::Leaving(page)) => page.to_bytes(),
-        Ok(_) => return Some(Err(errors::status(&Error::UnexpectedReply))),
-        Err(error) => return Some(Err(errors::status(&error))),
-    };
-    let answer = mvccpb::KeyValue { value, ..Default::default() };
-    Some(Ok(Response::new(pb::PutResponse { header: None, prev_kv: Some(answer) })))
+    shard: Shard,
+    request: Request<pb::PutRequest>,
+) -> BoxFuture<'_, Result<Response<pb::PutResponse>, Status>> {
+    Box::pin(async move {
+        let call = call(frontend, request.metadata()).or_status()?;
+        let wanted = ReshardRequest::from_bytes(request.into_inner().value).or_status()?;
+        let reply = frontend.gate.answer(&call, quorate_frontend::Request::Reshard(shard, wanted)).await.or_status()?;
+        let value = match reply {
+            Reply::Resharded(answer) => answer.to_bytes(),
+            reply => typed::<_, Page>(reply).or_status()?.to_bytes(),
+        };
+        let answer = mvccpb::KeyValue { value, ..Default::default() };
+        Ok(Response::new(pb::PutResponse { header: None, prev_kv: Some(answer) }))
+    })
 }
 
 /// The options of a lock request. The field names are part of the encoding.
@@ -119,7 +117,7 @@ pub(super) struct Claim {
 }
 
 pub(super) fn claim(frontend: &Frontend, metadata: &MetadataMap) -> Option<Claim> {
-    let claim = metadata.get_bin(CLAIM).filter(|_| frontend.may_have_previous_release())?;
+    let claim = metadata.get_bin(CLAIM).filter(|_| frontend.topology.may_have_previous_release())?;
     serde_json::from_slice(&claim.to_bytes().ok()?).ok()
 }
 

@@ -7,7 +7,7 @@ use bytes::{Buf as _, BytesMut};
 use futures_util::{StreamExt as _, stream};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
-use quorate_frontend::forward::reserve_for_answer;
+use quorate_frontend::peers::reserve_for_answer;
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::transport::Channel;

@@ -34,8 +34,8 @@ use pb::watch_request::RequestUnion;
 use quorate_etcd_messages::etcdserverpb::{self as pb, watch_client::WatchClient};
 use quorate_etcd_messages::v3electionpb::{self, election_client::ElectionClient};
 use quorate_etcd_messages::{mvccpb, v3lockpb};
-use quorate_frontend::forward::{AnswerStream, ClientPorts, Outcome, Peer, RequestStream};
 use quorate_frontend::http2::NODE_SILENCE_MAX;
+use quorate_frontend::peers::{AnswerStream, ClientPorts, Outcome, Peer, RequestStream};
 use quorate_frontend::{
     Call, Error, LeaderEvent, Listener, LockRequest, MemoryPermit, RangeReply, RangeRequest, Reply, ReshardRequest,
     Shard, TxnReply, WatchAnswer, WatchEnd, WatchRequest, WholeRange,

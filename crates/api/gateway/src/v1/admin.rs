@@ -94,10 +94,10 @@ pub(super) async fn remove(frontend: &Frontend, node: NodeId, head: &Parts) -> R
 /// Registers a node.
 pub(super) async fn register(frontend: &Frontend, newcomer: Newcomer) -> Result<String, Refused> {
     let registrar = Registrar {
-        keyspace: &frontend.leases,
+        keyspace: &frontend.keyspace,
         cluster: &frontend.cluster.name,
         keyed: frontend.cluster.keyed,
-        has_tls: frontend.dials_tls(),
+        has_tls: frontend.peers.dials_tls(),
     };
     let welcome = registrar.register(newcomer, None).await.map_err(|error| match error {
         RegistrationError::Invalid(why) => Refused::bad_request(why),
@@ -117,7 +117,7 @@ pub(super) async fn submit(
     frontend: &Frontend,
     request: SystemRequest<Command, swami::Query>,
 ) -> Result<Answer, Refused> {
-    match frontend.decide(request).await? {
+    match frontend.topology.decide(request).await? {
         Answer::Refused(refusal) => Err(refused(&refusal)),
         answer => Ok(answer),
     }

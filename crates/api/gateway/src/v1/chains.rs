@@ -104,7 +104,7 @@ pub struct OwnRow {
 
 /// Answers with the list, as JSON.
 pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
-    let cluster = frontend.decided().await?;
+    let cluster = frontend.topology.decided().await?;
     let mut owns = BTreeMap::new();
     for mount in frontend.mounts.all().iter() {
         if let Some(keyspace) = mount.keyspace()

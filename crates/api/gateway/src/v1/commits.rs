@@ -61,13 +61,13 @@ pub enum Resolved {
 }
 
 pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
-    let list = BranchList { branches: frontend.branches_in_doubt("").await? };
+    let list = BranchList { branches: frontend.transactions.branches_in_doubt("").await? };
     Ok(serde_json::to_string(&list).expect("plain fields can be written"))
 }
 
 pub(super) async fn show(frontend: &Frontend, id: &str) -> Result<String, Refused> {
     let (branch, others) = find(frontend, id).await?;
-    let decision = frontend.decisions().await?.known(&branch.run.clone().into()).await?;
+    let decision = frontend.transactions.decisions().await?.known(&branch.run.clone().into()).await?;
     let decision = decision.map(|it| if it.outcome() == Outcome::Commit { "commit" } else { "abort" }.to_owned());
     Ok(serde_json::to_string(&ShownBranch { branch, decision, others }).expect("plain fields can be written"))
 }
@@ -80,7 +80,7 @@ pub(super) async fn resolve(frontend: &Frontend, id: &str, request: Resolve) -> 
         (_, Some(_)) => return Err(Refused::bad_request("only a commit has `operations`: leave them out".to_owned())),
     };
     let (branch, _) = find(frontend, id).await?;
-    match frontend.resolve_by_hand(&branch, resolution).await {
+    match frontend.transactions.resolve_by_hand(&branch, resolution).await {
         Ok(()) => Ok(serde_json::json!({ "id": branch.id, "as": request.resolved }).to_string()),
         Err(Unresolved::Unfit(why)) => Err(Refused(StatusCode::CONFLICT, why)),
         Err(Unresolved::Store(error)) => Err(error.into()),
@@ -93,7 +93,7 @@ async fn find(frontend: &Frontend, id: &str) -> Result<(Report, Vec<Report>), Re
     let missing =
         || Refused::not_found(format!("no branch {id:.100} needs a person: `quorate commit list` shows those that do"));
     let (run, _) = id.rsplit_once(':').ok_or_else(missing)?;
-    let mut all = frontend.branches_in_doubt(&format!("{run}:")).await?;
+    let mut all = frontend.transactions.branches_in_doubt(&format!("{run}:")).await?;
     let place = all.iter().position(|branch| branch.id == id).ok_or_else(missing)?;
     Ok((all.remove(place), all))
 }

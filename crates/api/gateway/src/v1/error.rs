@@ -8,7 +8,7 @@ use crate::json;
 use crate::pages::{JSON, response};
 use quorate_control::auth::Refusal::{AccessKeyNotFound, RoleNotFound, UserNotFound};
 use quorate_etcd::errors;
-use quorate_frontend::Error;
+use quorate_frontend::{Declined, Error};
 use quorate_node::keyspace::Refusal;
 
 /// Why nothing was done, or why the outcome is unknown.
@@ -45,6 +45,12 @@ impl From<Refusal> for Refused {
             Refusal::Unfit => "bad member set".to_owned(),
             _ => sentence(&refusal.into()),
         })
+    }
+}
+
+impl From<Declined> for Refused {
+    fn from(declined: Declined) -> Self {
+        Error::from(declined).into()
     }
 }
 

@@ -51,7 +51,7 @@ type Request = Result<WatchRequest, Error>;
 
 /// A stream with one watcher.
 pub(super) struct Watcher {
-    answers: WatchStream<ReceiverStream<Request>>,
+    answers: WatchStream,
     requests: mpsc::Sender<Request>,
     /// The store's revision when the watcher began.
     began: Revision,
@@ -66,12 +66,11 @@ impl Watcher {
         let permit = services.admit(Rpc::Watch).ok_or(Error::TooManyRequests)?;
         let outcome = CallOutcome::of(permit, Rpc::Watch);
         // Only in the default keyspace is it known whether any node orders writes.
-        let requires_leader = frontend.watched(&wish.span)?.0 == 0;
+        let requires_leader = frontend.watches.keyspace_of(&wish.span)? == 0;
         let (requests, asked) = mpsc::channel(2);
         requests.try_send(Ok(WatchRequest::Create(wish))).expect("there is room for two");
         let listener = Listener { requires_leader, forwarded_for: None };
-        let answers =
-            WatchStream::open(frontend.clone(), &services.call(), ReceiverStream::new(asked), listener).await?;
+        let answers = frontend.watches.open(&services.call(), Box::pin(ReceiverStream::new(asked)), listener).await?;
         let mut watcher = Self { answers, requests, began: Revision(0), _outcome: outcome };
         let made = watcher.next().await?;
         if let Some(end) = &made.end {
@@ -156,7 +155,7 @@ fn compacted(revision: Revision) -> Response<Body> {
 /// Returns the present revision if `after` is later than it. Then `after` was counted by another keyspace, which had these keys before, and
 /// the client would miss every change until the present keyspace reaches `after`.
 async fn present_if_behind(services: &Services, span: &Span, after: Revision) -> Result<Option<Revision>, Refused> {
-    if matches!(services.frontend().replication_of(span.start()), Replication::Gossip | Replication::Quorum) {
+    if matches!(services.frontend().topology.replication_of(span.start()), Replication::Gossip | Replication::Quorum) {
         return Ok(None); // a gossip keyspace recognises foreign revisions itself, and a quorum keyspace refuses to be watched
     }
     let (now, _) = found(services, Range { limit: 1, keys_only: true, ..Range::of(span.clone()) }).await?;

@@ -226,7 +226,7 @@ fn to_json(keyspaces: Vec<KeyspaceRow>) -> String {
 }
 
 async fn rows(frontend: &Frontend) -> Result<Vec<KeyspaceRow>, Refused> {
-    let cluster = frontend.decided().await?;
+    let cluster = frontend.topology.decided().await?;
     let members = |number: u32| {
         let chain = cluster.state.chains.get(&number);
         chain.map(|chain| chain.configuration.members().iter().map(|node| node.0).collect::<Vec<_>>())
@@ -355,7 +355,7 @@ async fn hidden_count(frontend: &Frontend, prefix: &Bytes) -> Result<u64, Refuse
         };
         if !gap.is_empty() {
             let request = RangeRequest::new(Range { count_only: true, ..Range::of(gap) });
-            count += frontend.range_whole(&Call::of_node(), request).await?.found.count;
+            count += frontend.keys.range_whole(&Call::of_node(), request).await?.found.count;
         }
         from = match span {
             Some(Span::Range(_, end)) => Some(end.max(start)),
@@ -366,7 +366,7 @@ async fn hidden_count(frontend: &Frontend, prefix: &Bytes) -> Result<u64, Refuse
 }
 
 fn ready_timeout(frontend: &Frontend) -> Duration {
-    READY_TIMEOUT.max(frontend.leases.patience())
+    READY_TIMEOUT.max(frontend.keyspace.patience())
 }
 
 /// Waits until the keyspace is open at this node. Returns its number, or the numbers of its shards.
@@ -385,7 +385,7 @@ async fn wait_until_open(frontend: &Frontend, name: &str) -> Vec<u32> {
 /// Waits until this node serves the open keyspace. Returns `false` at once if this node is not part of it.
 async fn is_ready(frontend: &Frontend, number: u32) -> bool {
     let made = async || {
-        let cluster = frontend.decided().await.ok()?;
+        let cluster = frontend.topology.decided().await.ok()?;
         let made = cluster.state.keyspaces.get(&number)?;
         let is_founder = made.founders.iter().any(|node| u64::from(node.0) == frontend.cluster.member_id);
         Some((made.replication, is_founder))
@@ -421,7 +421,7 @@ pub(super) async fn reshard(frontend: &Frontend, name: &str, shards: u32) -> Res
     };
     let is_done = async {
         loop {
-            let state = frontend.decided().await.map(|cluster| cluster.state);
+            let state = frontend.topology.decided().await.map(|cluster| cluster.state);
             if state.is_ok_and(|state| state.revision >= revision && !state.resharding.contains_key(name)) {
                 return true;
             }
@@ -471,14 +471,15 @@ pub(super) async fn compact(frontend: &Frontend, name: &str, revision: u64) -> R
             )),
         });
     };
-    frontend.awake(mount.number).await;
+    frontend.topology.awake(mount.number).await;
     let mounts = frontend.mounts.all();
     let mount = mounts.iter().find(|known| known.number == mount.number).unwrap_or(mount);
     if let Some(LocalBackend::Registers(_)) = mount.backend {
         return Err(Refused::bad_request(format!("keyspace {name} keeps no versions that could be forgotten")));
     }
     let command = KvCommand::Compact(quorate_kv::Revision(revision));
-    frontend.for_mount(mount)?.propose(command).await.map_err(|error| match error {
+    let store = frontend.stores.for_mount(mount)?;
+    frontend.stores.propose(&store, command).await.map_err(Error::from).map_err(|error| match error {
         Error::Compacted | Error::FutureRevision => Refused::bad_request(sentence(&error)),
         error => error.into(),
     })?;

@@ -127,10 +127,10 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<B
     };
     let asked_at = Revision(query.number("revision", 1..=i64::MAX)?.unwrap_or(0).unsigned_abs());
     let frontend = services.frontend();
-    let kind = frontend.replication_of(span.start());
+    let kind = frontend.topology.replication_of(span.start());
     let range = Range { limit, revision: asked_at, ..Range::of(span) };
     let request = RangeRequest { page_bytes: Some(PAGE_BYTES_MAX), ..RangeRequest::new(range) };
-    let whole = counted(services, Rpc::Range, frontend.range_whole(&services.call(), request)).await?;
+    let whole = counted(services, Rpc::Range, frontend.keys.range_whole(&services.call(), request)).await?;
     let Revision(now) = match asked_at {
         _ if kind == Replication::Quorum => Revision(0),
         Revision(0) => whole.revision,
@@ -193,7 +193,7 @@ impl Known {
     /// The part of this that applies to the keyspace of `key`, which is at revision `now`.
     fn applicable_to(self, frontend: &Frontend, key: &Bytes, now: Revision) -> Self {
         // A revision after `now` was counted by another keyspace, which had the key before.
-        let is_comparable = |revision: Revision| revision <= now && frontend.is_comparable(key, revision, now);
+        let is_comparable = |revision: Revision| revision <= now && frontend.topology.is_comparable(key, revision, now);
         match self {
             Self::At(revisions) => {
                 let here: Vec<_> = revisions.into_iter().filter(|revision| is_comparable(*revision)).collect();
@@ -225,7 +225,7 @@ pub(super) async fn get(services: &Services, key: Bytes, head: &Parts) -> Result
 
 /// Whether each value of `key` has a revision of its own. Two values of a register (kind `quorum`) may have the same.
 fn is_tagged(services: &Services, key: &Bytes) -> bool {
-    services.frontend().replication_of(key) != Replication::Quorum
+    services.frontend().topology.replication_of(key) != Replication::Quorum
 }
 
 async fn news(services: &Services, key: Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
@@ -233,7 +233,7 @@ async fn news(services: &Services, key: Bytes, head: &Parts) -> Result<Response<
     let known = Known::of(head, &query)?;
     let wait = query.number("wait", 0..=WAIT_MAX_S)?;
     if wait.is_some() {
-        services.frontend().watched(&Span::Key(key.clone()))?; // not every kind of keyspace has watches
+        services.frontend().watches.keyspace_of(&Span::Key(key.clone()))?; // not every kind of keyspace has watches
     }
     let (found, now) = look(services, &key).await?;
     let known = known.applicable_to(services.frontend(), &key, now);
@@ -263,7 +263,7 @@ async fn look(services: &Services, key: &Bytes) -> Result<(Option<KeyValue>, Rev
 /// What a range finds, and the revision at which it was read.
 pub(super) async fn found(services: &Services, range: Range) -> Result<(Revision, Found), Refused> {
     let request = RangeRequest::new(range);
-    let whole = counted(services, Rpc::Range, services.frontend().range_whole(&services.call(), request)).await?;
+    let whole = counted(services, Rpc::Range, services.frontend().keys.range_whole(&services.call(), request)).await?;
     Ok((whole.revision, whole.found))
 }
 
@@ -331,7 +331,7 @@ pub(super) async fn put(services: &Services, key: Bytes, head: &Parts, body: Bod
     let value = read_body(body, services.frontend().limits.request_bytes_max).await?;
     let put = Put { lease, ..Put::new(key.clone(), value) };
     let revision = if conditions.is_empty() {
-        counted(services, Rpc::Put, services.frontend().put(&call, put)).await?.0
+        counted(services, Rpc::Put, services.frontend().keys.put(&call, put)).await?.0
     } else {
         match write_if(services, &call, &key, conditions, Op::Put(put)).await? {
             Ok((revision, _)) => revision,
@@ -354,7 +354,7 @@ pub(super) async fn delete(services: &Services, key: Bytes, head: &Parts) -> Res
     let delete = Delete { span: Span::Key(key.clone()), prev_kv: false };
     let (revision, deleted) = if conditions.is_empty() {
         let (revision, deleted, ..) =
-            counted(services, Rpc::DeleteRange, services.frontend().delete(&call, delete)).await?;
+            counted(services, Rpc::DeleteRange, services.frontend().keys.delete(&call, delete)).await?;
         (revision, deleted)
     } else {
         match write_if(services, &call, &key, conditions, Op::Delete(delete)).await? {
@@ -447,7 +447,7 @@ pub(super) async fn txn(services: &Services, head: &Parts, asked: Transaction) -
 }
 
 pub(super) async fn txn_of(services: &Services, call: &Call, txn: Txn) -> Result<TxnReply, Refused> {
-    counted(services, Rpc::Txn, services.frontend().txn(call, txn, false)).await
+    counted(services, Rpc::Txn, services.frontend().keys.txn(call, txn, false)).await
 }
 
 /// Serves a call that counts in the metrics, and towards the limit of running calls, like the same call of etcd's API.

@@ -72,7 +72,7 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
     // Whether somebody else holds the lock. The status alone does not say so.
     let mut is_held = false;
     let locking = async {
-        let locked = services.frontend().lock(&services.call(), request).await;
+        let locked = services.frontend().locks.lock(&services.call(), request).await;
         is_held = matches!(locked, Err(Error::LockHeld));
         locked
     };
@@ -100,13 +100,13 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
 /// Makes a lease, or sets how long it lasts from each renewal on.
 async fn grant(services: &Services, lease: LeaseId, term_ms: i64) -> Result<LeaseId, Refused> {
     let call = services.call();
-    let granting = services.frontend().grant_lease(&call, lease, term_ms, lease != LeaseId(0));
+    let granting = services.frontend().leases.grant(&call, lease, term_ms, lease != LeaseId(0));
     Ok(counted(services, Rpc::LeaseGrant, granting).await?.1)
 }
 
 /// Ends a lease. Succeeds also if it has ended before.
 async fn end(services: &Services, lease: LeaseId) -> Result<(), Refused> {
-    match counted(services, Rpc::LeaseRevoke, services.frontend().revoke_lease(&services.call(), lease)).await {
+    match counted(services, Rpc::LeaseRevoke, services.frontend().leases.revoke(&services.call(), lease)).await {
         Ok(_) | Err(Refused(StatusCode::NOT_FOUND, _)) => Ok(()),
         Err(refused) => Err(refused),
     }
@@ -142,7 +142,7 @@ pub(super) async fn renew(services: &Services, name: &Bytes, head: &Parts) -> Re
     let (lease, fence) = (lease(&query)?, query.number("fence", 1..=i64::MAX)?);
     let fence = fence.ok_or_else(|| Refused::bad_request("say which lock: `&fence=`".to_owned()))?;
     let fence = Revision(fence.unsigned_abs());
-    let term_ms = services.frontend().keep_alive(&services.call(), lease).await?;
+    let term_ms = services.frontend().leases.keep_alive(&services.call(), lease).await?;
     let place = match term_ms {
         Some(_) => held_key(services, name, lease, fence).await?,
         None => None,
@@ -198,7 +198,7 @@ pub(super) async fn release(services: &Services, name: &Bytes, head: &Parts) -> 
     let lease = lease(&query)?;
     // If the lock is in another keyspace than the lease, its key would be deleted only a little after the lease ends, so this deletes it
     // first.
-    if services.frontend().number_of(&Span::Key(queue_of(name)))? != 0 {
+    if services.frontend().topology.number_of(&Span::Key(queue_of(name)))? != 0 {
         for kv in keys_of_lease(services, name, lease).await? {
             remove(services, &kv, None).await?;
         }
@@ -213,7 +213,7 @@ async fn remove(services: &Services, kv: &KeyValue, also: Option<Op>) -> Result<
     let delete = Op::Delete(Delete { span: Span::Key(kv.key.clone()), prev_kv: false });
     let txn = Txn { compare, success: std::iter::once(delete).chain(also).collect(), failure: Vec::new() };
     // Whoever may change the queue may write the note of a broken lock, which lies outside of it.
-    let done = counted(services, Rpc::Txn, services.frontend().txn(&Call::of_node(), txn, false)).await?;
+    let done = counted(services, Rpc::Txn, services.frontend().keys.txn(&Call::of_node(), txn, false)).await?;
     Ok(done.done.succeeded)
 }
 
@@ -230,7 +230,7 @@ async fn break_lock(services: &Services, name: &Bytes, reason: &str) -> Result<R
         let note = serde_json::to_vec(&note).expect("plain fields can be written");
         if remove(services, kv, Some(Op::Put(Put::new(broken_key(services, name), note)))).await? {
             count += 1;
-            let time = services.frontend().leases.remaining(kv.lease).await?;
+            let time = services.frontend().keyspace.remaining(kv.lease).await?;
             if time.is_some_and(|time| time.granted_ms >= FOR_EVER_MS) {
                 end(services, kv.lease).await?; // the lease would never end, and was only for this lock
             }
@@ -267,7 +267,7 @@ async fn row(services: &Services, name: &Bytes) -> Result<LockRow, Refused> {
     row.broken = broken(services, name).await?;
     for holder in &mut row.holders {
         let lease = parse::lease(&holder.lease).map_err(Refused::bad_request)?;
-        let time = services.frontend().leases.remaining(lease).await?;
+        let time = services.frontend().keyspace.remaining(lease).await?;
         holder.left_ms = time.filter(|time| time.granted_ms < FOR_EVER_MS).map(|time| time.remaining_ms);
     }
     Ok(row)

@@ -70,7 +70,7 @@ pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
     let Some(membership) = &frontend.membership else {
         return Err(Refused::not_found("this node does not gossip, so it knows of no others".to_owned()));
     };
-    let decided = frontend.decided().await.ok(); // gossip alone can answer, even when no decisions are known
+    let decided = frontend.topology.decided().await.ok(); // gossip alone can answer, even when no decisions are known
     let list = NodeList::of(membership, &frontend.cluster, decided.as_deref());
     Ok(serde_json::to_string(&list).expect("plain fields can be written"))
 }

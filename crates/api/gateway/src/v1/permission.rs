@@ -90,12 +90,12 @@ async fn sender(frontend: &Frontend, caller: Caller, head: &Parts, body: &mut Bo
             let payload_hash = &sigv4::sha256_hex(&bytes);
             *body = Body::new(Full::new(bytes));
             let request = sigv4::Request { method: &head.method, uri: &head.uri, headers: &head.headers, payload_hash };
-            Ok(frontend.verify_signature(&caller, header, &request).await?)
+            Ok(frontend.auth.verify_signature(&caller, header, &request).await?)
         }
         Some((scheme, encoded)) if scheme.eq_ignore_ascii_case("basic") => {
             let text = STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
             let (name, password) = text.as_deref().and_then(|text| text.split_once(':')).unwrap_or_default();
-            match frontend.log_in(&caller, name, password.as_bytes()).await {
+            match frontend.auth.log_in(&caller, name, password.as_bytes()).await {
                 Err(Error::AuthNotEnabled) => Ok(caller),
                 token => Ok(caller.with_token(token?.as_bytes())),
             }

@@ -57,9 +57,9 @@ pub(super) async fn unset(frontend: &Frontend, name: &str, head: &Parts) -> Resu
 }
 
 async fn newest_state(frontend: &Frontend) -> Result<State, Refused> {
-    match timeout(NEWEST_WAIT_MAX, current_state(&frontend.leases)).await {
+    match timeout(NEWEST_WAIT_MAX, current_state(&frontend.keyspace)).await {
         Ok(Ok(state)) => Ok(*state),
-        _ => Ok(frontend.decided().await?.state),
+        _ => Ok(frontend.topology.decided().await?.state),
     }
 }
 

@@ -105,11 +105,11 @@ fn own_ca(state: &State) -> Result<&Ca, Refused> {
 
 /// The current state, if the cluster can have tickets.
 async fn ready_state(frontend: &Frontend) -> Result<Box<State>, Refused> {
-    let Some(tls) = frontend.peer_tls().filter(|tls| tls.mode == TlsMode::Require) else {
+    let Some(tls) = frontend.peers.tls().filter(|tls| tls.mode == TlsMode::Require) else {
         let why = "these nodes do not require TLS of each other, so they have no tickets and no CA: configure [peer_tls], or join without a ticket";
         return Err(Refused(StatusCode::CONFLICT, why.into()));
     };
-    let mut state = current_state(&frontend.leases).await?;
+    let mut state = current_state(&frontend.keyspace).await?;
     if !tls.has_own_ca {
         state.trust.ca = None; // it may have had one before it got the operator's certificates
     }

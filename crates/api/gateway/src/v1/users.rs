@@ -26,7 +26,7 @@ const RESOURCES: &[(&str, Resource)] = &[
 ];
 
 pub(super) async fn grants(frontend: &Frontend, role: &str) -> Result<String, Refused> {
-    let table = frontend.users().await?;
+    let table = frontend.users.table().await?;
     let role = table.roles.get(&name(role)).ok_or(Error::Users(Refusal::RoleNotFound))?;
     let rows = role.grants.iter().map(|Grant { verb, resource, pattern }| {
         json!({ "name": pattern, "resource": word(RESOURCES, resource), "verb": word(VERBS, verb) })
@@ -43,13 +43,13 @@ pub(super) async fn remove_grant(services: &Services, role: &str, head: &Parts) 
 }
 
 pub(super) async fn access_keys(frontend: &Frontend, user: &str) -> Result<String, Refused> {
-    let table = frontend.users().await?;
+    let table = frontend.users.table().await?;
     let user = table.users.get(&name(user)).ok_or(Error::Users(Refusal::UserNotFound))?;
     Ok(json!({ "access_keys": user.access_keys.keys().collect::<Vec<_>>() }).to_string())
 }
 
 pub(super) async fn add_access_key(services: &Services, user: &str) -> Result<String, Refused> {
-    let (id, secret) = services.frontend().add_access_key(&services.call().caller, name(user)).await?;
+    let (id, secret) = services.frontend().users.add_access_key(&services.call().caller, name(user)).await?;
     Ok(json!({ "id": id, "secret": secret }).to_string())
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn delete_access_key(services: &Services, user: &str, head: &Pa
 }
 
 async fn change(services: &Services, change: Change) -> Result<String, Refused> {
-    services.frontend().change_users(&services.call().caller, change).await?;
+    services.frontend().users.change(&services.call().caller, change).await?;
     Ok("{}".to_owned())
 }
 

@@ -15,20 +15,20 @@
 //! `PUT` of a base also takes `version=1`, or `if-match` with the `etag` of that version. Then the write is refused if somebody else has
 //! changed the base since. A client that got no answer may send such a request again: it is not done twice.
 
-use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode, header};
 use quorate_kv::version::{Moved, Version, Versions};
-use quorate_kv::{Command, Done, Revision, Txn};
+use quorate_kv::{Command, Txn};
 use serde_json::json;
 use tonic::body::Body;
 
 use super::error::Refused;
 use super::request::{Query, Tags, read_body};
 use crate::pages::{JSON, response};
-use quorate_frontend::{Error, Frontend};
+use quorate_frontend::{Frontend, Store, Stores, typed};
 use quorate_node::keyspace::View;
 
 /// The path of the bases. The name of a base follows.
@@ -128,19 +128,20 @@ pub(super) async fn forget(frontend: &Frontend, name: Bytes, head: &Parts) -> Re
 struct Base<'f> {
     name: String,
     versions: Versions,
-    frontend: Cow<'f, Frontend>,
+    stores: &'f Stores,
+    store: Arc<Store>,
 }
 
 impl<'f> Base<'f> {
     async fn of(frontend: &'f Frontend, name: &Bytes) -> Result<Self, Refused> {
         let versions = Versions::of(name.clone());
-        frontend.awake(frontend.number_of(&versions.span())?).await;
-        let frontend = frontend.store_of([&versions.span()])?;
-        Ok(Self { name: String::from_utf8_lossy(name).into_owned(), versions, frontend })
+        frontend.topology.awake(frontend.topology.number_of(&versions.span())?).await;
+        let store = frontend.stores.store_of(&[versions.span()])?;
+        Ok(Self { name: String::from_utf8_lossy(name).into_owned(), versions, stores: &frontend.stores, store })
     }
 
     async fn view(&self) -> Result<View, Refused> {
-        Ok(self.frontend.view_for(false, Revision(0), || vec![self.versions.span()]).await?)
+        Ok(self.stores.view(&self.store, &[self.versions.span()]).await?)
     }
 
     /// The newest version if it is in `seen`. Otherwise any version in `seen`, with which the write is refused.
@@ -151,11 +152,9 @@ impl<'f> Base<'f> {
 
     async fn run(&self, txn: Txn) -> Result<Result<(), Moved>, Refused> {
         let command = Command::Txn(txn);
-        self.frontend.check_kind(&command)?;
-        match self.frontend.propose(command).await? {
-            (_, Done::Txn(done)) => Ok(Versions::done(&done)),
-            _ => Err(Error::UnexpectedReply.into()),
-        }
+        self.store.check_kind(&command)?;
+        let (_, done) = self.stores.propose(&self.store, command).await?;
+        Ok(Versions::done(&typed(done)?))
     }
 
     /// Makes the next version. If `seen` is given, only on top of that version.

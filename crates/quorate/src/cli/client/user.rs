@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use quorate_frontend::auth::reset_root_password;
+use quorate_frontend::reset_root_password;
 use quorate_node::config::Config;
 use quorate_node::folder;
 use serde_json::{Value, json};

@@ -30,12 +30,12 @@ pub(super) fn start(args: &ServeArgs, node: &Node, tls: &PeerTls, membership: &M
     spawn_local(settings::run(node.config().node_id(), node.config().settings(), node.keyspace(), node.directory()));
     let directory = node.directory();
     frontend.metrics.also(move |page| settings::put_metrics(&directory.borrow().state.clone(), page));
-    spawn_local(frontend.clone().serve_root_resets(node.config().data.clone()));
+    spawn_local(frontend.users.clone().serve_root_resets(node.config().data.clone()));
     let auth = frontend.auth.clone();
     let audit = move |admitted: Result<u32, &anyhow::Error>| auth.audit_ticket(admitted);
     let serves = async move |span: Span| {
         let request = RangeRequest::new(Range { limit: 1, ..Range::of(span) });
-        frontend.range_whole(&Call::of_node(), request).await.is_ok()
+        frontend.keys.range_whole(&Call::of_node(), request).await.is_ok()
     };
     let responder = Responder {
         cluster: node.config().cluster.clone(),

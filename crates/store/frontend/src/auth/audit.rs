@@ -20,9 +20,9 @@ use quorate_runtime::clock;
 use serde::Serialize;
 use serde_json::json;
 
-use super::Caller;
 use super::needs::Need;
-use crate::Error;
+use crate::error::Error;
+use crate::request::Caller;
 
 const QUEUE_LEN_MAX: usize = 4_096;
 /// A file of this size is renamed, and replaces the one that was renamed before.
@@ -32,7 +32,7 @@ const SHOWN_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Event {
+pub(crate) enum Event {
     Refusal,
     Login,
     Change,
@@ -40,7 +40,7 @@ pub(super) enum Event {
 }
 
 #[derive(Default)]
-pub(super) struct Audit {
+pub(crate) struct Audit {
     path: Option<PathBuf>,
     /// The queues of the two files. Each thread starts with its first line.
     changes: OnceLock<SyncSender<String>>,
@@ -110,7 +110,7 @@ fn append(path: &Path, text: &str) -> io::Result<()> {
     File::options().append(true).create(true).mode(0o600).open(path)?.write_all(text.as_bytes())
 }
 
-pub(super) fn describe_need(need: &Need<'_>) -> String {
+pub(crate) fn describe_need(need: &Need<'_>) -> String {
     match need {
         Need::User => "any request".to_owned(),
         Need::Root(what) => (*what).to_owned(),
@@ -126,7 +126,7 @@ pub(super) fn describe_need(need: &Need<'_>) -> String {
     }
 }
 
-pub(super) fn describe_change(change: &Change) -> String {
+pub(crate) fn describe_change(change: &Change) -> String {
     let range = |range: &KeyRange| keys(&Span::of(range.key.clone(), range.range_end.clone()));
     let grant = |grant: &Grant| describe_need(&Need::Grant(grant.verb, grant.resource, Some(&grant.pattern)));
     let (what, name) = match change {

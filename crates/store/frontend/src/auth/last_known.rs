@@ -17,8 +17,8 @@ use quorate_model::Wire as _;
 use quorate_tls::file;
 use tokio::sync::watch;
 
+use super::Auth;
 use super::policy::Policy;
-use crate::Frontend;
 
 /// How long a request waits for a lease before the last table is used. A command makes several requests within its own timeout.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -68,15 +68,15 @@ fn save(path: &Path, table: &Table) {
     }
 }
 
-impl Frontend {
+impl Auth {
     /// The last policy that this node knows, if it has no lease on the present one, and authentication is on in it.
-    pub(super) async fn last_known_policy(&self) -> Option<Arc<Policy>> {
-        let replica = &self.auth.replica;
+    pub(crate) async fn last_known_policy(&self) -> Option<Arc<Policy>> {
+        let replica = &self.replica;
         if let Ok(Ok(_)) = tokio::time::timeout(WAIT_MAX, replica.current()).await {
             return None;
         }
         let read = replica.newest();
-        let policy = if was_read(&read.table) { read } else { Arc::clone(&self.auth.last_known.at_start) };
+        let policy = if was_read(&read.table) { read } else { Arc::clone(&self.last_known.at_start) };
         policy.table.is_enabled().then_some(policy)
     }
 }

@@ -1,34 +1,26 @@
-//! Authentication and permissions. The gateway that a client asks checks the request against its node's copy of the users and roles.
-//! What it forwards on the port for nodes is trusted there, so no keyspace needs the table.
+//! This node's copy of the users and roles, and all that can be decided from it alone. `access` checks requests with it.
 //!
 //! | file | what |
 //! |------|------|
-//! | `caller` | who a request claims to come from |
 //! | `needs` | the one function from a request to the permissions that it needs |
 //! | `policy` | whether a user has these permissions |
-//! | `check`, `leased` | the check of one request; the keys of its leases |
+//! | `identify` | which user the credentials of a caller prove |
 //! | `streams` | the repeated check of watches |
 //! | `replica` | how every node learns of a change in time |
 //! | `last_known` | what an operator may see while there is no majority |
-//! | `manage` | changes of users and roles |
 //! | `login`, `passwords`, `throttle` | logins; bcrypt on threads of its own; limits on wrong passwords |
 //! | `tokens`, `jwt` | the two kinds of tokens |
-//! | `reset` | a new password for root, through a node's data folder |
 //! | `audit` | the audit log |
 
 mod audit;
-mod caller;
-mod check;
+mod identify;
 mod jwt;
 mod last_known;
-mod leased;
 mod login;
-mod manage;
 mod needs;
 mod passwords;
 mod policy;
 mod replica;
-mod reset;
 mod streams;
 mod throttle;
 mod tokens;
@@ -40,29 +32,32 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_node::config::AuthConfig;
 
-use crate::Error;
-use audit::{Audit, Event};
-pub use caller::Caller;
+use crate::error::Error;
+use audit::Audit;
+pub(crate) use audit::{Event, describe_change, describe_need};
 use last_known::LastKnown;
-pub use leased::LeaseCheck;
 pub use needs::Action;
-use passwords::Passwords;
+pub(crate) use needs::{Need, needs};
+pub(crate) use passwords::{Passwords, parse_hash};
+pub(crate) use policy::{End, Subject};
 use replica::Replica;
-pub use reset::reset_root_password;
+pub(crate) use replica::TERM_WITH_DRIFT;
 pub(crate) use streams::WatchGuard;
 use throttle::Throttle;
 use tokens::Tokens;
 
+pub use crate::request::Caller;
+
 /// What the gateways of a node share to check requests. The default belongs to no cluster, and has no users.
 #[derive(Default)]
 pub struct Auth {
-    replica: Replica,
+    pub(crate) replica: Replica,
     last_known: LastKnown,
     tokens: Tokens,
     passwords: Passwords,
     throttle: Throttle,
-    audit: Audit,
-    is_member_list_public: bool,
+    pub(crate) audit: Audit,
+    pub(crate) is_member_list_public: bool,
     /// Whether the log has said how to make that list public.
     has_advised_on_member_list: AtomicBool,
     logins: AtomicU64,
@@ -124,7 +119,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn random<const N: usize>() -> Result<[u8; N], Error> {
+pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     // The machine has no randomness at present; the client may try again.
     getrandom::fill(&mut bytes).map_err(|_| Error::TooManyRequests)?;

@@ -1,6 +1,6 @@
 //! The one function from a request to the permissions that it needs, for all APIs. The rules for etcd's requests are those of etcd 3.7.1.
 //!
-//! The matches on actions and requests here, and on RPCs and routes in `http`, have no last arm for the rest. So a new request does not
+//! The matches on actions and requests here, and on RPCs and routes in `gateway`, have no last arm for the rest. So a new request does not
 //! compile until somebody has decided who may send it.
 
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use quorate_control::auth::{Resource, Verb};
 use quorate_kv::lock::{Claim, queue_of};
 use quorate_kv::{Command, Delete, LeaseId, Op, Put, Span, Txn};
 
-use crate::Request;
+use crate::request::{Request, Right};
 
 /// Something that a client wants to do.
 #[derive(Clone, Copy, Debug)]
@@ -49,16 +49,9 @@ pub enum Action<'a> {
     CreateKeyspace(&'a str, &'a str),
 }
 
-/// The two things that a user may do with a key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Right {
-    Read,
-    Write,
-}
-
 /// A permission.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Need<'a> {
+pub(crate) enum Need<'a> {
     /// To be any user.
     User,
     /// The role `root`, for what the text names.
@@ -76,7 +69,7 @@ pub(super) enum Need<'a> {
 }
 
 /// All permissions that an action needs.
-pub(super) fn needs(action: Action<'_>) -> Vec<Need<'_>> {
+pub(crate) fn needs(action: Action<'_>) -> Vec<Need<'_>> {
     match action {
         Action::Public => Vec::new(),
         Action::Use | Action::Status | Action::ListMembers => vec![Need::User],

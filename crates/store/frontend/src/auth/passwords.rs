@@ -15,7 +15,7 @@ use ring::hmac;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::{lock, random};
-use crate::Error;
+use crate::error::Error;
 
 /// etcd's default cost, and the costs that a node accepts. Each step doubles the time.
 const COST: u32 = 10;
@@ -46,7 +46,7 @@ static JOBS: LazyLock<SyncSender<Job>> = LazyLock::new(|| {
 });
 
 #[derive(Default)]
-pub(super) struct Passwords {
+pub(crate) struct Passwords {
     cost: Option<u32>,
     remembered: Mutex<HashMap<Secret, (hmac::Key, hmac::Tag)>>,
 }
@@ -99,7 +99,7 @@ impl Passwords {
 }
 
 /// Reads a bcrypt hash, as it is or in base64, which is how etcd takes it.
-pub(super) fn parse_hash(text: &str) -> Option<Secret> {
+pub(crate) fn parse_hash(text: &str) -> Option<Secret> {
     let text = String::from_utf8(STANDARD.decode(text).unwrap_or_else(|_| text.into())).ok()?;
     is_hash(&text).then(|| Secret(text.into()))
 }

@@ -10,11 +10,12 @@ use bytes::Bytes;
 use quorate_control::auth::{Access, ROOT, Role, Table, User};
 use quorate_kv::Span;
 
-use super::needs::{Need, Right};
+use super::needs::Need;
+use crate::request::Right;
 
 /// One revision of the users and roles.
 #[derive(Debug, Default)]
-pub(super) struct Policy {
+pub(crate) struct Policy {
     pub table: Arc<Table>,
     /// For each role, the keys that it may read, and those that it may write.
     keys: BTreeMap<String, [Intervals; 2]>,
@@ -24,7 +25,7 @@ pub(super) struct Policy {
 
 /// Where an interval ends.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum End {
+pub(crate) enum End {
     Before(Bytes),
     Never,
 }
@@ -34,7 +35,7 @@ type Intervals = Vec<(Bytes, End)>;
 
 /// A user under a policy.
 #[derive(Clone, Copy)]
-pub(super) struct Subject<'p> {
+pub(crate) struct Subject<'p> {
     policy: &'p Policy,
     pub name: &'p str,
     pub user: &'p User,

@@ -27,27 +27,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::BoxFuture;
 use quorate_control::auth::Status;
 use quorate_control::swami::{Answer, Query, Registered, State};
 use quorate_model::{Instant, NodeId};
 use quorate_node::keyspace::Keyspace;
-use quorate_node::membership::{Membership, Standing};
 use quorate_protocols::paxos::log;
 use quorate_runtime::clock;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::lock;
 use super::policy::Policy;
-use crate::forward::{Outcome, Peer};
-use crate::read_times::ReadTimes;
-use crate::{Call, Error, Frontend, Reply, Request};
+use super::{Auth, lock};
+use crate::cluster::Topology;
+use crate::error::Error;
+use crate::limits::ReadTimes;
 
 /// How long a node may use the table that it read. It outlasts a change of the log's leader.
 const TERM: Duration = Duration::from_secs(2);
 /// After this time on one node's clock, a term is over on every other clock.
-const TERM_WITH_DRIFT: Duration = Duration::from_millis(2_200);
+pub(crate) const TERM_WITH_DRIFT: Duration = Duration::from_millis(2_200);
 const RENEW_INTERVAL: Duration = Duration::from_millis(400);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a request waits for its node to get a lease, on a fast network.
@@ -55,7 +54,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 /// The empty file in the data folder that keeps the mark "off".
 const MARK_FILE: &str = "auth-off";
 
-pub(super) struct Replica {
+pub(crate) struct Replica {
     is_off: AtomicBool,
     /// The data folder, locked while the file changes; `None` without a cluster.
     data: Option<Mutex<PathBuf>>,
@@ -105,35 +104,39 @@ impl Replica {
     }
 
     /// Waits for a valid policy.
-    pub async fn current(&self) -> Result<Arc<Policy>, Error> {
-        if let Some(policy) = self.valid() {
-            return Ok(policy);
-        }
-        let (asked, mut until) = (clock::now(), self.until.subscribe());
-        let is_renewed = timeout(WAIT_MAX + self.allowance(), until.wait_for(|until| asked < *until)).await.is_ok();
-        if is_renewed || self.is_off() { Ok(self.newest()) } else { Err(Error::NoLeader) }
+    pub fn current(&self) -> BoxFuture<'_, Result<Arc<Policy>, Error>> {
+        Box::pin(async move {
+            if let Some(policy) = self.valid() {
+                return Ok(policy);
+            }
+            let (asked, mut until) = (clock::now(), self.until.subscribe());
+            let is_renewed = timeout(WAIT_MAX + self.allowance(), until.wait_for(|until| asked < *until)).await.is_ok();
+            if is_renewed || self.is_off() { Ok(self.newest()) } else { Err(Error::NoLeader) }
+        })
     }
 
     /// Reads the `_system` log, which renews the lease.
-    pub async fn refresh(&self, system: &Keyspace) -> Result<Arc<State>, Error> {
-        if self.data.is_none() {
-            return Ok(Arc::default());
-        }
-        let (asked, known) = (clock::now(), lock(&self.state).revision);
-        let answer = system.system(log::Request::Query(Query::Since(known))).await?;
-        lock(&self.read_times).record(clock::now().since(asked));
-        let mut state = lock(&self.state);
-        if let log::Outcome::Answer(Answer::Everything(read)) = answer
-            && read.revision > state.revision
-        {
-            self.is_off.fetch_and(read.auth.status == Status::Off, Ordering::SeqCst);
-            if read.auth != state.auth {
-                self.policy.send_replace(Arc::new(Policy::new(Arc::clone(&read.auth))));
+    pub fn refresh<'a>(&'a self, system: &'a Keyspace) -> BoxFuture<'a, Result<Arc<State>, Error>> {
+        Box::pin(async move {
+            if self.data.is_none() {
+                return Ok(Arc::default());
             }
-            *state = Arc::from(read);
-        }
-        self.until.send_modify(|until| *until = (asked + TERM).max(*until));
-        Ok(Arc::clone(&state))
+            let (asked, known) = (clock::now(), lock(&self.state).revision);
+            let answer = system.system(log::Request::Query(Query::Since(known))).await?;
+            lock(&self.read_times).record(clock::now().since(asked));
+            let mut state = lock(&self.state);
+            if let log::Outcome::Answer(Answer::Everything(read)) = answer
+                && read.revision > state.revision
+            {
+                self.is_off.fetch_and(read.auth.status == Status::Off, Ordering::SeqCst);
+                if read.auth != state.auth {
+                    self.policy.send_replace(Arc::new(Policy::new(Arc::clone(&read.auth))));
+                }
+                *state = Arc::from(read);
+            }
+            self.until.send_modify(|until| *until = (asked + TERM).max(*until));
+            Ok(Arc::clone(&state))
+        })
     }
 
     /// Takes the mark if the newest read allows it, and makes the file say the same.
@@ -153,24 +156,24 @@ impl Replica {
     }
 }
 
-impl Frontend {
-    /// Keeps this node's copy of the users and roles valid. One gateway of each node runs this, for as long as the node runs.
-    pub async fn follow_users(self) {
-        let replica = &self.auth.replica;
-        self.auth.last_known.follow(replica.changes());
+impl Auth {
+    /// Keeps this node's copy of the users and roles valid.
+    pub(crate) async fn follow(self: &Arc<Self>, topology: &Topology) {
+        let replica = &self.replica;
+        self.last_known.follow(replica.changes());
         let (mut changes, mut marked_at) = (replica.changes(), 0);
         loop {
             changes.mark_unchanged();
-            let Ok(state) = replica.refresh(&self.leases).await else {
+            let Ok(state) = replica.refresh(&topology.keyspace).await else {
                 sleep(RENEW_INTERVAL).await;
                 continue;
             };
             let is_off = state.auth.status == Status::Off;
             if (is_off || marked_at == 0) && std::mem::replace(&mut marked_at, state.revision) != state.revision {
-                let _ = self.update_mark().await; // it was logged; without the file, the next start needs a majority
+                let _ = self.update_mark(topology.me()).await; // it was logged; without the file, the next start needs a majority
             }
             if replica.is_off() {
-                let _ = changes.changed().await; // this frontend holds the sender
+                let _ = changes.changed().await; // the replica holds the sender
             } else {
                 sleep(if is_off { RETRY_INTERVAL } else { RENEW_INTERVAL }).await;
             }
@@ -179,11 +182,11 @@ impl Frontend {
 
     /// Whether this node can tell who may do what. Waits for a moment if it cannot.
     pub async fn knows_users(&self) -> bool {
-        self.auth.replica.current().await.is_ok()
+        self.replica.current().await.is_ok()
     }
 
-    async fn update_mark(&self) -> Result<(), Error> {
-        let (auth, me) = (Arc::clone(&self.auth), self.cluster.me());
+    async fn update_mark(self: &Arc<Self>, me: NodeId) -> Result<(), Error> {
+        let auth = Arc::clone(self);
         let done =
             tokio::task::spawn_blocking(move || auth.replica.update_mark(me)).await.map_err(|_| Error::Stopped)?;
         done.map_err(|error| {
@@ -192,55 +195,13 @@ impl Frontend {
         })
     }
 
-    pub(crate) async fn refresh_users_locally(&self) -> Result<Reply, Error> {
-        if !self.auth.replica.refresh(&self.leases).await?.auth.is_enabled() {
-            self.update_mark().await?;
-        }
-        Ok(Reply::At(self.revision()))
-    }
-
-    /// Returns when no node of `state` has a lease on an older table. Lists the nodes that may still have the mark "off".
-    pub(super) async fn spread(&self, state: &State) -> Vec<NodeId> {
-        let mut asked = Vec::new();
-        for (&node, registered) in &state.nodes {
-            let (peer, has_begun) = (Peer { node, client: String::new() }, registered.has_begun());
-            asked.push(async move {
-                let is_silent = tokio::select! {
-                    () = self.until_refreshed(&peer) => false,
-                    () = self.until_given_up(node, &state.auth.status) => true,
-                };
-                (is_silent && has_begun).then_some(node)
-            });
-        }
-        join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    /// Returns when the lease of `node` is over. But enabling fails without the node's answer, which needs a sync of its disk. So it waits
-    /// on for a node that is alive.
-    async fn until_given_up(&self, node: NodeId, status: &Status) {
-        let began = clock::now();
-        sleep(TERM_WITH_DRIFT).await;
-        let is_alive = || {
-            let roster = self.membership.as_ref().map(Membership::roster);
-            roster.is_some_and(|roster| roster.get(node).is_some_and(|known| known.standing == Standing::Alive))
-        };
-        while matches!(status, Status::Prepared(_)) && is_alive() && clock::now().since(began) < self.leases.patience()
-        {
-            sleep(RETRY_INTERVAL).await;
-        }
-    }
-
-    async fn until_refreshed(&self, peer: &Peer) {
-        loop {
-            let outcome = if peer.node == self.cluster.me() {
-                Outcome::Answered(self.refresh_users_locally().await)
-            } else {
-                self.peers.send(false, peer, &Call::of_node(), &Request::RefreshUsers).await
-            };
-            if matches!(outcome, Outcome::Answered(Ok(_))) {
-                return;
+    /// Reads the users and roles again, and makes the mark "off" agree with them.
+    pub(crate) fn read_again<'a>(self: &'a Arc<Self>, topology: &'a Topology) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if !self.replica.refresh(&topology.keyspace).await?.auth.is_enabled() {
+                self.update_mark(topology.me()).await?;
             }
-            sleep(RETRY_INTERVAL).await;
-        }
+            Ok(())
+        })
     }
 }

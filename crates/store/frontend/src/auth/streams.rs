@@ -8,24 +8,11 @@ use std::task::{Context, Poll, ready};
 use futures_util::future::{BoxFuture, FutureExt as _};
 use quorate_kv::Span;
 
-use super::needs::needs;
+use super::Auth;
+use super::needs::{Action, needs};
 use super::policy::{Policy, Subject};
-use super::{Action, Auth, Caller};
-use crate::watch::NO_WATCH_ID;
-use crate::{Call, Error, Frontend, WatchAnswer};
-
-impl Frontend {
-    /// Waits until the caller may not do this any more, and returns why.
-    pub(crate) async fn until_refused(&self, call: &Call, action: Action<'_>) -> Error {
-        let mut changes = self.auth.replica.changes();
-        loop {
-            if let Err(error) = self.authorize(call, action).await {
-                return error;
-            }
-            let _ = changes.changed().await; // this frontend holds the sender
-        }
-    }
-}
+use crate::error::Error;
+use crate::request::{Caller, NO_WATCH_ID, WatchAnswer};
 
 /// The number of a watcher's keyspace, and its id.
 type WatcherId = (u32, i64);

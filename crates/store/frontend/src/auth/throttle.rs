@@ -18,7 +18,7 @@ use quorate_runtime::clock;
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
 
 use super::lock;
-use crate::Error;
+use crate::error::Error;
 
 const FREE_FAILURES: u32 = 5;
 const FAILURE_INTERVAL: Duration = Duration::from_secs(1);

@@ -16,11 +16,11 @@ use quorate_node::config::AuthConfig;
 use quorate_runtime::clock;
 use ring::hmac;
 
-use super::caller::Token;
 use super::jwt::Jwt;
 use super::lock;
 use super::policy::{Policy, Subject};
-use crate::Error;
+use crate::error::Error;
+use crate::request::Token;
 
 const TTL_S: u64 = 3_600;
 /// How many tokens a node extends. Beyond that, clients log in again.

@@ -4,15 +4,20 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use quorate_backup::{Piece, export_history, export_values};
-use quorate_node::keyspace::{Keyspace, RegisterAnswer, RegisterRequest, Registers};
+use quorate_node::keyspace::{Keyspace, RegisterRequest, Registers};
 use quorate_node::mounts::LocalBackend;
+use quorate_protocols::abd::Page;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::forward::AnswerStream;
-use crate::registers::{PAGE_LEN, key_value};
-use crate::{Answers, Error, Frontend, Shard};
+use super::Snapshots;
+use crate::error::Error;
+use crate::limits::Answers;
+use crate::peers::AnswerStream;
+use crate::request::{Shard, typed};
+use crate::stores::{PAGE_LEN, key_value, view_after_prepared};
 
 /// How many stores a node exports at once. Each takes a thread, and memory for sorting.
 static EXPORTS: Semaphore = Semaphore::const_new(2);
@@ -20,18 +25,18 @@ static EXPORTS: Semaphore = Semaphore::const_new(2);
 const PIECES_MAX: usize = 2;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Frontend {
+impl Snapshots {
     /// The pieces of a keyspace, from the first member that answers. The count of shards is 0 if it is not hashed.
     pub(super) async fn export(&self, shard: Shard) -> Result<AnswerStream<Piece>, Error> {
         let asked_at = Instant::now();
         loop {
             let mut opened = begun(self.export_locally(shard).await).await;
-            for peer in self.others_with(shard.number) {
-                if opened.is_err() && !self.may_have_previous_release() {
-                    opened = begun(self.export_at(&peer, shard).await).await;
+            for peer in self.topology.others_with(shard.number) {
+                if opened.is_err() && !self.topology.may_have_previous_release() {
+                    opened = begun(self.peers.export_at(&peer, shard).await).await;
                 }
             }
-            if opened.is_ok() || asked_at.elapsed() > self.leases.patience() {
+            if opened.is_ok() || asked_at.elapsed() > self.topology.patience() {
                 return opened;
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -39,23 +44,25 @@ impl Frontend {
     }
 
     /// The pieces of a keyspace that this node has.
-    pub(crate) async fn export_locally(&self, shard: Shard) -> Result<AnswerStream<Piece>, Error> {
-        if shard.number == 0 {
-            return self.export_store(&self.leases, shard).await;
-        }
-        self.awake(shard.number).await;
-        let mounts = self.mounts.all();
-        match mounts.iter().find(|mount| mount.number == shard.number).and_then(|mount| mount.backend.clone()) {
-            Some(LocalBackend::Store(keyspace)) => self.export_store(&keyspace, shard).await,
-            Some(LocalBackend::Registers(registers)) => Ok(export_registers(registers)),
-            None => Err(Error::NoLeader),
-        }
+    pub(crate) fn export_locally(&self, shard: Shard) -> BoxFuture<'_, Result<AnswerStream<Piece>, Error>> {
+        Box::pin(async move {
+            if shard.number == 0 {
+                return self.export_store(&self.topology.keyspace, shard).await;
+            }
+            self.topology.awake(shard.number).await;
+            let mounts = self.topology.mounts.all();
+            match mounts.iter().find(|mount| mount.number == shard.number).and_then(|mount| mount.backend.clone()) {
+                Some(LocalBackend::Store(keyspace)) => self.export_store(&keyspace, shard).await,
+                Some(LocalBackend::Registers(registers)) => Ok(export_registers(registers)),
+                None => Err(Error::NoLeader),
+            }
+        })
     }
 
     async fn export_store(&self, keyspace: &Keyspace, shard: Shard) -> Result<AnswerStream<Piece>, Error> {
-        let (in_use, is_on_log) = (keyspace.in_use(), self.mounts.is_on_log(shard.number));
+        let (in_use, is_on_log) = (keyspace.in_use(), self.topology.mounts.is_on_log(shard.number));
         let permit = EXPORTS.acquire().await.expect("it is never closed");
-        let view = crate::two_phase_commit::view_after_prepared(keyspace).await?;
+        let view = view_after_prepared(keyspace).await?;
         if shard.count > 0 && !shard.is_answered_by(&view) {
             return Err(Error::KeysMoved);
         }
@@ -83,7 +90,7 @@ fn export_registers(registers: Registers) -> AnswerStream<Piece> {
         let (mut next, mut keys) = (Some(Bytes::new()), 0);
         while let Some(from) = next {
             let list = RegisterRequest::List { from, until: None, count_max: PAGE_LEN };
-            let RegisterAnswer::List(page) = registers.ask(list).await? else { return Err(Error::UnexpectedReply) };
+            let page: Page<Bytes, Bytes> = typed(registers.ask(list).await?)?;
             (next, keys) = (page.next, keys + page.registers.len() as u64);
             let piece = Piece::values(
                 page.registers

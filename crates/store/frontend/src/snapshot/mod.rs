@@ -8,20 +8,25 @@ mod schedule;
 
 use std::fs::File;
 use std::io::{self, Read as _};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use quorate_backup::{Piece, SavedKeyspace, SavedSettings, SnapshotWriter, check_space};
-use quorate_control::swami::{self, Answer, State, Wish};
+use quorate_control::swami::{State, Wish};
 use quorate_kv::Revision;
-use quorate_protocols::paxos::log::Request as LogRequest;
+use quorate_node::metrics::Metrics;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 
-use crate::{Error, Frontend, Shard, offload};
-pub use schedule::back_up_regularly;
+use crate::cluster::Topology;
+use crate::error::Error;
+use crate::limits::offload;
+use crate::peers::Peers;
+use crate::request::Shard;
 
 /// How many snapshots a node assembles or sends at once. Each takes its size on the disk.
 static SNAPSHOTS: Semaphore = Semaphore::const_new(2);
@@ -93,49 +98,62 @@ impl SnapshotFile {
     }
 }
 
-impl Frontend {
+/// Takes snapshots and scheduled backups. Its callers have checked permissions.
+#[derive(Clone)]
+pub struct Snapshots {
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) metrics: Arc<Metrics>,
+    /// See [`Limits::staging`](crate::Limits::staging).
+    pub(crate) staging: PathBuf,
+}
+
+impl Snapshots {
     /// Takes a snapshot, without the keys of the keyspaces with these names.
     ///
     /// # Errors
     /// See [`SnapshotError`].
-    pub async fn snapshot(&self, without: &[String]) -> Result<SnapshotFile, SnapshotError> {
-        let permit = timeout(STALL_MAX, SNAPSHOTS.acquire()).await.map_err(|_| Error::TooManyRequests)?;
-        let permit = permit.expect("it is never closed");
-        let is_wanted = |saved: &SavedKeyspace| saved.number == 0 || !without.contains(&saved.wish.name);
-        let before = self.newest_state().await?;
-        let mut keyspaces = listed(&before);
-        keyspaces.iter().filter(|saved| is_wanted(saved)).try_for_each(|saved| check_shard(saved, &before))?;
-        let folder = self.limits.staging.clone();
-        let file = on_thread(move || tempfile::tempfile_in(folder)).await?;
-        let last_handle = LastHandle(Some(file.try_clone()?));
-        let mut writer = on_thread(move || SnapshotWriter::new(file)).await?;
-        for saved in keyspaces.iter_mut().rev().filter(|saved| is_wanted(saved)) {
-            writer = self.copy(saved, writer).await.map_err(|error| match error {
-                SnapshotError::Cluster(_) if saved.number == 0 => error,
-                SnapshotError::Cluster(_)
-                    if self.may_have_previous_release() && !before.has_part(saved.number, self.cluster.me()) =>
-                {
-                    SnapshotError::NotUpgraded(saved.wish.name.clone())
-                }
-                SnapshotError::Cluster(error) => SnapshotError::Keyspace(saved.wish.name.clone(), error),
-                error => error,
-            })?;
-        }
-        let after = self.newest_state().await?;
-        keyspaces.iter().filter(|saved| is_wanted(saved)).try_for_each(|saved| check_shard(saved, &after))?;
-        let revision = keyspaces[0].totals.unwrap_or_default().revision;
-        // The thread holds the permit, since it goes on if the client leaves.
-        let finish = move || {
-            let file = Arc::new(writer.finish(keyspaces, &SavedSettings::of(&after), &after.auth)?);
-            Ok(SnapshotFile {
-                revision,
-                remaining_bytes: file.metadata()?.len(),
-                file,
-                _last_handle: last_handle,
-                _permit: permit,
-            })
-        };
-        Ok(on_thread(finish).await?)
+    pub fn take<'a>(&'a self, without: &'a [String]) -> BoxFuture<'a, Result<SnapshotFile, SnapshotError>> {
+        Box::pin(async move {
+            let permit = timeout(STALL_MAX, SNAPSHOTS.acquire()).await.map_err(|_| Error::TooManyRequests)?;
+            let permit = permit.expect("it is never closed");
+            let is_wanted = |saved: &SavedKeyspace| saved.number == 0 || !without.contains(&saved.wish.name);
+            let before = self.topology.newest_state().await?;
+            let mut keyspaces = listed(&before);
+            keyspaces.iter().filter(|saved| is_wanted(saved)).try_for_each(|saved| check_shard(saved, &before))?;
+            let folder = self.staging.clone();
+            let file = on_thread(move || tempfile::tempfile_in(folder)).await?;
+            let last_handle = LastHandle(Some(file.try_clone()?));
+            let mut writer = on_thread(move || SnapshotWriter::new(file)).await?;
+            for saved in keyspaces.iter_mut().rev().filter(|saved| is_wanted(saved)) {
+                writer = self.copy(saved, writer).await.map_err(|error| match error {
+                    SnapshotError::Cluster(_) if saved.number == 0 => error,
+                    SnapshotError::Cluster(_)
+                        if self.topology.may_have_previous_release()
+                            && !before.has_part(saved.number, self.topology.me()) =>
+                    {
+                        SnapshotError::NotUpgraded(saved.wish.name.clone())
+                    }
+                    SnapshotError::Cluster(error) => SnapshotError::Keyspace(saved.wish.name.clone(), error),
+                    error => error,
+                })?;
+            }
+            let after = self.topology.newest_state().await?;
+            keyspaces.iter().filter(|saved| is_wanted(saved)).try_for_each(|saved| check_shard(saved, &after))?;
+            let revision = keyspaces[0].totals.unwrap_or_default().revision;
+            // The thread holds the permit, since it goes on if the client leaves.
+            let finish = move || {
+                let file = Arc::new(writer.finish(keyspaces, &SavedSettings::of(&after), &after.auth)?);
+                Ok(SnapshotFile {
+                    revision,
+                    remaining_bytes: file.metadata()?.len(),
+                    file,
+                    _last_handle: last_handle,
+                    _permit: permit,
+                })
+            };
+            Ok(on_thread(finish).await?)
+        })
     }
 
     /// Writes a keyspace to the file, and notes its totals.
@@ -151,21 +169,13 @@ impl Frontend {
             if let Piece::End(totals) = piece {
                 saved.totals = Some(totals);
             }
-            let folder = self.limits.staging.clone();
+            let folder = self.staging.clone();
             writer = offload(move || {
                 check_space(&folder, 0).and_then(|()| writer.add(shard.number, piece)).map(|()| writer)
             })
             .await??;
         }
         Ok(writer)
-    }
-
-    /// A linearizable read of the `_system` log: this node's own copy may lack a new keyspace.
-    async fn newest_state(&self) -> Result<Box<State>, Error> {
-        match self.decide(LogRequest::Query(swami::Query::Since(u64::MAX))).await? {
-            Answer::Everything(state) => Ok(state),
-            _ => Err(Error::UnexpectedReply),
-        }
     }
 }
 

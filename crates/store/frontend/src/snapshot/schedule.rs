@@ -6,13 +6,13 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use quorate_backup::{Backup, Destination};
 use quorate_node::config::BackupConfig;
 use quorate_runtime::clock;
 use quorate_timing::Backoff;
 
-use super::on_thread;
-use crate::Frontend;
+use super::{Snapshots, on_thread};
 
 /// The pauses after failures.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
@@ -28,7 +28,7 @@ struct Counters {
 }
 
 struct Schedule {
-    frontend: Frontend,
+    snapshots: Snapshots,
     config: BackupConfig,
     destination: Destination,
     interval: Duration,
@@ -36,30 +36,43 @@ struct Schedule {
     counters: Arc<Mutex<Counters>>,
 }
 
-/// Saves backups until the node stops, and adds their metrics to the node's. `begun_s` is when the node's data folder was created, in
-/// seconds since 1970. The node removes no backup from before: that may be all that is left of a cluster which lost its disks.
-pub async fn back_up_regularly(frontend: Frontend, config: BackupConfig, destination: Destination, begun_s: u64) {
-    let (interval, counters) = (Duration::from_millis(config.interval_ms), Arc::<Mutex<Counters>>::default());
-    let shown = Arc::clone(&counters);
-    frontend.metrics.also(move |out| shown.lock().unwrap_or_else(PoisonError::into_inner).put(interval, out));
-    // A node that is starting would only count failures.
-    let _ = frontend.mounts.directory().wait_for(|directory| directory.state.revision > 0).await.map(drop);
-    let schedule = Schedule { frontend, config, destination, interval, begun_s, counters };
-    let mut backoff = RETRY;
-    loop {
-        let pause = match schedule.back_up_if_due().await {
-            Ok(until_due) => {
-                backoff.reset();
-                until_due
+impl Snapshots {
+    /// Saves backups until the node stops, and adds their metrics to the node's. `begun_s` is when the node's data folder was created, in
+    /// seconds since 1970. The node removes no backup from before: that may be all that is left of a cluster which lost its disks.
+    pub fn back_up_regularly(
+        self,
+        config: BackupConfig,
+        destination: Destination,
+        begun_s: u64,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let interval = Duration::from_millis(config.interval_ms);
+            let counters = Arc::<Mutex<Counters>>::default();
+            let shown = Arc::clone(&counters);
+            self.metrics.also(move |out| shown.lock().unwrap_or_else(PoisonError::into_inner).put(interval, out));
+            // A node that is starting would only count failures.
+            let _ = self.topology.mounts.directory().wait_for(|directory| directory.state.revision > 0).await.map(drop);
+            let schedule = Schedule { snapshots: self, config, destination, interval, begun_s, counters };
+            let mut backoff = RETRY;
+            loop {
+                let pause = match schedule.back_up_if_due().await {
+                    Ok(until_due) => {
+                        backoff.reset();
+                        until_due
+                    }
+                    Err(error) => {
+                        let to = schedule.config.to.clone().unwrap_or_default();
+                        tracing::error!(
+                            "the scheduled backup to {} failed, and will be tried again: {error}",
+                            to.display()
+                        );
+                        schedule.count(|counters| counters.failures += 1);
+                        backoff.next_pause().min(interval)
+                    }
+                };
+                tokio::time::sleep(pause).await;
             }
-            Err(error) => {
-                let to = schedule.config.to.clone().unwrap_or_default();
-                tracing::error!("the scheduled backup to {} failed, and will be tried again: {error}", to.display());
-                schedule.count(|counters| counters.failures += 1);
-                backoff.next_pause().min(interval)
-            }
-        };
-        tokio::time::sleep(pause).await;
+        })
     }
 }
 
@@ -77,7 +90,8 @@ impl Schedule {
         if due > now {
             return Ok(due - now);
         }
-        let (snapshot, destination) = (self.frontend.snapshot(&self.config.without).await?, self.destination.clone());
+        let snapshot = self.snapshots.take(&self.config.without).await?;
+        let destination = self.destination.clone();
         let (file, revision) = (Arc::clone(&snapshot.file), snapshot.revision.0);
         if revision < saved_revision {
             // A cluster that lost its data and began again must not displace the backups of that data.
@@ -101,7 +115,7 @@ impl Schedule {
 
     /// The age of the newest backup at which this node saves one.
     fn period(&self) -> Duration {
-        let before = self.frontend.mounts.directory().borrow().state.nodes.range(..self.frontend.cluster.me()).count();
+        let before = self.snapshots.topology.state().nodes.range(..self.snapshots.topology.me()).count();
         self.interval + self.interval / STAGGER_PARTS * (before as u32).min(STAGGER_PARTS / 2)
     }
 

@@ -6,23 +6,26 @@
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use quorate_kv::once::{SharedId, home_key};
 use quorate_kv::prepared::{Branch, Commit};
 use quorate_kv::{Done, OpDone, Revision, Span, Txn, TxnDone, check};
 use quorate_model::Wire as _;
 
 use super::plan::{ByKeyspace, Plan};
-use super::{BranchRequest, Outcome, Run, lock};
-use crate::capabilities::{Others, unsupported};
-use crate::{Error, Frontend, MemoryPermit, Reply, TxnReply, spans_of};
+use super::runs::Run;
+use super::{Outcome, Transactions, lock};
+use crate::error::Error;
+use crate::limits::MemoryPermit;
+use crate::request::{BranchRequest, Fits, Locked, Reply, Request, TxnReply, Written, expected, spans_of};
+use crate::stores::{Others, unsupported};
 
 /// The longest answer that is remembered with an operation id. The decision has to carry it.
 const REMEMBERED_BYTES_MAX: usize = 1 << 20;
 
 /// The branches that one run of a transaction has in keyspaces.
 pub struct KeyBranches {
-    frontend: Frontend,
+    transactions: Transactions,
     plan: Plan,
     /// The numbers of the keyspaces, ascending.
     numbers: Vec<u32>,
@@ -36,15 +39,15 @@ pub struct KeyBranches {
     rehearsed: Mutex<ByKeyspace<TxnReply>>,
 }
 
-impl Frontend {
+impl Transactions {
     /// Takes a transaction apart, for one run. The caller has checked its permissions.
     ///
     /// # Errors
     /// When the transaction is malformed, one of its ranges is in several keyspaces, or a keyspace has no log.
     pub fn key_branches(&self, txn: &Txn, id: Option<&Bytes>) -> Result<KeyBranches, Error> {
         check::txn(txn, usize::MAX)?;
-        let number_of = |span: &Span| match self.mounts.holding([span])? {
-            Some(mount) if !self.mounts.is_on_log(mount.number) => {
+        let number_of = |span: &Span| match self.topology.mounts.holding([span])? {
+            Some(mount) if !self.topology.mounts.is_on_log(mount.number) => {
                 Err(unsupported(&mount.name, mount.replication.name(), "get, put and delete keys", Others::OnLogs))
             }
             mount => Ok(mount.map_or(0, |mount| mount.number)),
@@ -60,7 +63,7 @@ impl Frontend {
             branch.id = Some(SharedId::new(id.clone(), txn));
         }
         Ok(KeyBranches {
-            frontend: self.clone(),
+            transactions: self.clone(),
             plan,
             numbers: unsent.keys().copied().collect(),
             unsent,
@@ -70,6 +73,24 @@ impl Frontend {
             chosen: ByKeyspace::new(),
             rehearsed: Mutex::default(),
         })
+    }
+
+    async fn ask_branch<T: Fits<Reply>>(&self, number: u32, request: BranchRequest) -> Result<T, Error> {
+        self.router.ask(Request::Branch(number, request)).await
+    }
+
+    /// Ends a branch, and returns whether that is confirmed. The branch of a deleted keyspace has ended with it.
+    pub(super) async fn finish_branch(&self, number: u32, run: Bytes, commit: Option<Commit>) -> bool {
+        self.topology.was_deleted(number)
+            || self.ask_branch::<Written<Done>>(number, BranchRequest::Finish { run, commit }).await.is_ok()
+    }
+
+    /// The runs that are prepared in a keyspace, if it answers.
+    pub(super) async fn runs_in(&self, number: u32) -> Option<Vec<Bytes>> {
+        if self.topology.was_deleted(number) {
+            return Some(Vec::new());
+        }
+        self.ask_branch(number, BranchRequest::List).await.ok()
     }
 }
 
@@ -84,30 +105,32 @@ impl KeyBranches {
     ///
     /// # Errors
     /// When a keyspace refuses or does not answer. Unless all branches are locked, the run has to be aborted.
-    pub async fn lock(&mut self, run: &Run) -> Result<Option<TxnDone>, Error> {
-        self.run = run.id.clone();
-        self.wake().await;
-        while let Some((number, branch)) = self.unsent.pop_first() {
-            let (condition_count, branch) = (branch.compare.len(), Branch { run: run.id.clone(), ..branch });
-            match self.frontend.ask_branch(number, BranchRequest::Prepare(Box::new(branch))).await? {
-                Reply::Changed(_, Done::Prepared(holds)) if holds.len() == condition_count => {
-                    self.holds.insert(number, holds);
-                }
-                Reply::Changed(_, Done::Txn(first)) => return Ok(Some(first)),
-                _ => return Err(Error::UnexpectedReply),
+    pub fn lock<'a>(&'a mut self, run: &'a Run) -> BoxFuture<'a, Result<Option<TxnDone>, Error>> {
+        Box::pin(async move {
+            self.run = run.id.clone();
+            self.wake().await;
+            while let Some((number, branch)) = self.unsent.pop_first() {
+                let condition_count = branch.compare.len();
+                let branch = Branch { run: run.id.clone(), ..branch };
+                let holds = match self.transactions.ask_branch(number, BranchRequest::Prepare(Box::new(branch))).await?
+                {
+                    Locked::Holds(holds) => holds,
+                    Locked::Before(first) => return Ok(Some(first)),
+                };
+                self.holds.insert(number, expected((holds.len() == condition_count).then_some(holds))?);
             }
-        }
-        self.plan.choose(&self.holds, &mut self.chosen);
-        Ok(None)
+            self.plan.choose(&self.holds, &mut self.chosen);
+            Ok(None)
+        })
     }
 
     /// Wakes the sleeping keyspaces at the same time, and before any key is locked.
     async fn wake(&self) {
         let mut sleeping = self.numbers.clone();
-        sleeping.retain(|number| self.frontend.mounts.directory().borrow().state.sleeps(*number));
+        sleeping.retain(|number| self.transactions.topology.state().sleeps(*number));
         if sleeping.len() > 1 {
             // A keyspace that does not answer will not answer the request for its lock either.
-            join_all(sleeping.into_iter().map(|number| self.frontend.ask_branch(number, BranchRequest::List))).await;
+            join_all(sleeping.into_iter().map(|number| self.transactions.runs_in(number))).await;
         }
     }
 
@@ -121,22 +144,22 @@ impl KeyBranches {
     ///
     /// # Errors
     /// Why it cannot.
-    pub async fn rehearse(&self, index: usize) -> Result<(), Error> {
-        let number = self.numbers[index];
-        let Some(chosen) = self.chosen.get(&number) else { return Ok(()) }; // it only keeps its conditions true
-        let request = BranchRequest::Rehearse { run: self.run.clone(), chosen: chosen.clone() };
-        let mut reply = match self.frontend.ask_branch(number, request).await? {
-            Reply::Read(reply) if reply.done.answers.len() == chosen.len() => reply,
-            _ => return Err(Error::UnexpectedReply),
-        };
-        // Other commands may come before the commit, so the revision of the transaction's own writes is not known.
-        for answer in &mut reply.done.answers {
-            let OpDone::Range(found) = answer else { continue };
-            let revisions = found.kvs.iter_mut().flat_map(|kv| [&mut kv.create_revision, &mut kv.mod_revision]);
-            revisions.filter(|revision| **revision > reply.revision).for_each(|revision| *revision = Revision(0));
-        }
-        lock(&self.rehearsed).insert(number, reply);
-        Ok(())
+    pub fn rehearse(&self, index: usize) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let number = self.numbers[index];
+            let Some(chosen) = self.chosen.get(&number) else { return Ok(()) }; // it only keeps its conditions true
+            let request = BranchRequest::Rehearse { run: self.run.clone(), chosen: chosen.clone() };
+            let reply: TxnReply = self.transactions.ask_branch(number, request).await?;
+            let mut reply = expected((reply.done.answers.len() == chosen.len()).then_some(reply))?;
+            // Other commands may come before the commit, so the revision of the transaction's own writes is not known.
+            for answer in &mut reply.done.answers {
+                let OpDone::Range(found) = answer else { continue };
+                let revisions = found.kvs.iter_mut().flat_map(|kv| [&mut kv.create_revision, &mut kv.mod_revision]);
+                revisions.filter(|revision| **revision > reply.revision).for_each(|revision| *revision = Revision(0));
+            }
+            lock(&self.rehearsed).insert(number, reply);
+            Ok(())
+        })
     }
 
     /// What each keyspace is to commit. Call it after all branches are rehearsed.
@@ -172,9 +195,11 @@ impl KeyBranches {
     }
 
     /// Ends a branch. Returns whether that is confirmed.
-    pub async fn finish(&self, index: usize, outcome: Outcome) -> bool {
-        let number = self.numbers[index];
-        let commit = (outcome == Outcome::Commit).then(|| self.commit(number));
-        self.unsent.contains_key(&number) || self.frontend.finish_branch(number, self.run.clone(), commit).await
+    pub fn finish(&self, index: usize, outcome: Outcome) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let number = self.numbers[index];
+            let commit = (outcome == Outcome::Commit).then(|| self.commit(number));
+            self.unsent.contains_key(&number) || self.transactions.finish_branch(number, self.run.clone(), commit).await
+        })
     }
 }

@@ -22,7 +22,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use quorate_control::swami::Replication;
 use quorate_kv::prepared::Commit;
@@ -32,9 +31,12 @@ use quorate_kv::{
 use quorate_model::{Wire, wire_enum};
 use quorate_node::recovery::decisions::{IDENTITY, KEYSPACE, LOST};
 
-use super::runs::random_name;
-use super::{Outcome, Run};
-use crate::{Error, Frontend, Internal, after};
+use super::runs::{Run, random_name};
+use super::{Outcome, Transactions};
+use crate::error::Error;
+use crate::internal::Internal;
+use crate::request::expected;
+use crate::stores::after;
 
 /// How many keys are listed at once, and how many values are read at once.
 const PAGE_LEN: u64 = 1_024;
@@ -51,11 +53,11 @@ pub trait Store: Send + Sync {
 
 impl Store for Internal {
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
-        Self::txn(self, txn).boxed()
+        Self::txn(self, txn)
     }
 
     fn compact(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>> {
-        Self::compact(self, revision).boxed()
+        Self::compact(self, revision)
     }
 }
 
@@ -146,24 +148,24 @@ pub struct Decided {
 /// A key and its value.
 pub type Entry = (Bytes, Bytes);
 
-impl Frontend {
+impl Transactions {
     /// The decisions of the cluster. The first call in the life of a cluster creates their keyspace.
     ///
     /// # Errors
-    /// See [`Frontend::internal`].
-    pub async fn decisions(&self) -> Result<Decisions, Error> {
-        Ok(Decisions(Arc::new(self.internal(KEYSPACE, Replication::Consensus).await?)))
+    /// See [`Internals::open`].
+    pub fn decisions(&self) -> BoxFuture<'_, Result<Decisions, Error>> {
+        Box::pin(async move { Ok(Decisions(Arc::new(self.internals.open(KEYSPACE, Replication::Consensus).await?))) })
     }
 
     /// The decisions of the cluster, if this node has heard of their keyspace.
     #[must_use]
     pub fn existing_decisions(&self) -> Option<Decisions> {
-        Some(Decisions(Arc::new(self.existing_internal(KEYSPACE)?)))
+        Some(Decisions(Arc::new(self.internals.existing(KEYSPACE)?)))
     }
 
     /// The revision of this node's copy of the decisions, if it has one that is awake.
     pub(super) fn revision_of_decisions(&self) -> Option<Revision> {
-        Some(self.mounts.all().iter().find(|mount| mount.name == KEYSPACE)?.keyspace()?.revision())
+        Some(self.topology.mounts.all().iter().find(|mount| mount.name == KEYSPACE)?.keyspace()?.revision())
     }
 }
 
@@ -172,131 +174,164 @@ impl Decisions {
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn begin(&self, kind: Kind, claim: Option<&Bytes>) -> Result<(Run, Option<Bytes>), Error> {
-        let (since, done) = self.0.txn(all([get(&IDENTITY)].into_iter().chain(claim.map(get)))).await?;
-        let mut values = values(done);
-        let identity = match values.next().flatten() {
-            Some(identity) => String::from_utf8_lossy(&identity).into_owned(),
-            None => self.identity().await?,
-        };
-        Ok((Run::new(kind, &identity, since)?, values.next().flatten()))
+    pub fn begin<'a>(
+        &'a self,
+        kind: Kind,
+        claim: Option<&'a Bytes>,
+    ) -> BoxFuture<'a, Result<(Run, Option<Bytes>), Error>> {
+        Box::pin(async move {
+            let (since, done) = self.0.txn(all([get(&IDENTITY)].into_iter().chain(claim.map(get)))).await?;
+            let mut values = values(done);
+            let identity = match values.next().flatten() {
+                Some(identity) => String::from_utf8_lossy(&identity).into_owned(),
+                None => self.identity().await?,
+            };
+            Ok((Run::new(kind, &identity, since)?, values.next().flatten()))
+        })
     }
 
     /// Proposes a decision. Repeating the call is safe.
     ///
     /// # Errors
     /// When the store does not answer. The proposal may take effect all the same.
-    pub async fn decide(&self, run: &Run, proposal: &Decision, claim: Option<&Claim>) -> Result<Decided, Error> {
-        let propose = put(&run.id, proposal.to_bytes());
-        let write = match claim {
-            None => propose,
-            Some(Claim { key, value }) => Op::Txn(Txn {
-                compare: vec![is_missing(key)],
-                success: vec![propose, put(key, value.clone())],
-                failure: vec![put(&run.id, Decision::Abort.to_bytes())],
-            }),
-        };
-        let unless_forgotten = Op::Range(Range { revision: run.since, ..Range::of(Span::Key(run.id.clone())) }); // (2)
-        let once = Op::Txn(Txn { compare: vec![is_missing(&run.id)], ..all([unless_forgotten, write]) });
-        let ops = [once, get(&run.id)].into_iter().chain(claim.map(|claim| get(&claim.key)));
-        let mut values = match self.0.txn(all(ops)).await {
-            Ok((_, done)) => values(done),
-            Err(Error::Compacted) => return Ok(Decided { outcome: Outcome::Abort, claimed: None }),
-            Err(error) => return Err(error),
-        };
-        let decision = decode(values.next().flatten().ok_or(Error::UnexpectedReply)?)?;
-        Ok(Decided { outcome: decision.outcome(), claimed: values.next().flatten() })
+    pub fn decide<'a>(
+        &'a self,
+        run: &'a Run,
+        proposal: &'a Decision,
+        claim: Option<&'a Claim>,
+    ) -> BoxFuture<'a, Result<Decided, Error>> {
+        Box::pin(async move {
+            let propose = put(&run.id, proposal.to_bytes());
+            let write = match claim {
+                None => propose,
+                Some(Claim { key, value }) => Op::Txn(Txn {
+                    compare: vec![is_missing(key)],
+                    success: vec![propose, put(key, value.clone())],
+                    failure: vec![put(&run.id, Decision::Abort.to_bytes())],
+                }),
+            };
+            let unless_forgotten = Op::Range(Range { revision: run.since, ..Range::of(Span::Key(run.id.clone())) }); // (2)
+            let once = Op::Txn(Txn { compare: vec![is_missing(&run.id)], ..all([unless_forgotten, write]) });
+            let ops = [once, get(&run.id)].into_iter().chain(claim.map(|claim| get(&claim.key)));
+            let mut values = match self.0.txn(all(ops)).await {
+                Ok((_, done)) => values(done),
+                Err(Error::Compacted) => return Ok(Decided { outcome: Outcome::Abort, claimed: None }),
+                Err(error) => return Err(error),
+            };
+            let decision = Decision::from_bytes(expected(values.next().flatten())?)?;
+            Ok(Decided { outcome: decision.outcome(), claimed: values.next().flatten() })
+        })
     }
 
     /// The decision of the run with this id. A run without one is aborted, unless its decision may be lost: then this returns `None`.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn resolve(&self, run: &Bytes) -> Result<Option<Decision>, Error> {
-        if let Some(known) = self.known(run).await? {
-            return Ok(Some(known));
-        }
-        if !Run::is_under(&Run::name_in(run), &self.identity().await?) {
-            return Ok(None); // (3)
-        }
-        decode(self.write_once(run, Decision::Abort.to_bytes()).await?).map(Some)
+    pub fn resolve<'a>(&'a self, run: &'a Bytes) -> BoxFuture<'a, Result<Option<Decision>, Error>> {
+        Box::pin(async move {
+            if let Some(known) = self.known(run).await? {
+                return Ok(Some(known));
+            }
+            if !Run::is_under(&Run::name_in(run), &self.identity().await?) {
+                return Ok(None); // (3)
+            }
+            let written = self.write_once(run, Decision::Abort.to_bytes()).await?;
+            Ok(Some(Decision::from_bytes(written)?))
+        })
     }
 
     /// The decision of the run with this id, if a coordinator or a person has made one.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn known(&self, run: &Bytes) -> Result<Option<Decision>, Error> {
-        let by_hand = Kind::ByHand.key(Run::name_in(run).as_bytes());
-        let (_, done) = self.0.txn(all([get(run), get(&by_hand)])).await?;
-        values(done).flatten().next().map(decode).transpose()
+    pub fn known<'a>(&'a self, run: &'a Bytes) -> BoxFuture<'a, Result<Option<Decision>, Error>> {
+        Box::pin(async move {
+            let by_hand = Kind::ByHand.key(Run::name_in(run).as_bytes());
+            let (_, done) = self.0.txn(all([get(run), get(&by_hand)])).await?;
+            Ok(values(done).flatten().next().map(Decision::from_bytes).transpose()?)
+        })
     }
 
     /// The value of a key.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn read(&self, key: &Bytes) -> Result<Option<Bytes>, Error> {
-        Ok(values(self.0.txn(all([get(key)])).await?.1).next().flatten())
+    pub fn read<'a>(&'a self, key: &'a Bytes) -> BoxFuture<'a, Result<Option<Bytes>, Error>> {
+        Box::pin(async move { Ok(values(self.0.txn(all([get(key)])).await?.1).next().flatten()) })
     }
 
     /// 16 letters and digits that tell these decisions from those of any other cluster, even of the one that they were restored from.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn identity(&self) -> Result<String, Error> {
-        let identity = self.write_once(&IDENTITY, random_name()?.into()).await?;
-        String::from_utf8(identity.into()).map_err(|_| Error::UnexpectedReply)
+    pub fn identity(&self) -> BoxFuture<'_, Result<String, Error>> {
+        Box::pin(async move {
+            let identity = self.write_once(&IDENTITY, random_name()?.into()).await?;
+            expected(String::from_utf8(identity.into()).ok())
+        })
     }
 
     /// When these decisions were last restored or recovered, in milliseconds since 1970.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn lost_at_ms(&self) -> Result<Option<u64>, Error> {
-        let parse = |text: Bytes| String::from_utf8_lossy(&text).parse().map_err(|_| Error::UnexpectedReply);
-        self.read(&LOST).await?.map(parse).transpose()
+    pub fn lost_at_ms(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+        Box::pin(async move {
+            let parse = |text: Bytes| expected(String::from_utf8_lossy(&text).parse().ok());
+            self.read(&LOST).await?.map(parse).transpose()
+        })
     }
 
     /// Writes a key unless it has a value, and returns the value that it then has.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn write_once(&self, key: &Bytes, value: Bytes) -> Result<Bytes, Error> {
-        // A store over its quota refuses every transaction with a put, and still has to tell what it holds.
-        if let Some(held) = self.read(key).await? {
-            return Ok(held);
-        }
-        let once = Op::Txn(Txn { compare: vec![is_missing(key)], ..all([put(key, value)]) });
-        let (_, done) = self.0.txn(all([once, get(key)])).await?;
-        values(done).next().flatten().ok_or(Error::UnexpectedReply)
+    pub fn write_once<'a>(&'a self, key: &'a Bytes, value: Bytes) -> BoxFuture<'a, Result<Bytes, Error>> {
+        Box::pin(async move {
+            // A store over its quota refuses every transaction with a put, and still has to tell what it holds.
+            if let Some(held) = self.read(key).await? {
+                return Ok(held);
+            }
+            let once = Op::Txn(Txn { compare: vec![is_missing(key)], ..all([put(key, value)]) });
+            let (_, done) = self.0.txn(all([once, get(key)])).await?;
+            expected(values(done).next().flatten())
+        })
     }
 
     /// Writes or deletes a key if it has the value `old`, or is missing for `None`. Returns whether that was so.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn replace(&self, key: &Bytes, old: Option<Bytes>, new: Option<Bytes>) -> Result<bool, Error> {
-        let is_old =
-            old.map_or_else(|| is_missing(key), |old| Compare { operand: Operand::Value(old), ..is_missing(key) });
-        let write = new.map_or_else(|| delete(key.clone()), |new| put(key, new));
-        Ok(self.0.txn(Txn { compare: vec![is_old], ..all([write]) }).await?.1.succeeded)
+    pub fn replace<'a>(
+        &'a self,
+        key: &'a Bytes,
+        old: Option<Bytes>,
+        new: Option<Bytes>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let is_old =
+                old.map_or_else(|| is_missing(key), |old| Compare { operand: Operand::Value(old), ..is_missing(key) });
+            let write = new.map_or_else(|| delete(key.clone()), |new| put(key, new));
+            Ok(self.0.txn(Txn { compare: vec![is_old], ..all([write]) }).await?.1.succeeded)
+        })
     }
 
     /// The keys of a kind whose names begin with `prefix`, with their values.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn entries(&self, kind: Kind, prefix: &str) -> Result<Vec<Entry>, Error> {
-        let (mut span, mut entries) = (Span::prefix(kind.key(prefix.as_bytes())), Vec::new());
-        loop {
-            let page = Range { limit: VALUES_AT_ONCE as u64, ..Range::of(span.clone()) };
-            let listed: Vec<KeyValue> = found(self.0.txn(all([Op::Range(page)])).await?.1).flatten().collect();
-            let last = listed.get(VALUES_AT_ONCE - 1).map(|kv| kv.key.clone());
-            entries.extend(listed.into_iter().map(|kv| (kv.key, kv.value)));
-            let Some(last) = last else { return Ok(entries) };
-            span = after(&span, &last);
-        }
+    pub fn entries<'a>(&'a self, kind: Kind, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Entry>, Error>> {
+        Box::pin(async move {
+            let (mut span, mut entries) = (Span::prefix(kind.key(prefix.as_bytes())), Vec::new());
+            loop {
+                let page = Range { limit: VALUES_AT_ONCE as u64, ..Range::of(span.clone()) };
+                let listed: Vec<KeyValue> = found(self.0.txn(all([Op::Range(page)])).await?.1).flatten().collect();
+                let last = listed.get(VALUES_AT_ONCE - 1).map(|kv| kv.key.clone());
+                entries.extend(listed.into_iter().map(|kv| (kv.key, kv.value)));
+                let Some(last) = last else { return Ok(entries) };
+                span = after(&span, &last);
+            }
+        })
     }
 
     /// Forgets the keys of a kind that were written up to a revision, as far as `unneeded` returns them. It gets them page by page.
@@ -338,10 +373,6 @@ impl Decisions {
     }
 }
 
-fn decode(value: Bytes) -> Result<Decision, Error> {
-    Decision::from_bytes(value).map_err(|_| Error::UnexpectedReply)
-}
-
 fn all(ops: impl IntoIterator<Item = Op>) -> Txn {
     Txn { success: ops.into_iter().collect(), ..Txn::default() }
 }
@@ -379,6 +410,7 @@ impl Wire for Decision {
 pub(super) mod tests {
     use std::sync::Mutex;
 
+    use futures_util::FutureExt as _;
     use quorate_kv::{Command, Done, Kv, MemoryTable, Reply};
     use quorate_model::Machine as _;
 

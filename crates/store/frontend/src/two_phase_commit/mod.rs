@@ -8,8 +8,9 @@
 //! | `reports` | the branches that need a person |
 //! | `plan` | takes a transaction apart by keyspace, and puts the answers together |
 //! | `branches` | the coordinator's side of the branches in keyspaces |
-//! | `participant` | a member's side, and how other requests wait for prepared keys |
 //! | `recovery` | finishes branches whose coordinator is gone, and forgets old decisions |
+//!
+//! A member's side is in `local/branches`, and `stores/prepared` lets other requests wait for prepared keys.
 //!
 //! A run locks all keys that the transaction names, in all keyspaces, before it releases any. That is two-phase locking, so transactions
 //! are serializable. One that only reads takes the same way, with shared locks: its commit proves that it held all of them at once.
@@ -17,40 +18,69 @@
 mod branches;
 mod decisions;
 mod driver;
-mod participant;
 mod plan;
 mod recovery;
 mod reports;
 mod runs;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use quorate_kv::{Command, Revision, Txn, prepared};
-pub use quorate_protocols::two_phase_commit::{Outcome, Vote};
+use quorate_node::metrics::Metrics;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::cluster::Topology;
+use crate::error::Error;
+use crate::internal::Internals;
+use crate::limits::Limits;
+use crate::request::{Call, TxnReply};
+use crate::route::Router;
 pub use branches::KeyBranches;
 pub use decisions::{Claim, Decided, Decision, Decisions, Entry, Kind, Store};
 pub use driver::{Branches, commit, resolve};
-pub use participant::BranchRequest;
-pub(crate) use participant::{propose_in_turn, view_after_prepared};
 pub use recovery::{Ages, Doubts, FORGET_INTERVAL, KEPT_FOR};
 pub use reports::{Report, Resolution, Trouble, Unresolved};
 pub use runs::Run;
 
-use crate::kv::REROUTE_WAIT_MAX;
-use crate::{Call, Error, Frontend, TxnReply};
+pub use quorate_protocols::two_phase_commit::{Outcome, Vote};
 
 /// How many transactions a node coordinates at once. Further ones are refused.
 static COORDINATED: Semaphore = Semaphore::const_new(1_024);
 /// The pause before a transaction whose run was aborted starts another one.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-impl Frontend {
+/// Coordinates transactions over several keyspaces, and finishes those whose coordinator is gone. Its callers have checked permissions.
+#[derive(Clone)]
+pub struct Transactions {
+    topology: Arc<Topology>,
+    router: Arc<Router>,
+    internals: Internals,
+    metrics: Arc<Metrics>,
+    request_bytes_max: usize,
+}
+
+impl Transactions {
+    pub(crate) fn new(
+        topology: Arc<Topology>,
+        router: Arc<Router>,
+        internals: Internals,
+        metrics: Arc<Metrics>,
+        limits: &Limits,
+    ) -> Self {
+        Self { topology, router, internals, metrics, request_bytes_max: limits.request_bytes_max }
+    }
+
+    /// The feature level of the cluster, as far as this node knows.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        self.topology.level()
+    }
+
     /// Whether a transaction that one keyspace could not take may be run over several.
     pub(crate) fn may_coordinate(call: &Call, refusal: &Error) -> bool {
         matches!(refusal, Error::SeveralKeyspaces(..) | Error::SeveralShards(_) | Error::KeysMoved)
@@ -58,40 +88,48 @@ impl Frontend {
     }
 
     /// Runs an authorized transaction over several keyspaces. Returns `refusal` if its keys, or the cluster's level, do not allow that.
-    pub(crate) async fn coordinate(&self, call: &Call, txn: Txn, refusal: Error) -> Result<TxnReply, Error> {
-        if !self.key_branches(&txn, None).is_ok_and(|branches| branches.count() > 1) {
-            return Err(refusal);
-        }
-        // A new cluster raises its level a moment after it begins to serve.
-        let mut directory = self.mounts.directory();
-        let upgraded = async { directory.wait_for(|it| it.state.level >= prepared::LEVEL).await.is_ok() };
-        if timeout(REROUTE_WAIT_MAX, upgraded).await != Ok(true) {
-            return Err(refusal);
-        }
-        if Command::Txn(txn.clone()).payload_bytes() > self.limits.request_bytes_max {
-            return Err(Error::RequestTooLarge);
-        }
-        let permit = COORDINATED.try_acquire().map_err(|_| Error::TooManyRequests)?;
-        let (frontend, id, patience) = (self.clone(), call.operation_id.clone(), self.leases.patience());
-        // A task of its own releases the keys at once, even if the client leaves.
-        let runs = tokio::spawn(async move {
-            let (_permit, last_start) = (permit, Instant::now() + patience * 3 / 4);
-            loop {
-                match frontend.run_once(&txn, id.as_ref()).await {
-                    Ended::Aborted(error) if is_passing(&error) && Instant::now() < last_start => {}
-                    Ended::Aborted(error) => return Err(error),
-                    Ended::Answered(reply) => return Ok(reply),
-                    Ended::Unknown => return Err(Error::TimedOut),
-                }
-                sleep(RETRY_INTERVAL).await;
+    pub(crate) fn coordinate<'a>(
+        &'a self,
+        call: &'a Call,
+        txn: Txn,
+        refusal: Error,
+    ) -> BoxFuture<'a, Result<TxnReply, Error>> {
+        Box::pin(async move {
+            if !self.key_branches(&txn, None).is_ok_and(|branches| branches.count() > 1) {
+                return Err(refusal);
             }
-        });
-        timeout(patience, runs).await.ok().and_then(Result::ok).unwrap_or(Err(Error::TimedOut))
+            if !self.topology.reaches_level(prepared::LEVEL).await {
+                return Err(refusal);
+            }
+            if Command::Txn(txn.clone()).payload_bytes() > self.request_bytes_max {
+                return Err(Error::RequestTooLarge);
+            }
+            let permit = COORDINATED.try_acquire().map_err(|_| Error::TooManyRequests)?;
+            let transactions = self.clone();
+            let id = call.operation_id.clone();
+            let patience = self.topology.patience();
+            // A task of its own releases the keys at once, even if the client leaves.
+            let runs = tokio::spawn(async move {
+                let _permit = permit;
+                let last_start = Instant::now() + patience * 3 / 4;
+                loop {
+                    match transactions.run_once(&txn, id.as_ref()).await {
+                        Ended::Aborted(error) if is_passing(&error) && Instant::now() < last_start => {}
+                        Ended::Aborted(error) => return Err(error),
+                        Ended::Answered(reply) => return Ok(reply),
+                        Ended::Unknown => return Err(Error::TimedOut),
+                    }
+                    sleep(RETRY_INTERVAL).await;
+                }
+            });
+            timeout(patience, runs).await.ok().and_then(Result::ok).unwrap_or(Err(Error::TimedOut))
+        })
     }
 
     async fn run_once(&self, txn: &Txn, id: Option<&Bytes>) -> Ended {
         let begun = async {
-            let (keys, decisions) = (self.key_branches(txn, id)?, self.decisions().await?);
+            let keys = self.key_branches(txn, id)?;
+            let decisions = self.decisions().await?;
             let (run, _) = decisions.begin(Kind::Keys, None).await?;
             Ok(KeysRun { keys, decisions, run, failure: OnceLock::new(), may_have_committed: AtomicBool::new(false) })
         };
@@ -182,14 +220,6 @@ impl Branches for KeysRun {
 
     async fn finish(&self, index: usize, outcome: Outcome) -> bool {
         self.keys.finish(index, outcome).await
-    }
-}
-
-impl Frontend {
-    /// The feature level of the cluster, as far as this node knows.
-    #[must_use]
-    pub fn known_level(&self) -> u32 {
-        self.mounts.directory().borrow().state.level
     }
 }
 

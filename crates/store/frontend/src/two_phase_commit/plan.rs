@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use quorate_kv::prepared::Branch;
 use quorate_kv::{Op, OpDone, Span, Txn, TxnDone};
 
-use crate::Error;
+use crate::error::Error;
 
 /// A transaction whose conditions and operations are replaced by their places.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
 use quorate_control::swami::DEFAULT;
 use quorate_kv::prepared::Commit;
@@ -19,8 +19,11 @@ use quorate_model::Wire as _;
 use quorate_node::recovery::decisions::KEYSPACE;
 use tokio::time::{Instant, interval, sleep, sleep_until};
 
-use super::{BranchRequest, Branches, Decision, Decisions, Entry, Kind, Outcome, Report, Trouble, Vote, resolve};
-use crate::{Error, Frontend, Reply};
+use super::decisions::{Decision, Decisions, Entry, Kind};
+use super::driver::{Branches, resolve};
+use super::reports::{Report, Trouble};
+use super::{Outcome, Transactions, Vote};
+use crate::error::Error;
 
 /// How long a branch in a keyspace may be prepared before its coordinator is taken for dead: at least, and at most.
 const PATIENCE: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
@@ -62,10 +65,13 @@ pub struct Ages {
     newest: Revision,
 }
 
-impl Frontend {
+impl Transactions {
     /// Finishes branches whose coordinator is gone, and forgets old decisions. One gateway of each node runs it, until the node stops.
-    pub async fn recover_transactions(self) {
-        tokio::join!(self.resolve_doubts(), self.forget_decisions(), self.count_reports());
+    pub fn recover(&self) -> BoxFuture<'static, ()> {
+        let this = self.clone();
+        Box::pin(async move {
+            tokio::join!(this.resolve_doubts(), this.forget_decisions(), this.count_reports());
+        })
     }
 
     async fn resolve_doubts(&self) {
@@ -88,8 +94,9 @@ impl Frontend {
 
     /// The keyspace and the run of each branch that this node has. Looking at a keyspace keeps it awake.
     async fn prepared_here(&self) -> Vec<(u32, Bytes)> {
-        let (mounts, mut prepared) = (self.mounts.all(), Vec::new());
-        let mut keyspaces = vec![(0, &self.leases)];
+        let mounts = self.topology.mounts.all();
+        let mut prepared = Vec::new();
+        let mut keyspaces = vec![(0, &self.topology.keyspace)];
         keyspaces.extend(mounts.iter().filter_map(|mount| Some((mount.number, mount.keyspace()?))));
         for (number, keyspace) in keyspaces {
             if keyspace.has_prepared()
@@ -113,7 +120,7 @@ impl Frontend {
         if self.is_left_to_a_person(number, &run).await != Ok(false) {
             return (number, run);
         }
-        let branch = InDoubt { frontend: self, number, run, decision: OnceLock::new() };
+        let branch = InDoubt { transactions: self, number, run, decision: OnceLock::new() };
         if let Some(outcome) = resolve(&branch).await {
             tracing::debug!(keyspace = number, ?outcome, "a transaction's coordinator did not finish it");
         }
@@ -130,9 +137,10 @@ impl Frontend {
             }
             Some(_) => return Ok(false),
         };
-        let mounts = self.mounts.all();
+        let mounts = self.topology.mounts.all();
         let mount = mounts.iter().find(|mount| mount.number == number);
-        let keyspace = if number == 0 { Some(&self.leases) } else { mount.and_then(|mount| mount.keyspace()) };
+        let keyspace =
+            if number == 0 { Some(&self.topology.keyspace) } else { mount.and_then(|mount| mount.keyspace()) };
         let view = keyspace.ok_or(Error::NoLeader)?.peek().await?;
         let operations = (0..).map_while(|index| view.rehearse(run, &[index]).ok()?.success.pop());
         let report = Report {
@@ -148,9 +156,12 @@ impl Frontend {
     }
 
     /// Commits the branches that a decided run has in keyspaces. Returns whether all of them confirm that.
-    pub async fn commit_in_keyspaces(&self, run: &Bytes, keys: Vec<(u32, Commit)>) -> bool {
-        let finished = keys.into_iter().map(|(number, commit)| self.finish_branch(number, run.clone(), Some(commit)));
-        join_all(finished).await.into_iter().all(|is_finished| is_finished)
+    pub fn commit_in_keyspaces<'a>(&'a self, run: &'a Bytes, keys: Vec<(u32, Commit)>) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let finished =
+                keys.into_iter().map(|(number, commit)| self.finish_branch(number, run.clone(), Some(commit)));
+            join_all(finished).await.into_iter().all(|is_finished| is_finished)
+        })
     }
 
     async fn forget_decisions(&self) {
@@ -167,45 +178,41 @@ impl Frontend {
 
     /// If this node is to forget decisions now: they, and the revision up to which they are old. Call it every [`FORGET_INTERVAL`]. It
     /// neither creates nor wakes their keyspace.
-    pub async fn old_decisions(&self, ages: &mut Ages) -> Option<(Decisions, Revision)> {
-        let revision = self.revision_of_decisions()?;
-        if revision > ages.newest {
-            ages.newest = revision;
-            ages.seen.push_back((Instant::now(), revision));
-        }
-        let old_count = ages.seen.partition_point(|(at, _)| at.elapsed() >= KEPT_FOR);
-        let (_, up_to) = ages.seen.drain(..old_count).next_back()?;
-        let internal = self.existing_internal(KEYSPACE)?;
-        internal.orders_here().await.then(|| (Decisions(std::sync::Arc::new(internal)), up_to))
+    pub fn old_decisions<'a>(&'a self, ages: &'a mut Ages) -> BoxFuture<'a, Option<(Decisions, Revision)>> {
+        Box::pin(async move {
+            let revision = self.revision_of_decisions()?;
+            if revision > ages.newest {
+                ages.newest = revision;
+                ages.seen.push_back((Instant::now(), revision));
+            }
+            let old_count = ages.seen.partition_point(|(at, _)| at.elapsed() >= KEPT_FOR);
+            let (_, up_to) = ages.seen.drain(..old_count).next_back()?;
+            let internal = self.internals.existing(KEYSPACE)?;
+            internal.orders_here().await.then(|| (Decisions(std::sync::Arc::new(internal)), up_to))
+        })
     }
 
     /// The keys of those decisions that no keyspace needs any more. Asking a keyspace wakes it, and so lets it finish its branches.
-    pub async fn finished_in_keyspaces(&self, decisions: Vec<Entry>) -> Vec<Bytes> {
-        let (mut prepared, mut finished) = (BTreeMap::new(), Vec::new());
-        for (run, decision) in decisions {
-            let keys = match Decision::from_bytes(decision) {
-                Ok(Decision::Abort) => Vec::new(),
-                Ok(Decision::Commit { keys, .. }) => keys,
-                Err(_) => continue,
-            };
-            let mut is_finished = true;
-            for (number, _) in keys {
-                if let btree_map::Entry::Vacant(unknown) = prepared.entry(number) {
-                    unknown.insert(self.runs_in(number).await);
+    pub fn finished_in_keyspaces(&self, decisions: Vec<Entry>) -> BoxFuture<'_, Vec<Bytes>> {
+        Box::pin(async move {
+            let (mut prepared, mut finished) = (BTreeMap::new(), Vec::new());
+            for (run, decision) in decisions {
+                let keys = match Decision::from_bytes(decision) {
+                    Ok(Decision::Abort) => Vec::new(),
+                    Ok(Decision::Commit { keys, .. }) => keys,
+                    Err(_) => continue,
+                };
+                let mut is_finished = true;
+                for (number, _) in keys {
+                    if let btree_map::Entry::Vacant(unknown) = prepared.entry(number) {
+                        unknown.insert(self.runs_in(number).await);
+                    }
+                    is_finished &= prepared[&number].as_ref().is_some_and(|runs: &Vec<Bytes>| !runs.contains(&run));
                 }
-                is_finished &= prepared[&number].as_ref().is_some_and(|runs: &Vec<Bytes>| !runs.contains(&run));
+                finished.extend(is_finished.then_some(run));
             }
-            finished.extend(is_finished.then_some(run));
-        }
-        finished
-    }
-
-    /// The runs that are prepared in a keyspace, if it answers.
-    pub(super) async fn runs_in(&self, number: u32) -> Option<Vec<Bytes>> {
-        if self.was_deleted(number) {
-            return Some(Vec::new());
-        }
-        if let Ok(Reply::Runs(runs)) = self.ask_branch(number, BranchRequest::List).await { Some(runs) } else { None }
+            finished
+        })
     }
 }
 
@@ -227,7 +234,7 @@ fn described(op: &Op) -> String {
 
 /// One branch of another coordinator's run.
 struct InDoubt<'f> {
-    frontend: &'f Frontend,
+    transactions: &'f Transactions,
     number: u32,
     run: Bytes,
     decision: OnceLock<Decision>,
@@ -243,7 +250,7 @@ impl Branches for InDoubt<'_> {
     }
 
     async fn decide(&self, _: Outcome) -> Option<Outcome> {
-        let decision = self.frontend.decisions().await.ok()?.resolve(&self.run).await.ok()??;
+        let decision = self.transactions.decisions().await.ok()?.resolve(&self.run).await.ok()??;
         Some(self.decision.get_or_init(|| decision).outcome())
     }
 
@@ -253,6 +260,6 @@ impl Branches for InDoubt<'_> {
             Some(Decision::Abort) => None,
             None => return false,
         };
-        self.frontend.finish_branch(self.number, self.run.clone(), commit.map(|(_, commit)| commit.clone())).await
+        self.transactions.finish_branch(self.number, self.run.clone(), commit.map(|(_, commit)| commit.clone())).await
     }
 }

@@ -15,13 +15,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use quorate_kv::prepared::Commit;
 use quorate_model::Wire as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::{Decision, Decisions, Kind, Outcome, Run};
-use crate::{Error, Frontend};
+use super::decisions::{Decision, Decisions, Kind};
+use super::runs::Run;
+use super::{Outcome, Transactions};
+use crate::error::Error;
 
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -179,44 +182,52 @@ impl Decisions {
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn report(&self, mut report: Report) -> Result<(), Error> {
-        let key = Kind::Reports.key(report.id.as_bytes());
-        let held = self.read(&key).await?;
-        report.since = match held.as_deref().and_then(Report::decode) {
-            Some(old) if old.state == report.state || !old.state.is_passing() => return Ok(()),
-            Some(old) => old.since,
-            None => quorate_runtime::clock::wall_ms() / 1_000,
-        };
-        if self.replace(&key, held, Some(report.encode())).await? {
-            let Report { id, reason, .. } = &report;
-            let branch = report.gid.as_ref().unwrap_or(id);
-            let place = report.database.as_ref().or(report.keyspace.as_ref()).map_or("", String::as_str);
-            tracing::warn!("the branch {branch} in {place} needs a person: {reason}. See `quorate commit show {id}`");
-        }
-        Ok(())
+    pub fn report(&self, mut report: Report) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let key = Kind::Reports.key(report.id.as_bytes());
+            let held = self.read(&key).await?;
+            report.since = match held.as_deref().and_then(Report::decode) {
+                Some(old) if old.state == report.state || !old.state.is_passing() => return Ok(()),
+                Some(old) => old.since,
+                None => quorate_runtime::clock::wall_ms() / 1_000,
+            };
+            if self.replace(&key, held, Some(report.encode())).await? {
+                let Report { id, reason, .. } = &report;
+                let branch = report.gid.as_ref().unwrap_or(id);
+                let place = report.database.as_ref().or(report.keyspace.as_ref()).map_or("", String::as_str);
+                tracing::warn!(
+                    "the branch {branch} in {place} needs a person: {reason}. See `quorate commit show {id}`"
+                );
+            }
+            Ok(())
+        })
     }
 
     /// Takes a branch that has ended off the list, unless it is listed for a reason that does not pass by itself.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn withdraw(&self, id: &str) -> Result<(), Error> {
-        let key = Kind::Reports.key(id.as_bytes());
-        let held = self.read(&key).await?;
-        let is_passing = held.as_deref().and_then(Report::decode).is_some_and(|report| report.state.is_passing());
-        if is_passing && self.replace(&key, held, None).await? {
-            tracing::info!("the branch {id} has ended, and no longer needs a person");
-        }
-        Ok(())
+    pub fn withdraw<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let key = Kind::Reports.key(id.as_bytes());
+            let held = self.read(&key).await?;
+            let is_passing = held.as_deref().and_then(Report::decode).is_some_and(|report| report.state.is_passing());
+            if is_passing && self.replace(&key, held, None).await? {
+                tracing::info!("the branch {id} has ended, and no longer needs a person");
+            }
+            Ok(())
+        })
     }
 
     /// The reports whose ids begin with `prefix`, also of repaired branches.
     ///
     /// # Errors
     /// When the store does not answer.
-    pub async fn reports(&self, prefix: &str) -> Result<Vec<Report>, Error> {
-        let entries = self.entries(Kind::Reports, prefix).await?;
-        Ok(entries.iter().filter_map(|(_, value)| Report::decode(value)).collect())
+    pub fn reports<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Report>, Error>> {
+        Box::pin(async move {
+            let entries = self.entries(Kind::Reports, prefix).await?;
+            Ok(entries.iter().filter_map(|(_, value)| Report::decode(value)).collect())
+        })
     }
 
     /// Records what a person says about a branch. Recovery then ends the branches of a run that was decided.
@@ -283,29 +294,37 @@ fn changed() -> Result<(), Unresolved> {
     unfit("the branch has changed meanwhile: look at it again")
 }
 
-impl Frontend {
+impl Transactions {
     /// The branches that need a person, and whose ids begin with `prefix`. The caller has checked permissions.
     ///
     /// # Errors
     /// When the decisions do not answer.
-    pub async fn branches_in_doubt(&self, prefix: &str) -> Result<Vec<Report>, Error> {
-        let Some(decisions) = self.existing_decisions() else { return Ok(Vec::new()) };
-        let mut reports = decisions.reports(prefix).await?;
-        reports.retain(|report| report.state != Trouble::Repaired);
-        Ok(reports)
+    pub fn branches_in_doubt<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Report>, Error>> {
+        Box::pin(async move {
+            let Some(decisions) = self.existing_decisions() else { return Ok(Vec::new()) };
+            let mut reports = decisions.reports(prefix).await?;
+            reports.retain(|report| report.state != Trouble::Repaired);
+            Ok(reports)
+        })
     }
 
     /// Records and logs what a person says about a branch. The caller has checked permissions.
     ///
     /// # Errors
     /// See [`Unresolved`].
-    pub async fn resolve_by_hand(&self, report: &Report, resolution: Resolution) -> Result<(), Unresolved> {
-        self.decisions().await?.take(report, resolution.clone()).await?;
-        tracing::warn!(
-            "a person has resolved the branch {}: {resolution:?}",
-            report.gid.as_ref().unwrap_or(&report.id)
-        );
-        Ok(())
+    pub fn resolve_by_hand<'a>(
+        &'a self,
+        report: &'a Report,
+        resolution: Resolution,
+    ) -> BoxFuture<'a, Result<(), Unresolved>> {
+        Box::pin(async move {
+            self.decisions().await?.take(report, resolution.clone()).await?;
+            tracing::warn!(
+                "a person has resolved the branch {}: {resolution:?}",
+                report.gid.as_ref().unwrap_or(&report.id)
+            );
+            Ok(())
+        })
     }
 
     /// Keeps the metric right, and withdraws the reports about branches that have left their keyspaces. While there is no report, it

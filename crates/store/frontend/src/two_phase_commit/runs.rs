@@ -13,8 +13,8 @@ use bytes::Bytes;
 use quorate_kv::Revision;
 use quorate_node::recovery::decisions::AFTER_LOSS;
 
-use super::Kind;
-use crate::Error;
+use super::decisions::Kind;
+use crate::error::Error;
 
 const MARK_LEN: usize = 8;
 /// How many bytes of its transaction's hash the name of a run with a roster shows.

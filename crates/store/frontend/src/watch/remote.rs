@@ -23,11 +23,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval_at, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::stream::{Listener, WatchStream};
-use super::{NO_WATCH_ID, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
-use crate::answers::{AnswerSender, Answers};
-use crate::leader_status::LEADERLESS_MAX;
-use crate::{Call, Error, Frontend};
+use super::Watches;
+use crate::cluster::LEADERLESS_MAX;
+use crate::error::Error;
+use crate::limits::{AnswerSender, Answers};
+use crate::request::{Call, Listener, NO_WATCH_ID, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
 
 /// The pause before the next member is tried.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -62,12 +62,12 @@ pub(super) struct Remote {
 
 impl Remote {
     /// Relays the events of a keyspace. `watchers` continue at the revisions that they have reached.
-    pub fn of(frontend: Frontend, number: u32, listener: Listener, watchers: Vec<WatchSpec>) -> Self {
+    pub fn of(watches: Watches, number: u32, listener: Listener, watchers: Vec<WatchSpec>) -> Self {
         let (requests, incoming) = mpsc::channel(REQUESTS_MAX);
         let watcher_count = watchers.len();
         let answers = Answers::of(|sender| async move {
             let mut relay = Relay {
-                frontend,
+                watches,
                 number,
                 listener,
                 watchers: BTreeMap::new(),
@@ -153,7 +153,7 @@ struct Upstream {
 }
 
 struct Relay {
-    frontend: Frontend,
+    watches: Watches,
     number: u32,
     listener: Listener,
     /// The watchers by their ids at the member.
@@ -196,10 +196,11 @@ impl Relay {
     /// Ends the watchers that cannot continue at another member: their keys were moved to another keyspace, or the
     /// keyspace gossips, so that their revisions mean something only to the replica that counted them.
     async fn end_moved(&mut self) -> Result<(), Error> {
-        let mounts = self.frontend.mounts.all();
+        let mounts = self.watches.topology.mounts.all();
         let gossips =
             mounts.iter().any(|mount| mount.number == self.number && mount.replication == Replication::Gossip);
-        let is_held = |watcher: &Watcher| self.frontend.number_of(&watcher.spec.span).is_ok_and(|at| at == self.number);
+        let is_held =
+            |watcher: &Watcher| self.watches.topology.number_of(&watcher.spec.span).is_ok_and(|at| at == self.number);
         let moved = self.watchers.iter().filter(|(_, watcher)| (gossips && watcher.is_created) || !is_held(watcher));
         for id in moved.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.end(id, self.refusal(Error::WatchMoved)).await?;
@@ -219,19 +220,17 @@ impl Relay {
         }
         let outgoing = stream::iter(resent).chain(ReceiverStream::new(outgoing));
         if self.is_member_here() {
-            if self.listener.requires_leader && !self.frontend.has_leader() {
+            if self.listener.requires_leader && !self.watches.leader.has_leader() {
                 return None;
             }
-            let answers =
-                WatchStream::open(self.frontend.clone(), &Call::of_node(), outgoing.map(Ok), self.upstream_listener())
-                    .await
-                    .ok()?;
+            let call = Call::of_node();
+            let answers = self.watches.open(&call, outgoing.map(Ok).boxed(), self.upstream_listener()).await.ok()?;
             return Some(Upstream { node: None, requests, answers: Box::pin(answers) });
         }
-        let mut others = self.frontend.others_with(self.number);
+        let mut others = self.watches.topology.others_with(self.number);
         let peer = others.swap_remove(attempt.checked_rem(others.len())?);
-        let listener = Listener { forwarded_for: self.frontend.forwarded_for(self.number), ..self.listener };
-        let opening = self.frontend.watch_at(&peer, listener, outgoing.boxed());
+        let listener = Listener { forwarded_for: self.watches.topology.forwarded_for(self.number), ..self.listener };
+        let opening = self.watches.peers.watch_at(&peer, listener, outgoing.boxed());
         let answers = timeout(OPEN_WITHIN, opening).await.ok()?.ok()?;
         Some(Upstream { node: Some(peer.node), requests, answers })
     }
@@ -242,7 +241,7 @@ impl Relay {
 
     /// Whether this node is a member of the keyspace.
     fn is_member_here(&self) -> bool {
-        let watched = self.watchers.values().next().map(|watcher| self.frontend.watched(&watcher.spec.span));
+        let watched = self.watchers.values().next().map(|watcher| self.watches.stores.watched(&watcher.spec.span));
         matches!(watched, Some(Ok((_, Some(_)))))
     }
 
@@ -251,7 +250,7 @@ impl Relay {
     async fn is_still_upstream(&self, node: Option<NodeId>) -> bool {
         match node {
             Some(node) if !self.is_member_here() => {
-                self.frontend.others_with(self.number).iter().any(|peer| peer.node == node)
+                self.watches.topology.others_with(self.number).iter().any(|peer| peer.node == node)
             }
             node => node.is_none() && self.is_member_here(),
         }

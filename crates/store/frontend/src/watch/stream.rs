@@ -7,19 +7,23 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_core::Stream;
 use quorate_kv::Revision;
-use quorate_model::{Wire, wire_struct};
 use tokio::time::{Instant, Sleep};
 
-use super::hub::Subscription;
 use super::remote::{RETRY_INTERVAL, Remote, RemoteRequest};
-use super::{WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
+use super::{WatchRequests, Watches};
 use crate::auth::WatchGuard;
-use crate::{Call, Error, Frontend, Leaderless};
+use crate::cluster::Leaderless;
+use crate::declined::Declined;
+use crate::error::Error;
+use crate::hub::Subscription;
+use crate::request::{Call, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
+use crate::stores::Store;
 
 /// How many requests are read before queued answers get a turn.
 const REQUESTS_PER_POLL_MAX: usize = 64;
@@ -27,20 +31,6 @@ const REQUESTS_PER_POLL_MAX: usize = 64;
 /// Where the ids begin that this stream gives to watchers outside the default keyspace. The ids that the default
 /// keyspace's hub chooses stay below.
 const FIRST_OWN_ID: i64 = 1 << 40;
-
-/// The options of a watch stream.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Listener {
-    /// Whether the stream ends when there is no leader.
-    pub requires_leader: bool,
-    /// If another node forwarded the stream: the number of the watched keyspace. The stream then ends when this node is
-    /// not a member of that keyspace.
-    pub forwarded_for: Option<u32>,
-}
-
-impl Wire for Listener {
-    wire_struct!(requires_leader, forwarded_for);
-}
 
 /// Where a stream receives the events of a keyspace from.
 enum Source {
@@ -113,8 +103,8 @@ impl Source {
 type Opening = Pin<Box<dyn Future<Output = Opened> + Send>>;
 type Opened = Result<(Option<(u32, Subscription)>, WatchSpec), Error>;
 
-/// A watch stream; `S` is the stream of its client's requests.
-pub struct WatchStream<S> {
+/// One client's watch stream.
+pub struct WatchStream {
     /// The watched keyspaces by number. The first entry is always the default keyspace's hub at this node, whether or
     /// not this node is a member.
     sources: Vec<(u32, Source)>,
@@ -126,8 +116,8 @@ pub struct WatchStream<S> {
     answering: Option<usize>,
     /// The id of the next watcher outside the default keyspace, or at another node.
     next_id: i64,
-    requests: Option<S>,
-    frontend: Frontend,
+    requests: Option<WatchRequests>,
+    watches: Watches,
     listener: Listener,
     /// When the next progress notice is due; set once a watcher asks for notices.
     notice: Option<Pin<Box<Sleep>>>,
@@ -138,20 +128,21 @@ pub struct WatchStream<S> {
     has_failed: bool,
 }
 
-impl<S> WatchStream<S> {
-    /// Opens a stream that serves the requests in `requests`, as far as the caller of `call` may read their keys.
-    ///
-    /// # Errors
-    /// When the default keyspace does not answer.
-    pub async fn open(frontend: Frontend, call: &Call, requests: S, listener: Listener) -> Result<Self, Error> {
+impl WatchStream {
+    pub(super) async fn open(
+        watches: Watches,
+        call: &Call,
+        requests: WatchRequests,
+        listener: Listener,
+    ) -> Result<Self, Error> {
         let subscription = loop {
-            match frontend.hub.open().await {
+            match watches.stores.default_store().hub.open().await {
                 // Go's client does not open its stream again after this error.
-                Err(Error::TooManyRequests) => tokio::time::sleep(RETRY_INTERVAL).await,
+                Err(Declined::Refused(Error::TooManyRequests)) => tokio::time::sleep(RETRY_INTERVAL).await,
                 opened => break opened?,
             }
         };
-        let leaderless = listener.requires_leader.then(|| frontend.leaderless());
+        let leaderless = listener.requires_leader.then(|| watches.leader.leaderless());
         Ok(Self {
             sources: vec![(0, Source::Here(subscription))],
             opening: None,
@@ -159,8 +150,8 @@ impl<S> WatchStream<S> {
             answering: None,
             next_id: FIRST_OWN_ID,
             requests: Some(requests),
-            guard: WatchGuard::new(&frontend.auth, &call.caller),
-            frontend,
+            guard: WatchGuard::new(&watches.auth, &call.caller),
+            watches,
             listener,
             notice: None,
             leaderless,
@@ -192,14 +183,14 @@ impl<S> WatchStream<S> {
 
     /// Creates a watcher at the keyspace that has its keys.
     fn create(&mut self, mut spec: WatchSpec) {
-        let (number, here) = match self.frontend.watched(&spec.span) {
+        let (number, here) = match self.watches.stores.watched(&spec.span) {
             Ok(watched) => watched,
-            Err(Error::NoLeader) if self.listener.forwarded_for.is_some() => return self.end_forwarded(),
-            Err(Error::NoLeader) => {
+            Err(Declined::NotHere) if self.listener.forwarded_for.is_some() => return self.end_forwarded(),
+            Err(Declined::NotHere) => {
                 self.opening = Some(Box::pin(later(spec))); // this node does not know yet which keyspaces exist
                 return;
             }
-            Err(error) => return self.refuse(error),
+            Err(Declined::Refused(error)) => return self.refuse(error),
         };
         if spec.watch_id == 0 && (number > 0 || here.is_none()) {
             spec.watch_id = self.next_id;
@@ -208,33 +199,34 @@ impl<S> WatchStream<S> {
         let has_waited_for_keyspace = std::mem::take(&mut self.has_waited_for_keyspace);
         match (here, self.listener.forwarded_for) {
             (_, Some(expected_number)) if expected_number != number => self.end_forwarded(),
-            (None, _) if !has_waited_for_keyspace && self.frontend.may_wake(number) => {
-                let frontend = self.frontend.clone();
+            (None, _) if !has_waited_for_keyspace && self.watches.topology.may_wake(number) => {
+                let topology = Arc::clone(&self.watches.topology);
                 self.has_waited_for_keyspace = true;
                 self.opening = Some(Box::pin(async move {
-                    frontend.awake(number).await;
+                    topology.awake(number).await;
                     Ok((None, spec))
                 }));
             }
-            (Some(frontend), _) => self.watch_locally(frontend, spec),
+            (Some(store), _) => self.watch_locally(store, spec),
             (None, Some(_)) => self.end_forwarded(),
             (None, None) => self.watch_remotely(number, spec),
         }
     }
 
-    fn watch_locally(&mut self, frontend: Frontend, spec: WatchSpec) {
-        let is_of = |source: &Source| matches!(source, Source::Here(subscription) if subscription.is_of(&frontend.hub));
+    fn watch_locally(&mut self, store: Arc<Store>, spec: WatchSpec) {
+        let is_of = |source: &Source| matches!(source, Source::Here(subscription) if subscription.is_of(&store.hub));
         if let Some(at) = self.sources.iter().position(|(_, source)| is_of(source)) {
             self.sources[at].1.create(spec);
             self.answering = Some(at);
         } else {
             self.opening = Some(Box::pin(async move {
-                match frontend.hub.open().await {
-                    Ok(subscription) => Ok((Some((frontend.number, subscription)), spec)),
-                    Err(Error::NoLeader | Error::TimedOut | Error::TooManyRequests | Error::Stopped) => {
-                        later(spec).await
-                    }
-                    Err(error) => Err(error),
+                match store.hub.open().await {
+                    Ok(subscription) => Ok((Some((store.number, subscription)), spec)),
+                    Err(
+                        Declined::NotHere
+                        | Declined::Refused(Error::TimedOut | Error::TooManyRequests | Error::Stopped),
+                    ) => later(spec).await,
+                    Err(Declined::Refused(error)) => Err(error),
                 }
             }));
         }
@@ -243,7 +235,7 @@ impl<S> WatchStream<S> {
     fn watch_remotely(&mut self, number: u32, spec: WatchSpec) {
         let is_of = |(of, source): &(u32, Source)| *of == number && matches!(source, Source::Remote(_));
         let at = self.sources.iter().position(is_of).unwrap_or_else(|| {
-            let remote = Remote::of(self.frontend.clone(), number, self.listener, Vec::new());
+            let remote = Remote::of(self.watches.clone(), number, self.listener, Vec::new());
             self.sources.push((number, Source::Remote(remote)));
             self.sources.len() - 1
         });
@@ -266,7 +258,7 @@ impl<S> WatchStream<S> {
 
     /// Whether the keys are still in the same keyspace after the stream has registered there.
     fn still_holds(&self, number: u32, spec: &WatchSpec) -> bool {
-        self.frontend.number_of(&spec.span).is_ok_and(|holder| holder == number)
+        self.watches.topology.number_of(&spec.span).is_ok_and(|holder| holder == number)
     }
 
     /// Whether the next request has to wait: for a keyspace, for the answer to the previous request, or for the client
@@ -348,7 +340,7 @@ impl<S> WatchStream<S> {
             return Err(Error::NoLeader); // the node that forwarded the stream finds another member
         }
         for (number, watchers) in left {
-            let remote = Remote::of(self.frontend.clone(), number, self.listener, watchers);
+            let remote = Remote::of(self.watches.clone(), number, self.listener, watchers);
             self.sources.push((number, Source::Remote(remote)));
         }
         Ok(has_left)
@@ -356,7 +348,7 @@ impl<S> WatchStream<S> {
 
     /// The configured interval and up to a tenth more, so that not all streams send their notices at once.
     fn notice_interval(&self) -> Duration {
-        let interval = self.frontend.limits.progress_interval;
+        let interval = self.watches.progress_interval;
         // Without randomness they do send at once, which is inefficient but correct.
         let chance = getrandom::u32().unwrap_or(0);
         interval + interval.mul_f64(f64::from(chance) / f64::from(u32::MAX) / 10.0)
@@ -369,10 +361,7 @@ async fn later(spec: WatchSpec) -> Opened {
     Ok((None, spec))
 }
 
-impl<S> Stream for WatchStream<S>
-where
-    S: Stream<Item = Result<WatchRequest, Error>> + Unpin,
-{
+impl Stream for WatchStream {
     type Item = Result<WatchAnswer, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -385,7 +374,7 @@ where
     }
 }
 
-impl<S: Stream<Item = Result<WatchRequest, Error>> + Unpin> WatchStream<S> {
+impl WatchStream {
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<WatchAnswer, Error>>> {
         if let Some(ended) = ready!(self.poll_revoked(cx)).transpose() {
             return Poll::Ready(Some(ended));

@@ -35,7 +35,7 @@ impl Engine for Executions {
 }
 
 pub(super) fn committer(frontend: Frontend, herd: Herd, config: &WorkflowsConfig) -> Result<Committer, String> {
-    Committer::new(frontend, &config.databases, Arc::new(Executions(herd)))
+    Committer::new(frontend.transactions.clone(), &config.databases, Arc::new(Executions(herd)))
 }
 
 /// The engine of a cluster that has no workflows yet.
@@ -54,7 +54,7 @@ impl Engine for NoExecutions {
 /// Looks for branches in doubt while the cluster has no workflows: it may be restored from before its first one. Never returns.
 pub(crate) async fn watch_databases(frontend: Frontend, config: &WorkflowsConfig) {
     if !config.databases.is_empty()
-        && let Ok(committer) = Committer::new(frontend, &config.databases, Arc::new(NoExecutions))
+        && let Ok(committer) = Committer::new(frontend.transactions.clone(), &config.databases, Arc::new(NoExecutions))
     {
         committer.recover().await;
     }
@@ -74,10 +74,10 @@ pub(super) async fn run(
         .as_array()
         .is_some_and(|all| all.iter().any(|branch| branch.get("Database").is_some()))
     {
-        insist(|| frontend.authorize(&author, Action::Administer("run statements in a database"))).await?;
+        insist(|| frontend.gate.authorize(&author, Action::Administer("run statements in a database"))).await?;
     }
     if let Some(command) = txn.clone().map(Command::Txn) {
-        insist(|| frontend.authorize(&author, Action::Command(&command))).await?;
+        insist(|| frontend.gate.authorize(&author, Action::Command(&command))).await?;
     }
     let id = TransactionId {
         execution: format!("{} {}", invocation.run, invocation.execution_arn),

@@ -55,7 +55,7 @@ pub(super) async fn run(frontend: &Frontend, invocation: &Invocation) -> Result<
     let id = quorate_sigv4::sha256_hex(format!("{} {}", invocation.attempt, invocation.operation_id).as_bytes());
     let operation_id = (!txn.is_read_only()).then(|| id.into());
     let call = Call { operation_id, ..call_of(invocation.author.as_deref()) };
-    let reply = insist(|| frontend.txn(&call, txn.clone(), false)).await?;
+    let reply = insist(|| frontend.keys.txn(&call, txn.clone(), false)).await?;
     let found = reply
         .done
         .answers

@@ -21,9 +21,9 @@ pub(super) async fn lock(frontend: &Frontend, holder: LockHolder) -> Result<u64,
     let value = serde_json::to_vec(&saying).expect("plain fields can be written").into();
     let request = LockRequest { value, is_resumable: true, ..LockRequest::new(name.clone(), lease) };
     let take = || async {
-        let call = frontend.authorize(&author, Action::ChangeBelow(&name)).await?;
-        frontend.grant_lease(&call, lease, FOR_EVER_MS, true).await?;
-        frontend.lock(&call, request.clone()).await
+        let call = frontend.gate.authorize(&author, Action::ChangeBelow(&name)).await?;
+        frontend.leases.grant(&call, lease, FOR_EVER_MS, true).await?;
+        frontend.locks.lock(&call, request.clone()).await
     };
     Ok(insist(take).await?.1.created.0)
 }
@@ -37,8 +37,8 @@ pub(super) async fn unlock(frontend: &Frontend, holder: LockHolder) -> Result<()
         quorate_herd::Error::Refused(_) => Ok(()), // there is no such lease, or there can be no such lock
         _ => Err(error),
     };
-    frontend.unlock(&call, key).await.map(drop).or_else(is_over)?;
-    frontend.revoke_lease(&call, lease).await.map(drop).or_else(is_over)
+    frontend.locks.unlock(&call, key).await.map(drop).or_else(is_over)?;
+    frontend.leases.revoke(&call, lease).await.map(drop).or_else(is_over)
 }
 
 fn lease_of(holder: &LockHolder) -> LeaseId {

@@ -1,0 +1,17 @@
+//! Who may do what. The gateway that a client asks checks the request against its node's copy of the users and roles (`auth`).
+//! What it forwards on the port for nodes is trusted there, so no keyspace needs the table.
+//!
+//! | file | what |
+//! |------|------|
+//! | `gate`, `leased` | the check of one request, for all APIs; the keys of its leases |
+//! | `users` | changes of users and roles |
+//! | `reset` | a new password for root, through a node's data folder |
+
+mod gate;
+mod leased;
+mod reset;
+mod users;
+
+pub use gate::Gate;
+pub use reset::reset_root_password;
+pub use users::Users;

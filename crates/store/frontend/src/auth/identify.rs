@@ -1,0 +1,73 @@
+//! Which user the credentials of a caller prove, and the record of those that prove none.
+
+use std::sync::atomic::Ordering;
+
+use futures_util::future::BoxFuture;
+use quorate_control::auth::Refusal;
+
+use super::Auth;
+use super::audit::{Event, describe_need};
+use super::needs::Need;
+use super::policy::{Policy, Subject};
+use crate::error::Error;
+use crate::request::{Caller, Credentials};
+
+impl Auth {
+    /// The name of the caller's user; `None` while authentication is off.
+    ///
+    /// # Errors
+    /// When the credentials prove no user, and [`Error::NoLeader`] if this node cannot tell.
+    pub fn user_of<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(async move {
+            if self.is_off() {
+                return Ok(None);
+            }
+            let policy = self.replica.current().await?;
+            let identify = || self.identify(&policy, caller, &Need::User).map(|subject| subject.name.to_owned());
+            policy.table.is_enabled().then(identify).transpose()
+        })
+    }
+
+    /// The user whom the caller's credentials prove.
+    pub(crate) fn subject<'p>(&self, policy: &'p Policy, caller: &Caller) -> Result<Subject<'p>, Error> {
+        match &caller.credentials {
+            Credentials::None | Credentials::Node => Err(Error::NoCredentials),
+            Credentials::Token(token) => self.tokens.verify(policy, token),
+            Credentials::Certificate(name) => policy.subject(name).ok_or(Error::PermissionDenied),
+            Credentials::AccessKey(id) => policy.owner_of(id).ok_or(Error::InvalidSignature),
+        }
+    }
+
+    /// The same, and records a refusal.
+    pub(crate) fn identify<'p>(
+        &self,
+        policy: &'p Policy,
+        caller: &Caller,
+        need: &Need<'_>,
+    ) -> Result<Subject<'p>, Error> {
+        self.subject(policy, caller).map_err(|error| match (&caller.credentials, need) {
+            (Credentials::Certificate(name), Need::Root(_)) => {
+                self.refuse(caller, name, need, Error::Users(Refusal::UserNotFound))
+            }
+            (Credentials::Certificate(name), _) => self.refuse(caller, name, need, error),
+            _ => self.refuse(caller, "", need, error),
+        })
+    }
+
+    /// The client hears only "user name is empty", although its user has named one. So the log explains it, once.
+    pub(crate) fn advise_on_member_list(&self) {
+        if !self.has_advised_on_member_list.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "a client asked for the list of members without logging in, and was refused. `etcdctl --cluster` and Patroni 3 do so even \
+                 when they are given a user: start the nodes with --public-member-list for them"
+            );
+        }
+    }
+
+    /// Records a refusal, and returns its error.
+    pub(crate) fn refuse(&self, caller: &Caller, user: &str, need: &Need<'_>, error: Error) -> Error {
+        self.refusals.fetch_add(1, Ordering::Relaxed);
+        self.audit.write(Event::Refusal, caller, user, describe_need(need), Some(&error));
+        error
+    }
+}

@@ -1,0 +1,209 @@
+//! The topology: which keyspace has a key, and which nodes have a keyspace, as far as this node has heard from the `_system` log.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use quorate_control::swami::{self, Answer, Replication, State};
+use quorate_kv::{Revision, Span};
+use quorate_model::NodeId;
+use quorate_node::keyspace::{Cluster as Decided, Keyspace, Refusal, is_counted_by, is_of_replica};
+use quorate_node::membership::Membership;
+use quorate_node::mounts::{LocalBackend, Mount, Mounts};
+use quorate_protocols::paxos::log::{Outcome, Request as LogRequest};
+use tokio::time::timeout;
+
+use super::Cluster;
+use crate::error::Error;
+use crate::request::typed;
+
+/// How long a request waits for this node to learn to which keyspace its keys were moved, and how often it checks. The
+/// wait covers three writes to the `_system` log at round trips of 300 ms and syncs of 1 s.
+pub(crate) const REROUTE_WAIT_MAX: Duration = Duration::from_secs(7);
+pub(crate) const REROUTE_INTERVAL: Duration = Duration::from_millis(10);
+/// From this feature level of the cluster on, all nodes accept requests on their node ports.
+const NODE_PORTS_LEVEL: u32 = 2;
+
+/// Where the keys and the keyspaces are; see the module.
+pub struct Topology {
+    /// The node's first loop, which has the default keyspace with all leases, and a client of the `_system` log.
+    pub(crate) keyspace: Keyspace,
+    pub(crate) mounts: Mounts,
+    pub(crate) cluster: Cluster,
+    pub(crate) membership: Option<Membership>,
+}
+
+/// A node that a request can be sent to.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    /// Its id.
+    pub node: NodeId,
+    /// The address of its client port.
+    pub client: String,
+}
+
+impl Topology {
+    pub(crate) fn me(&self) -> NodeId {
+        self.cluster.me()
+    }
+
+    /// How long a request waits for its answer.
+    pub(crate) fn patience(&self) -> Duration {
+        self.keyspace.patience()
+    }
+
+    /// The newest decisions that this node has heard of.
+    pub(crate) fn state(&self) -> Arc<State> {
+        Arc::clone(&self.mounts.directory().borrow().state)
+    }
+
+    /// The feature level of the cluster, as far as this node knows.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        self.mounts.directory().borrow().state.level
+    }
+
+    /// Whether the cluster has this feature level. Waits a moment, since a cluster raises its level soon after it was founded or upgraded.
+    pub(crate) async fn reaches_level(&self, level: u32) -> bool {
+        let mut directory = self.mounts.directory();
+        let reached = timeout(REROUTE_WAIT_MAX, directory.wait_for(|directory| directory.state.level >= level));
+        reached.await.is_ok_and(|reached| reached.is_ok())
+    }
+
+    /// Whether a node of the previous release may be in the cluster.
+    pub fn may_have_previous_release(&self) -> bool {
+        self.level() < NODE_PORTS_LEVEL
+    }
+
+    /// Sends a command or a query about nodes, chains and keyspaces to the configuration master.
+    ///
+    /// # Errors
+    /// See [`Refusal`]. When the configuration master itself refuses a command, that is an [`Answer`], not an error.
+    pub fn decide(&self, request: LogRequest<swami::Command, swami::Query>) -> BoxFuture<'_, Result<Answer, Refusal>> {
+        Box::pin(async move {
+            match self.keyspace.system(request).await? {
+                Outcome::Answer(answer) => Ok(answer),
+                Outcome::Changed => Err(Refusal::Unfit),
+            }
+        })
+    }
+
+    /// The state of the configuration master as this node knows it.
+    ///
+    /// # Errors
+    /// See [`Refusal`].
+    pub fn decided(&self) -> BoxFuture<'_, Result<Box<Decided>, Refusal>> {
+        Box::pin(async move { self.keyspace.cluster().await })
+    }
+
+    /// A linearizable read of the `_system` log: this node's own copy may lack a new keyspace.
+    pub(crate) async fn newest_state(&self) -> Result<Box<State>, Error> {
+        typed(self.decide(LogRequest::Query(swami::Query::Since(u64::MAX))).await?)
+    }
+
+    /// The number of the keyspace that has all keys of `span`, whichever nodes it runs on.
+    ///
+    /// # Errors
+    /// When they are in several keyspaces.
+    pub fn number_of(&self, span: &Span) -> Result<u32, Error> {
+        Ok(self.mounts.holding([span])?.map_or(0, |mount| mount.number))
+    }
+
+    /// How the keyspace that has `key` is replicated, as far as this node knows.
+    pub fn replication_of(&self, key: &Bytes) -> Replication {
+        let mount = self.mounts.holding([&Span::Key(key.clone())]).ok().flatten();
+        mount.map_or(Replication::Chain, |mount| mount.replication)
+    }
+
+    /// Whether the version of `key` that was read at revision `now` can be compared with what a client read at
+    /// `revision`. Each gossiping replica counts its own revisions, and two writes to a register may have the same
+    /// revision.
+    pub fn is_comparable(&self, key: &Bytes, revision: Revision, now: Revision) -> bool {
+        match self.replication_of(key) {
+            Replication::Quorum => false,
+            Replication::Gossip => is_of_replica(revision, now),
+            Replication::Local | Replication::Chain | Replication::Consensus => true,
+        }
+    }
+
+    /// Refuses to read `span` at a revision that another gossiping replica counted: this replica does not know the
+    /// state at that revision.
+    pub(crate) fn check_revision_is_local(&self, span: &Span, revision: Revision) -> Result<(), Error> {
+        if revision == Revision(0) {
+            return Ok(());
+        }
+        let mount = self.mounts.holding([span]).ok().flatten();
+        let gossips = mount.is_some_and(|mount| mount.replication == Replication::Gossip);
+        if !gossips || is_counted_by(self.me(), revision) { Ok(()) } else { Err(Error::Compacted) }
+    }
+
+    /// The other members of a keyspace, as far as this node knows. The one that orders the writes comes first.
+    pub(crate) fn others_with(&self, number: u32) -> Vec<Peer> {
+        let state = self.state();
+        let others = state.members(number).iter().filter(|node| **node != self.me());
+        let reached =
+            |node: &NodeId| Some(Peer { node: *node, client: state.nodes.get(node)?.addresses.client.clone() });
+        others.filter_map(reached).collect()
+    }
+
+    /// Waits until this node learns that another node is not a member of the keyspace any more.
+    pub(crate) async fn until_left(&self, number: u32, node: NodeId) {
+        let mut directory = self.mounts.directory();
+        if directory.wait_for(|directory| !directory.state.members(number).contains(&node)).await.is_err() {
+            pending().await // this node is shutting down
+        }
+    }
+
+    /// Whether this node orders the log of `keyspace`. Two nodes may think so for a moment, so this is only good for sharing work.
+    pub(crate) async fn orders(&self, keyspace: &Keyspace) -> bool {
+        keyspace.status().await.is_ok_and(|status| status.serving && status.head == self.cluster.member_id)
+    }
+
+    /// Whether this node was removed from the cluster. Other nodes then answer its requests as those of any client.
+    pub(crate) fn was_removed(&self) -> bool {
+        let directory = self.mounts.directory();
+        let state = &directory.borrow().state;
+        state.level >= NODE_PORTS_LEVEL && !state.nodes.contains_key(&self.me())
+    }
+
+    /// What marks a request as forwarded for a keyspace. A removed node leaves its requests unmarked.
+    pub(crate) fn forwarded_for(&self, number: u32) -> Option<u32> {
+        (!self.was_removed()).then_some(number)
+    }
+
+    /// Whether the keyspace with this number existed, and was deleted.
+    pub(crate) fn was_deleted(&self, number: u32) -> bool {
+        number > 0 && self.mounts.directory().borrow().state.was_deleted(number)
+    }
+
+    /// Whether this node is a member of a keyspace whose event loop does not run at present.
+    pub(crate) fn may_wake(&self, number: u32) -> bool {
+        let runs = |mount: &Mount| mount.number == number && mount.backend.is_some();
+        number > 0
+            && self.mounts.directory().borrow().state.members(number).contains(&self.me())
+            && !self.mounts.all().iter().any(runs)
+    }
+
+    /// If this node is a member of a keyspace that sleeps, wakes the keyspace and waits until it serves. Used for
+    /// requests that are not forwarded.
+    pub fn awake(&self, number: u32) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (asked_at, me) = (Instant::now(), self.me());
+            while asked_at.elapsed() < REROUTE_WAIT_MAX
+                && number > 0
+                && self.mounts.directory().borrow().state.members(number).contains(&me)
+            {
+                let mounts = self.mounts.all();
+                match mounts.iter().find(|mount| mount.number == number).map(|mount| &mount.backend) {
+                    Some(Some(LocalBackend::Store(keyspace)))
+                        if !keyspace.status().await.is_ok_and(|status| status.serving) => {}
+                    Some(None) => self.mounts.wake(number),
+                    _ => return,
+                }
+                tokio::time::sleep(REROUTE_INTERVAL).await;
+            }
+        })
+    }
+}

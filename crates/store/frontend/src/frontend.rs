@@ -1,0 +1,222 @@
+//! Puts the roles of one gateway thread together. Each role gets only the lower roles that it uses.
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use quorate_node::keyspace::{Keyspace, Message};
+use quorate_node::membership::Membership;
+use quorate_node::metrics::Metrics;
+use quorate_node::mounts::Mounts;
+use quorate_runtime::net::Exchange;
+
+use crate::access::{Gate, Users};
+use crate::alarms::Alarms;
+use crate::auth::Auth;
+use crate::cluster::{Cluster, LeaderStatus, Topology};
+use crate::elections::Elections;
+use crate::internal::Internals;
+use crate::keys::Keys;
+use crate::leases::Leases;
+use crate::limits::Limits;
+use crate::local::Local;
+use crate::locks::Locks;
+use crate::peers::{ClientPorts, Peers, Term};
+use crate::resharder::Resharder;
+use crate::route::Router;
+use crate::snapshot::Snapshots;
+use crate::stores::Stores;
+use crate::two_phase_commit::Transactions;
+use crate::watch::Watches;
+
+/// The roles of one gateway thread. Clones share them.
+#[derive(Clone)]
+pub struct Frontend(Arc<Roles>);
+
+/// What a [`Frontend`] consists of: first what the node has given it, then the roles, from the lowest to the highest.
+pub struct Roles {
+    /// The loop of the default keyspace, for its status and health. Clients' requests go through the roles.
+    pub keyspace: Keyspace,
+    /// All keyspaces except the default one.
+    pub mounts: Mounts,
+    /// The configured cluster, and this node's place in it.
+    pub cluster: Cluster,
+    /// What this gateway refuses as too large or too many.
+    pub limits: Limits,
+    /// The node's metrics.
+    pub metrics: Arc<Metrics>,
+    /// Which nodes are alive, as gossip reports it. Nothing if this node does not gossip.
+    pub membership: Option<Membership>,
+    /// The node's copy of the users; logins.
+    pub auth: Arc<Auth>,
+
+    /// Which keyspace has a key, and which nodes have a keyspace.
+    pub topology: Arc<Topology>,
+    /// Whether there is a leader.
+    pub leader: Arc<LeaderStatus>,
+    /// The connections to other nodes.
+    pub peers: Arc<Peers>,
+    /// The term for the headers of etcd's API.
+    pub term: Term,
+    /// The stores on this node, for a caller that has passed the gate.
+    pub stores: Arc<Stores>,
+    /// Checks permissions.
+    pub gate: Arc<Gate>,
+    /// Changes users and roles.
+    pub users: Users,
+    /// The keyspaces of the cluster's own systems.
+    pub internals: Internals,
+    /// Two-phase commit.
+    pub transactions: Transactions,
+    /// Gets, puts, deletions and transactions.
+    pub keys: Keys,
+    /// Grants, renews and revokes leases.
+    pub leases: Leases,
+    /// Takes and releases locks.
+    pub locks: Locks,
+    /// Runs and observes elections.
+    pub elections: Elections,
+    /// Opens watch streams.
+    pub watches: Watches,
+    /// Lists, raises and lowers alarms.
+    pub alarms: Alarms,
+    /// Snapshots and scheduled backups.
+    pub snapshots: Snapshots,
+    /// Moves keys between shards.
+    pub resharder: Resharder,
+}
+
+/// What a whole node adds to its default keyspace. The default is a keyspace that stands alone, without users.
+#[derive(Clone, Default)]
+pub struct NodeParts {
+    /// The other keyspaces.
+    pub mounts: Mounts,
+    /// What gossip knows about which nodes are alive.
+    pub membership: Option<Membership>,
+    /// The users of the cluster. One gateway of the node must run [`Users::follow`].
+    pub auth: Arc<Auth>,
+    /// Reaches the node ports of other nodes.
+    pub exchange: Option<Exchange<Message>>,
+    /// Reaches their client ports.
+    pub client_ports: Option<Arc<dyn ClientPorts>>,
+}
+
+impl Frontend {
+    /// The frontend of one gateway thread, for the node whose default keyspace is `keyspace`. All frontends of a process share `metrics`.
+    #[must_use]
+    pub fn new(keyspace: Keyspace, cluster: Cluster, limits: Limits, metrics: Arc<Metrics>, node: NodeParts) -> Self {
+        let NodeParts { mounts, membership, auth, exchange, client_ports } = node;
+        let topology = Arc::new(Topology {
+            keyspace: keyspace.clone(),
+            mounts: mounts.clone(),
+            cluster: cluster.clone(),
+            membership: membership.clone(),
+        });
+        let leader = Arc::new(LeaderStatus::new(topology.clone(), metrics.clone()));
+        let peers = Arc::new(Peers::new(topology.clone(), exchange, client_ports));
+        let term = Term::new(topology.clone(), peers.clone());
+        let stores = Arc::new(Stores::new(topology.clone(), metrics.clone(), limits.reads_by_key));
+        let local = Local {
+            stores: stores.clone(),
+            topology: topology.clone(),
+            leader: leader.clone(),
+            auth: auth.clone(),
+            request_bytes_max: limits.request_bytes_max,
+        };
+        let router = Arc::new(Router::new(local, topology.clone(), peers.clone()));
+        let gate = Arc::new(Gate::new(auth.clone(), topology.clone(), router.clone()));
+        let users = Users::new(auth.clone(), topology.clone(), peers.clone());
+        let internals = Internals { topology: topology.clone(), stores: stores.clone(), router: router.clone() };
+        let transactions =
+            Transactions::new(topology.clone(), router.clone(), internals.clone(), metrics.clone(), &limits);
+        let keys = Keys {
+            gate: gate.clone(),
+            router: router.clone(),
+            stores: stores.clone(),
+            topology: topology.clone(),
+            leader: leader.clone(),
+            transactions: transactions.clone(),
+        };
+        let leases = Leases { gate: gate.clone(), keyspace: keyspace.clone() };
+        let locks = Locks { gate: gate.clone(), leases: leases.clone() };
+        let elections = Elections {
+            gate: gate.clone(),
+            leases: leases.clone(),
+            topology: topology.clone(),
+            leader: leader.clone(),
+            stores: stores.clone(),
+            peers: peers.clone(),
+        };
+        let watches = Watches {
+            auth: auth.clone(),
+            topology: topology.clone(),
+            leader: leader.clone(),
+            stores: stores.clone(),
+            peers: peers.clone(),
+            progress_interval: limits.progress_interval,
+        };
+        let alarms = Alarms { topology: topology.clone(), stores: stores.clone(), router: router.clone() };
+        let snapshots = Snapshots {
+            topology: topology.clone(),
+            peers: peers.clone(),
+            metrics: metrics.clone(),
+            staging: limits.staging.clone(),
+        };
+        let resharder = Resharder { topology: topology.clone(), router };
+        Self(Arc::new(Roles {
+            keyspace,
+            mounts,
+            cluster,
+            limits,
+            metrics,
+            membership,
+            auth,
+            topology,
+            leader,
+            peers,
+            term,
+            stores,
+            gate,
+            users,
+            internals,
+            transactions,
+            keys,
+            leases,
+            locks,
+            elections,
+            watches,
+            alarms,
+            snapshots,
+            resharder,
+        }))
+    }
+
+    /// Runs the tasks that every gateway needs: reports changes to watchers, checks whether there is a leader, announces terms, and follows
+    /// which keyspaces run on this node.
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let follow_leader = async {
+                tokio::select! {
+                    () = self.leader.follow() => {}
+                    () = self.term.follow() => {}
+                }
+            };
+            tokio::join!(follow_leader, self.stores.run());
+        })
+    }
+}
+
+impl Deref for Frontend {
+    type Target = Roles;
+
+    fn deref(&self) -> &Roles {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Frontend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Frontend").field("cluster", &self.cluster).field("limits", &self.limits).finish_non_exhaustive()
+    }
+}

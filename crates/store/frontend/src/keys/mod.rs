@@ -1,0 +1,152 @@
+//! Clients' reads and writes of keys. Each is authorized, and then takes one of three ways:
+//!
+//! | the keys are in | way |
+//! |-----------------|-----|
+//! | one keyspace or shard | the router, to this node's store or to a member |
+//! | several, for a get or a deletion | `shards` asks each, and merges the answers |
+//! | several, for a transaction | two-phase commit |
+//!
+//! A put and a get are `async fn`s that allocate nothing here. All else is boxed, so that it is compiled once, and not in each caller.
+
+mod shards;
+
+use std::slice;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use quorate_kv::{Command, Delete, Done, KeyValue, Put, Range, Revision, Span, Txn};
+use quorate_node::keyspace::{InUse, View};
+
+use crate::access::Gate;
+use crate::auth::Action;
+use crate::cluster::{LeaderStatus, Topology};
+use crate::error::Error;
+use crate::request::{Call, Deleted, RangeReply, RangeRequest, Request, TxnReply, WholeRange, Written, typed};
+use crate::route::Router;
+use crate::stores::{Stores, count_keys};
+use crate::two_phase_commit::Transactions;
+
+/// Reads and writes keys for clients; see the module.
+pub struct Keys {
+    pub(crate) gate: Arc<Gate>,
+    pub(crate) router: Arc<Router>,
+    pub(crate) stores: Arc<Stores>,
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) leader: Arc<LeaderStatus>,
+    pub(crate) transactions: Transactions,
+}
+
+impl Keys {
+    /// Reads keys.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn range(&self, call: &Call, request: RangeRequest) -> Result<RangeReply, Error> {
+        let call = &self.gate.authorize(call, Action::Read(&request.range.span)).await?;
+        let is_single_store = matches!(request.range.span, Span::Key(_)) || request.shard.is_some();
+        if is_single_store { self.router.range(call, request).await } else { shards::range(self, call, request).await }
+    }
+
+    /// Reads keys, and waits for the whole answer.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn range_whole(&self, call: &Call, request: RangeRequest) -> Result<WholeRange, Error> {
+        let reply = self.range(call, RangeRequest { accepts_stream: false, ..request }).await?;
+        reply.whole().await
+    }
+
+    /// A view from which the keys of `range` can be read piece by piece, and the number of these keys. The keyspace
+    /// does not go to sleep while the returned [`InUse`] exists.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn view_to_walk<'a>(
+        &'a self,
+        call: &'a Call,
+        range: &'a Range,
+        serializable: bool,
+    ) -> BoxFuture<'a, Result<(View, InUse, u64), Error>> {
+        Box::pin(async move {
+            self.gate.authorize(call, Action::Read(&range.span)).await?;
+            let spans = slice::from_ref(&range.span);
+            let store = self.stores.store_of(spans)?;
+            self.topology.check_revision_is_local(&range.span, range.revision)?;
+            let view = self.stores.view_for(&store, self.stores.freshness(serializable, range.revision), spans).await?;
+            let count = count_keys(&view, range).await?;
+            Ok((view, store.keyspace.in_use(), count))
+        })
+    }
+
+    /// Writes a key. Returns the previous version if the request asks for it.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn put(&self, call: &Call, put: Put) -> Result<Written<Option<KeyValue>>, Error> {
+        let command = Command::Put(put);
+        let call = self.gate.authorize(call, Action::Command(&command)).await?;
+        let (revision, done, permit) = self.router.change(&call, &command).await?;
+        Ok((revision, typed(done)?, permit))
+    }
+
+    /// Deletes keys. Returns how many were deleted, and their previous versions if the request asks for them.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn delete<'a>(&'a self, call: &'a Call, delete: Delete) -> BoxFuture<'a, Result<Deleted, Error>> {
+        Box::pin(async move {
+            let call = &self.gate.authorize(call, Action::Command(&Command::Delete(delete.clone()))).await?;
+            match delete.span {
+                Span::Key(_) => self.delete_in_one(call, delete).await,
+                _ => shards::delete(self, call, delete).await,
+            }
+        })
+    }
+
+    /// Deletes keys of one keyspace or shard, for a call that is authorized.
+    async fn delete_in_one(&self, call: &Call, delete: Delete) -> Result<Deleted, Error> {
+        let (revision, done, permit) = self.router.change(call, &Command::Delete(delete)).await?;
+        let (count, previous) = typed(done)?;
+        Ok((revision, count, previous, permit))
+    }
+
+    /// Runs a transaction: reads and writes several keys at one revision. If the transaction writes nothing,
+    /// `serializable` lets this node answer from its own copy, which may be stale. Keys of several keyspaces
+    /// take [two-phase commit](crate::two_phase_commit).
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn txn<'a>(&'a self, call: &'a Call, txn: Txn, serializable: bool) -> BoxFuture<'a, Result<TxnReply, Error>> {
+        Box::pin(async move {
+            let is_read = txn.is_read_only() && call.operation_id.is_none();
+            let request = if is_read { Request::Read(txn, serializable) } else { Request::Change(Command::Txn(txn)) };
+            let call = &self.gate.authorize(call, Action::Request(&request)).await?;
+            match (self.txn_in_one(call, &request).await, request) {
+                (Err(refusal), Request::Read(txn, _) | Request::Change(Command::Txn(txn)))
+                    if Transactions::may_coordinate(call, &refusal) =>
+                {
+                    self.transactions.coordinate(call, txn, refusal).await
+                }
+                (reply, _) => reply,
+            }
+        })
+    }
+
+    async fn txn_in_one(&self, call: &Call, request: &Request) -> Result<TxnReply, Error> {
+        let Request::Change(command) = request else { return typed(self.router.answer(call, request).await?) };
+        let (revision, done, permit) = self.router.change(call, command).await?;
+        Ok(TxnReply::written(revision, typed(done)?, permit))
+    }
+
+    /// Compacts the default keyspace: removes all versions that were superseded at or before `revision`.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn compact<'a>(&'a self, call: &'a Call, revision: Revision) -> BoxFuture<'a, Result<Revision, Error>> {
+        Box::pin(async move {
+            let (revision, ..): Written<Done> =
+                self.gate.ask(call, Request::Change(Command::Compact(revision))).await?;
+            Ok(revision)
+        })
+    }
+}

@@ -1,0 +1,128 @@
+//! Reads and writes of keys. Reads are answered from a view of the store. Everything else goes through the log.
+//!
+//! A linearizable read waits until this node's view holds every write that was acknowledged anywhere, to *any* key. The
+//! reason is the revision in the answer: clients take it for the current revision of the whole store (Kubernetes reads
+//! one key to learn which revision its caches must reach). [`Limits::reads_by_key`](crate::Limits::reads_by_key) gives
+//! this up for speed.
+
+use std::slice;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use quorate_kv::{Command, Delete, Done, Put, Range, Revision, Span, Txn};
+
+use super::Local;
+use crate::declined::Declined;
+use crate::error::Error;
+use crate::request::{Call, RangeReply, RangeRequest, TxnReply, WholeRange, Written, spans_of};
+use crate::stores::{Backend, RegisterStore, read_page, read_range, read_txn};
+
+impl Local {
+    /// Reads keys of one keyspace or one shard.
+    pub async fn range(&self, call: &Call, request: &RangeRequest) -> Result<RangeReply, Declined> {
+        self.check_leader(call)?;
+        let RangeRequest { range, serializable, page_bytes, accepts_stream, shard } = request;
+        let store = match self.stores.backend_in(*shard, &range.span)? {
+            Backend::Store(store) => store,
+            Backend::Registers(registers) => return read_registers(&registers, range).await,
+        };
+        self.topology.check_revision_is_local(&range.span, range.revision)?;
+        let freshness = self.stores.freshness(*serializable, range.revision);
+        let view = self.stores.view_for(&store, freshness, slice::from_ref(&range.span)).await?;
+        if shard.is_some_and(|shard| !shard.is_answered_by(&view)) {
+            return Err(Error::KeysMoved.into());
+        }
+        match page_bytes {
+            Some(bytes_max) if !range.is_sorted() && !range.count_only => {
+                Ok(RangeReply::Whole(read_page(&view, range.clone(), *bytes_max as usize).await?))
+            }
+            _ => Ok(read_range(&store.keyspace, &view, range.clone(), *accepts_stream).await?),
+        }
+    }
+
+    /// Runs a transaction that writes nothing.
+    pub(super) async fn read(&self, txn: &Txn, serializable: bool) -> Result<TxnReply, Declined> {
+        let spans = spans_of(txn);
+        let store = self.stores.store_of(&spans)?;
+        let freshness = self.stores.freshness(serializable, newest_revision_of(txn));
+        let view = self.stores.view_for(&store, freshness, &spans).await?;
+        Ok(read_txn(&view, txn.clone()).await?)
+    }
+
+    /// Runs a write.
+    pub async fn change(&self, call: &Call, command: &Command) -> Result<Written<Done>, Declined> {
+        self.check_leader(call)?;
+        if command.payload_bytes() > self.request_bytes_max {
+            return Err(Error::RequestTooLarge.into());
+        }
+        let id = call.operation_id.as_ref();
+        let store = match command {
+            Command::Put(put) => match self.stores.backend(&[Span::Key(put.key.clone())])? {
+                Backend::Store(store) => store,
+                Backend::Registers(registers) => return put_register(&registers, id, put).await,
+            },
+            Command::Delete(delete) => match self.stores.backend(slice::from_ref(&delete.span))? {
+                Backend::Store(store) => store,
+                Backend::Registers(registers) => return delete_registers(&registers, id, delete).await,
+            },
+            Command::Txn(txn) => self.stores.store_of(&spans_of(txn))?,
+            _ => Arc::clone(self.stores.default_store()),
+        };
+        let command = with_id(id, command.clone());
+        store.check_kind(&command)?;
+        let (written, _) = self.stores.propose_with_permit(store, &command).await?;
+        Ok(written)
+    }
+}
+
+fn read_registers<'a>(registers: &'a RegisterStore, range: &'a Range) -> BoxFuture<'a, Result<RangeReply, Declined>> {
+    Box::pin(async move {
+        let (revision, found) = registers.find(range).await?;
+        Ok(RangeReply::Whole(WholeRange { revision, found, ..WholeRange::default() }))
+    })
+}
+
+fn put_register<'a>(
+    registers: &'a RegisterStore,
+    id: Option<&'a Bytes>,
+    put: &'a Put,
+) -> BoxFuture<'a, Result<Written<Done>, Declined>> {
+    Box::pin(async move {
+        registers.check_id(id)?;
+        Ok((registers.put(put).await?, Done::Put(None), None))
+    })
+}
+
+fn delete_registers<'a>(
+    registers: &'a RegisterStore,
+    id: Option<&'a Bytes>,
+    delete: &'a Delete,
+) -> BoxFuture<'a, Result<Written<Done>, Declined>> {
+    Box::pin(async move {
+        registers.check_id(id)?;
+        let (revision, count) = registers.delete(delete).await?;
+        Ok((revision, Done::Delete(count, Vec::new()), None))
+    })
+}
+
+/// Wraps a command so that it is applied only once, if it has an operation id. Only writes of keys take an id.
+fn with_id(id: Option<&Bytes>, command: Command) -> Command {
+    match id {
+        Some(id) if matches!(command, Command::Put(_) | Command::Delete(_) | Command::Txn(_)) => {
+            Command::Once { id: id.clone(), command: Box::new(command) }
+        }
+        _ => command,
+    }
+}
+
+/// The newest revision that a transaction asks to read at.
+fn newest_revision_of(txn: &Txn) -> Revision {
+    use quorate_kv::Op;
+    let revisions = txn.success.iter().chain(&txn.failure).map(|op| match op {
+        Op::Range(range) => range.revision,
+        Op::Txn(txn) => newest_revision_of(txn),
+        Op::Put(_) | Op::Delete(_) => Revision(0),
+    });
+    revisions.max().unwrap_or(Revision(0))
+}

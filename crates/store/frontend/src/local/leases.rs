@@ -1,0 +1,98 @@
+//! Leases are granted and revoked through the log. The node that orders the log measures their time.
+
+use bytes::Bytes;
+use quorate_kv::lease::KEYS_AT_ONCE;
+use quorate_kv::{Command, LeaseId, Refused};
+use quorate_node::keyspace::{Keyspace, Refusal, View};
+use quorate_node::mounts::Mount;
+
+use crate::cluster::Topology;
+use crate::declined::Declined;
+use crate::error::Error;
+use crate::request::{Reply, typed};
+use crate::stores::{Stores, propose_in_turn, read_offloaded};
+
+/// How many random ids may turn out to be taken before a grant fails.
+const NAMES_MAX: usize = 8;
+
+pub(super) async fn grant(stores: &Stores, id: LeaseId, term_ms: i64, prolongs: bool) -> Result<Reply, Declined> {
+    let keyspace = &stores.default_store().keyspace;
+    for _ in 0..NAMES_MAX {
+        let chosen = if id == LeaseId(0) { fresh_id()? } else { id };
+        let mut answer = keyspace.propose(Command::LeaseGrant { id: chosen, term_ms }).await?;
+        if prolongs && answer.outcome == Err(Refused::LeaseExists) {
+            answer = keyspace.propose(Command::LeaseProlong { id: chosen, term_ms }).await?;
+        }
+        match answer.outcome {
+            Ok(granted) => return Ok(Reply::Granted(answer.revision, chosen, typed(granted)?)),
+            Err(Refused::LeaseExists) if id == LeaseId(0) => {}
+            Err(refused) => return Err(refused.into()),
+        }
+    }
+    Err(Error::LeaseExists.into())
+}
+
+pub(super) async fn revoke(stores: &Stores, topology: &Topology, lease: LeaseId) -> Result<Reply, Declined> {
+    let (revision, _) = stores.propose(stores.default_store(), Command::LeaseRevoke(lease)).await?;
+    for keyspace in keyspaces_with_shadow(topology, lease).await {
+        // If this fails, the keyspace will find out by itself that the lease is gone.
+        let _ = propose_in_turn(&keyspace, &Command::LeaseRevoke(lease), keyspace.patience()).await;
+    }
+    Ok(Reply::At(revision))
+}
+
+pub(super) async fn time_to_live(
+    stores: &Stores,
+    topology: &Topology,
+    lease: LeaseId,
+    with_keys: bool,
+) -> Result<Reply, Declined> {
+    let store = stores.default_store();
+    let time = store.keyspace.remaining(lease).await?;
+    let view = if with_keys { store.view_of_all().await? } else { store.local_view().await? };
+    let mut keys = Vec::new();
+    if with_keys && time.is_some() {
+        keys = keys_of(&view, lease).await?;
+        for keyspace in keyspaces_with_shadow(topology, lease).await {
+            let view = keyspace.read(Vec::new()).await?;
+            keys.extend(keys_of(&view, lease).await?);
+        }
+    }
+    Ok(Reply::TimeToLive(view.revision(), time.map(|time| (time.granted_ms, time.remaining_ms)), keys))
+}
+
+pub(super) async fn list(stores: &Stores) -> Result<Reply, Declined> {
+    let view = stores.default_store().view_of_all().await?;
+    let leases = read_offloaded(&view, |view| view.leases().into_iter().map(|(id, _)| id).collect()).await?;
+    Ok(Reply::Leases(view.revision(), leases))
+}
+
+/// The other keyspaces that have a shadow of the lease, as far as this node knows.
+async fn keyspaces_with_shadow(topology: &Topology, lease: LeaseId) -> Vec<Keyspace> {
+    let mut shadowing = Vec::new();
+    for keyspace in topology.mounts.all().iter().filter(|mount| !mount.is_internal()).filter_map(Mount::keyspace) {
+        let shadows = match keyspace.look().await {
+            Ok(view) => view.lease(lease).is_some(),
+            Err(refusal) => refusal == Refusal::Behind, // it may have one: this node's copy is stale
+        };
+        if shadows {
+            shadowing.push(keyspace.clone());
+        }
+    }
+    shadowing
+}
+
+/// The keys of a lease. If they are many, another thread reads them.
+async fn keys_of(view: &View, lease: LeaseId) -> Result<Vec<Bytes>, Error> {
+    if view.revocation_work(lease) < KEYS_AT_ONCE {
+        return Ok(view.lease_keys(lease));
+    }
+    read_offloaded(view, move |view| view.lease_keys(lease)).await
+}
+
+/// A random positive id.
+fn fresh_id() -> Result<LeaseId, Error> {
+    // The machine has no randomness at present; the client may try again.
+    let chance = getrandom::u64().map_err(|_| Error::TooManyRequests)?;
+    Ok(LeaseId(i64::try_from(chance >> 1).expect("63 bits fit").max(1)))
+}

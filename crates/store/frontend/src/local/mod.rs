@@ -1,0 +1,78 @@
+//! Carries out a request with this node's own stores. The request has been authorized, and nothing here asks another node.
+//!
+//! [`Local::answer`] lists all requests. `queue` is what both `locks` and `elections` are built on, and each other file is named after its
+//! requests.
+
+mod alarms;
+mod branches;
+mod elections;
+mod internal;
+mod keys;
+mod leases;
+mod locks;
+mod queue;
+mod reshard;
+mod users;
+
+use std::future::ready;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _};
+
+use crate::auth::Auth;
+use crate::cluster::{LeaderStatus, Topology};
+use crate::declined::Declined;
+use crate::request::{Call, Reply, Request};
+use crate::stores::Stores;
+pub(crate) use queue::Queue;
+
+/// Carries out requests at this node; see the module.
+pub(crate) struct Local {
+    pub stores: Arc<Stores>,
+    pub topology: Arc<Topology>,
+    pub leader: Arc<LeaderStatus>,
+    pub auth: Arc<Auth>,
+    /// See [`Limits::request_bytes_max`](crate::Limits::request_bytes_max).
+    pub request_bytes_max: usize,
+}
+
+impl Local {
+    /// Carries out any request.
+    pub fn answer<'a>(&'a self, call: &'a Call, request: &'a Request) -> BoxFuture<'a, Result<Reply, Declined>> {
+        if let Err(declined) = self.check_leader(call) {
+            return ready(Err(declined)).boxed();
+        }
+        let Self { stores, topology, auth, .. } = self;
+        // One boxed future for each request: a single future for all would be as large as the largest.
+        match request {
+            Request::Range(range) => self.range(call, range).map_ok(Reply::Range).boxed(),
+            Request::Read(txn, serializable) => self.read(txn, *serializable).map_ok(Reply::Read).boxed(),
+            Request::Change(command) => {
+                self.change(call, command).map_ok(|(revision, done, _)| Reply::Changed(revision, done)).boxed()
+            }
+            Request::GrantLease { id, term_ms, prolongs } => leases::grant(stores, *id, *term_ms, *prolongs).boxed(),
+            Request::RevokeLease(lease) => leases::revoke(stores, topology, *lease).boxed(),
+            Request::TimeToLive(lease, with_keys) => leases::time_to_live(stores, topology, *lease, *with_keys).boxed(),
+            Request::Leases => leases::list(stores).boxed(),
+            Request::Lock(request) => locks::lock(stores, request).boxed(),
+            Request::Unlock(key) => locks::unlock(stores, key).boxed(),
+            Request::Campaign { name, lease, value } => elections::campaign(stores, name, *lease, value).boxed(),
+            Request::Proclaim(place, value) => elections::proclaim(stores, place, value).boxed(),
+            Request::Leader(name) => elections::leader(stores, name).boxed(),
+            Request::Resign(place) => elections::resign(stores, place).boxed(),
+            Request::Reshard(shard, request) => reshard::answer(stores, *shard, request).boxed(),
+            Request::Branch(number, request) => branches::answer(stores, *number, request).boxed(),
+            Request::Internal(number, request) => internal::answer(stores, *number, request).boxed(),
+            Request::RefreshUsers => users::refresh(auth, topology).boxed(),
+            Request::CheckLease(check) => users::check_lease(stores, auth, check).boxed(),
+            Request::CorruptAlarms(number) => alarms::list_corrupt(stores, *number).boxed(),
+            Request::LowerAlarm(number, alarm) => alarms::lower(stores, *number, *alarm).boxed(),
+        }
+    }
+
+    /// A client that requires a leader is not served by a node that knows none, but another member may know one.
+    fn check_leader(&self, call: &Call) -> Result<(), Declined> {
+        self.leader.check(call).map_err(|_| Declined::NotHere)
+    }
+}

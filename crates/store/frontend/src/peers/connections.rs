@@ -1,0 +1,83 @@
+//! The connections of one gateway to the ports for nodes.
+//!
+//! A request waits only briefly for a new connection, so that it soon turns to the next member if the first one is gone. But the dial runs
+//! in a task of its own and outlasts that wait, so a distant node is reached, too: by the request's next attempt.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, FutureExt as _, Shared};
+use hyper::client::conn::http2::SendRequest;
+use hyper_util::rt::TokioIo;
+use quorate_model::NodeId;
+use quorate_node::keyspace::Message;
+use quorate_runtime::net::{Exchange, Tls};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::messages::Body;
+use crate::limits::http2::client_of_nodes;
+
+/// For how long after a dial began requests wait for it. With TLS they wait for the whole dial, since each renewal of a certificate replaces
+/// the connections to healthy nodes.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+/// How long a dial may take. It has two round trips, and three with TLS.
+pub(crate) const DIAL_MAX: Duration = Duration::from_secs(3);
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Connections(Mutex<BTreeMap<NodeId, Dial>>);
+
+/// A connection from the moment at which it is dialed.
+struct Dial {
+    /// `None` if the dial failed.
+    connection: Shared<BoxFuture<'static, Option<SendRequest<Body>>>>,
+    wait_until: Instant,
+    /// Tells whether the TLS settings have changed since the dial began.
+    settings: watch::Receiver<Option<Arc<Tls>>>,
+}
+
+impl Connections {
+    /// The connection to a node; `None` if there is none soon. Dials if need be.
+    pub async fn to(&self, node: NodeId, exchange: &Exchange<Message>) -> Option<SendRequest<Body>> {
+        let (connection, wait_until) = {
+            let mut dials = self.dials();
+            if !dials.get(&node).is_some_and(Dial::is_usable) {
+                dials.insert(node, Dial::begin(node, exchange.clone()));
+            }
+            (dials[&node].connection.clone(), dials[&node].wait_until)
+        };
+        timeout_at(wait_until, connection).await.ok().flatten()
+    }
+
+    /// Whether the connection to a node is open, or its dial still runs.
+    pub fn may_reach(&self, node: NodeId) -> bool {
+        self.dials().get(&node).is_some_and(Dial::is_usable)
+    }
+
+    fn dials(&self) -> MutexGuard<'_, BTreeMap<NodeId, Dial>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Dial {
+    fn begin(node: NodeId, exchange: Exchange<Message>) -> Self {
+        let settings = exchange.security().changes();
+        let wait = if settings.borrow().is_some() { DIAL_MAX } else { WAIT_MAX };
+        let dialing = async move {
+            let stream = timeout(DIAL_MAX, exchange.dial(node)).await.ok()?.ok()?;
+            let (connection, driver) = client_of_nodes().handshake(TokioIo::new(stream)).await.ok()?;
+            tokio::spawn(driver); // ends when the connection breaks, or is not used any more
+            Some(connection)
+        };
+        let connection = dialing.boxed().shared();
+        tokio::spawn(connection.clone().map(drop));
+        Self { connection, wait_until: Instant::now() + wait, settings }
+    }
+
+    fn is_usable(&self) -> bool {
+        let is_open = |dialed: &Option<SendRequest<Body>>| dialed.as_ref().is_some_and(|sender| !sender.is_closed());
+        self.connection.peek().is_none_or(is_open) && matches!(self.settings.has_changed(), Ok(false))
+    }
+}

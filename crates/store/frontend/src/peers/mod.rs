@@ -1,0 +1,278 @@
+//! The client side of forwarding: sends requests to other nodes over connections to their node ports or, where those
+//! are not accepted, to their client ports.
+//!
+//! | file | what |
+//! |------|------|
+//! | `messages` | the paths and the encoding, for both sides |
+//! | `connections` | dialing, and how long a request waits for it |
+//! | `term` | etcd's term, which does not go back from one node to the next |
+
+mod connections;
+mod messages;
+mod term;
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_core::Stream;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
+use http::{Request as HttpRequest, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::http2::SendRequest;
+use quorate_kv::KeyValue;
+use quorate_model::NodeId;
+use quorate_node::keyspace::Message;
+use quorate_runtime::net::{Exchange, Tls};
+
+use crate::cluster::Topology;
+use crate::error::Error;
+use crate::limits::http2::UNREAD_BYTES;
+use crate::limits::{LONG, MemoryPermit};
+use crate::request::{
+    Call, LeaderEvent, Listener, RangeReply, Reply, Request, Retry, Shard, StreamedRange, TxnReply, WatchAnswer,
+    WatchRequest, WholeRange,
+};
+use connections::Connections;
+pub(crate) use connections::DIAL_MAX;
+use messages::Broken;
+pub(crate) use messages::{
+    Body, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, WireResult, encode_message, encoded_stream,
+    message_stream, single_message,
+};
+pub use term::Term;
+
+pub use crate::cluster::Peer;
+
+/// The largest message of an answer. Only streamed answers come in several messages; any other answer is a single one.
+const ANSWER_BYTES_MAX: usize = u32::MAX as usize;
+/// An answer of another node is in memory as it was received, and again as it is encoded for the client.
+const COPIES_IN_MEMORY: usize = 2;
+
+/// A stream of answers from another node.
+pub type AnswerStream<T> = Pin<Box<dyn Stream<Item = Result<T, Error>> + Send>>;
+/// A stream of requests to another node.
+pub type RequestStream<T> = Pin<Box<dyn Stream<Item = T> + Send>>;
+type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// Sends requests to the client port of another node.
+pub trait ClientPorts: Send + Sync {
+    /// Sends one request, and waits for its outcome.
+    fn send(&self, peer: &Peer, call: &Call, request: &Request) -> Pending<Outcome>;
+    /// Opens a watch stream.
+    fn watch(
+        &self,
+        peer: &Peer,
+        listener: Listener,
+        requests: RequestStream<WatchRequest>,
+    ) -> Pending<Result<AnswerStream<WatchAnswer>, Error>>;
+    /// Observes an election.
+    fn observe(&self, peer: &Peer, call: &Call, name: &Bytes) -> Pending<Result<AnswerStream<LeaderEvent>, Error>>;
+}
+
+/// This gateway's connections to the frontends of other nodes.
+pub struct Peers {
+    topology: Arc<Topology>,
+    exchange: Option<Exchange<Message>>,
+    client_ports: Option<Arc<dyn ClientPorts>>,
+    connections: Connections,
+}
+
+/// The outcome of a request to another node.
+#[derive(Debug)]
+pub enum Outcome {
+    /// The node answered the request, or refused it.
+    Answered(Result<Reply, Error>),
+    /// The node did not receive the request.
+    Unsent,
+    /// The node may have received the request, and whether the request took effect is unknown.
+    Unknown,
+}
+
+impl Peers {
+    /// Reaches node ports through `exchange`, and client ports through `client_ports`.
+    pub(crate) fn new(
+        topology: Arc<Topology>,
+        exchange: Option<Exchange<Message>>,
+        client_ports: Option<Arc<dyn ClientPorts>>,
+    ) -> Self {
+        Self { topology, exchange, client_ports, connections: Connections::default() }
+    }
+
+    /// Sends a request to another node, and waits for its outcome.
+    pub(crate) fn send<'a>(&'a self, peer: &Peer, call: &'a Call, request: &'a Request) -> BoxFuture<'a, Outcome> {
+        match self.client_ports() {
+            Some(client) => client.send(peer, call, request),
+            None => self.send_to_node_port(peer.node, call, request),
+        }
+    }
+
+    /// The same for a request that the port for clients does not have.
+    pub(crate) fn send_to_node_port<'a>(
+        &'a self,
+        node: NodeId,
+        call: &'a Call,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Outcome> {
+        Box::pin(async move {
+            let Some(mut connection) = self.connection(node).await else { return Outcome::Unsent };
+            let retry = request.retry();
+            let request = HttpRequest::post(REQUEST)
+                .body(single_message(&(call.clone(), request.clone())))
+                .expect("its parts are constants");
+            match connection.try_send_request(request).await {
+                Ok(response) => {
+                    let term = response.headers().get(TERM_HEADER).and_then(|term| term.to_str().ok()?.parse().ok());
+                    self.topology.keyspace.on_announced_term(term.unwrap_or(0));
+                    answer(response, retry).await.map_or(Outcome::Unknown, Outcome::Answered)
+                }
+                Err(mut error) => {
+                    // The error still contains the request if it was never sent.
+                    if error.take_message().is_some() { Outcome::Unsent } else { Outcome::Unknown }
+                }
+            }
+        })
+    }
+
+    /// Tells a node the term that this node knows, and returns the term that the other node knows.
+    pub(crate) fn exchange_terms(&self, node: NodeId, term: u64) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async move {
+            let mut answers = self.open_stream(node, TERM, single_message(&term)).await.ok()?;
+            Some(answers.next().await?.unwrap_or(0)) // a node that refuses this node tells it nothing
+        })
+    }
+
+    /// Whether a request that could not be sent to a node may be sent a moment later, because the dial still runs.
+    pub(crate) fn may_reach(&self, node: NodeId) -> bool {
+        self.connections.may_reach(node)
+    }
+
+    /// The TLS settings of the port for nodes; `None` without TLS.
+    #[must_use]
+    pub fn tls(&self) -> Option<Arc<Tls>> {
+        self.exchange.as_ref()?.security().tls()
+    }
+
+    /// Whether this node dials other nodes with TLS.
+    #[must_use]
+    pub fn dials_tls(&self) -> bool {
+        self.exchange.as_ref().is_some_and(|exchange| exchange.security().dials_tls())
+    }
+
+    /// Opens a watch stream at another node.
+    pub(crate) fn watch_at<'a>(
+        &'a self,
+        peer: &'a Peer,
+        listener: Listener,
+        requests: RequestStream<WatchRequest>,
+    ) -> BoxFuture<'a, Result<AnswerStream<WatchAnswer>, Error>> {
+        Box::pin(async move {
+            match self.client_ports() {
+                Some(client) => client.watch(peer, listener, requests).await,
+                None => {
+                    self.open_stream(peer.node, WATCH, message_stream(Some(encode_message(&listener)), requests)).await
+                }
+            }
+        })
+    }
+
+    /// Asks another node for the pieces of a keyspace.
+    pub(crate) fn export_at<'a>(
+        &'a self,
+        peer: &'a Peer,
+        shard: Shard,
+    ) -> BoxFuture<'a, Result<AnswerStream<quorate_backup::Piece>, Error>> {
+        Box::pin(async move { self.open_stream(peer.node, EXPORT, single_message(&shard)).await })
+    }
+
+    /// Observes an election at another node.
+    pub(crate) fn observe_at<'a>(
+        &'a self,
+        peer: &'a Peer,
+        call: &'a Call,
+        name: &'a Bytes,
+    ) -> BoxFuture<'a, Result<AnswerStream<LeaderEvent>, Error>> {
+        Box::pin(async move {
+            match self.client_ports() {
+                Some(client) => client.observe(peer, call, name).await,
+                None => self.open_stream(peer.node, OBSERVE, single_message(&(call.clone(), name.clone()))).await,
+            }
+        })
+    }
+
+    /// The client ports of other nodes, if this node sends requests there instead of to their node ports. It does so
+    /// while nodes of the previous release may be in the cluster, and after it was removed from the cluster: its former
+    /// peers accept nothing from it on their node ports. With TLS on either port it never does, since the requests would
+    /// travel in plain text.
+    fn client_ports(&self) -> Option<&dyn ClientPorts> {
+        let mut urls = self.topology.cluster.members.iter().flat_map(|member| &member.client_urls);
+        let is_used = (self.topology.may_have_previous_release() || self.topology.was_removed())
+            && !self.dials_tls()
+            && !urls.any(|url| url.starts_with("https://"));
+        self.client_ports.as_deref().filter(|_| is_used)
+    }
+
+    async fn connection(&self, node: NodeId) -> Option<SendRequest<Body>> {
+        self.connections.to(node, self.exchange.as_ref()?).await
+    }
+
+    async fn open_stream<T: quorate_model::Wire + Send + 'static>(
+        &self,
+        node: NodeId,
+        path: &'static str,
+        body: Body,
+    ) -> Result<AnswerStream<T>, Error> {
+        let mut connection = self.connection(node).await.ok_or(Error::NoLeader)?;
+        let request = HttpRequest::post(path).body(body).expect("its parts are constants");
+        let response = connection.send_request(request).await.map_err(|_| Error::NoLeader)?;
+        let messages = Messages::of(response.into_body(), ANSWER_BYTES_MAX);
+        Ok(messages.stream::<WireResult<T>>().map(Result::from).boxed())
+    }
+}
+
+/// Reserves memory for another node's answer, before this node receives the answer. Short answers need no permit.
+///
+/// # Errors
+/// When the answer does not fit into this node's memory, now or ever.
+pub async fn reserve_for_answer(bytes: usize) -> Result<Option<MemoryPermit>, Error> {
+    if bytes <= UNREAD_BYTES as usize {
+        return Ok(None);
+    }
+    LONG.take(COPIES_IN_MEMORY * bytes).await.map(Some)
+}
+
+/// Decodes the answer of a node; `None` if the connection broke before the answer was complete.
+async fn answer(response: Response<Incoming>, retry: Retry) -> Option<Result<Reply, Error>> {
+    let mut messages = Messages::of(response.into_body(), ANSWER_BYTES_MAX);
+    let permit = match reserve_for_answer(messages.next_length().await.ok()??).await {
+        Ok(permit) => permit,
+        Err(error) if retry == Retry::Freely => return Some(Err(error)),
+        Err(_) => return Some(Err(Error::TimedOut)), // a refusal would say that the write was not done
+    };
+    let reply = messages.next::<WireResult<Reply>>().await.ok().flatten()?;
+    Some(match reply {
+        WireResult::Answer(Reply::Range(RangeReply::Streamed(StreamedRange { outline, .. }))) => {
+            Ok(Reply::Range(RangeReply::Streamed(StreamedRange { outline, pages: pages(messages) })))
+        }
+        WireResult::Answer(Reply::Range(RangeReply::Whole(whole))) => {
+            Ok(Reply::Range(RangeReply::Whole(WholeRange { permit, ..whole })))
+        }
+        WireResult::Answer(Reply::Read(read)) => Ok(Reply::Read(TxnReply { permit, ..read })),
+        reply => reply.into(),
+    })
+}
+
+/// The pages of a streamed answer. If the connection breaks, the stream ends with an error, so that the client learns
+/// that keys are missing.
+fn pages(messages: Messages) -> AnswerStream<Vec<KeyValue>> {
+    stream::unfold(Some(messages), |messages| async move {
+        let mut messages = messages?;
+        match messages.next::<WireResult<Vec<KeyValue>>>().await {
+            Ok(Some(page)) => Some((page.into(), Some(messages))),
+            Ok(None) => None,
+            Err(Broken) => Some((Err(Error::TimedOut), None)),
+        }
+    })
+    .boxed()
+}

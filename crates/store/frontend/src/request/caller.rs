@@ -1,0 +1,86 @@
+//! Who a request claims to come from. The claim is verified with each check, so a stream notices when its user is deleted.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use bytes::Bytes;
+use http::HeaderMap;
+use quorate_control::auth::Secret;
+use quorate_model::{DecodeError, Reader, Wire};
+
+use super::connection::Connection;
+
+/// The sender of a request. The default is a client without credentials, so code that forgets to name one is refused.
+#[derive(Clone, Debug, Default)]
+pub struct Caller {
+    pub(crate) address: Option<SocketAddr>,
+    /// Whether TLS protects the client's connection.
+    pub is_tls: bool,
+    pub(crate) credentials: Credentials,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Credentials {
+    #[default]
+    None,
+    /// A node, for its own work or for a request that it has checked.
+    Node,
+    Token(Arc<Token>),
+    /// The common name of a verified certificate, or the author of a workflow.
+    Certificate(Arc<str>),
+    /// The id of the access key whose signature was verified.
+    AccessKey(Arc<str>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Token {
+    pub text: Secret,
+    /// A stream may outlive the token with which it began.
+    pub was_accepted: AtomicBool,
+}
+
+impl Caller {
+    pub(crate) const NODE: Self = Self { address: None, is_tls: false, credentials: Credentials::Node };
+
+    /// The client that sent these headers. As in etcd, a token counts before a certificate.
+    #[must_use]
+    pub fn of(headers: &HeaderMap, connection: Option<&Connection>) -> Self {
+        let name = connection.and_then(|connection| connection.common_name.clone()).filter(|name| !name.is_empty());
+        let address = connection.map(|connection| connection.address);
+        let is_tls = connection.is_some_and(|connection| connection.is_tls);
+        let caller = Self { address, is_tls, credentials: name.map_or(Credentials::None, Credentials::Certificate) };
+        match headers.get("token").or_else(|| headers.get(http::header::AUTHORIZATION)) {
+            Some(token) => caller.with_token(token.as_bytes()),
+            None => caller,
+        }
+    }
+
+    /// A user on whose behalf the node acts, with the permissions that this user has at each check.
+    #[must_use]
+    pub fn named(user: &str) -> Self {
+        Self { credentials: Credentials::Certificate(user.into()), ..Self::default() }
+    }
+
+    /// The same client with this token, which may follow `Bearer`.
+    #[must_use]
+    pub fn with_token(&self, token: &[u8]) -> Self {
+        let bearer = token.split_at_checked("Bearer ".len()).filter(|(word, _)| word.eq_ignore_ascii_case(b"Bearer "));
+        let text = Secret(Bytes::copy_from_slice(bearer.map_or(token, |(_, rest)| rest).trim_ascii()));
+        let credentials = Credentials::Token(Arc::new(Token { text, was_accepted: false.into() }));
+        Self { credentials, ..*self }
+    }
+
+    pub(crate) fn is_node(&self) -> bool {
+        matches!(self.credentials, Credentials::Node)
+    }
+}
+
+/// Credentials never travel: only nodes send encoded calls, and they have checked them.
+impl Wire for Caller {
+    fn encode(&self, _: &mut Vec<u8>) {}
+
+    fn decode(_: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self::NODE)
+    }
+}

@@ -1,0 +1,172 @@
+//! Forwarding: a node that is not a member of a keyspace, or has lost touch with its chain for a moment, sends a
+//! request to a member that can answer it. So clients may use any node. (Watches and observed elections are long-lived
+//! streams, which find another node by themselves: see `watch/remote` and `elections`.)
+//!
+//! A node forwards a request only if it declined the request with [`Declined::NotHere`], since nothing was done
+//! then. The receiver does not forward the request again. If all members refuse the request, the keyspace is being
+//! moved, or this node has yet to learn where the keyspace is now. The request then waits, and is tried again.
+//!
+//! | the member crashes, or leaves the keyspace, while it has | then |
+//! |-----------------------------------------------------------|------|
+//! | a read | this node asks the next member |
+//! | a write to a keyspace on a log | this node asks the next member: the write has an operation id, so it is applied only once |
+//! | anything else | the client gets an error that says that the outcome is unknown |
+//!
+//! The request itself may be what crashed the member. So after one connection broke, the request goes to one more
+//! member at most: it must not crash one node after the other.
+
+use std::time::{Duration, Instant};
+
+use super::Router;
+use super::ids::WriteId;
+use crate::cluster::{Peer, REROUTE_WAIT_MAX};
+use crate::declined::Declined;
+use crate::error::Error;
+use crate::peers::{DIAL_MAX, Outcome};
+use crate::request::{Call, Reply, Request, Retry};
+
+/// How long a request pauses between two attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// One request that is tried at one member of its keyspace after the other.
+pub(super) struct Forwarding<'f> {
+    router: &'f Router,
+    call: &'f Call,
+    request: Request,
+    /// The operation id that this node gave to the write, and whether the write may have one.
+    id: Option<WriteId>,
+    may_have_id: bool,
+    /// The keyspace in which a member received this write, but never answered.
+    unknown: Option<u32>,
+    /// Whether a connection broke while a member had the request.
+    has_lost_connection: bool,
+    /// When the request arrived, or when this node last gave up waiting for a member's answer.
+    since: Instant,
+}
+
+/// What to do next.
+enum Next {
+    Answer(Reply),
+    /// Try again at this node.
+    TryHere,
+}
+
+impl<'f> Forwarding<'f> {
+    pub fn new(router: &'f Router, call: &'f Call, request: Request) -> Self {
+        let may_have_id =
+            request.retry() == Retry::WithId && call.operation_id.is_none() && !router.topology.was_removed();
+        Self {
+            router,
+            call,
+            request,
+            id: None,
+            may_have_id,
+            unknown: None,
+            has_lost_connection: false,
+            since: Instant::now(),
+        }
+    }
+
+    /// A refusal says that nothing was done. After one attempt with an unknown outcome, no later refusal can promise that.
+    pub async fn run(mut self) -> Result<Reply, Error> {
+        let done = self.try_all_members().await;
+        done.map_err(|error| if self.unknown.is_some() { Error::TimedOut } else { error })
+    }
+
+    async fn try_all_members(&mut self) -> Result<Reply, Error> {
+        loop {
+            let number = match self.try_other_members().await? {
+                Next::Answer(reply) => return Ok(reply),
+                Next::TryHere => self.router.number_for(&self.request)?,
+            };
+            match self.router.local.answer(&self.call_for(number), &self.request).await {
+                Err(Declined::NotHere) => {}
+                done => return Ok(done?),
+            }
+        }
+    }
+
+    /// Sends the request to the other members of the keyspace, one after the other.
+    async fn try_other_members(&mut self) -> Result<Next, Error> {
+        let number = self.router.number_for(&self.request)?;
+        if self.may_have_id && self.id.is_none() {
+            self.id = self.router.in_flight.begin();
+        }
+        let is_moving = self.router.topology.state().moves.contains_key(&number);
+        let mut may_succeed_later = is_moving || self.has_part(number);
+        let mut is_dialing = false;
+        for peer in self.router.topology.others_with(number) {
+            let outcome = tokio::select! {
+                outcome = self.send(number, &peer) => Some(outcome),
+                () = self.router.topology.until_left(number, peer.node), if self.may_resend(number) => None,
+            };
+            match outcome {
+                // Between nodes, this error says that the member has declined the request.
+                Some(Outcome::Answered(Err(Error::NoLeader))) => may_succeed_later |= number > 0,
+                // A branch belongs to this keyspace, wherever its keys are now.
+                Some(Outcome::Answered(Err(Error::KeysMoved))) if matches!(self.request, Request::Branch(..)) => {
+                    return Err(Error::KeysMoved);
+                }
+                // This node will learn which keyspace has the keys now.
+                Some(Outcome::Answered(Err(Error::KeysMoved | Error::NodesOnly))) => may_succeed_later = true,
+                Some(Outcome::Unsent) => is_dialing |= self.router.peers.may_reach(peer.node),
+                Some(Outcome::Unknown) | None if self.may_resend(number) => {
+                    if outcome.is_some() && std::mem::replace(&mut self.has_lost_connection, true) {
+                        return Err(Error::TimedOut);
+                    }
+                    self.unknown = Some(number).filter(|_| self.request.retry() != Retry::Freely);
+                    (may_succeed_later, self.since) = (true, Instant::now());
+                }
+                Some(Outcome::Unknown) | None => return Err(Error::TimedOut),
+                Some(Outcome::Answered(Err(Error::TooManyOperationIds | Error::AnswerNotRemembered)))
+                    if self.id.is_some() && self.unknown.is_none() =>
+                {
+                    // The store cannot remember this id, so the write is sent without one.
+                    (self.id, self.may_have_id, may_succeed_later) = (None, false, true);
+                    break;
+                }
+                Some(Outcome::Answered(done)) => return done.map(Next::Answer),
+            }
+        }
+        let patience = match (is_moving, may_succeed_later) {
+            (true, _) => self.router.topology.patience(),
+            (false, true) => REROUTE_WAIT_MAX,
+            (false, false) => DIAL_MAX,
+        };
+        if !(may_succeed_later || is_dialing) || self.since.elapsed() >= patience {
+            return Err(Error::NoLeader);
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        // The keys are in another keyspace now, which cannot tell whether the write took effect in the old one.
+        if self.unknown.is_some_and(|asked| self.router.number_for(&self.request).is_ok_and(|number| number != asked)) {
+            return Err(Error::NoLeader);
+        }
+        Ok(Next::TryHere)
+    }
+
+    /// Whether this node is, or is about to become, a member of a keyspace other than the default one.
+    fn has_part(&self, number: u32) -> bool {
+        let topology = &self.router.topology;
+        number > 0 && topology.state().has_part(number, topology.me())
+    }
+
+    /// The call, with the operation id that this node gave to the write if the keyspace remembers such ids.
+    fn call_for(&self, number: u32) -> Call {
+        let id = self.id.as_ref().filter(|_| self.router.topology.mounts.is_on_log(number)).map(WriteId::bytes);
+        Call { operation_id: self.call.operation_id.clone().or(id), ..self.call.clone() }
+    }
+
+    /// Whether the request may go to another member when its outcome at the first one is unknown.
+    fn may_resend(&self, number: u32) -> bool {
+        match self.request.retry() {
+            Retry::Freely => true,
+            Retry::WithId => self.call_for(number).operation_id.is_some(),
+            Retry::Never => false,
+        }
+    }
+
+    async fn send(&self, number: u32, peer: &Peer) -> Outcome {
+        let call = Call { forwarded_for: self.router.topology.forwarded_for(number), ..self.call_for(number) };
+        self.router.peers.send(peer, &call, &self.request).await
+    }
+}

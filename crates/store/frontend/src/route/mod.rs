@@ -1,0 +1,94 @@
+//! Routing: an authorized request is carried out at this node or, if that ends with [`Declined::NotHere`], at another member of its keyspace.
+//!
+//! | file | what |
+//! |------|------|
+//! | `forwarding` | tries one member after the other, and decides when a request may be sent again |
+//! | `ids` | the operation ids that make that safe for writes |
+
+mod forwarding;
+mod ids;
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use quorate_kv::{Command, Done, Span};
+
+use crate::cluster::Topology;
+use crate::declined::Declined;
+use crate::error::Error;
+use crate::local::Local;
+use crate::peers::Peers;
+use crate::request::{Call, Fits, RangeReply, RangeRequest, Reply, Request, Written, typed};
+use forwarding::Forwarding;
+use ids::InFlight;
+
+/// Takes a request to a node that can answer it. It checks no permissions, and so is no part of the crate's interface.
+pub(crate) struct Router {
+    pub local: Local,
+    topology: Arc<Topology>,
+    peers: Arc<Peers>,
+    /// The forwarded writes that are still unanswered.
+    in_flight: Arc<InFlight>,
+}
+
+impl Router {
+    pub fn new(local: Local, topology: Arc<Topology>, peers: Arc<Peers>) -> Self {
+        Self { local, topology, peers, in_flight: Arc::default() }
+    }
+
+    /// Answers any request.
+    pub fn answer<'a>(&'a self, call: &'a Call, request: &'a Request) -> BoxFuture<'a, Result<Reply, Error>> {
+        Box::pin(async move {
+            match self.local.answer(call, request).await {
+                Err(Declined::NotHere) => self.forward(call, request.clone()).await,
+                done => Ok(done?),
+            }
+        })
+    }
+
+    /// Answers a request of this node itself, with the type of reply that the request has.
+    pub async fn ask<T: Fits<Reply>>(&self, request: Request) -> Result<T, Error> {
+        typed(self.answer(&Call::of_node(), &request).await?)
+    }
+
+    /// Like [`Router::answer`] for a range, and without an allocation if this node answers.
+    pub async fn range(&self, call: &Call, request: RangeRequest) -> Result<RangeReply, Error> {
+        match self.local.range(call, &request).await {
+            Err(Declined::NotHere) => typed(self.forward(call, Request::Range(request)).await?),
+            done => Ok(done?),
+        }
+    }
+
+    /// The same for a write. The result keeps the memory that was reserved for it.
+    pub async fn change(&self, call: &Call, command: &Command) -> Result<Written<Done>, Error> {
+        match self.local.change(call, command).await {
+            Err(Declined::NotHere) => typed(self.forward(call, Request::Change(command.clone())).await?),
+            done => Ok(done?),
+        }
+    }
+
+    /// Forwards a request that this node has declined, unless another node has forwarded it here.
+    fn forward<'a>(&'a self, call: &'a Call, request: Request) -> BoxFuture<'a, Result<Reply, Error>> {
+        Box::pin(async move {
+            if let Some(expected_number) = call.forwarded_for {
+                let is_moved = request.shard().is_none()
+                    && self.number_for(&request).is_ok_and(|number| number != expected_number);
+                return Err(if is_moved { Error::KeysMoved } else { Error::NoLeader });
+            }
+            Forwarding::new(self, call, request).run().await
+        })
+    }
+
+    /// The number of the keyspace that a request addresses.
+    fn number_for(&self, request: &Request) -> Result<u32, Error> {
+        match (request, request.shard()) {
+            (Request::CorruptAlarms(number) | Request::LowerAlarm(number, _) | Request::Internal(number, _), _) => {
+                Ok(*number)
+            }
+            (Request::Branch(number, _), _) => Ok(*number),
+            (Request::CheckLease(check), _) => Ok(check.keyspace),
+            (_, Some(shard)) => Ok(shard.number),
+            (_, None) => self.topology.number_of(&Span::Key(request.key())),
+        }
+    }
+}
