@@ -6,11 +6,13 @@
 mod address;
 mod balancing;
 mod catalog;
+pub mod change;
 pub mod experiment;
 mod file;
 mod health;
 mod key;
 pub mod live;
+mod removal;
 pub mod report;
 mod route;
 mod service;

@@ -83,7 +83,7 @@ pub fn write_target(target: &Target) -> String {
 ///
 /// # Errors
 /// What is wrong with the value.
-pub fn read_value<T: DeserializeOwned>(value: &Value) -> Result<T, String> {
+pub(crate) fn read_value<T: DeserializeOwned>(value: &Value) -> Result<T, String> {
     T::deserialize(value).map_err(|error| {
         // Of a number that does not fit, `serde_json` says what it expected only when it reads text.
         let error = serde_json::from_str::<T>(&value.to_string()).err().unwrap_or(error);
@@ -109,7 +109,7 @@ fn read_object(value: &[u8], bytes_max: usize) -> Result<Map<String, Value>, Str
 }
 
 /// Applies a JSON merge patch (RFC 7396). Recursion is bounded, because `serde_json` reads at most 128 levels.
-pub fn merge(value: &mut Value, patch: Value) {
+pub(crate) fn merge(value: &mut Value, patch: Value) {
     let Value::Object(changes) = patch else { return *value = patch };
     let mut fields = if let Value::Object(fields) = value.take() { fields } else { Map::new() };
     for (name, change) in changes {
