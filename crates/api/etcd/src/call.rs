@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use quorate_etcd_messages::metadata::{HAS_LEADER, OPERATION_ID};
 use quorate_kv::once::check_id;
-use tonic::Request;
 use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request};
 
 use super::previous;
 use quorate_frontend::auth::Caller;
@@ -28,13 +28,21 @@ pub(super) fn of(frontend: &Frontend, metadata: &MetadataMap) -> Result<Call, Er
 /// # Errors
 /// As for [`of`].
 pub(super) fn with_caller<T>(frontend: &Frontend, request: &Request<T>) -> Result<Call, Error> {
-    Ok(Call { caller: caller(request), ..of(frontend, request.metadata())? })
+    with_caller_in(frontend, request.metadata(), request.extensions())
+}
+
+/// Not generic, so that it is compiled once for all types of messages.
+fn with_caller_in(frontend: &Frontend, metadata: &MetadataMap, extensions: &Extensions) -> Result<Call, Error> {
+    Ok(Call { caller: caller_in(metadata, extensions), ..of(frontend, metadata)? })
 }
 
 /// Who sent a request. The JSON gateway says so in an extension.
 pub(super) fn caller<T>(request: &Request<T>) -> Caller {
-    let extensions = request.extensions();
-    extensions.get().cloned().unwrap_or_else(|| Caller::of(request.metadata().as_ref(), extensions.get()))
+    caller_in(request.metadata(), request.extensions())
+}
+
+fn caller_in(metadata: &MetadataMap, extensions: &Extensions) -> Caller {
+    extensions.get().cloned().unwrap_or_else(|| Caller::of(metadata.as_ref(), extensions.get()))
 }
 
 /// Whether the client wants an error when there is no leader.

@@ -1,6 +1,5 @@
 //! The Lease service.
 
-use futures_core::Stream;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
@@ -68,7 +67,7 @@ impl lease_server::Lease for Lease {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
         self.0.leader.check(&call).or_status()?;
-        Ok(Response::new(keep_alive(&self.0, &call, request.into_inner())))
+        Ok(Response::new(keep_alive(&self.0, &call, request.into_inner().boxed())))
     }
 
     async fn lease_time_to_live(
@@ -102,14 +101,11 @@ impl lease_server::Lease for Lease {
 ///
 /// A Go client renews all its leases on one stream, and each renewal takes a round trip to the head. So all requests that have arrived run
 /// at once. Further ones are read only after these were answered, so that no requests pile up here.
-pub fn keep_alive<S>(
+pub fn keep_alive(
     frontend: &Frontend,
     call: &Call,
-    requests: S,
-) -> BoxStream<'static, Result<pb::LeaseKeepAliveResponse, Status>>
-where
-    S: Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Unpin + Send + 'static,
-{
+    requests: BoxStream<'static, Result<pb::LeaseKeepAliveRequest, Status>>,
+) -> BoxStream<'static, Result<pb::LeaseKeepAliveResponse, Status>> {
     let (renewing, renewed_for) = (frontend.clone(), call.clone());
     // Each item is an answer, or the error that ends the stream. The error around it is for `LeaderRequired`.
     let renewals = Answers::<_, Error>::of(|sender| async move {

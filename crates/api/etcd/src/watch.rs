@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::errors::{self, OrStatus};
 use bytes::Bytes;
-use futures_core::Stream;
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use prost::Message;
 use quorate_kv::Span;
@@ -22,6 +22,8 @@ use quorate_frontend::{Call, Error, Frontend, Listener, WatchAnswer, WatchEnd, W
 #[derive(Clone, Debug)]
 pub struct Watch(pub Frontend);
 
+/// The requests of a client.
+type Requests = BoxStream<'static, Result<pb::WatchRequest, Status>>;
 /// The answers to a client.
 pub type Answers = BoxStream<'static, Result<pb::WatchResponse, Status>>;
 
@@ -32,7 +34,7 @@ impl watch_server::Watch for Watch {
     async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<Answers>, Status> {
         let call = call::with_caller(&self.0, &request).or_status()?;
         self.0.leader.check(&call).or_status()?;
-        let (answers, slow_item) = watch(&self.0, &call, request.into_inner()).await.or_status()?;
+        let (answers, slow_item) = watch(&self.0, &call, request.into_inner().boxed()).await.or_status()?;
         let mut response = Response::new(answers);
         response.extensions_mut().insert(slow_item);
         Ok(response)
@@ -43,38 +45,41 @@ impl watch_server::Watch for Watch {
 ///
 /// # Errors
 /// When the keyspace does not answer.
-pub async fn watch<S>(frontend: &Frontend, call: &Call, requests: S) -> Result<(Answers, SlowItem), Error>
-where
-    S: Stream<Item = Result<pb::WatchRequest, Status>> + Unpin + Send + 'static,
-{
-    let listener = Listener { requires_leader: call.requires_leader, forwarded_for: call.forwarded_for };
-    // The error with which the client's requests ended. It becomes the last answer.
-    let broke = Arc::new(Mutex::new(None));
-    let note = Arc::clone(&broke);
-    let requests = requests.filter_map(move |request| {
-        std::future::ready(match request {
-            Ok(request) => self::request(request).map(Ok), // a request of a later version is skipped, as in etcd
-            Err(status) => {
-                *note.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
-                Some(Err(Error::Stopped))
+pub fn watch<'a>(
+    frontend: &'a Frontend,
+    call: &'a Call,
+    requests: Requests,
+) -> BoxFuture<'a, Result<(Answers, SlowItem), Error>> {
+    Box::pin(async move {
+        let listener = Listener { requires_leader: call.requires_leader, forwarded_for: call.forwarded_for };
+        // The error with which the client's requests ended. It becomes the last answer.
+        let broke = Arc::new(Mutex::new(None));
+        let note = Arc::clone(&broke);
+        let requests = requests.filter_map(move |request| {
+            std::future::ready(match request {
+                Ok(request) => self::request(request).map(Ok), // a request of a later version is skipped, as in etcd
+                Err(status) => {
+                    *note.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
+                    Some(Err(Error::Stopped))
+                }
+            })
+        });
+        let answers = frontend.watches.open(call, requests.boxed(), listener).await?;
+        let (answers, slow_item) =
+            flag_slow_items(answers, |answer| answer.as_ref().is_ok_and(|answer| answer.events.is_slow_to_encode()));
+        let (frontend, bytes_max) = (frontend.clone(), frontend.limits.message_bytes_max());
+        let answers = answers.flat_map(move |answer| {
+            let header = convert::header_without_revision(&frontend);
+            match answer {
+                Ok(answer) => stream::iter(responses(header, answer, bytes_max).map(Ok)).left_stream(),
+                Err(error) => {
+                    let broke = broke.lock().unwrap_or_else(PoisonError::into_inner).take();
+                    stream::iter([Err(broke.unwrap_or_else(|| errors::status(&error)))]).right_stream()
+                }
             }
-        })
-    });
-    let answers = frontend.watches.open(call, requests.boxed(), listener).await?;
-    let (answers, slow_item) =
-        flag_slow_items(answers, |answer| answer.as_ref().is_ok_and(|answer| answer.events.is_slow_to_encode()));
-    let (frontend, bytes_max) = (frontend.clone(), frontend.limits.message_bytes_max());
-    let answers = answers.flat_map(move |answer| {
-        let header = convert::header_without_revision(&frontend);
-        match answer {
-            Ok(answer) => stream::iter(responses(header, answer, bytes_max).map(Ok)).left_stream(),
-            Err(error) => {
-                let broke = broke.lock().unwrap_or_else(PoisonError::into_inner).take();
-                stream::iter([Err(broke.unwrap_or_else(|| errors::status(&error)))]).right_stream()
-            }
-        }
-    });
-    Ok((answers.boxed(), slow_item))
+        });
+        Ok((answers.boxed(), slow_item))
+    })
 }
 
 fn request(request: pb::WatchRequest) -> Option<WatchRequest> {

@@ -16,7 +16,6 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -26,19 +25,14 @@ use super::offload::{LongBody, encode_slow_items_offloaded, hold_share};
 use super::pages::{self, JSON};
 use super::permission;
 use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
+use super::unary::{self, Encoding, from_json, no_json_form};
 use quorate_etcd::errors::OrStatus;
 use quorate_etcd::rpc::{Kind, Rpc};
-use quorate_etcd::{
-    AcceptsStream, Auth, ClusterService, Election, Form, Kv, Lease, Lock, Maintenance, SlowToEncode, StreamedResponse,
-    errors, keep_alive, watch,
-};
-use quorate_etcd_messages::etcdserverpb::{
-    auth_server::Auth as _, cluster_server::Cluster as _, kv_server::Kv as _, lease_server::Lease as _,
-    maintenance_server::Maintenance as _,
-};
-use quorate_etcd_messages::{metadata, v3electionpb::election_server::Election as _, v3lockpb::lock_server::Lock as _};
+use quorate_etcd::{AcceptsStream, Election, Form, Maintenance, StreamedResponse, errors, keep_alive, watch};
+use quorate_etcd_messages::etcdserverpb::maintenance_server::Maintenance as _;
+use quorate_etcd_messages::{metadata, v3electionpb::election_server::Election as _};
 use quorate_frontend::auth::Caller;
-use quorate_frontend::{Call as CallContext, Error, Frontend, MemoryPermit, offload_message};
+use quorate_frontend::{Call as CallContext, Error, Frontend, MemoryPermit};
 
 /// The headers that carry gRPC metadata, named as in grpc-gateway.
 const HAS_LEADER: &str = "grpc-metadata-hasleader";
@@ -110,128 +104,50 @@ async fn answer(
         services.authorize(action).await.or_status()?;
     }
     let frontend = services.frontend().clone();
-    macro_rules! unary {
-        ($service:ident.$method:ident) => {{ encode($service(frontend).$method(call.message().await?).await?, outcome).await }};
-    }
     match rpc {
-        Rpc::Range => range(frontend, call, outcome).await,
-        Rpc::Put => unary!(Kv.put),
-        Rpc::DeleteRange => unary!(Kv.delete_range),
-        Rpc::Txn => unary!(Kv.txn),
-        Rpc::Compact => unary!(Kv.compact),
-        Rpc::LeaseGrant => unary!(Lease.lease_grant),
-        Rpc::LeaseRevoke => unary!(Lease.lease_revoke),
-        Rpc::LeaseTimeToLive => unary!(Lease.lease_time_to_live),
-        Rpc::LeaseLeases => unary!(Lease.lease_leases),
-        Rpc::MemberAdd => unary!(ClusterService.member_add),
-        Rpc::MemberRemove => unary!(ClusterService.member_remove),
-        Rpc::MemberUpdate => unary!(ClusterService.member_update),
-        Rpc::MemberList => unary!(ClusterService.member_list),
-        Rpc::MemberPromote => unary!(ClusterService.member_promote),
-        Rpc::Alarm => unary!(Maintenance.alarm),
-        Rpc::Status => unary!(Maintenance.status),
-        Rpc::Defragment => unary!(Maintenance.defragment),
-        Rpc::Hash => unary!(Maintenance.hash),
-        Rpc::HashKv => unary!(Maintenance.hash_kv),
-        Rpc::MoveLeader => unary!(Maintenance.move_leader),
-        Rpc::Downgrade => unary!(Maintenance.downgrade),
-        Rpc::AuthEnable => unary!(Auth.auth_enable),
-        Rpc::AuthDisable => unary!(Auth.auth_disable),
-        Rpc::AuthStatus => unary!(Auth.auth_status),
-        Rpc::Authenticate => unary!(Auth.authenticate),
-        Rpc::UserAdd => unary!(Auth.user_add),
-        Rpc::UserGet => unary!(Auth.user_get),
-        Rpc::UserList => unary!(Auth.user_list),
-        Rpc::UserDelete => unary!(Auth.user_delete),
-        Rpc::UserChangePassword => unary!(Auth.user_change_password),
-        Rpc::UserGrantRole => unary!(Auth.user_grant_role),
-        Rpc::UserRevokeRole => unary!(Auth.user_revoke_role),
-        Rpc::RoleAdd => unary!(Auth.role_add),
-        Rpc::RoleGet => unary!(Auth.role_get),
-        Rpc::RoleList => unary!(Auth.role_list),
-        Rpc::RoleDelete => unary!(Auth.role_delete),
-        Rpc::RoleGrantPermission => unary!(Auth.role_grant_permission),
-        Rpc::RoleRevokePermission => unary!(Auth.role_revoke_permission),
-        Rpc::Lock => unary!(Lock.lock),
-        Rpc::Unlock => unary!(Lock.unlock),
-        Rpc::Campaign => unary!(Election.campaign),
-        Rpc::Proclaim => unary!(Election.proclaim),
-        Rpc::Leader => unary!(Election.leader),
-        Rpc::Resign => unary!(Election.resign),
         Rpc::Watch => {
             let context = call.context();
-            let (answers, slow_item) = watch(&frontend, &context, call.messages()).await.or_status()?;
+            let (answers, slow_item) = watch(&frontend, &context, Box::pin(call.messages())).await.or_status()?;
             Ok(stream(answers, outcome).map(|body| encode_slow_items_offloaded(body, slow_item)))
         }
         Rpc::LeaseKeepAlive => {
             let context = call.context();
-            Ok(stream(keep_alive(&frontend, &context, call.messages()), outcome))
+            Ok(stream(keep_alive(&frontend, &context, Box::pin(call.messages())), outcome))
         }
-        Rpc::Snapshot => Ok(stream(Maintenance(frontend).snapshot(call.message().await?).await?.into_inner(), outcome)),
-        Rpc::Observe => Ok(stream(Election(frontend).observe(call.message().await?).await?.into_inner(), outcome)),
-        // These calls have no path on the gateway.
-        Rpc::RangeStream | Rpc::HealthCheck | Rpc::HealthWatch => Err(Status::unimplemented("only for gRPC")),
+        Rpc::Snapshot => {
+            let request = Encoding::Json.parse(call.whole().await?)?;
+            Ok(stream(Maintenance(frontend).snapshot(request).await?.into_inner(), outcome))
+        }
+        Rpc::Observe => {
+            let request = Encoding::Json.parse(call.whole().await?)?;
+            Ok(stream(Election(frontend).observe(request).await?.into_inner(), outcome))
+        }
+        _ => answer_once(frontend, rpc, call, outcome).await,
     }
 }
 
-/// Answers a range request, which may find many keys.
-async fn range(frontend: Frontend, call: Call, outcome: &mut CallOutcome) -> Result<Response<Body>, Status> {
-    // Over a WebSocket each frame is a whole message, so only plain HTTP takes the answer in parts.
-    let takes_long = matches!(call.framing, Framing::Values).then_some(AcceptsStream(Form::Json));
-    let mut request = call.message().await?;
-    if let Some(takes_long) = takes_long {
-        request.extensions_mut().insert(takes_long);
+/// Answers a call that has one answer.
+async fn answer_once(
+    frontend: Frontend,
+    rpc: Rpc,
+    call: Call,
+    outcome: &mut CallOutcome,
+) -> Result<Response<Body>, Status> {
+    // Over a WebSocket each frame is a whole message, so only plain HTTP takes a range's answer in parts.
+    let takes_parts = rpc == Rpc::Range && matches!(call.framing, Framing::Values);
+    let mut request = call.whole().await?;
+    if takes_parts {
+        request.extensions_mut().insert(AcceptsStream(Form::Json));
     }
-    let answer = Kv(frontend).range(request).await?;
-    if let Some(range) = answer.extensions().get::<StreamedResponse>().and_then(StreamedResponse::take) {
-        outcome.record(Code::Ok);
+    let (_, written, mut extensions) = unary::answer(frontend, rpc, request, Encoding::Json).await?.into_parts();
+    outcome.record(Code::Ok);
+    if let Some(range) = extensions.get::<StreamedResponse>().and_then(StreamedResponse::take) {
         let mut response = Response::new(Body::new(LongBody::new(range)));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
         return Ok(response);
     }
-    encode(answer, outcome).await
-}
-
-/// Encodes an answer as JSON, on another thread if the answer is long.
-async fn encode<M>(mut answer: tonic::Response<M>, outcome: &mut CallOutcome) -> Result<Response<Body>, Status>
-where
-    M: Serialize + Send + 'static,
-{
-    let share = answer.extensions_mut().remove::<MemoryPermit>();
-    let is_long = answer.extensions().get::<SlowToEncode>().is_some();
-    let write = move || serde_json::to_vec(answer.get_ref());
-    let body = if is_long { offload_message(write).await.or_status()? } else { write() };
-    let response = pages::response(StatusCode::OK, JSON, body.map_err(no_json_form)?);
-    outcome.record(Code::Ok);
-    Ok(response.map(|body| hold_share(body, share)))
-}
-
-/// Parses JSON. As in protobuf's JSON mapping, a null field counts as left out. Hardly any request has one, so null fields are removed only
-/// when the JSON cannot be parsed with them.
-pub(super) fn read<M: DeserializeOwned>(json: &[u8]) -> Result<M, serde_json::Error> {
-    serde_json::from_slice(json).or_else(|error| {
-        let mut value = serde_json::from_slice(json)?;
-        if leave_out_nulls(&mut value) { M::deserialize(value) } else { Err(error) }
-    })
-}
-
-/// Removes all fields that are null, and returns whether there were any. Recursion is bounded, because serde_json reads at most 128 levels.
-fn leave_out_nulls(value: &mut Value) -> bool {
-    let within = |found, value| leave_out_nulls(value) || found;
-    match value {
-        Value::Object(fields) => {
-            let len = fields.len();
-            fields.retain(|_, field| !field.is_null());
-            let has_lost = fields.len() < len;
-            fields.values_mut().fold(has_lost, within)
-        }
-        Value::Array(items) => items.iter_mut().fold(false, within),
-        _ => false,
-    }
-}
-
-fn no_json_form(error: serde_json::Error) -> Status {
-    Status::internal(format!("the answer has no JSON form: {error}"))
+    let share = extensions.remove::<MemoryPermit>();
+    Ok(pages::response(StatusCode::OK, JSON, written).map(|body| hold_share(body, share)))
 }
 
 /// A request to the gateway.
@@ -263,8 +179,8 @@ impl Call {
         Ok(())
     }
 
-    /// The single message in the body. An empty body is an empty message.
-    async fn message<M: DeserializeOwned>(mut self) -> Result<tonic::Request<M>, Status> {
+    /// The request of a call that has a single message, which is not parsed yet.
+    async fn whole(mut self) -> Result<tonic::Request<Bytes>, Status> {
         let mut metadata = MetadataMap::new();
         for (header, name) in [(HAS_LEADER, metadata::HAS_LEADER), (OPERATION_ID, metadata::OPERATION_ID)] {
             if let Some(value) = self.headers.get(header).and_then(|value| value.as_bytes().try_into().ok()) {
@@ -273,11 +189,9 @@ impl Call {
         }
         self.buffer_body().await?; // returns at once if the body is already here
         let body = self.body.collect().await?.to_bytes();
-        let body = if body.iter().all(u8::is_ascii_whitespace) { &b"{}"[..] } else { &body[..] };
-        let message = read(body).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let mut extensions = tonic::Extensions::default();
         extensions.insert(self.caller);
-        Ok(tonic::Request::from_parts(metadata, extensions, message))
+        Ok(tonic::Request::from_parts(metadata, extensions, body))
     }
 
     /// The messages in the body, as they arrive.
@@ -318,7 +232,7 @@ impl<M: DeserializeOwned> Messages<M> {
         };
         let value = self.read.split_to(end);
         self.scanner = ObjectScanner::default();
-        if value.iter().all(u8::is_ascii_whitespace) { Ok(None) } else { read(&value).map(Some) }
+        if value.iter().all(u8::is_ascii_whitespace) { Ok(None) } else { from_json(&value).map(Some) }
     }
 }
 

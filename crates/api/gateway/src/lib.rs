@@ -1,25 +1,25 @@
 //! All client requests arrive on one port: gRPC, the JSON gateway, `/v1` and the pages. Protocol, content type and path tell them apart.
 //!
-//! | file               | what it does                                                          |
-//! |--------------------|-----------------------------------------------------------------------|
-//! | `serve`            | accepts, limits and closes connections                                |
-//! | `connection_limit` | decides how many connections there may be                             |
-//! | `tls`              | does handshakes, and replaces certificates                            |
-//! | `idle_timeout`     | decides how long an HTTP/1.1 client may stay silent                   |
-//! | `authority`        | replaces invalid `:authority` headers                                 |
-//! | `service`          | routes requests to gRPC, the JSON gateway, `/v1` or a page            |
-//! | `origin`           | decides which web pages may send requests from a browser              |
-//! | `host`             | refuses unknown host names on plain HTTP                              |
-//! | `permission`       | says who may call each RPC                                            |
-//! | `offload`          | encodes long answers on another thread                                |
-//! | `json`             | the JSON gateway                                                      |
-//! | `websocket`        | the JSON gateway over a WebSocket                                     |
-//! | `pages`            | `/version`, `/health`, `/livez`, `/readyz`, `/metrics`, `/debug/vars` |
-//! | `metrics_port`     | serves the pages on a port of their own                               |
-//! | `v1`               | Quorate's own API                                                     |
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! metrics_port                          # serves the pages on a port of their own
+//! serve                                 # accepts, limits and closes connections
+//! dispatch idle_timeout                 # routes a request to gRPC, JSON, `/v1` or a page; how long an HTTP/1.1 client may stay silent
+//! host origin step_functions websocket  # refuse unknown host names and web pages; workflows; the JSON gateway over a WebSocket
+//! v1                                    # Quorate's own API
+//! json                                  # the JSON gateway
+//! service                               # what all APIs share: the frontend, the caller, the limit on calls
+//! grpc                                  # the servers of gRPC
+//! unary permission reflection offload   # calls with one answer; who may make each call; gRPC's reflection; long answers
+//! pages                                 # `/version`, `/health`, `/livez`, `/readyz`, `/metrics`, `/debug/vars`
+//! tls authority connection_limit        # handshakes and certificates; invalid `:authority` headers; how many connections there may be
+//! ```
 
 mod authority;
 mod connection_limit;
+mod dispatch;
+mod grpc;
 mod host;
 mod idle_timeout;
 mod json;
@@ -33,6 +33,7 @@ mod serve;
 mod service;
 mod step_functions;
 mod tls;
+mod unary;
 pub mod v1;
 mod websocket;
 

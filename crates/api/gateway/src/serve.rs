@@ -24,8 +24,9 @@ use tokio::task::JoinSet;
 
 use super::authority::AuthorityRewriter;
 use super::connection_limit::{ConnectionLimit, ConnectionPermit};
+use super::dispatch::ConnectionService;
 use super::idle_timeout::IdleClock;
-use super::service::{ConnectionService, Services};
+use super::service::Services;
 use super::tls::ClientTls;
 use super::websocket::Websocket;
 use quorate_frontend::http2::{SHUTDOWN_GRACE, server_for_clients};

@@ -46,7 +46,7 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
     let body = read_body(body, WISH_BYTES_MAX).await?;
     let wish: LockWish = match &body[..] {
         b"" => LockWish::default(),
-        wish => crate::json::read(wish)
+        wish => crate::unary::from_json(wish)
             .map_err(|error| Refused::bad_request(format!("the request is not understood: {error}")))?,
     };
     let duration_ms = wish.duration_ms.unwrap_or(DURATION_MS);

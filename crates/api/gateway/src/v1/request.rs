@@ -15,8 +15,8 @@ use tokio::time::timeout;
 use tonic::body::Body;
 
 use super::error::Refused;
-use crate::json;
 use crate::service::{BODY_TIMEOUT, Services, TOO_SLOW};
+use crate::unary::from_json;
 use quorate_frontend::Call;
 use quorate_frontend::compare_and_set::{self, Conditions};
 
@@ -191,7 +191,7 @@ pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Ref
 pub(super) async fn read_json<T: DeserializeOwned>(body: Body, bytes_max: usize) -> Result<T, Refused> {
     let all = read_body(body, bytes_max).await?;
     let why = |error| Refused::bad_request(format!("the request is not understood: {error}"));
-    json::read(&all).map_err(why)
+    from_json(&all).map_err(why)
 }
 
 #[cfg(test)]
