@@ -49,7 +49,7 @@ impl ConnectionLimit {
     /// When a limit is reached. Two threads may both find that the last connection is taken, and refuse both clients.
     pub fn acquire(&self) -> Result<ConnectionPermit, LimitReached> {
         let metrics = Arc::clone(&self.metrics);
-        metrics.connections.add(1);
+        metrics.connections.inc();
         let permit = ConnectionPermit { metrics };
         if self.open() > self.connections_max {
             return Err(LimitReached::Connections(self.connections_max));
@@ -89,6 +89,6 @@ pub(super) struct ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.metrics.connections.add(-1);
+        self.metrics.connections.dec();
     }
 }

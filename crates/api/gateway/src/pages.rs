@@ -8,7 +8,7 @@ use tonic::body::Body;
 
 use quorate_etcd::{CLUSTER_VERSION, VERSION, errors};
 use quorate_frontend::Frontend;
-use quorate_node::keyspace::{Gauges, Refusal};
+use quorate_node::keyspace::Refusal;
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
@@ -48,9 +48,10 @@ pub(super) async fn page(frontend: &Frontend, request: &Request<Incoming>) -> Re
             };
             let quota_bytes = frontend.mounts.quota_bytes().unwrap_or(frontend.limits.quota_bytes);
             let mut page = frontend.metrics.page(view.as_ref(), frontend.cluster.member_id, quota_bytes);
-            let mounts = frontend.mounts.all();
-            Gauges::write_all(mounts.iter().map(|mount| (mount.name.as_str(), &mount.gauges)), &mut page);
-            response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page)
+            for mount in frontend.mounts.all().iter() {
+                page.labelled(&[("keyspace", &mount.name)], |page| mount.metrics.put_metrics(page));
+            }
+            response(StatusCode::OK, quorate_metrics::CONTENT_TYPE, page.into_text())
         }
         "/debug/vars" => {
             let arguments: Vec<String> = std::env::args().collect();

@@ -156,7 +156,7 @@ struct TurnedAway {
 
 impl TurnedAway {
     fn record(&mut self, reason: &impl fmt::Display, metrics: &Metrics) {
-        metrics.turned_away.add(1);
+        metrics.turned_away.inc();
         self.count += 1;
         if self.logged_at.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
             tracing::warn!("{} clients were turned away: {reason}", self.count);
@@ -232,7 +232,7 @@ impl AsyncRead for Metered {
         let before = buffer.filled().len();
         let polled = Pin::new(&mut self.socket).poll_read(cx, buffer);
         let received = buffer.filled().len() - before;
-        self.metrics.received_bytes.add(received as u64);
+        self.metrics.received_bytes.inc_by(received as u64);
         self.idle_clock.on_received(received);
         polled
     }
@@ -271,7 +271,7 @@ impl AsyncWrite for Metered {
 impl Metered {
     fn sent(&self, polled: &Poll<io::Result<usize>>) {
         if let Poll::Ready(Ok(bytes)) = polled {
-            self.metrics.sent_bytes.add(*bytes as u64);
+            self.metrics.sent_bytes.inc_by(*bytes as u64);
         }
     }
 }

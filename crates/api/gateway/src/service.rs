@@ -79,7 +79,7 @@ impl Services {
             }
             self.0.calls_in_flight.fetch_add(1, Ordering::Relaxed);
         }
-        self.0.frontend.metrics.calls_in_flight.add(1);
+        self.0.frontend.metrics.calls_in_flight.inc();
         Some(CallPermit { shared: self.0.clone(), counted })
     }
 }
@@ -95,7 +95,7 @@ impl Drop for CallPermit {
         if self.counted {
             self.shared.calls_in_flight.fetch_sub(1, Ordering::Relaxed);
         }
-        self.shared.frontend.metrics.calls_in_flight.add(-1);
+        self.shared.frontend.metrics.calls_in_flight.dec();
     }
 }
 

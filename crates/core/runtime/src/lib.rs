@@ -16,6 +16,5 @@ pub mod datagram;
 pub mod flight;
 pub mod fuzz;
 pub mod host;
-pub mod metrics;
 pub mod net;
 pub mod wal;

@@ -3,7 +3,6 @@
 mod check;
 mod exposure;
 mod listen;
-mod net_metrics;
 mod peers;
 mod workflows;
 
@@ -22,7 +21,6 @@ use super::client::NodeRole;
 use super::restart::restart;
 use super::{DIE_WITH_PARENT, Output};
 use listen::{listen, listen_for_metrics};
-use net_metrics::put_net_metrics;
 use quorate_etcd::previous;
 use quorate_frontend::auth::Auth;
 use quorate_frontend::peers::ClientPorts;
@@ -163,9 +161,7 @@ async fn serve(config: Config, args: &ServeArgs) -> anyhow::Result<()> {
     tokio::task::spawn_local(report_links(node.exchange(), membership.clone()));
     let (supervisor, mounts) = KeyspaceSupervisor::new(&config, node.exchange(), node.directory(), node.keyspace());
     let metrics = Arc::new(Metrics::default());
-    let loop_metrics = node.metrics();
-    metrics.also(move |out| loop_metrics.read(out));
-    metrics.also(node.store_metrics());
+    metrics.also(node.metrics());
     let (directory, roster) = (node.directory(), membership.watch());
     metrics.also(move |out| {
         let roster = roster.borrow().clone();
@@ -173,8 +169,6 @@ async fn serve(config: Config, args: &ServeArgs) -> anyhow::Result<()> {
             |node| roster.get(node).is_some_and(|entry| matches!(entry.standing, Standing::Dead | Standing::Left));
         directory.borrow().put_metrics(is_dead, out);
     });
-    let net = node.net_metrics();
-    metrics.also(move |metrics| put_net_metrics(&net, metrics));
     let known = membership.clone();
     metrics.also(move |metrics| known.put_metrics(metrics));
     if let Some(tls) = client_tls.clone() {

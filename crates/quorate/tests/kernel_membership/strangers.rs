@@ -83,8 +83,9 @@ async fn datagrams_of_strangers_are_counted_by_reason_and_never_answered() {
     );
     let sent = member.datagrams().sent.load(Ordering::Relaxed);
     assert!(sent <= 2, "an answer, and a comparison with whom nothing is known of; copies are not answered: {sent}");
-    let mut page = String::new();
+    let mut page = quorate_metrics::Page::default();
     member.put_metrics(&mut page);
+    let page = page.into_text();
     for line in [
         "quorate_gossip_refused_total{reason=\"replayed\"} 3",
         "quorate_gossip_refused_total{reason=\"not_ours\"} 3",

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use quorate_control::cluster::SYSTEM_KEYSPACE;
 use quorate_control::swami::{self, Addresses};
+use quorate_metrics::Page;
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::paxos::log;
 
 use quorate_runtime::host::{Host, HostConfig, HostError};
-use quorate_runtime::net::{Exchange, Levels, NetConfig, NetMetrics, Security};
+use quorate_runtime::net::{Exchange, Levels, NetConfig, Security};
 use quorate_runtime::wal::{Folder, FolderIdentity, Identity, Options, WalError};
 use quorate_storage::{Store, StoreOptions};
 use tokio::net::TcpListener;
@@ -21,8 +22,8 @@ use crate::bootstrap::{Agreement, Bootstrap, FirstMembers, known_cluster};
 use crate::config::{Config, MemberConfig};
 use crate::folder;
 use crate::keyspace::{
-    AdapterOptions, Directory, Founding, Keyspace, KeyspaceEnd, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, Message,
-    MetricsText, OrderedBy, REQUESTS_LEN_MAX, Role, STORE_RUNS_HELP, Schedule, TickTimer, chain_processes, histogram,
+    AdapterOptions, Directory, Founding, Keyspace, KeyspaceEnd, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter,
+    LoopMetrics, Message, OrderedBy, REQUESTS_LEN_MAX, Role, STORE_RUNS_HELP, Schedule, TickTimer, chain_processes,
     start_new_epoch, system_processes,
 };
 use crate::repair::{self, MismatchedFiles};
@@ -39,7 +40,7 @@ pub struct Node {
     host: Host<Role, LogAdapter>,
     keyspace: Keyspace,
     requests: mpsc::Sender<KeyspaceRequest>,
-    metrics: MetricsText,
+    metrics: LoopMetrics,
     timer: TickTimer,
     store: Store,
     directory: watch::Receiver<Directory>,
@@ -151,7 +152,7 @@ impl Node {
         host.compact_growth_bytes = config.bounds.cut_growth_bytes();
         host.flight_path = Some(config.data.join("flight.txt"));
         let KeyspaceEnd { incoming, requests, revisions, views, signals } = end;
-        let metrics = MetricsText::default();
+        let metrics = LoopMetrics::default();
         let known = Directory { state: Arc::new(known_cluster::read(&config.data)), ..Directory::default() };
         let (directory_sender, directory) = watch::channel(known);
         let levels = config.feature_level_max.map_or_else(Arc::default, |level| Arc::new(Levels::agreed(level)));
@@ -193,12 +194,6 @@ impl Node {
         &self.config
     }
 
-    /// The metrics of the links to other nodes.
-    #[must_use]
-    pub fn net_metrics(&self) -> Arc<NetMetrics> {
-        self.host.net().metrics()
-    }
-
     /// Gives the loops of other keyspaces access to the links.
     #[must_use]
     pub fn exchange(&self) -> Exchange<Message> {
@@ -217,20 +212,17 @@ impl Node {
         self.keyspace.clone()
     }
 
-    /// The metrics of the node's loop for Prometheus.
-    #[must_use]
-    pub fn metrics(&self) -> MetricsText {
-        self.metrics.clone()
-    }
-
-    /// The metrics of the node's store for Prometheus.
-    pub fn store_metrics(&self) -> impl Fn(&mut String) + Send + Sync + use<> {
+    /// A function that adds the metrics of the node's loop, store and links to the page for Prometheus.
+    pub fn metrics(&self) -> impl Fn(&mut Page) + Send + Sync + use<> {
+        let of_loop = self.metrics.clone();
         let store = self.store.clone();
-        move |metrics| {
+        let net = self.host.net().metrics();
+        move |page| {
+            of_loop.put_metrics(page);
+            net.put_metrics(page);
             let help = "How long making a checkpoint durable took, after it was written.";
-            histogram(metrics, "etcd_disk_backend_commit_duration_seconds", help, &store.commit_us());
-            let (name, runs) = ("quorate_store_runs", store.run_count());
-            *metrics += &format!("# HELP {name} {STORE_RUNS_HELP}\n# TYPE {name} gauge\n{name} {runs}\n");
+            page.histogram("etcd_disk_backend_commit_duration_seconds", help, store.commit_time());
+            page.gauge("quorate_store_runs", STORE_RUNS_HELP, store.run_count());
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use quorate_control::settings::{Change, Key, LEVEL, Settings, Source, Values};
 use quorate_control::swami::{Command, State};
+use quorate_metrics::Page;
 use quorate_model::NodeId;
 use quorate_protocols::paxos::log::Request;
 use serde::{Deserialize, Serialize};
@@ -121,10 +122,9 @@ pub async fn run(me: NodeId, own: Values, system: Keyspace, mut directory: watch
 }
 
 /// Adds the metric to the page for Prometheus.
-pub fn put_metrics(state: &State, page: &mut String) {
-    let (name, count) = ("quorate_settings_differences", differences(state).len());
+pub fn put_metrics(state: &State, page: &mut Page) {
     let help = "Values in the files of the nodes that differ from those of the cluster.";
-    *page += &format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {count}\n");
+    page.gauge("quorate_settings_differences", help, differences(state).len());
 }
 
 fn differences(state: &State) -> Vec<Difference> {

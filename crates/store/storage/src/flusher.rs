@@ -17,8 +17,8 @@ use super::early_sync::EarlySync;
 use super::engine_snapshot::EngineSnapshot;
 use super::merge::{Change, Merge};
 use super::{ENTRY_PREFIX, MARKER_KEY, StoreError, engine_error};
+use quorate_metrics::{Distribution, Histogram};
 use quorate_runtime::background::{Priority, lower_priority};
-use quorate_runtime::metrics::{Histogram, HistogramSnapshot};
 
 /// The longest time over which the rate limit spreads the write of a run. A compaction of the log writes all records again that arrive
 /// meanwhile, and new records wait for that.
@@ -97,7 +97,7 @@ pub(super) struct Shared {
     is_transient: AtomicBool,
     is_condemned: AtomicBool,
     early_sync: EarlySync,
-    commit_us: Histogram,
+    commit_time: Histogram,
     /// How many runs waited to be merged when the last run was added.
     run_count: AtomicU64,
     pub(super) disk_space: Arc<DiskSpace>,
@@ -125,7 +125,7 @@ impl Flusher {
             is_transient: AtomicBool::new(false),
             is_condemned: AtomicBool::new(false),
             early_sync: EarlySync::start(Path::new(&*folder)),
-            commit_us: Histogram::default(),
+            commit_time: Histogram::default(),
             run_count: AtomicU64::new(0),
             disk_space,
             reclaiming: Mutex::default(),
@@ -187,9 +187,9 @@ impl Flusher {
         self.shared.is_transient.load(Ordering::Relaxed)
     }
 
-    /// The time for making a written checkpoint durable, in microseconds.
-    pub(super) fn commit_us(&self) -> HistogramSnapshot {
-        self.shared.commit_us.snapshot()
+    /// The time for making a written checkpoint durable, in seconds.
+    pub(super) fn commit_time(&self) -> Distribution {
+        self.shared.commit_time.distribution()
     }
 
     /// How many runs of one table waited to be merged when the last run was added.
@@ -354,7 +354,7 @@ impl Shared {
         }
         let began = Instant::now();
         run.finish()?;
-        self.commit_us.add(began.elapsed().as_micros() as u64);
+        self.commit_time.observe(began.elapsed());
         // The engine drops old versions of the table only when it merges, and these versions keep obsolete files. So this drops them.
         let needed_from = self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
         let table = &stored.keyspace;

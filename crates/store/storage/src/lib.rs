@@ -57,7 +57,7 @@ pub use table::DiskTable;
 use disk_space::{DiskSpace, MergeGate};
 use flusher::{Flusher, StoredTable};
 use generations::Generations;
-use quorate_runtime::metrics::HistogramSnapshot;
+use quorate_metrics::Distribution;
 
 /// The longest key, in bytes. Code that accepts keys from clients must refuse longer ones.
 pub const KEY_BYTES_MAX: usize = 60_000;
@@ -241,10 +241,10 @@ impl Store {
         self.flusher.is_transient()
     }
 
-    /// The time for making a written checkpoint durable, in microseconds.
+    /// The time for making a written checkpoint durable, in seconds.
     #[must_use]
-    pub fn commit_us(&self) -> HistogramSnapshot {
-        self.flusher.commit_us()
+    pub fn commit_time(&self) -> Distribution {
+        self.flusher.commit_time()
     }
 
     /// How many sorted runs of one table waited to be merged when the last checkpoint was written. Merges start at four.

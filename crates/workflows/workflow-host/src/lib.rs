@@ -13,7 +13,6 @@ mod caller;
 mod stores;
 mod tasks;
 
-use std::fmt::Write as _;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,6 +22,7 @@ use quorate_frontend::Frontend;
 use quorate_frontend::auth::Caller;
 use quorate_herd::Herd;
 use quorate_jsonata::Sandbox;
+use quorate_metrics::Page;
 use quorate_node::config::WorkflowsConfig;
 use quorate_stepfunctions::Api;
 pub use quorate_stepfunctions::Exception;
@@ -130,22 +130,14 @@ impl Workflows {
     }
 
     /// Adds the metrics to the page for Prometheus.
-    pub fn put_metrics(&self, page: &mut String) {
-        let counts =
-            self.0.engine.get().and_then(|engine| Some(engine.as_ref().ok()?.herd.counts())).unwrap_or_default();
-        for (name, kind, help, value) in [
-            ("quorate_workflow_executions_running", "gauge", "Unfinished executions of the cluster.", counts.running),
-            (
-                "quorate_workflow_executions_parked",
-                "gauge",
-                "Executions of the cluster whose compensation waits for a person.",
-                counts.parked,
-            ),
-            ("quorate_workflow_tasks_queued", "gauge", "Tasks that wait for a worker.", counts.queued),
-            ("quorate_workflow_steps_total", "counter", "Steps of executions that this node committed.", counts.steps),
-        ] {
-            writeln!(page, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}").expect("a String takes all");
-        }
+    pub fn put_metrics(&self, page: &mut Page) {
+        let engine = self.0.engine.get().and_then(|started| started.as_ref().ok());
+        let counts = engine.map(|engine| engine.herd.counts()).unwrap_or_default();
+        page.gauge("quorate_workflow_executions_running", "Unfinished executions of the cluster.", counts.running);
+        let help = "Executions of the cluster whose compensation waits for a person.";
+        page.gauge("quorate_workflow_executions_parked", help, counts.parked);
+        page.gauge("quorate_workflow_tasks_queued", "Tasks that wait for a worker.", counts.queued);
+        page.counter("quorate_workflow_steps_total", "Steps of executions that this node committed.", counts.steps);
     }
 
     fn engine(&self) -> Result<&Engine, &str> {

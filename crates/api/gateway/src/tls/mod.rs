@@ -16,9 +16,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_frontend::Connection;
+use quorate_metrics::{Counter, Gauge, Page};
 use quorate_node::config::Config;
 use quorate_node::files;
-use quorate_node::metrics::Gauge;
 use quorate_tls::{Certificate, HANDSHAKE_TIMEOUT, Reloading, Stream, starts_with_tls};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -54,8 +54,8 @@ struct Shared {
     handshakes_max: usize,
     /// How many refusals were logged since when.
     logged: Mutex<(u32, Instant)>,
-    completed: Gauge,
-    failed: Gauge,
+    completed: Counter,
+    failed: Counter,
     plain_connections: Gauge,
     is_reload_failing: AtomicBool,
 }
@@ -80,8 +80,8 @@ impl ClientTls {
             handshakes: Mutex::default(),
             handshakes_max: HANDSHAKES_MAX.min(files::max() / 4),
             logged: Mutex::new((0, Instant::now())),
-            completed: Gauge::default(),
-            failed: Gauge::default(),
+            completed: Counter::default(),
+            failed: Counter::default(),
             plain_connections: Gauge::default(),
             is_reload_failing: AtomicBool::new(false),
         }));
@@ -132,7 +132,7 @@ impl ClientTls {
             Ok(Err(_)) => return None, // it hung up, as the probes of load balancers do
             Err(_) => "its handshake was the oldest of too many: find out what opens so many connections".to_owned(),
         };
-        self.0.failed.add(1);
+        self.0.failed.inc();
         self.log_refusal(address, &why);
         None
     }
@@ -152,10 +152,10 @@ impl ClientTls {
         let stream = if starts_with_tls(&socket).await? {
             let acceptor = certificates.borrow_and_update().acceptor.clone();
             let stream = acceptor.accept(socket).await?;
-            self.0.completed.add(1);
+            self.0.completed.inc();
             stream
         } else if self.0.allows_plain {
-            self.0.plain_connections.add(1);
+            self.0.plain_connections.inc();
             Stream::Plain(socket)
         } else {
             let _ = timeout(LINGER.0, refuse_plain(socket)).await; // the client is refused whether or not it hears why
@@ -179,25 +179,25 @@ impl ClientTls {
         }
     }
 
-    /// Appends the metrics of TLS to the page for Prometheus.
-    pub fn put_metrics(&self, page: &mut String) {
+    /// Adds the metrics to the page for Prometheus.
+    pub fn put_metrics(&self, page: &mut Page) {
         let shared = &*self.0;
+        page.counter("quorate_tls_handshakes_total", "Handshakes that succeeded.", &shared.completed);
+        page.counter("quorate_tls_handshake_failures_total", "Handshakes refused or cut.", &shared.failed);
+        page.gauge("quorate_tls_plain_connections", "Open connections without TLS.", &shared.plain_connections);
+        let help = "Whether the files on disk cannot be used.";
+        page.gauge("quorate_tls_reload_failing", help, &shared.is_reload_failing);
+
+        let mut put_expiry = |certificate, days: f64| {
+            page.labelled(&[("certificate", certificate)], |page| {
+                let help = "Days until a certificate of the port for clients expires.";
+                page.gauge("quorate_tls_certificate_expiry_days", help, (days * 1e3).round() / 1e3);
+            });
+        };
         let certificates = Arc::clone(&shared.certificates.borrow());
-        let name = "quorate_tls_certificate_expiry_days";
-        *page +=
-            &format!("# HELP {name} Days until a certificate of the port for clients expires.\n# TYPE {name} gauge\n");
-        *page += &format!("{name}{{certificate=\"server\"}} {:.3}\n", certificates.server.days_left());
+        put_expiry("server", certificates.server.days_left());
         if let Some(days) = certificates.authorities.iter().map(Certificate::days_left).reduce(f64::min) {
-            *page += &format!("{name}{{certificate=\"ca\"}} {days:.3}\n");
-        }
-        let is_failing = i64::from(shared.is_reload_failing.load(Ordering::Relaxed));
-        for (name, kind, help, value) in [
-            ("quorate_tls_handshakes_total", "counter", "Handshakes that succeeded.", shared.completed.get()),
-            ("quorate_tls_handshake_failures_total", "counter", "Handshakes refused or cut.", shared.failed.get()),
-            ("quorate_tls_plain_connections", "gauge", "Open connections without TLS.", shared.plain_connections.get()),
-            ("quorate_tls_reload_failing", "gauge", "Whether the files on disk cannot be used.", is_failing),
-        ] {
-            *page += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
+            put_expiry("ca", days);
         }
     }
 }
@@ -235,7 +235,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         if !self.connection.is_tls {
-            self.tls.0.plain_connections.add(-1);
+            self.tls.0.plain_connections.dec();
         }
     }
 }

@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_metrics::Histogram;
 
 use super::disk::Disk;
 use super::error::{OpenError, WalError};
@@ -17,7 +18,6 @@ use super::identity::Identity;
 use super::log::{Log, Recovered};
 use super::write_buffer::WriteBuffer;
 use super::{Options, format};
-use crate::metrics::Histogram;
 
 /// How long the log must be idle before it writes a mark that its last batch was synced; see [`Log::mark_synced`].
 const IDLE: Duration = Duration::from_millis(10);
@@ -36,10 +36,8 @@ pub struct Wal {
 pub struct WalMetrics {
     /// The number of batches that were written and synced.
     pub syncs: AtomicU64,
-    /// The time for writing and syncing a batch, in microseconds.
-    pub sync_us: Histogram,
-    /// The number of records in a batch.
-    pub batch_records: Histogram,
+    /// The time for writing and syncing a batch.
+    pub sync_time: Histogram,
     /// The bytes of all records that were written.
     pub bytes: AtomicU64,
     /// The number of finished compactions.
@@ -305,8 +303,7 @@ fn write_until_closed(shared: &Shared, log: &mut Log) -> Result<(), WalError> {
             let began = Instant::now();
             log.write(&mut taken)?;
             let metrics = &shared.metrics;
-            metrics.sync_us.add(began.elapsed().as_micros() as u64);
-            metrics.batch_records.add(count);
+            metrics.sync_time.observe(began.elapsed());
             metrics.syncs.fetch_add(1, Ordering::Relaxed);
             metrics.bytes.fetch_add(bytes, Ordering::Relaxed);
             shared.backlog_bytes.fetch_sub(bytes, Ordering::Relaxed);

@@ -25,11 +25,11 @@ mod streams;
 mod throttle;
 mod tokens;
 
-use std::fmt::Write as _;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use quorate_metrics::Page;
 use quorate_node::config::AuthConfig;
 
 use crate::error::Error;
@@ -98,20 +98,14 @@ impl Auth {
     }
 
     /// Adds the metrics to the page for Prometheus.
-    pub fn put_metrics(&self, page: &mut String) {
-        let mut put = |name: &str, kind: &str, help: &str, value: u64| {
-            writeln!(page, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}").expect("a String takes all");
-        };
+    pub fn put_metrics(&self, page: &mut Page) {
         let is_enabled = self.replica.newest().table.is_enabled();
-        put("quorate_auth_enabled", "gauge", "Whether this node knows that authentication is on.", is_enabled.into());
-        for (name, help, counter) in [
-            ("quorate_auth_logins_total", "Logins that succeeded.", &self.logins),
-            ("quorate_auth_login_failures_total", "Logins that were refused.", &self.login_failures),
-            ("quorate_auth_refusals_total", "Requests that lacked credentials or a permission.", &self.refusals),
-            ("quorate_audit_lines_dropped_total", "Lines that the audit log lost.", &*self.audit.dropped),
-        ] {
-            put(name, "counter", help, counter.load(Ordering::Relaxed));
-        }
+        page.gauge("quorate_auth_enabled", "Whether this node knows that authentication is on.", is_enabled);
+        page.counter("quorate_auth_logins_total", "Logins that succeeded.", &self.logins);
+        page.counter("quorate_auth_login_failures_total", "Logins that were refused.", &self.login_failures);
+        let help = "Requests that lacked credentials or a permission.";
+        page.counter("quorate_auth_refusals_total", help, &self.refusals);
+        page.counter("quorate_audit_lines_dropped_total", "Lines that the audit log lost.", &*self.audit.dropped);
     }
 }
 

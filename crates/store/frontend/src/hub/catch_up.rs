@@ -139,7 +139,7 @@ impl HubState {
         for (watch_id, span) in level {
             self.outbox(stream).behind.remove(&watch_id);
             self.current.insert(&span, (stream, watch_id));
-            self.metrics.slow_watchers.add(-1);
+            self.metrics.slow_watchers.dec();
         }
     }
 

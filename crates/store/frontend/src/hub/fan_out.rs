@@ -120,7 +120,7 @@ impl HubState {
             watcher.current = false;
             self.current.remove(&watcher.spec.span, (stream, watch_id));
             outbox.behind.insert(watch_id);
-            self.metrics.slow_watchers.add(1);
+            self.metrics.slow_watchers.inc();
         }
     }
 }

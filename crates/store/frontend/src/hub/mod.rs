@@ -171,7 +171,7 @@ impl Hub {
             let stream = state.next_stream;
             state.next_stream += 1;
             state.streams.insert(stream, Outbox::default());
-            self.metrics.watch_streams.add(1);
+            self.metrics.watch_streams.inc();
             Ok(Subscription { hub: self.clone(), stream, _views: views })
         })
     }
@@ -222,7 +222,7 @@ impl HubState {
                 watcher.current = false;
                 watcher.next = watcher.next.max(Revision(last.0 + 1));
                 outbox.behind.insert(*watch_id);
-                self.metrics.slow_watchers.add(1);
+                self.metrics.slow_watchers.inc();
             }
             outbox.wake();
         }
@@ -251,12 +251,12 @@ impl HubState {
         let watcher = Watcher { spec, next, current, had_events: false, batch: Events::default() };
         outbox.watchers.insert(watch_id, watcher);
         outbox.push(WatchAnswer { watch_id, created: true, ..WatchAnswer::at(now) });
-        self.metrics.watchers.add(1);
+        self.metrics.watchers.inc();
         if current {
             self.current.insert(&span, (stream, watch_id));
         } else {
             self.outbox(stream).behind.insert(watch_id);
-            self.metrics.slow_watchers.add(1);
+            self.metrics.slow_watchers.inc();
         }
     }
 
@@ -274,8 +274,8 @@ impl HubState {
         let was_behind = outbox.behind.remove(&watch_id);
         outbox.push(WatchAnswer { watch_id, end: Some(end), ..WatchAnswer::at(now) });
         self.current.remove(&watcher.spec.span, (stream, watch_id));
-        self.metrics.watchers.add(-1);
-        self.metrics.slow_watchers.add(-i64::from(was_behind));
+        self.metrics.watchers.dec();
+        self.metrics.slow_watchers.dec_by(i64::from(was_behind));
     }
 
     fn close(&mut self, stream: u64) {
@@ -291,8 +291,8 @@ impl HubState {
         for (watch_id, watcher) in &watchers {
             self.current.remove(&watcher.spec.span, (stream, *watch_id));
         }
-        self.metrics.watchers.add(-(watchers.len() as i64));
-        self.metrics.slow_watchers.add(-(behind.len() as i64));
+        self.metrics.watchers.dec_by(watchers.len() as i64);
+        self.metrics.slow_watchers.dec_by(behind.len() as i64);
         watchers
     }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use quorate_backup::{Backup, Destination};
+use quorate_metrics::Page;
 use quorate_node::config::BackupConfig;
 use quorate_runtime::clock;
 use quorate_timing::Backoff;
@@ -49,7 +50,8 @@ impl Snapshots {
             let interval = Duration::from_millis(config.interval_ms);
             let counters = Arc::<Mutex<Counters>>::default();
             let shown = Arc::clone(&counters);
-            self.metrics.also(move |out| shown.lock().unwrap_or_else(PoisonError::into_inner).put(interval, out));
+            self.metrics
+                .also(move |page| shown.lock().unwrap_or_else(PoisonError::into_inner).put_metrics(interval, page));
             // A node that is starting would only count failures.
             let _ = self.topology.mounts.directory().wait_for(|directory| directory.state.revision > 0).await.map(drop);
             let schedule = Schedule { snapshots: self, config, destination, interval, begun_s, counters };
@@ -125,26 +127,13 @@ impl Schedule {
 }
 
 impl Counters {
-    fn put(&self, interval: Duration, out: &mut String) {
+    fn put_metrics(&self, interval: Duration, page: &mut Page) {
         let (time_s, bytes) = self.newest.as_ref().map_or((0, 0), |newest| (newest.time_s, newest.bytes));
-        for (name, help, value) in [
-            (
-                "quorate_backup_last_success_timestamp_seconds",
-                "When the newest backup began; 0 is none.",
-                time_s as f64,
-            ),
-            ("quorate_backup_last_bytes", "The size of the newest backup.", bytes as f64),
-            (
-                "quorate_backup_last_duration_seconds",
-                "How long this node's last backup took.",
-                self.duration.as_secs_f64(),
-            ),
-            ("quorate_backup_interval_seconds", "The configured time between backups.", interval.as_secs_f64()),
-            ("quorate_backup_successes_total", "Backups that this node saved.", self.successes as f64),
-            ("quorate_backup_failures_total", "Attempts of this node that failed.", self.failures as f64),
-        ] {
-            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-            *out += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
-        }
+        page.gauge("quorate_backup_last_success_timestamp_seconds", "When the newest backup began; 0 is none.", time_s);
+        page.gauge("quorate_backup_last_bytes", "The size of the newest backup.", bytes);
+        page.gauge("quorate_backup_last_duration_seconds", "How long this node's last backup took.", self.duration);
+        page.gauge("quorate_backup_interval_seconds", "The configured time between backups.", interval);
+        page.counter("quorate_backup_successes_total", "Backups that this node saved.", self.successes);
+        page.counter("quorate_backup_failures_total", "Attempts of this node that failed.", self.failures);
     }
 }

@@ -9,7 +9,6 @@
 //! A person decides a run, not a branch, and the decision is written once. It is never forgotten, since nobody knows how many branches the
 //! run has, and one may appear years later.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -333,9 +332,8 @@ impl Transactions {
         let count = Arc::new(AtomicUsize::new(0));
         let shown = Arc::clone(&count);
         self.metrics.also(move |page| {
-            let (name, help) = ("quorate_commit_branches_in_doubt", "Branches of transactions that need a person.");
-            let count = shown.load(Ordering::Relaxed);
-            writeln!(page, "# HELP {name} {help}\n# TYPE {name} gauge\n{name} {count}").expect("a String takes all");
+            let help = "Branches of transactions that need a person.";
+            page.gauge("quorate_commit_branches_in_doubt", help, shown.load(Ordering::Relaxed));
         });
         let mut counted_at = None;
         loop {

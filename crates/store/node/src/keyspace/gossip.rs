@@ -12,15 +12,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_control::swami::Step;
 use quorate_kv::{Answer, Command, Delete, Done, Put, Range, Refused, Reply, Revision, Span};
+use quorate_metrics::Distribution;
 use quorate_model::{Instant, Machine as _, NodeId, Pid};
 use quorate_protocols::gossip::push_pull::{self, Request};
 use quorate_runtime::clock;
 use quorate_runtime::host::{AdapterContext, HostAdapter};
 use tokio::sync::{oneshot, watch};
 
-use super::gauges::{GaugeSetter, Histogram};
+use super::metrics::put_wal_metrics;
 use super::processes::{Message, Role};
-use super::{Gauges, KeyspaceEnd, KeyspaceRequest, Kv, MoveReporter, Refusal, Signals, Status, View};
+use super::{KeyspaceEnd, KeyspaceRequest, Kv, LoopMetrics, MoveReporter, Refusal, Signals, Status, View};
 
 /// The store keeps at least this many changes for interrupted watches, and at most twice as many.
 const HISTORY_LEN: u64 = 10_000;
@@ -86,13 +87,20 @@ pub struct GossipAdapter {
     is_away: bool,
     /// How many writes the replica had accepted when it stopped to answer, because the keyspace leaves this node.
     leaves_with: Option<u64>,
-    gauges: GaugeSetter,
+    metrics: LoopMetrics,
 }
 
 impl GossipAdapter {
     /// Creates the adapter of `keyspace` on the node `me`. `store` is empty.
     #[must_use]
-    pub fn new(me: NodeId, keyspace: u32, store: Kv, end: KeyspaceEnd, reporter: MoveReporter, gauges: Gauges) -> Self {
+    pub fn new(
+        me: NodeId,
+        keyspace: u32,
+        store: Kv,
+        end: KeyspaceEnd,
+        reporter: MoveReporter,
+        metrics: LoopMetrics,
+    ) -> Self {
         let KeyspaceEnd { revisions, views, signals, .. } = end;
         Self {
             me,
@@ -116,7 +124,7 @@ impl GossipAdapter {
             returns_until: None,
             is_away: true, // until the first tick, which comes at once
             leaves_with: None,
-            gauges: GaugeSetter::new(gauges),
+            metrics,
         }
     }
 
@@ -414,27 +422,21 @@ impl HostAdapter<Role> for GossipAdapter {
             self.is_full = is_full;
         }
         let Some(replica) = cx.process(self.replica_pid()).and_then(Role::replica) else { return };
-        self.gauges.update_all(cx.now, || {
+        self.metrics.update(cx.now, |page| {
             let status = replica.status();
+            put_wal_metrics(cx.wal(), page);
+            page.gauge("quorate_keyspace_keys", "Its keys.", status.entries);
+            page.gauge("quorate_replica_tombstones", "Deleted keys that are remembered.", status.tombstones);
+            page.gauge("quorate_replica_taken", "Writes that came to stand here.", status.accepted);
+            let help = "How late the latest write of another node came.";
+            page.gauge("quorate_replica_lag_ms_max", help, status.lag.max_ms);
             let apart_ms = status.caught_up.iter().filter_map(|(_, at)| Some((cx.now - (*at)?).as_millis() as u64));
-            let apart_ms = apart_ms.max().unwrap_or(0);
-            let gauges = vec![
-                ("quorate_keyspace_keys", "Its keys.", status.entries as u64),
-                ("quorate_keyspace_wal_bytes", "The size of its log on disk.", cx.wal().bytes()),
-                ("quorate_keyspace_wal_full", "Whether its log takes no new work.", u64::from(is_full)),
-                ("quorate_replica_tombstones", "Deleted keys that are remembered.", status.tombstones as u64),
-                ("quorate_replica_taken", "Writes that came to stand here.", status.accepted),
-                ("quorate_replica_lag_ms_max", "How late the latest write of another node came.", status.lag.max_ms),
-                ("quorate_replica_apart_ms", "How long ago it last held all that each other one did.", apart_ms),
-            ];
-            let lag = Histogram {
-                name: "quorate_replica_lag_ms",
-                help: "How late each write of another node came to stand here, since the start.",
-                up_to: replica.lag_up_to().collect(),
-                count: status.lag.count,
-                sum: status.lag.sum_ms,
-            };
-            (gauges, vec![lag])
+            let help = "How long ago it last held all that each other one did.";
+            page.gauge("quorate_replica_apart_ms", help, apart_ms.max().unwrap_or(0));
+            let up_to = replica.lag_up_to().map(|(bound_ms, count)| (bound_ms as f64, count)).collect();
+            let lag = Distribution { up_to, count: status.lag.count, sum: status.lag.sum_ms as f64 };
+            let help = "How late each write of another node came to stand here, since the start.";
+            page.histogram("quorate_replica_lag_ms", help, lag);
         });
     }
 

@@ -4,12 +4,11 @@
 //! a snapshot that costs nothing to take, and does its work on the gateway's own thread.
 
 mod admission;
-mod gauges;
 mod gossip;
 mod hindrance;
 mod lessor;
 mod log_adapter;
-mod metrics_text;
+mod metrics;
 mod move_reporter;
 mod peer_rpc;
 mod processes;
@@ -30,13 +29,11 @@ use quorate_protocols::paxos::log::{Outcome, Request};
 use quorate_storage::{DiskTable, KEY_BYTES_MAX};
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub use gauges::Gauges;
-pub(crate) use gauges::STORE_RUNS_HELP;
 pub use gossip::{GossipAdapter, is_counted_by, is_of_replica};
 pub use hindrance::Hindrance;
 pub use log_adapter::{AdapterOptions, Founding, KeyspaceSide, LogAdapter, OrderedBy, Schedule, SecondaryKeyspace};
-pub use metrics_text::MetricsText;
-pub(crate) use metrics_text::histogram;
+pub use metrics::LoopMetrics;
+pub(crate) use metrics::STORE_RUNS_HELP;
 pub use move_reporter::MoveReporter;
 pub use processes::{Message, Record, Role, Timer};
 pub use registers::{RegisterAdapter, RegisterAnswer, RegisterLoopRequest, RegisterRequest, Registers};

@@ -14,9 +14,9 @@ use quorate_runtime::host::{AdapterContext, HostAdapter};
 use tokio::sync::{mpsc, oneshot};
 
 use super::admission::Admission;
-use super::gauges::GaugeSetter;
+use super::metrics::put_wal_metrics;
 use super::processes::{Message, Role};
-use super::{Gauges, LastUse, MoveReporter, Refusal};
+use super::{LastUse, LoopMetrics, MoveReporter, Refusal};
 
 /// How often the node's log repeats that registers refuse new values.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -101,13 +101,13 @@ pub struct RegisterAdapter {
     quota_bytes: u64,
     /// When the next warning about refused values is due.
     warning_due: Instant,
-    gauges: GaugeSetter,
+    metrics: LoopMetrics,
 }
 
 impl RegisterAdapter {
     /// Creates the adapter of the registers of `keyspace` on the node `me`.
     #[must_use]
-    pub fn new(me: NodeId, keyspace: u32, reporter: MoveReporter, gauges: Gauges, quota_bytes: u64) -> Self {
+    pub fn new(me: NodeId, keyspace: u32, reporter: MoveReporter, metrics: LoopMetrics, quota_bytes: u64) -> Self {
         // Requests of an earlier epoch may still be answered, so no token is ever used twice.
         let token_next = clock::wall_ms() << 20;
         Self {
@@ -121,7 +121,7 @@ impl RegisterAdapter {
             is_full: false,
             quota_bytes,
             warning_due: Instant::default(),
-            gauges: GaugeSetter::new(gauges),
+            metrics,
         }
     }
 
@@ -255,28 +255,15 @@ impl HostAdapter<Role> for RegisterAdapter {
             self.is_full = is_full;
         }
         let storage = self.storage(cx);
-        let waiting = self.callers.len() as u64;
-        self.gauges.update(cx.now, || {
-            vec![
-                ("quorate_registers_waiting", "Requests that wait for a quorum.", waiting),
-                (
-                    "quorate_registers_whole",
-                    "Whether the node's storage counts.",
-                    storage.is_some_and(abd::Storage::is_complete).into(),
-                ),
-                (
-                    "quorate_registers_bytes",
-                    "About how many bytes the registers take, those that were deleted included.",
-                    storage.map_or(0, |storage| storage.weight() as u64),
-                ),
-                (
-                    "quorate_registers_deleted",
-                    "Keys that were deleted: each keeps its name and its version.",
-                    storage.map_or(0, |storage| storage.deleted_len() as u64),
-                ),
-                ("quorate_keyspace_wal_bytes", "The size of its log on disk.", cx.wal().bytes()),
-                ("quorate_keyspace_wal_full", "Whether its log takes no new work.", is_full.into()),
-            ]
+        self.metrics.update(cx.now, |page| {
+            put_wal_metrics(cx.wal(), page);
+            page.gauge("quorate_registers_waiting", "Requests that wait for a quorum.", self.callers.len());
+            let is_complete = storage.is_some_and(abd::Storage::is_complete);
+            page.gauge("quorate_registers_whole", "Whether the node's storage counts.", is_complete);
+            let help = "About how many bytes the registers take, those that were deleted included.";
+            page.gauge("quorate_registers_bytes", help, storage.map_or(0, abd::Storage::weight));
+            let help = "Keys that were deleted: each keeps its name and its version.";
+            page.gauge("quorate_registers_deleted", help, storage.map_or(0, abd::Storage::deleted_len));
         });
     }
 

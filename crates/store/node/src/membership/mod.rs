@@ -201,11 +201,6 @@ impl Membership {
             tracing::warn!("gossip does not end; others will take this node for dead");
         }
     }
-
-    /// Appends the metrics of membership to `page`, in the text format of Prometheus.
-    pub fn put_metrics(&self, page: &mut String) {
-        metrics::write(self, page);
-    }
 }
 
 /// The gossip member of this node, after it has replayed its records.

@@ -48,7 +48,7 @@ pub(super) async fn run(context: NodeContext) {
 /// Whether the keyspace has no work without clients: no lease that will end, nothing to copy, and nothing to remove after a compaction.
 async fn has_nothing_to_do(mount: &Mount, backend: &LocalBackend) -> bool {
     let LocalBackend::Store(keyspace) = backend else {
-        return mount.gauges.value("quorate_registers_whole") == Some(1);
+        return mount.metrics.value("quorate_registers_whole") == Some(true.into());
     };
     match (keyspace.status().await, keyspace.look().await) {
         (Ok(status), Ok(view)) => {

@@ -22,7 +22,7 @@ use quorate_kv::{Revision, Span};
 use quorate_model::hash::Shard;
 use tokio::sync::{Notify, watch};
 
-use crate::keyspace::{Directory, Gauges, Keyspace, Registers};
+use crate::keyspace::{Directory, Keyspace, LoopMetrics, Registers};
 pub(crate) use instance::LogStart;
 pub use reshard::Shards;
 pub use supervisor::KeyspaceSupervisor;
@@ -45,7 +45,7 @@ pub struct Mount {
     /// Its loop, while the loop runs on this node.
     pub backend: Option<LocalBackend>,
     /// The metrics of its loop.
-    pub gauges: Gauges,
+    pub metrics: LoopMetrics,
     /// The revision that its store had when the keyspace went to sleep.
     pub slept_at: Option<Revision>,
 }
@@ -308,7 +308,7 @@ mod tests {
             shard: None,
             is_open: true,
             backend: None,
-            gauges: Gauges::default(),
+            metrics: LoopMetrics::default(),
             slept_at: None,
         };
         let count = std::num::NonZeroU32::new(3).expect("three");

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_metrics::Page;
 use quorate_runtime::net::{Security, TlsMode};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -122,20 +123,17 @@ impl PeerTls {
         );
     }
 
-    /// Appends the metrics to `page`, in the text format of Prometheus.
-    pub fn put_metrics(&self, page: &mut String) {
-        let mut put = |name: &str, kind: &str, help: &str, value: f64| {
-            *page += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
-        };
+    /// Adds the metrics to the page for Prometheus.
+    pub fn put_metrics(&self, page: &mut Page) {
         let help = "Whether the port for nodes refuses connections without TLS.";
-        put("quorate_peer_tls_required", "gauge", help, self.security().requires_tls().into());
+        page.gauge("quorate_peer_tls_required", help, self.security().requires_tls());
         let help = "Whether gossip accepts the key that everybody knows.";
-        put("quorate_gossip_key_is_public", "gauge", help, self.is_gossip_public().into());
+        page.gauge("quorate_gossip_key_is_public", help, self.is_gossip_public());
         let help = "Failed attempts to replace the certificates for other nodes.";
-        put("quorate_peer_tls_reload_failures_total", "counter", help, self.0.failures.load(Ordering::Relaxed) as f64);
+        page.counter("quorate_peer_tls_reload_failures_total", help, &self.0.failures);
         if let Some(tls) = self.security().tls() {
             let help = "Days until this node's certificate for other nodes expires.";
-            put("quorate_peer_certificate_expiry_days", "gauge", help, tls.certificate.days_left());
+            page.gauge("quorate_peer_certificate_expiry_days", help, tls.certificate.days_left());
         }
     }
 

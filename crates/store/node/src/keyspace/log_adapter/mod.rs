@@ -19,6 +19,7 @@ mod comparison;
 mod configuration;
 mod leases;
 mod member;
+mod metrics;
 mod moving;
 mod options;
 mod ordered_by;
@@ -33,7 +34,6 @@ mod upkeep;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_control::swami;
 use quorate_kv::{Answer, Command, LeaseId, Query, Reply, Revision};
@@ -47,11 +47,10 @@ use quorate_runtime::net::Levels;
 use tokio::sync::{oneshot, watch};
 
 use super::lessor::Lessor;
-use super::metrics_text::MetricsText;
 use super::peer_rpc::{PeerRpc, PeerRpcId};
 use super::processes::{Message, Role};
 use super::tick_timer::TickTimer;
-use super::{DirectorySender, KeyspaceRequest, Kv, Refusal, Signals, View};
+use super::{DirectorySender, KeyspaceRequest, Kv, LoopMetrics, Refusal, Signals, View};
 use auto_compaction::Compactor;
 use catch_up::CatchUp;
 use comparison::Comparison;
@@ -66,9 +65,6 @@ pub use secondary::SecondaryKeyspace;
 use space::Space;
 pub use system::Founding;
 use system::SystemAdapter;
-
-/// How often the text with the metrics is written.
-const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A log of at most this size can be rewritten in a moment.
 const SMALL_LOG_BYTES: u64 = 1 << 20;
@@ -110,8 +106,7 @@ pub struct LogAdapter {
     revisions: watch::Sender<Revision>,
     views: watch::Sender<View>,
     signals: Arc<Signals>,
-    metrics: MetricsText,
-    metrics_due: Instant,
+    metrics: LoopMetrics,
     /// Whether the member of the log was told to send a view after each change.
     is_observing: bool,
     /// Whether this batch had a tick.
@@ -169,7 +164,7 @@ impl LogAdapter {
         revisions: watch::Sender<Revision>,
         views: watch::Sender<View>,
         signals: Arc<Signals>,
-        metrics: MetricsText,
+        metrics: LoopMetrics,
         timer: TickTimer,
     ) -> Self {
         let (system, secondary) = match system {
@@ -190,7 +185,6 @@ impl LogAdapter {
             views,
             signals,
             metrics,
-            metrics_due: Instant::default(),
             is_observing: false,
             ticked: false,
             pending: HashMap::new(),
@@ -443,10 +437,6 @@ impl HostAdapter<Role> for LogAdapter {
 
     fn after_batch(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let member = self.member(cx);
-        if cx.now >= self.metrics_due {
-            self.metrics_due = cx.now + METRICS_INTERVAL;
-            self.metrics.write(member, cx.wal());
-        }
         if member.head(self.options.me) == Some(self.options.me) {
             self.lessor.update(member, cx.now);
         } else {
@@ -473,7 +463,7 @@ impl HostAdapter<Role> for LogAdapter {
         self.raise_feature_level(cx);
         self.checkpoint_grown_log(cx);
         self.checkpoint_new_members(cx);
-        self.update_gauges(cx);
+        self.update_metrics(cx);
     }
 
     fn may_compact(&mut self, cx: &mut AdapterContext<'_, Role>) -> bool {

@@ -17,8 +17,7 @@ use quorate_protocols::operation::LocalMessage;
 use quorate_runtime::host::AdapterContext;
 use tokio::sync::oneshot;
 
-use super::super::gauges::{GaugeSetter, STORE_RUNS_HELP};
-use super::super::{Gauges, Keyspace, Message, MoveReporter, Remaining, Role};
+use super::super::{Keyspace, Message, MoveReporter, Remaining, Role};
 use super::moving::Moving;
 use super::{LogAdapter, PendingRequest};
 
@@ -37,21 +36,20 @@ pub struct SecondaryKeyspace {
     default: Keyspace,
     /// Requests to the default keyspace for the time that a lease has left.
     remaining: BTreeMap<LeaseId, oneshot::Receiver<Remaining>>,
-    gauges: GaugeSetter,
 }
 
 impl SecondaryKeyspace {
     /// For a keyspace whose member serves without a lease.
     #[must_use]
-    pub fn alone(reporter: MoveReporter, default: Keyspace, gauges: Gauges) -> Self {
-        let (moving, gauges) = (Moving::new(reporter), GaugeSetter::new(gauges));
-        Self { is_alone: true, moving, swamis: Vec::new(), default, remaining: BTreeMap::new(), gauges }
+    pub fn alone(reporter: MoveReporter, default: Keyspace) -> Self {
+        let moving = Moving::new(reporter);
+        Self { is_alone: true, moving, swamis: Vec::new(), default, remaining: BTreeMap::new() }
     }
 
     /// For a chain whose members are decided by the swami.
     #[must_use]
-    pub fn following(reporter: MoveReporter, default: Keyspace, gauges: Gauges) -> Self {
-        Self { is_alone: false, ..Self::alone(reporter, default, gauges) }
+    pub fn following(reporter: MoveReporter, default: Keyspace) -> Self {
+        Self { is_alone: false, ..Self::alone(reporter, default) }
     }
 
     pub(super) fn is_alone(&self) -> bool {
@@ -73,36 +71,6 @@ impl SecondaryKeyspace {
 }
 
 impl LogAdapter {
-    /// Updates the keyspace's metrics.
-    pub(super) fn update_gauges(&mut self, cx: &AdapterContext<'_, Role>) {
-        let member = self.member(cx);
-        let (view, standing, me) = (member.machine().view(), member.standing(), self.options.me);
-        let Some(secondary) = &mut self.secondary else { return }; // the default keyspace has a text of its own
-        let runs = self.options.store.run_count();
-        secondary.gauges.update(cx.now, || {
-            vec![
-                ("quorate_keyspace_revision", "Changes of its store, as this node has it.", view.revision().0),
-                ("quorate_keyspace_keys", "Its keys.", view.keys()),
-                ("quorate_keyspace_bytes_in_use", "What its keys, versions and leases take.", view.bytes_in_use()),
-                ("quorate_keyspace_store_runs", STORE_RUNS_HELP, runs),
-                ("quorate_keyspace_wal_bytes", "The size of its log on disk.", cx.wal().bytes()),
-                ("quorate_keyspace_wal_full", "Whether its log takes no new work.", cx.wal().is_full().into()),
-                ("quorate_keyspace_log_index", "The last index of its log.", standing.last),
-                ("quorate_keyspace_applied_index", "The last index that is applied.", standing.applied),
-                (
-                    "quorate_keyspace_heads",
-                    "Whether this node orders its writes.",
-                    (member.head(me) == Some(me)).into(),
-                ),
-                (
-                    "quorate_keyspace_trouble",
-                    "Whether something keeps it from serving.",
-                    standing.fault.is_some().into(),
-                ),
-            ]
-        });
-    }
-
     /// Asks the default keyspace how long these leases have left, because their shadow leases have expired.
     pub(super) fn request_remaining(&mut self, due: Vec<LeaseId>, cx: &AdapterContext<'_, Role>) {
         let Some(secondary) = &mut self.secondary else { return };

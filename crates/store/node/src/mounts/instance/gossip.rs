@@ -39,7 +39,7 @@ impl KeyspaceInstance {
         let processes = vec![(Pid::storage(me.0, self.number), Role::Gossip(replica))];
         let mut host = self.host_config();
         host.compact_growth_bytes = bounds.log_bytes / COMPACTED_SHARE;
-        let mut adapter = GossipAdapter::new(me, self.number, kv, end, self.move_reporter(), self.gauges.clone());
+        let mut adapter = GossipAdapter::new(me, self.number, kv, end, self.move_reporter(), self.metrics.clone());
         if FolderIdentity::read(&*disk)?.is_some() {
             adapter = adapter.returning();
         }

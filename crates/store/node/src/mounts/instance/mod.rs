@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, watch};
 pub use self::log_start::LogStart;
 use super::{KnownCluster, LocalBackend, Mount};
 use crate::config::Config;
-use crate::keyspace::{Directory, Gauges, Keyspace, Message, MoveReporter, Role, Schedule, TickTimer};
+use crate::keyspace::{Directory, Keyspace, LoopMetrics, Message, MoveReporter, Role, Schedule, TickTimer};
 use crate::parse::prefix_end;
 use crate::repair;
 
@@ -79,7 +79,7 @@ pub(super) struct KeyspaceInstance {
     pub context: NodeContext,
     pub number: u32,
     pub keyspace: swami::Keyspace,
-    pub gauges: Gauges,
+    pub metrics: LoopMetrics,
     pub schedule: Schedule,
 }
 

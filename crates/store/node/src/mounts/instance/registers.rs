@@ -42,8 +42,8 @@ impl KeyspaceInstance {
         let mut host = self.host_config();
         host.compact_growth_bytes = config.bounds.log_bytes / COMPACTED_SHARE;
         let (requests, incoming) = mpsc::channel(REQUESTS_LEN_MAX);
-        let (reporter, gauges) = (self.move_reporter(), self.gauges.clone());
-        let adapter = RegisterAdapter::new(me, self.number, reporter, gauges, config.bounds.quota_bytes);
+        let (reporter, metrics) = (self.move_reporter(), self.metrics.clone());
+        let adapter = RegisterAdapter::new(me, self.number, reporter, metrics, config.bounds.quota_bytes);
         let entrance = Entrance::Secondary(self.context.exchange.clone());
         let (host, _) = Host::open(host, disk, entrance, processes, adapter, incoming)?;
         tokio::spawn(report_broken_links(self.context.exchange.link_changes(), requests.clone()));

@@ -9,7 +9,7 @@ use quorate_storage::{Store, StoreOptions};
 use super::log_start::first_voters;
 use super::{KeyspaceInstance, LogStart, Opened};
 use crate::keyspace::{
-    AdapterOptions, Keyspace, KeyspaceEnd, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, MetricsText, OrderedBy, Role,
+    AdapterOptions, Keyspace, KeyspaceEnd, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, OrderedBy, Role,
     SecondaryKeyspace, TickTimer,
 };
 use crate::keyspace::{REQUESTS_LEN_MAX, chain_processes, start_new_epoch};
@@ -38,18 +38,18 @@ impl KeyspaceInstance {
         let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, bounds.request_timeout());
         let KeyspaceEnd { incoming, requests, revisions, views, signals } = end;
 
-        let (default, gauges) = (self.context.system.clone(), self.gauges.clone());
+        let default = self.context.system.clone();
         let (ordered_by, secondary, mut processes) = match self.keyspace.replication {
             Replication::Consensus => {
                 let processes = self.consensus_processes(me, log_start, kv)?;
-                (OrderedBy::Consensus, SecondaryKeyspace::alone(self.move_reporter(), default, gauges), processes)
+                (OrderedBy::Consensus, SecondaryKeyspace::alone(self.move_reporter(), default), processes)
             }
             Replication::Local => {
                 let processes = chain_processes(me, self.number, &self.members(log_start), None, kv);
-                (OrderedBy::Chain, SecondaryKeyspace::alone(self.move_reporter(), default, gauges), processes)
+                (OrderedBy::Chain, SecondaryKeyspace::alone(self.move_reporter(), default), processes)
             }
             _ => {
-                let secondary = SecondaryKeyspace::following(self.move_reporter(), default, gauges);
+                let secondary = SecondaryKeyspace::following(self.move_reporter(), default);
                 let processes = chain_processes(me, self.number, &self.members(log_start), Some(LEASE.term), kv);
                 (OrderedBy::Chain, secondary, processes)
             }
@@ -77,7 +77,7 @@ impl KeyspaceInstance {
             revisions,
             views,
             signals,
-            MetricsText::default(),
+            self.metrics.clone(),
             timer.clone(),
         );
         let entrance = Entrance::Secondary(self.context.exchange.clone());

@@ -22,7 +22,7 @@ use super::instance::{KeyspaceInstance, NodeContext};
 use super::{KnownCluster, Mount, Mounts, handover, idle};
 use crate::bootstrap::known_cluster;
 use crate::config::Config;
-use crate::keyspace::{Directory, Gauges, Keyspace, Message, Schedule};
+use crate::keyspace::{Directory, Keyspace, LoopMetrics, Message, Schedule};
 use crate::repair;
 
 /// See the module.
@@ -177,10 +177,10 @@ impl KeyspaceSupervisor {
         self.remove_moved(state);
         self.schedules.retain(|number, _| state.has_part(*number, me));
         for (number, keyspace) in &state.keyspaces {
-            let gauges = self.mount(*number, keyspace);
+            let metrics = self.mount(*number, keyspace);
             let has_part = state.has_part(*number, me);
             if has_part && !self.running.contains_key(number) && !state.sleeps(*number) {
-                self.start(*number, keyspace, gauges);
+                self.start(*number, keyspace, metrics);
             }
         }
         let deleted = self.deleted_without_loop(state);
@@ -204,22 +204,22 @@ impl KeyspaceSupervisor {
     }
 
     /// Adds the keyspace to the mounts, unless it is there. Returns the metrics that its loop updates.
-    fn mount(&self, number: u32, keyspace: &swami::Keyspace) -> Gauges {
+    fn mount(&self, number: u32, keyspace: &swami::Keyspace) -> LoopMetrics {
         let mounts = self.context.mounts.borrow().clone();
         if let Ok(at) = mounts.binary_search_by_key(&number, |mount| mount.number) {
-            return mounts[at].gauges.clone();
+            return mounts[at].metrics.clone();
         }
-        let gauges = Gauges::default();
+        let metrics = LoopMetrics::default();
         let swami::Keyspace { name, prefix, replication, shard, .. } = keyspace.clone();
         let (is_open, backend, slept_at) = (false, None, None);
         let mount =
-            Mount { number, name, prefix, replication, shard, is_open, backend, gauges: gauges.clone(), slept_at };
+            Mount { number, name, prefix, replication, shard, is_open, backend, metrics: metrics.clone(), slept_at };
         drop(mounts);
         self.context.mounts.send_modify(|mounts| {
             let at = mounts.partition_point(|known| known.number < number);
             Arc::make_mut(mounts).insert(at, mount);
         });
-        gauges
+        metrics
     }
 
     /// Records beside its folder that a keyspace has moved away, before the node forgets that it had the keyspace. If the file cannot be
@@ -264,13 +264,13 @@ impl KeyspaceSupervisor {
     }
 
     /// Starts the loop of a keyspace, after the thread that did the remaining work for it has ended.
-    fn start(&mut self, number: u32, keyspace: &swami::Keyspace, gauges: Gauges) {
+    fn start(&mut self, number: u32, keyspace: &swami::Keyspace, metrics: LoopMetrics) {
         self.slept.remove(&number);
         let (stop, stopped) = watch::channel(false);
         let (before, folder) = (self.leaving.remove(&number), self.context.folder(number));
         let schedule = self.schedules.entry(number).or_default().clone();
         let instance =
-            KeyspaceInstance { context: self.context.clone(), number, keyspace: keyspace.clone(), gauges, schedule };
+            KeyspaceInstance { context: self.context.clone(), number, keyspace: keyspace.clone(), metrics, schedule };
         let spawned = std::thread::Builder::new().name(format!("keyspace-{number}")).spawn(move || {
             if let Some(leaving) = before {
                 leaving.thread().unpark();

@@ -73,8 +73,8 @@ impl KeyspaceSupervisor {
         let Some(keyspace) = state.keyspaces.get(&number) else { return };
         if state.has_part(number, self.context.config.node_id()) && self.mark(number, AWAKE) {
             self.woken.insert(number);
-            let gauges = self.mount(number, keyspace);
-            self.start(number, keyspace, gauges);
+            let metrics = self.mount(number, keyspace);
+            self.start(number, keyspace, metrics);
         }
     }
 

@@ -1,0 +1,100 @@
+//! The metrics of keyspaces. A loop publishes its values about once a second, and gateways read them, so that neither waits for the
+//! other.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_control::swami::DEFAULT;
+use quorate_metrics::{Page, Value};
+use quorate_model::{Instant, NodeId};
+use quorate_runtime::wal::Wal;
+
+use super::Directory;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The help text for the number of a store's sorted runs.
+pub(crate) const STORE_RUNS_HELP: &str = "Sorted files of the store that wait to be merged, as of its last checkpoint. More than 20 for long: its disk is too slow, or full.";
+
+/// What the loop of one keyspace has published last. Clones share the values.
+#[derive(Clone, Debug, Default)]
+pub struct LoopMetrics {
+    published: Arc<Mutex<Page>>,
+    due: Instant,
+}
+
+impl LoopMetrics {
+    /// Adds the values to the page for Prometheus.
+    pub fn put_metrics(&self, page: &mut Page) {
+        page.append(&self.published());
+    }
+
+    /// The value of one gauge, as soon as the loop has published it.
+    pub(crate) fn value(&self, name: &str) -> Option<Value> {
+        self.published().value(name)
+    }
+
+    /// Replaces the values with those that `fill` adds, if that is due.
+    pub(super) fn update(&mut self, now: Instant, fill: impl FnOnce(&mut Page)) {
+        if now >= self.due {
+            self.due = now + INTERVAL;
+            let mut page = Page::default();
+            fill(&mut page);
+            *self.published() = page;
+        }
+    }
+
+    fn published(&self) -> MutexGuard<'_, Page> {
+        self.published.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Adds what every keyspace but the default one shows about its log, whatever its kind.
+pub(super) fn put_wal_metrics(wal: &Wal, page: &mut Page) {
+    page.gauge("quorate_keyspace_wal_bytes", "The size of its log on disk.", wal.bytes());
+    page.gauge("quorate_keyspace_wal_full", "Whether its log takes no new work.", wal.is_full());
+}
+
+impl Directory {
+    /// Adds how long each chain is, and how long it should be. A dead member stays where the chain has no copy to spare, so members for
+    /// which `is_dead` holds do not count.
+    pub fn put_metrics(&self, is_dead: impl Fn(NodeId) -> bool, page: &mut Page) {
+        for (number, chain) in &self.state.chains {
+            let name = self.state.keyspaces.get(number).map_or(DEFAULT, |keyspace| keyspace.name.as_str());
+            let members = chain.configuration.members().iter().filter(|node| !is_dead(**node)).count() as u32;
+            page.labelled(&[("keyspace", name)], |page| {
+                let help = "How many members a chain has that gossip does not call dead or left.";
+                page.gauge("quorate_chain_members", help, members);
+                let help = "How many members a chain lacks for its wanted length.";
+                page.gauge("quorate_chain_members_missing", help, chain.wanted_len.saturating_sub(members));
+                let help = "How many members a chain keeps at least. Writes wait rather than go below it.";
+                page.gauge("quorate_chain_least_copies", help, self.state.least_copies(*number));
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_of_one_name_stand_together_under_one_heading() {
+        let mut page = Page::default();
+        for (name, revision) in [("orders", 7_u64), ("scratch", 9)] {
+            let shown = LoopMetrics::default();
+            let mut of_loop = shown.clone();
+            of_loop.update(Instant(1), |page| {
+                page.gauge("revision", "Changes.", revision);
+                page.gauge("full", "Whether.", false);
+            });
+            of_loop.update(Instant(2), |_| {}); // too soon
+            assert_eq!(shown.value("revision"), Some(revision.into()));
+            page.labelled(&[("keyspace", name)], |page| shown.put_metrics(page));
+        }
+        let expected = "# HELP full Whether.\n# TYPE full gauge\nfull{keyspace=\"orders\"} 0\nfull{keyspace=\"scratch\"} 0\n\
+                        # HELP revision Changes.\n# TYPE revision gauge\nrevision{keyspace=\"orders\"} 7\n\
+                        revision{keyspace=\"scratch\"} 9\n";
+        assert_eq!(page.into_text(), expected);
+    }
+}
