@@ -34,8 +34,8 @@ use launcher::Launcher;
 use quorate_client::http::Connections;
 use quorate_node::bootstrap;
 use quorate_node::config::{Bounds, Config, GossipKey, KeyspaceConfig, MemberConfig, PeerTlsConfig, WorkflowsConfig};
-use quorate_node::duration::milliseconds;
 use quorate_node::folder;
+use quorate_timing::duration::milliseconds;
 use quorate_workflow_host::Workflows;
 
 /// The distance between the ports of two nodes.
