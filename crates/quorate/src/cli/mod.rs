@@ -13,10 +13,8 @@ pub mod leading_flags;
 pub mod man;
 pub mod prove;
 pub mod recover;
-mod restart;
 pub mod serve;
 pub mod snapshot;
-mod systemd;
 pub mod terminal;
 pub mod wal;
 

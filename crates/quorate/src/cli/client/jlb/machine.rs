@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::PINS;
 use super::store::Store;
 use crate::cli::client::Target;
-use crate::cli::serve::interrupted;
+use quorate_server::interrupted;
 
 /// How long a machine that was removed waits before it joins again. The pause doubles while that happens again and again.
 const REJOIN_PAUSE: Duration = Duration::from_millis(100);

@@ -4,46 +4,12 @@
 use std::net::ToSocketAddrs as _;
 
 use anyhow::{Context, bail};
-use quorate_node::config::{ClientTlsConfig, Config, is_address};
+use quorate_node::config::{Config, is_address};
 use quorate_node::folder;
 use quorate_tls::host_of;
 
-// The flags that say who reaches the node. Each replaces its key of the configuration file.
-#[derive(clap::Args, Clone, Debug)]
-pub(super) struct ExposureArgs {
-    /// Listen on other addresses than loopback even without TLS.
-    #[arg(long, env = "QUORATE_INSECURE", value_parser = clap::builder::BoolishValueParser::new())]
-    insecure: bool,
-    /// Further host names under which clients without TLS reach this node; `*` is any.
-    #[arg(long, env = "ETCD_HOST_WHITELIST", value_name = "HOSTS", value_delimiter = ',')]
-    host_whitelist: Option<Vec<String>>,
-    /// Also serve /metrics and the health probes, and nothing else, at these URLs.
-    #[arg(long, env = "ETCD_LISTEN_METRICS_URLS", value_name = "URLS", value_delimiter = ',')]
-    listen_metrics_urls: Option<Vec<String>>,
-    #[command(flatten)]
-    client_tls: ClientTlsConfig,
-}
-
-impl ExposureArgs {
-    /// The configuration with these flags.
-    pub fn apply(&self, mut config: Config) -> anyhow::Result<Config> {
-        let flags = self.clone();
-        config.insecure |= flags.insecure;
-        config.hosts = flags.host_whitelist.unwrap_or(config.hosts);
-        config.listen_metrics = flags.listen_metrics_urls.unwrap_or(config.listen_metrics);
-        config.client_tls = flags.client_tls.or(config.client_tls);
-        config
-            .client_tls
-            .check()
-            .map_err(anyhow::Error::msg)
-            .context("the settings of TLS for clients are not complete")?;
-        metrics_ports(&config)?;
-        Ok(config)
-    }
-}
-
 /// The address of each port for metrics, and whether it has TLS.
-pub(super) fn metrics_ports(config: &Config) -> anyhow::Result<Vec<(&str, bool)>> {
+pub(crate) fn metrics_ports(config: &Config) -> anyhow::Result<Vec<(&str, bool)>> {
     let mut ports = Vec::new();
     for url in &config.listen_metrics {
         let url = url.trim().trim_end_matches('/');
@@ -59,7 +25,7 @@ pub(super) fn metrics_ports(config: &Config) -> anyhow::Result<Vec<(&str, bool)>
 }
 
 /// Fails if other machines could reach a port without TLS and nothing allows that. Otherwise returns a warning for each such port.
-pub(super) fn check(config: &Config) -> anyhow::Result<Vec<String>> {
+pub(crate) fn check(config: &Config) -> anyhow::Result<Vec<String>> {
     let for_clients = if config.client_tls.is_enabled() {
         "remove `allow_plain`"
     } else {
@@ -94,12 +60,12 @@ fn is_loopback(address: &str) -> anyhow::Result<bool> {
 }
 
 /// Whether the node refuses what is unsafe, and does not only warn.
-pub(super) fn has_safe_defaults(config: &Config) -> bool {
+pub(crate) fn has_safe_defaults(config: &Config) -> bool {
     !config.insecure && !folder::predates_safe_defaults(&config.data)
 }
 
 /// The host names under which clients without TLS may reach the node.
-pub(super) fn hosts(config: &Config) -> Vec<String> {
+pub(crate) fn hosts(config: &Config) -> Vec<String> {
     let addresses = config.members.iter().map(|member| member.client.as_str()).chain([config.client_address()]);
     addresses.map(|address| host_of(address).to_owned()).chain(config.hosts.iter().cloned()).collect()
 }

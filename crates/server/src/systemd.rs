@@ -16,7 +16,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(1);
 const REPORTS_PER_TIMEOUT: u32 = 4;
 
 /// Reports until the node ends. Returns at once if systemd does not listen.
-pub(super) async fn report(keyspace: Keyspace) {
+pub(crate) async fn report(keyspace: Keyspace) {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return;
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use quorate_frontend::auth::Auth;
 use quorate_gateway::Certificates;
 use quorate_node::config::{Config, GossipKey};
@@ -17,31 +17,35 @@ use quorate_tls::host_of;
 use quorate_workflow_host::Workflows;
 use serde::Serialize;
 
-use super::exposure;
-use crate::cli::{Output, say};
+use crate::exposure;
 
 /// A certificate that expires within so many days gets a warning.
 const EXPIRY_WARNING_DAYS: f64 = 14.0;
 
 /// What a node would do with a valid configuration.
 #[derive(Serialize)]
-pub(super) struct Report {
-    settings: Vec<Setting>,
+pub struct Report {
+    /// What it would use.
+    pub settings: Vec<Setting>,
+    /// What is doubtful, each with its remedy.
     pub warnings: Vec<String>,
     /// The warnings that say why handshakes will fail.
     #[serde(skip)]
-    refusals: Vec<String>,
+    pub refusals: Vec<String>,
 }
 
+/// One line of a report.
 #[derive(Serialize)]
-struct Setting {
-    name: &'static str,
-    value: String,
+pub struct Setting {
+    /// Such as `data`.
+    pub name: &'static str,
+    /// In words, for people.
+    pub value: String,
 }
 
 impl Report {
     /// Fails if the node would refuse to start with this configuration, which was read from `path`.
-    pub fn of(config: &Config, path: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn of(config: &Config, path: &Path) -> anyhow::Result<Self> {
         let mut report = Self { settings: Vec::new(), warnings: exposure::check(config)?, refusals: Vec::new() };
         report.add("node", format!("{} of cluster {}", config.node, config.cluster));
         let members: Vec<_> = config.members.iter().map(|member| format!("{} at {}", member.id, member.peer)).collect();
@@ -157,24 +161,6 @@ impl Report {
         for suite in settings.policy()?.unsupported_suites() {
             self.warnings.push(format!("the cipher suite {suite} is not supported: remove it from the list"));
         }
-        Ok(())
-    }
-
-    pub fn print(&self, output: Output) -> anyhow::Result<()> {
-        if !self.refusals.is_empty() {
-            bail!("{}", self.refusals.join("\n"));
-        }
-        if output == Output::Json {
-            say!("{}", serde_json::to_string(self)?);
-            return Ok(());
-        }
-        for Setting { name, value } in &self.settings {
-            say!("{name:<12} {value}");
-        }
-        for warning in &self.warnings {
-            say!("{:<12} {warning}", "warning");
-        }
-        say!("The configuration is valid.");
         Ok(())
     }
 }

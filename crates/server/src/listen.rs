@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpSocket};
 const BACKLOG: u32 = 1024;
 
 /// Listens on `address`. With `shared`, other threads of this process may listen on it, too.
-pub(super) async fn listen(address: &str, shared: bool) -> anyhow::Result<TcpListener> {
+pub(crate) async fn listen(address: &str, shared: bool) -> anyhow::Result<TcpListener> {
     let resolved: SocketAddr = tokio::net::lookup_host(address)
         .await
         .with_context(|| format!("cannot find the address {address}"))?
@@ -36,12 +36,12 @@ pub(super) async fn listen(address: &str, shared: bool) -> anyhow::Result<TcpLis
 }
 
 /// Opens the ports for metrics, each with TLS if its URL asks for it.
-pub(super) async fn listen_for_metrics(
+pub(crate) async fn listen_for_metrics(
     config: &Config,
     tls: Option<&ClientTls>,
 ) -> anyhow::Result<Vec<(TcpListener, Option<ClientTls>)>> {
     let mut ports = Vec::new();
-    for (address, has_tls) in super::exposure::metrics_ports(config)? {
+    for (address, has_tls) in crate::exposure::metrics_ports(config)? {
         ports.push((listen(address, false).await?, tls.filter(|_| has_tls).cloned()));
     }
     Ok(ports)

@@ -5,15 +5,20 @@ use quorate_jsonata::Sandbox;
 use quorate_node::config::Config;
 use quorate_workflow_host::Workflows;
 
-use super::GatewayParts;
+use crate::gateway::GatewayParts;
 
 /// Prepares the engine, which starts when somebody uses it.
-pub(super) fn start(config: &Config, parts: &GatewayParts) -> anyhow::Result<Workflows> {
+pub(crate) fn start(
+    config: &Config,
+    parts: &GatewayParts,
+    jsonata_arguments: Vec<String>,
+) -> anyhow::Result<Workflows> {
     // The link in /proc still leads to this program after a package has replaced the file.
     let running = std::path::PathBuf::from("/proc/self/exe");
     let program =
         if running.exists() { running } else { std::env::current_exe().context("cannot find this program")? };
-    let (sandbox, for_engine) = (Sandbox::new(program, vec!["jsonata-worker".to_owned()]), parts.clone());
+    let sandbox = Sandbox::new(program, jsonata_arguments);
+    let for_engine = parts.clone();
     let workflows = Workflows::new(config.workflows.clone(), sandbox, move || for_engine.frontend());
     let measured = workflows.clone();
     parts.metrics.also(move |page| measured.put_metrics(page));

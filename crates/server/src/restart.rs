@@ -8,29 +8,29 @@
 //! Rejected: opening the folder again within the running program. Everything that is left of the old node would have to be gone without
 //! fail, and only a program that has just begun guarantees that.
 
+use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context;
 
-use super::serve::interrupted;
+use crate::interrupted;
 
 /// The shortest time between two starts.
 const RESTART_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Executes the program again, with the same command line. `served` is how long this run has lasted.
+/// Executes the program again, with these arguments. `served` is how long this run has lasted.
 ///
 /// # Errors
 /// When the program's file does not exist any more.
-pub(super) async fn restart(failure: &anyhow::Error, served: Duration) -> anyhow::Result<()> {
+pub(crate) async fn restart(failure: &anyhow::Error, served: Duration, arguments: &[OsString]) -> anyhow::Result<()> {
     tracing::warn!("{failure:#}. This node begins anew");
     tokio::select! {
         () = tokio::time::sleep(RESTART_INTERVAL.saturating_sub(served)) => {}
         () = interrupted() => return Ok(()),
     }
     let program = std::env::current_exe().context("cannot find the program itself")?;
-    let arguments = std::env::args_os().skip(1).filter(|word| word != "--found"); // the cluster is founded already
     let error = Command::new(&program).args(arguments).exec();
     Err(error).with_context(|| format!("cannot start {} again", program.display()))
 }

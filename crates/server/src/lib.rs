@@ -1,0 +1,170 @@
+//! The wiring of a node: it puts the store, the frontend, the APIs and the workflow engine together, and runs them.
+//!
+//! | step | what happens | where |
+//! |------|--------------|-------|
+//! | 1 | the configuration is read, and checked with the files that it names | [`Server::prepare`], `check`, `exposure` |
+//! | 2 | the node opens its ports, asks the others whether it is new, and opens or repairs its folder | `start` |
+//! | 3 | gossip, the keyspaces, the gateways and the background tasks begin | `start`, `gateway`, `tasks` |
+//! | 4 | it runs until a signal comes or a part fails, and then stops in order | `running` |
+//! | 5 | after a full disk or a repair, the program is executed again | `restart` |
+
+mod check;
+mod exposure;
+mod gateway;
+mod listen;
+mod metrics;
+mod restart;
+mod running;
+mod start;
+mod systemd;
+mod tasks;
+mod workflows;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use quorate_node::config::{AuthConfig, ClientTlsConfig, Config, KeyspaceConfig, PeerTlsConfig};
+use quorate_node::node::OutOfRoom;
+use quorate_node::repair::SetAside;
+use quorate_node::{files, recovery};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::Instant;
+
+pub use check::{Report, Setting};
+
+/// A node whose configuration is valid, and that has not started yet.
+pub struct Server {
+    /// The configuration file, which SIGHUP makes the node read again.
+    path: PathBuf,
+    overrides: Overrides,
+    config: Config,
+    report: Report,
+}
+
+/// Settings from flags and variables. Each replaces its key of the configuration file.
+#[derive(Clone, Debug)]
+pub struct Overrides {
+    /// Allows ports without TLS on other addresses than loopback.
+    pub insecure: bool,
+    /// Further host names under which clients without TLS reach the node.
+    pub hosts: Option<Vec<String>>,
+    /// The URLs of ports that serve only metrics and health probes.
+    pub listen_metrics: Option<Vec<String>>,
+    /// The section `[client_tls]`.
+    pub client_tls: ClientTlsConfig,
+    /// etcd's settings for automatic compaction.
+    pub auto_compaction: KeyspaceConfig,
+    /// The section `[peer_tls]`.
+    pub peer_tls: PeerTlsConfig,
+    /// The section `[auth]`.
+    pub auth: AuthConfig,
+}
+
+/// What the program that runs a node has to tell it.
+#[derive(Clone, Debug)]
+pub struct Launch {
+    /// Whether a node with an empty data folder founds the cluster with the other nodes of its configuration.
+    pub may_found: bool,
+    /// The arguments with which the program starts this node again, without founding a cluster.
+    pub restart_arguments: Vec<OsString>,
+    /// The arguments with which the program evaluates JSONata, as a child process.
+    pub jsonata_arguments: Vec<String>,
+}
+
+impl Server {
+    /// Sets this process up for a node, completes a recovery that was interrupted, and checks the configuration.
+    ///
+    /// # Errors
+    /// As [`Server::inspect`], and when the recovery cannot be completed.
+    pub fn prepare(path: &Path, overrides: Overrides) -> anyhow::Result<Self> {
+        // The kernel fills a huge page with zeros, which can take milliseconds in some virtual machines. Meanwhile the one thread that all
+        // clients wait for stands still. A kernel that cannot turn huge pages off is no reason not to serve.
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+        log_broken_invariants();
+        files::raise();
+        // The configuration may be among the files that this replaces, so it is read again afterwards.
+        recovery::finish_replacement(&Config::read(path)?.data)?;
+        Self::inspect(path, overrides)
+    }
+
+    /// Only reads and checks the configuration, which works beside a running node.
+    ///
+    /// # Errors
+    /// When the node would refuse to start with it.
+    pub fn inspect(path: &Path, overrides: Overrides) -> anyhow::Result<Self> {
+        let config = overrides.clone().apply(Config::read(path)?)?;
+        let report = Report::of(&config, path)?;
+        Ok(Self { path: path.to_owned(), overrides, config, report })
+    }
+
+    /// The configuration, with the overrides.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// What the node would do, and what is doubtful about it.
+    #[must_use]
+    pub fn report(&self) -> &Report {
+        &self.report
+    }
+
+    /// Runs the node on this thread until it is told to stop.
+    ///
+    /// # Errors
+    /// When a port is taken, the data folder is not this node's or is damaged, or the node fails.
+    pub fn run(&self, launch: &Launch) -> anyhow::Result<()> {
+        for warning in &self.report.warnings {
+            tracing::warn!("{warning}");
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
+        let local = tokio::task::LocalSet::new();
+        let began = Instant::now();
+        let outcome = local.block_on(&runtime, async {
+            let running = start::start(self, launch).await?;
+            running.run().await
+        });
+        drop(local); // this also drops everything that holds the node's folder open
+        match outcome {
+            Err(failure) if failure.is::<OutOfRoom>() || failure.is::<SetAside>() => {
+                runtime.block_on(restart::restart(&failure, began.elapsed(), &launch.restart_arguments))
+            }
+            outcome => outcome,
+        }
+    }
+}
+
+impl Overrides {
+    fn apply(self, mut config: Config) -> anyhow::Result<Config> {
+        config.peer_tls = config.peer_tls.with_flags(&self.peer_tls)?;
+        config.auth = self.auth.or(config.auth);
+        config = config.with_auto_compaction(&self.auto_compaction)?;
+        config.insecure |= self.insecure;
+        config.hosts = self.hosts.unwrap_or(config.hosts);
+        config.listen_metrics = self.listen_metrics.unwrap_or(config.listen_metrics);
+        config.client_tls = self.client_tls.or(config.client_tls);
+        let complete = config.client_tls.check().map_err(anyhow::Error::msg);
+        complete.context("the settings of TLS for clients are not complete")?;
+        exposure::metrics_ports(&config)?;
+        Ok(config)
+    }
+}
+
+/// Logs a broken invariant in one line, on whichever thread it is found. The host and `Node::open` then end the node.
+fn log_broken_invariants() {
+    std::panic::set_hook(Box::new(|broken| {
+        let place = broken.location().map(ToString::to_string).unwrap_or_default();
+        let text = broken.payload_as_str().unwrap_or("no message");
+        tracing::error!("a broken invariant at {place}: {text}");
+    }));
+}
+
+/// Waits for SIGINT or SIGTERM.
+pub async fn interrupted() {
+    let Ok(mut terminate) = signal(SignalKind::terminate()) else { return std::future::pending().await };
+    tokio::select! {
+        _ = tokio::signal::ctrl_c() => {}
+        _ = terminate.recv() => {}
+    }
+}

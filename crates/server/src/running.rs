@@ -1,0 +1,72 @@
+//! A node that runs, and the order in which it stops.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use futures_util::future::LocalBoxFuture;
+use quorate_node::membership::Membership;
+use quorate_node::node::Node;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::interrupted;
+
+/// How long calls may go on after the node was told to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The parts that a node waits for.
+pub(crate) struct Running {
+    pub node: Node,
+    pub membership: Membership,
+    /// Ends only when gossip fails.
+    pub gossip: LocalBoxFuture<'static, anyhow::Result<()>>,
+    /// The gateway on this thread.
+    pub gateway: JoinHandle<std::io::Result<()>>,
+    /// The further gateways.
+    pub threads: Vec<std::thread::JoinHandle<()>>,
+    /// Runs the loops of all keyspaces but the first.
+    pub supervisor: JoinHandle<()>,
+    pub stop_gateways: watch::Sender<bool>,
+    pub stop_loops: watch::Sender<bool>,
+}
+
+impl Running {
+    /// Runs the first loop until a signal comes or a part fails, and then stops all parts.
+    pub async fn run(mut self) -> anyhow::Result<()> {
+        let mut first_loop = std::pin::pin!(self.node.run(until_stopped(self.stop_loops.subscribe())));
+        let outcome = tokio::select! {
+            outcome = &mut first_loop => outcome,
+            outcome = &mut self.gateway => {
+                outcome.context("the gateway broke").and_then(|outcome| outcome.context("the gateway failed"))
+            }
+            outcome = &mut self.gossip => outcome,
+            () = interrupted() => {
+                // First the other nodes hear that this node leaves, and running calls get their answers. Then the log writes what waits.
+                self.stop_gateways.send_replace(true);
+                let drained = async {
+                    let answered = timeout(STOP_TIMEOUT, &mut self.gateway);
+                    let _ = tokio::join!(answered, self.membership.leave()).0; // calls that are not done by then are cut off
+                    self.stop_loops.send_replace(true);
+                };
+                tokio::join!(drained, &mut first_loop).1
+            }
+        };
+        self.stop_gateways.send_replace(true);
+        self.stop_loops.send_replace(true);
+        if self.supervisor.await.is_err() {
+            tracing::error!("the supervisor of keyspaces broke");
+        }
+        for thread in self.threads {
+            if thread.join().is_err() {
+                tracing::error!("a gateway thread broke");
+            }
+        }
+        outcome
+    }
+}
+
+pub(crate) async fn until_stopped(mut stopped: watch::Receiver<bool>) {
+    // An error means that the sender is gone, which also means to stop.
+    let _ = stopped.wait_for(|stopped| *stopped).await;
+}

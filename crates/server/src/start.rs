@@ -1,0 +1,132 @@
+//! What happens when a node starts, from its ports to the line that says that it serves.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::Context;
+use futures_util::FutureExt as _;
+use quorate_frontend::auth::Auth;
+use quorate_gateway::{ClientTls, serve_metrics};
+use quorate_node::config::Config;
+use quorate_node::membership::Membership;
+use quorate_node::mounts::KeyspaceSupervisor;
+use quorate_node::node::Node;
+use quorate_node::peer_tls::PeerTls;
+use quorate_node::repair::{self, SetAside};
+use quorate_node::{bootstrap, folder};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::spawn_local;
+
+use crate::gateway::{self, GatewayParts};
+use crate::listen::{listen, listen_for_metrics};
+use crate::running::{Running, until_stopped};
+use crate::{Launch, Server, metrics, systemd, tasks, workflows};
+
+/// Starts all parts of the node. Its first loop begins with [`Running::run`].
+pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Running> {
+    let file = &server.config;
+    let backups = file.backup.destination(&file.cluster)?;
+    folder::check_owner(&file.data, &file.cluster, file.node_id()).with_context(|| cannot_start(file))?;
+    let peer_tls = PeerTls::open(file).with_context(|| cannot_start(file))?;
+    let auth = Arc::new(Auth::new(&file.auth, &file.data)?);
+    let ports = Ports::open(file, &peer_tls, launch).await?;
+    let node = open_node(file, &peer_tls, ports.peers, launch).await?;
+
+    // From here on, the members are those that the data folder names.
+    let config = node.config().clone();
+    let keyed = Config { gossip_keys: peer_tls.gossip_keys(), ..config.clone() };
+    let (membership, gossip) =
+        Membership::start(&keyed, ports.peer_address).await.with_context(|| cannot_start(file))?;
+    tasks::link_gossip(&node, &membership);
+    let (supervisor, mounts) = KeyspaceSupervisor::new(&config, node.exchange(), node.directory(), node.keyspace());
+
+    let parts = GatewayParts {
+        keyspace: node.keyspace(),
+        cluster: gateway::cluster(&config),
+        limits: gateway::limits(&config),
+        metrics: metrics::of_node(&node, &membership, &peer_tls, ports.client_tls.as_ref(), &auth),
+        address: config.client_address().to_owned(),
+        client_tls: ports.client_tls,
+        membership: membership.clone(),
+        mounts,
+        auth,
+        exchange: node.exchange(),
+        as_client: quorate_etcd::previous::nodes(),
+    };
+    let workflows = workflows::start(&config, &parts, launch.jsonata_arguments.clone())?;
+    let (stop_gateways, gateways_stopped) = watch::channel(false);
+    let further_threads = 1..config.bounds.gateway_thread_count();
+    let threads = further_threads.map(|_| parts.serve_on_thread(workflows.clone(), gateways_stopped.clone())).collect();
+
+    let frontend = parts.frontend();
+    tasks::start(server, &node, &peer_tls, &membership, &frontend);
+    for (listener, tls) in ports.metrics {
+        spawn_local(serve_metrics(listener, frontend.clone(), tls));
+    }
+    if let Some(destination) = backups {
+        let begun_s = folder::begun_s(&config.data);
+        spawn_local(frontend.snapshots.clone().back_up_regularly(config.backup.clone(), destination, begun_s));
+    }
+    let gateway = spawn_local(parts.serve(ports.clients, frontend, workflows, gateways_stopped));
+    tracing::info!(
+        "node {} of cluster {} serves clients on {} and nodes on {}; its data lies in {}",
+        config.node,
+        config.cluster,
+        config.client_address(),
+        config.peer_address(),
+        config.data.display()
+    );
+
+    let (stop_loops, loops_stopped) = watch::channel(false);
+    let supervisor = spawn_local(supervisor.run(until_stopped(loops_stopped)));
+    spawn_local(systemd::report(node.keyspace()));
+    let gossip = gossip.map(|outcome| outcome.context("the node failed")).boxed_local();
+    Ok(Running { node, membership, gossip, gateway, threads, supervisor, stop_gateways, stop_loops })
+}
+
+/// The open ports of a node.
+struct Ports {
+    peers: TcpListener,
+    peer_address: SocketAddr,
+    clients: TcpListener,
+    client_tls: Option<ClientTls>,
+    metrics: Vec<(TcpListener, Option<ClientTls>)>,
+}
+
+impl Ports {
+    async fn open(config: &Config, peer_tls: &PeerTls, launch: &Launch) -> anyhow::Result<Self> {
+        if launch.may_found {
+            // This comes before the node listens: founders that start together would otherwise all wait for each other.
+            bootstrap::ask_whether_it_founds(config, peer_tls.security())
+                .await
+                .with_context(|| cannot_start(config))?;
+        }
+        let peers = listen(config.peer_address(), false).await?;
+        if launch.may_found {
+            bootstrap::listen_before_founding(config, &peers).await.with_context(|| cannot_start(config))?;
+        }
+        // The client port is shared among the threads of this process only. If it can be opened unshared, no other process has it.
+        drop(listen(config.client_address(), false).await?);
+        let clients = listen(config.client_address(), true).await?;
+        let client_tls = ClientTls::start(config).with_context(|| cannot_start(config))?;
+        let metrics = listen_for_metrics(config, client_tls.as_ref()).await?;
+        let peer_address = peers.local_addr().context("the socket for other nodes is broken")?;
+        Ok(Self { peers, peer_address, clients, client_tls, metrics })
+    }
+}
+
+/// Opens the data folder. If damaged files are set aside instead, the error is [`SetAside`], and the next start copies the data.
+async fn open_node(config: &Config, peer_tls: &PeerTls, peers: TcpListener, launch: &Launch) -> anyhow::Result<Node> {
+    let security = peer_tls.security();
+    let is_new = bootstrap::ask_whether_new(config, security).await.with_context(|| cannot_start(config))?;
+    let error = match Node::open(config, peers, security, is_new && launch.may_found) {
+        Ok(node) => return Ok(node),
+        Err(error) => repair::repaired(config, security, error).await,
+    };
+    Err(if error.is::<SetAside>() { error } else { error.context(cannot_start(config)) })
+}
+
+fn cannot_start(config: &Config) -> String {
+    format!("node {} cannot start from {}", config.node, config.data.display())
+}
