@@ -5,8 +5,9 @@ use quorate_checker::casts::jlb::{self, Crowd, Message, Shape, cast, crowd, draw
 use quorate_checker::scenario::check_file;
 use quorate_checker::simulate::{Bounds, Draw};
 use quorate_checker::{Alarms, Faults, Seeds, simulate};
+use quorate_model::{NodeId, Service};
 use quorate_protocols::gossip::Roles;
-use quorate_protocols::jlb::{Mutant, Stage};
+use quorate_protocols::jlb::{Mutant, Stage, pid};
 
 use crate::support::explored::{self, holds, refuted};
 use crate::support::simulated::{self, first, found};
@@ -88,7 +89,7 @@ fn a_flow_stays_at_one_host_under_every_double_fault() {
 #[cfg(feature = "proofs")]
 #[test]
 fn a_flow_stays_at_one_host_when_a_crash_meets_another_fault() {
-    let trackers = mortals().into_iter().filter(|pid| pid.service == quorate_model::Service::Tracker);
+    let trackers = mortals().into_iter().filter(|pid| pid.service == Service::Tracker);
     holds(
         &cast(&safety(one())),
         alarms(0).crashes(2),
@@ -200,6 +201,12 @@ fn each_rule_is_needed() {
         broken!(KeepsFlows, Shape { evicts: &[HOST], ..safety(two()) }),
         alarms(0),
         expect!["refuted in 16 steps: an informed tracker knows the host of each of its flows"],
+    );
+    // Only a host that restarts asks to join without having heard of its removal.
+    refuted(
+        broken!(JoinsUnheard, Shape { evicts: &[HOST], ..safety(one()) }),
+        alarms(0).crashes(1).crash_only([pid(Service::HostAgent, NodeId(301))]),
+        expect![""],
     );
     refuted(
         broken!(NoHopLimit, Shape { limit: 0, ..two() }),

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 
 use anyhow::{Context, anyhow, ensure};
 use quorate_protocols::gossip::Roles;
+use quorate_protocols::jlb::membership::{Tenure, roles_after_removal};
 use quorate_protocols::jlb::{Fleet, Machine};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -117,44 +118,58 @@ impl StoredFleet {
         Ok(())
     }
 
-    /// Whether the machine at this address is a host.
+    /// The process that the fleet has at this address.
     #[must_use]
-    pub fn is_host(&self, address: Ipv4Addr) -> bool {
-        self.fleet().is_host(node_of(address))
+    pub fn tenure(&self, address: Ipv4Addr) -> Option<Tenure> {
+        self.machines.get(&address).map(StoredMachine::tenure)
     }
 
     /// Whether the suspect still has one of the roles that it should lose.
     #[must_use]
     pub fn would_change(&self, suspect: Suspect) -> bool {
-        let machine = self.machines.get(&suspect.address).filter(|machine| machine.epoch == suspect.epoch);
-        machine.is_some_and(|machine| suspect.roles.names().any(|name| machine.roles.iter().any(|own| own == name)))
+        self.roles_after(suspect).is_some()
     }
 
     /// Takes these roles from the suspect. A machine without a role leaves the fleet.
     pub fn dismiss(&mut self, suspect: Suspect) {
-        self.machines.retain(|address, machine| {
-            if (*address, machine.epoch) == (suspect.address, suspect.epoch) {
-                machine.roles.retain(|own| suspect.roles.names().all(|name| name != own));
-            }
-            !machine.roles.is_empty()
-        });
+        let Some(kept) = self.roles_after(suspect) else { return };
+        let Some(machine) = self.machines.get_mut(&suspect.address) else { return };
+        // Roles of later releases stay.
+        machine.roles.retain(|name| role_named(name).is_none_or(|role| kept.has(role)));
+        if machine.roles.is_empty() {
+            self.machines.remove(&suspect.address);
+        }
+    }
+
+    fn roles_after(&self, suspect: Suspect) -> Option<Roles> {
+        let suspected = Tenure { epoch: suspect.epoch, roles: suspect.roles };
+        roles_after_removal(suspected, self.tenure(suspect.address))
     }
 
     /// What the processes need of it.
     #[must_use]
     pub fn fleet(&self) -> Fleet {
         let machines = self.machines.iter().map(|(name, machine)| {
-            let is_named = |role: &Roles| role.names().all(|name| machine.roles.iter().any(|own| own == name));
-            let roles = ROLES.into_iter().filter(is_named).fold(Roles::default(), Roles::and);
+            let Tenure { epoch, roles } = machine.tenure();
             let services: BTreeSet<_> = machine.services.iter().flat_map(|text| address::service(text)).collect();
             let services = services.into_iter().collect();
-            (
-                node_of(*name),
-                Machine { epoch: machine.epoch, roles, services, is_draining: self.draining.contains(name) },
-            )
+            (node_of(*name), Machine { epoch, roles, services, is_draining: self.draining.contains(name) })
         });
         Fleet::new(self.revision, machines.collect())
     }
+}
+
+impl StoredMachine {
+    /// Its process, with the roles that this release knows.
+    #[must_use]
+    pub fn tenure(&self) -> Tenure {
+        let roles = self.roles.iter().filter_map(|name| role_named(name));
+        Tenure { epoch: self.epoch, roles: roles.fold(Roles::default(), Roles::and) }
+    }
+}
+
+fn role_named(name: &str) -> Option<Roles> {
+    ROLES.into_iter().find(|role| role.names().eq([name]))
 }
 
 /// What the machines of a fleet share. All keys and tokens are derived from it.

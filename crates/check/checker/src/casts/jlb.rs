@@ -1,4 +1,4 @@
-//! Instances of JLB. Each machine runs one role beside a model of its kernel, and a stub stands for the control log.
+//! Instances of JLB. Each machine runs one role beside a model of its kernel, and one process stands for the control log.
 //!
 //! The control log is node 1, and the clients are node 2. Ingresses are the nodes from 101 on, trackers from 201, hosts from 301, and
 //! egresses from 401.
@@ -198,7 +198,7 @@ fn fleet_of(counts: [u32; 4], options: Options, mut career: impl FnMut(Service, 
     }
     let founders = all.iter().filter(|(_, _, career)| !matches!(career, Career::Joins(_)));
     let fleet = Arc::new(Fleet::new(1, founders.map(|(pid, entry, _)| (pid.node, entry.clone())).collect()));
-    let mut cast = Cast::new().process(CONTROL_LOG, JlbRole::ControlLog(ControlLog::new(Arc::clone(&fleet))));
+    let mut cast = Cast::new().process(CONTROL_LOG, JlbRole::ControlLog(ControlLog::new(Arc::clone(&fleet), options)));
     for (pid, entry, career) in all {
         cast = cast.process(pid, JlbRole::Machine(Box::new(Machine::new(pid, entry, career, options, &fleet))));
     }
@@ -226,10 +226,10 @@ fn machines<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a Machine> {
     view.processes().filter_map(|(_, role)| if let JlbRole::Machine(machine) = role { Some(&**machine) } else { None })
 }
 
-/// The machines, without the hosts that have yet to hear of their removal. None while the control log is down.
+/// The machines, without the hosts that are removed and have yet to hear of it. None while the control log is down.
 fn members<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a Machine> {
     let log = control_log(view);
-    machines(view).filter(move |it| log.is_some_and(|log| log.removal(it.node) <= it.absent_in))
+    machines(view).filter(move |it| log.is_some_and(|log| log.is_host(it.node) || log.removal(it.node) <= it.absent_in))
 }
 
 fn control_log<'a>(view: &View<'a, JlbRole>) -> Option<&'a ControlLog> {

@@ -32,7 +32,7 @@
 //!    knows the usable placement, if there is one.
 //! 4. A placement begins only if neither tracker knows one, and one of them is informed.
 //! 5. Trackers forget the placements of a host that is removed, although it may be alive. It joins again only after it has heard of its
-//!    removal, and has given up its flows. Until it has heard, it may get packets of flows that have started over elsewhere.
+//!    removal, and has given up its flows ([`membership`]). Until it has heard, it may get packets of flows that have started over elsewhere.
 //!
 //! When one tracker fails, the other one is still informed, so nothing waits for a recall.
 //!
@@ -46,6 +46,7 @@ mod fleet;
 mod flow;
 mod host_agent;
 mod ingress;
+pub mod membership;
 mod message;
 mod tracker;
 mod wire;
@@ -134,6 +135,8 @@ pub enum Mutant {
     IgnoresRevision,
     /// A host that was removed keeps its flows open.
     KeepsFlows,
+    /// A host joins again without having heard of its last removal.
+    JoinsUnheard,
     /// A tracker places a claimed flow before it has heard that the host is back.
     PlacesEarlyClaims,
     /// Offers go on for ever.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::{AlarmChange, Choose, Context, Event, NodeId, Outbox, Pid, Process, Service, Wire};
+use quorate_protocols::jlb::membership::{Standing, Tenure, standing};
 use quorate_protocols::jlb::{
     self, Egress, Fleet, Flow, HostAgent, Ingress, LocalMessage, Options, Packet, PeerMessage, Rendezvous, Stage,
     Tracker,
@@ -201,7 +202,9 @@ impl Machine {
                 self.absent_in = self.revision;
                 self.given_up.append(&mut self.sockets);
             }
-            if self.career == Career::Explored && !fleet.machines().contains_key(&self.node) {
+            // While the fleet has another epoch, the registration of this start is still on its way.
+            let listed = fleet.machines().get(&self.node).map(Tenure::from);
+            if standing(Tenure::from(&self.entry), listed) == Standing::Absent {
                 self.poll(cx);
             }
             self.tell(LocalMessage::Fleet(fleet), cx);

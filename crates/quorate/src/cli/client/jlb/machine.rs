@@ -16,6 +16,7 @@ use quorate_datapath::stored::{FLEET_KEY, StoredFleet, StoredMachine};
 use quorate_datapath::{Handle, Path, Settings, Suspect, address, default_address, watch_machines};
 use quorate_node::duration::some_seconds;
 use quorate_protocols::gossip::Roles;
+use quorate_protocols::jlb::membership::{may_join, may_remove};
 use quorate_protocols::jlb::{Options, ServiceAddress};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -275,9 +276,9 @@ async fn write(
             () = sleep_until(join_at.unwrap_or_else(Instant::now)), if join_at.is_some() => {
                 let known = Arc::clone(&fleets.borrow());
                 let join = |fleet: &mut StoredFleet| {
-                    // A host gives up its flows when it hears of its removal, and must have done that before it is back.
-                    let has_missed = fleet.revision > known.revision && known.is_host(me) && !fleet.is_host(me);
-                    fleet.machines.extend((!has_missed).then(|| (me, own.clone())));
+                    if may_join(own.tenure(), fleet.tenure(me), fleet.revision, known.revision, &Options::default()) {
+                        fleet.machines.insert(me, own.clone());
+                    }
                     Ok(())
                 };
                 match store.change(&known, join).await {
@@ -309,9 +310,8 @@ async fn write(
 
 /// Takes roles from a machine, unless the machine that says so has lost its own.
 async fn dismiss(store: &mut Store, known: &StoredFleet, suspect: Suspect, by: Ipv4Addr) -> anyhow::Result<()> {
-    let roles_of = |fleet: &StoredFleet| fleet.machines.get(&by).map(|machine| machine.roles.len());
     let dismiss = |fleet: &mut StoredFleet| {
-        ensure!(roles_of(fleet).is_some() && roles_of(fleet) >= roles_of(known), "{by} is taken for dead itself");
+        ensure!(may_remove(fleet.tenure(by), known.tenure(by)), "{by} is taken for dead itself");
         fleet.dismiss(suspect);
         Ok(())
     };

@@ -46,17 +46,15 @@ impl Store {
         while Instant::now() < until {
             let kv = self.get().await?.1;
             let stored = kv.as_ref().map(|kv| StoredFleet::read(&kv.value)).transpose()?;
-            let mut fleet = stored.clone().filter(|stored| stored.revision >= known.revision).unwrap_or_else(|| {
-                // A revision is left out, so that no tracker takes this fleet for the successor of its own.
-                let mut fleet = known.clone();
-                fleet.revision += u64::from(known.revision > 0);
-                fleet
-            });
+            let mut fleet =
+                stored.clone().filter(|stored| stored.revision >= known.revision).unwrap_or_else(|| known.clone());
             change(&mut fleet)?;
             if stored.as_ref() == Some(&fleet) {
                 return Ok(fleet);
             }
-            fleet.revision += 1;
+            // After a loss, a revision is left out, so that no tracker takes this fleet for the successor of its own.
+            let is_lost = stored.map_or(0, |stored| stored.revision) < known.revision;
+            fleet.revision += 1 + u64::from(is_lost);
             if self.replace(kv.map_or(0, |kv| kv.mod_revision), fleet.write()?).await? {
                 return Ok(fleet);
             }
