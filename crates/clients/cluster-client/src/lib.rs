@@ -7,6 +7,7 @@
 //! | [`Lease`]       | a lease that such a process keeps alive                                       |
 //! | [`Follower`]    | lists keys, then watches them, for a copy that stays current                  |
 //! | [`Watch`]       | each change once and in order, whichever node reports it                      |
+//! | [`SnapshotStream`] | the snapshot of one node, part by part                                     |
 //! | [`Credentials`] | certificates and a password                                                   |
 //! | [`Channel`]     | a gRPC channel to one node, which logs in                                     |
 //! | [`Error`]       | why a request failed, and whether it may be tried again                       |
@@ -22,6 +23,7 @@ mod follower;
 mod json;
 mod lease;
 mod session;
+mod snapshot;
 mod watch;
 
 pub use channel::Channel;
@@ -32,6 +34,7 @@ pub use follower::{Follower, Update};
 pub use json::Repeat;
 pub use lease::{Lease, whole_seconds};
 pub use session::Session;
+pub use snapshot::SnapshotStream;
 pub use watch::{Watch, WatchStream};
 
 /// The longest message that a session or a watch reads from a node.

@@ -10,7 +10,6 @@ mod keyspace;
 mod lease;
 mod lock;
 mod node;
-mod nodes;
 mod role;
 mod service;
 mod settings;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-pub use quorate_cluster_client::Credentials;
+use quorate_cluster_client::Credentials;
 use quorate_tls::ClientOptions;
 
 const HEADING: &str = "Security";

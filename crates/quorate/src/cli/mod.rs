@@ -1,6 +1,5 @@
 //! The command line.
 
-pub mod channel;
 pub mod client;
 pub mod credentials;
 pub mod dev;

@@ -11,15 +11,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 
 use super::client::Target;
 use super::{Output, say};
 use quorate_backup::{Backup, Checksum, Destination, SavedKeyspace, Snapshot, Totals};
-use quorate_cluster_client::Channel;
+use quorate_cluster_client::{Channel, SnapshotStream};
 use quorate_etcd::WITHOUT_KEYSPACE;
 use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
-use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_etcd_messages::etcdserverpb::{PutRequest, SnapshotRequest};
 use quorate_gateway::v1::{KEYSPACES_PATH, KeyspaceList};
 use quorate_node::config::Config;
@@ -134,7 +132,7 @@ pub async fn run(target: &Target, command: SnapshotCommand) -> anyhow::Result<()
 }
 
 /// Writes the snapshot of a Quorate or etcd server to `out`. Waits at most `patience` for each part.
-pub(super) async fn download(
+async fn download(
     channel: Channel,
     without: &[String],
     patience: Duration,
@@ -144,14 +142,11 @@ pub(super) async fn download(
     for name in without {
         request.metadata_mut().append(WITHOUT_KEYSPACE, name.parse().context("--without takes names of keyspaces")?);
     }
-    let progress = bytes_bar(0);
-    let mut client = MaintenanceClient::new(channel).max_decoding_message_size(usize::MAX);
-    let stalled = |_| tonic::Status::deadline_exceeded("the server stopped sending the snapshot");
-    let mut answers = timeout(patience, client.snapshot(request)).await.map_err(stalled)??.into_inner();
-    while let Some(answer) = timeout(patience, answers.message()).await.map_err(stalled)?? {
-        out.write_all(&answer.blob).context("cannot write the snapshot")?;
-        progress.inc(answer.blob.len() as u64);
-        progress.set_length(progress.position().saturating_add(answer.remaining_bytes));
+    let progress = download_counter();
+    let mut parts = SnapshotStream::open(channel, request, patience).await?;
+    while let Some(part) = parts.next().await? {
+        out.write_all(&part.blob).context("cannot write the snapshot")?;
+        progress(part.blob.len() as u64, part.remaining_bytes);
     }
     Ok(())
 }
@@ -366,6 +361,15 @@ pub(super) fn report(
 pub(super) fn versions_counter() -> impl Fn() {
     let counter = bar(0, "{human_pos} versions loaded in {elapsed}");
     move || counter.inc(1)
+}
+
+/// Shows a download. It is told the bytes of each part, and those that remain.
+pub(super) fn download_counter() -> impl Fn(u64, u64) {
+    let bar = bytes_bar(0);
+    move |bytes, remaining_bytes| {
+        bar.inc(bytes);
+        bar.set_length(bar.position().saturating_add(remaining_bytes));
+    }
 }
 
 fn bytes_bar(length: u64) -> ProgressBar {

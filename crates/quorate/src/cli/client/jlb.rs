@@ -2,7 +2,6 @@
 
 mod machine;
 mod status;
-mod store;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -10,9 +9,9 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use quorate_datapath::default_address;
 use quorate_datapath::stored::StoredFleet;
+use quorate_fleet::FleetStore;
 
 pub use self::machine::{MachineArgs, NodeRole, Role, machine};
-use self::store::Store;
 use super::{Target, print};
 
 /// What `quorate jlb --help` ends with.
@@ -128,7 +127,7 @@ pub async fn jlb(target: &Target, command: JlbCommand) -> anyhow::Result<()> {
 }
 
 async fn read(target: &Target) -> anyhow::Result<StoredFleet> {
-    let fleet = Store::new(target).read().await?;
+    let fleet = FleetStore::new(&target.cluster()).read().await?;
     fleet.context("this cluster has no JLB yet: `quorate jlb --help` shows how to start one")
 }
 
@@ -137,7 +136,7 @@ async fn change(
     said: &str,
     change: impl Fn(&mut StoredFleet) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let fleet = Store::new(target).change(&read(target).await?, change).await?;
+    let fleet = FleetStore::new(&target.cluster()).change(&read(target).await?, &change).await?;
     print(target, &serde_json::json!({ "revision": fleet.revision }), |_| vec![said.to_owned().into()])
 }
 

@@ -283,11 +283,17 @@ async fn run_under(lock: Lock, run: &[OsString]) -> anyhow::Result<Option<ExitSt
     }
 }
 
+/// A command that ends when this process does.
+pub(super) fn guarded_command(run: &[OsString]) -> Command {
+    let mut command = Command::new("/proc/self/exe"); // this works also when an upgrade has replaced the program's file
+    command.arg("guarded").arg("--").args(run);
+    command
+}
+
 fn start(lock: &Lock, run: &[OsString]) -> anyhow::Result<Child> {
     // A process that loses its parent becomes a child of this one, so that it can be stopped.
     set_child_subreaper(Some(getpid())).context("cannot look after what the command starts")?;
-    let mut command = Command::new("/proc/self/exe"); // this works also when an upgrade has replaced the program's file
-    command.arg("guarded").arg("--").args(run);
+    let mut command = guarded_command(run);
     let around = std::env::var(WITHIN_VARIABLE).map(|leases| leases + ",").unwrap_or_default();
     command.env(WITHIN_VARIABLE, around + lock.lease());
     command.env("QUORATE_LOCK", lock.name()).env("QUORATE_LEASE", lock.lease());

@@ -1,17 +1,15 @@
 //! `quorate service` and `quorate target`: what the proxies of a cluster serve. The node validates each change (`/v1/services`).
 
-mod follow;
-mod lease;
 mod overview;
 mod proxy;
 mod register;
-mod reports;
 mod settings;
 mod show;
 mod targets;
 
 use anyhow::{Context, bail};
 use http::Method;
+use quorate_control_plane::{SERVICES_PATH as PATH, service_path as path_of};
 use quorate_service_catalog::check_name;
 use quorate_service_catalog::stored::{Changed, ServiceList, ServiceRow};
 use serde_json::Value;
@@ -21,8 +19,6 @@ use crate::cli::terminal::{Consent, Line, Table, left, right};
 pub use proxy::{ProxyArgs, proxy};
 use settings::Settings;
 pub use targets::{TargetCommand, target};
-
-const PATH: &str = "/v1/services";
 
 /// The examples of `quorate service --help`.
 pub const STORY: &str = "Example:
@@ -130,10 +126,6 @@ fn name(text: &str) -> Result<String, String> {
     check_name(text).map(|()| text.to_owned())
 }
 
-fn path_of(service: &str) -> String {
-    format!("{PATH}/{service}")
-}
-
 /// Sends a change, and never sends it twice.
 async fn change(target: &Target, method: Method, path: &str, fields: &Value) -> anyhow::Result<Changed> {
     let body = if fields.is_null() { String::new() } else { fields.to_string() };
@@ -172,9 +164,4 @@ fn summary(settings: &Value) -> [String; 3] {
         word("protocol", "http"),
         word("policy", "round-robin"),
     ]
-}
-
-/// Text that others have written, without what would control a terminal.
-pub(super) fn plain(text: &str) -> String {
-    crate::cli::terminal::harmless(text).into_owned()
 }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use quorate_backup::{Checksum, Snapshot};
+use quorate_etcd_import::Source;
 use quorate_node::config::Config;
 use quorate_node::folder;
 use quorate_node::recovery::{Bump, NewCluster};
@@ -64,7 +65,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     let cluster = NewCluster::begin(&config, &config.cluster, args.bump)?;
     let restored = if let Some(url) = args.follow {
         let credentials = args.credentials.read(std::slice::from_ref(&url))?;
-        follow::run(cluster, follow::Source { url, credentials, staging: config.data.clone() }, args.output).await?
+        follow::run(cluster, Source { url, credentials, staging: config.data.clone() }, args.output).await?
     } else {
         let file = args.file.unwrap_or_default();
         // A folder that etcdctl restored from our snapshot looks like ours until etcd has run on it. Its file has no checksum.

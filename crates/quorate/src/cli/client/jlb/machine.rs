@@ -1,38 +1,20 @@
-//! `quorate ingress`, `tracker`, `host-agent` and `egress`: one machine of a fleet.
-//!
-//! The cluster is not on the path of a packet. While it is away, the machine goes on with the last fleet, which cannot change meanwhile.
+//! `quorate ingress`, `tracker`, `host-agent` and `egress`: the flags of a machine of a fleet. `quorate_fleet` runs it.
 
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use bytes::Bytes;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Parser, ValueEnum, value_parser};
-use quorate_datapath::stored::{FLEET_KEY, StoredFleet, StoredMachine};
-use quorate_datapath::{Handle, Path, Settings, Suspect, address, default_address, watch_machines};
-use quorate_node::duration::some_seconds;
+use quorate_datapath::{Path, Settings, address, default_address};
 use quorate_protocols::gossip::Roles;
-use quorate_protocols::jlb::membership::{may_join, may_remove};
 use quorate_protocols::jlb::{Options, ServiceAddress};
-use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use quorate_server::interrupted;
+use quorate_timing::duration::some_seconds;
 
 use super::PINS;
-use super::store::Store;
 use crate::cli::client::Target;
-use quorate_server::interrupted;
-
-/// How long a machine that was removed waits before it joins again. The pause doubles while that happens again and again.
-const REJOIN_PAUSE: Duration = Duration::from_millis(100);
-const REJOIN_PAUSE_MAX: Duration = Duration::from_secs(8);
-/// How long a suspicion waits for the cluster. Later it may no longer be true.
-const DISMISS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many values or suspects may wait.
-const QUEUE_MAX: usize = 16;
 
 /// What a machine does.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -195,125 +177,5 @@ impl NodeRole {
 /// When it cannot start.
 pub async fn machine(target: &Target, role: Role, args: &MachineArgs) -> anyhow::Result<()> {
     let settings = args.settings(role, target)?;
-    let (me, epoch) = (settings.address, quorate_runtime::clock::wall_ms());
-    let own = StoredMachine {
-        epoch,
-        roles: settings.roles.names().map(str::to_owned).collect(),
-        services: settings.services.iter().map(ToString::to_string).collect(),
-        quic_server_id: args.quic_server_id,
-        ..StoredMachine::default()
-    };
-    let mut store = Store::new(target);
-    // This founds the fleet if there is none, and finds out whether the machine would fit in before the kernel is changed.
-    let fits = |fleet: &mut StoredFleet| {
-        let mut trial = fleet.clone();
-        trial.machines.insert(me, own.clone());
-        trial.write().map(drop)
-    };
-    let found = Arc::new(store.change(&StoredFleet::founded(), fits).await?);
-    let ((suspect, silent), (condemn, dead)) = (mpsc::channel(QUEUE_MAX), mpsc::channel(QUEUE_MAX));
-    let handle = quorate_datapath::start(&settings, epoch, Arc::clone(&found), suspect)?;
-    let (fleets, (values, received), is_missing) = (watch::Sender::new(found), mpsc::channel(QUEUE_MAX), Notify::new());
-    let path = handle.path.map(|path| format!(", on the path {}", path.name())).unwrap_or_default();
-    tracing::info!("{} at {me}{path}", own.roles.join(" and "));
-    tokio::select! {
-        never = Store::new(target).follow(values) => match never {},
-        failed = apply(received, &handle, &fleets, me, &own, &is_missing) => match failed? {},
-        failed = watch_machines(me, epoch, fleets.subscribe(), silent, condemn) => match failed? {},
-        never = write(&mut store, me, &own, &fleets, &is_missing, dead) => match never {},
-        () = handle.ended() => bail!("the thread for packets has ended; what it said is above"),
-        () = interrupted() => {}
-    }
-    // The flows of an ingress or a host go on in the kernel, and the next process may come soon.
-    let (known, roles) = (Arc::clone(&fleets.borrow()), Roles::TRACKER.and(Roles::EGRESS));
-    let _ = dismiss(&mut store, &known, Suspect { address: me, epoch, roles }, me).await; // else the others do it
-    Ok(())
-}
-
-/// Gives each new fleet to the machine, and says when the stored one lacks the machine.
-async fn apply(
-    mut values: mpsc::Receiver<Option<Bytes>>,
-    handle: &Handle,
-    fleets: &watch::Sender<Arc<StoredFleet>>,
-    me: Ipv4Addr,
-    own: &StoredMachine,
-    is_missing: &Notify,
-) -> anyhow::Result<Infallible> {
-    loop {
-        let value = values.recv().await.context("the follower has ended")?;
-        let read =
-            value.map(|value| StoredFleet::read(&value)).transpose().inspect_err(|error| tracing::error!("{error:#}"));
-        let (Ok(stored), known) = (read, Arc::clone(&fleets.borrow())) else { continue };
-        let stored = stored.filter(|stored| stored.revision >= known.revision);
-        if stored.as_ref().and_then(|stored| stored.machines.get(&me)) != Some(own) {
-            is_missing.notify_one();
-        }
-        if let Some(stored) = stored.filter(|stored| stored.revision > known.revision).map(Arc::new) {
-            ensure!(stored.secret == known.secret, "{FLEET_KEY} has another secret now: start this role again");
-            handle.set_fleet(Arc::clone(&stored)).await?;
-            fleets.send_replace(stored);
-        }
-    }
-}
-
-/// Keeps the machine in the fleet, and removes dead ones.
-async fn write(
-    store: &mut Store,
-    me: Ipv4Addr,
-    own: &StoredMachine,
-    fleets: &watch::Sender<Arc<StoredFleet>>,
-    is_missing: &Notify,
-    mut dead: mpsc::Receiver<Suspect>,
-) -> Infallible {
-    let (mut join_at, mut pause, mut joined_at) = (Some(Instant::now()), REJOIN_PAUSE, None::<Instant>);
-    loop {
-        tokio::select! {
-            () = is_missing.notified(), if join_at.is_none() => {
-                let is_flapping = joined_at.is_some_and(|at| at.elapsed() < REJOIN_PAUSE_MAX);
-                pause = if is_flapping { (pause * 2).min(REJOIN_PAUSE_MAX) } else { REJOIN_PAUSE };
-                join_at = Some(Instant::now() + pause);
-            }
-            () = sleep_until(join_at.unwrap_or_else(Instant::now)), if join_at.is_some() => {
-                let known = Arc::clone(&fleets.borrow());
-                let join = |fleet: &mut StoredFleet| {
-                    if may_join(own.tenure(), fleet.tenure(me), fleet.revision, known.revision, &Options::default()) {
-                        fleet.machines.insert(me, own.clone());
-                    }
-                    Ok(())
-                };
-                match store.change(&known, join).await {
-                    Ok(fleet) if fleet.machines.get(&me) != Some(own) => join_at = Some(Instant::now() + REJOIN_PAUSE),
-                    Ok(_) if known.machines.get(&me) == Some(own) => (join_at, pause) = (None, REJOIN_PAUSE),
-                    Ok(_) => {
-                        joined_at.inspect(|_| tracing::warn!("was removed from the fleet, and has joined it again"));
-                        (join_at, joined_at) = (None, Some(Instant::now()));
-                    }
-                    Err(error) => {
-                        tracing::error!("cannot join the fleet, trying again: {error:#}");
-                        join_at = Some(Instant::now() + DISMISS_TIMEOUT);
-                    }
-                }
-                while dead.try_recv().is_ok() {} // what is still true comes again
-            }
-            Some(suspect) = dead.recv() => {
-                let known = Arc::clone(&fleets.borrow());
-                if known.would_change(suspect) {
-                    match dismiss(store, &known, suspect, me).await {
-                        Ok(()) => tracing::warn!("{} is silent, and taken for dead", suspect.address),
-                        Err(_) => while dead.try_recv().is_ok() {}, // as above
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// Takes roles from a machine, unless the machine that says so has lost its own.
-async fn dismiss(store: &mut Store, known: &StoredFleet, suspect: Suspect, by: Ipv4Addr) -> anyhow::Result<()> {
-    let dismiss = |fleet: &mut StoredFleet| {
-        ensure!(may_remove(fleet.tenure(by), known.tenure(by)), "{by} is taken for dead itself");
-        fleet.dismiss(suspect);
-        Ok(())
-    };
-    timeout(DISMISS_TIMEOUT, store.change(known, dismiss)).await?.map(drop)
+    quorate_fleet::run(&target.cluster(), &settings, args.quic_server_id, Box::pin(interrupted())).await
 }

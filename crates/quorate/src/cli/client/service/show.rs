@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::bail;
+use quorate_control_plane::reports::{self, Reports};
 use quorate_service_catalog::DEFAULT_GROUP;
 use quorate_service_catalog::experiment::compare;
 use quorate_service_catalog::live::{ProxyReport, ServedReport, Window};
@@ -15,10 +16,8 @@ use quorate_timing::duration::some_seconds;
 use tokio::time::{Instant, sleep};
 
 use super::overview::{Experiment, Figures, GroupLine, Overview, ProxyLine, TargetLine};
-use super::reports::{self, Reports};
 use super::{name, path_of};
 use crate::cli::client::Target;
-use crate::cli::client::nodes::explained;
 use crate::cli::terminal::{Output, next_screen};
 
 /// Shows a service.
@@ -67,7 +66,7 @@ async fn measure(target: &Target, args: &ShowArgs) -> anyhow::Result<()> {
         }
         match Sources::find(target, args).await {
             Ok(found) => sources = found,
-            Err(error) => sources.problem = Some(explained(&error)), // the proxies go on without the cluster
+            Err(error) => sources.problem = Some(format!("{error:#}")), // the proxies go on without the cluster
         }
         let later = Sample::take(&sources, &args.name).await;
         let mut window = Window::default();
@@ -102,10 +101,10 @@ impl Sources {
             return Ok(Self { stored: None, proxies: reports::named(&args.proxy), problem: None });
         }
         let stored = Some(target.http_get(&path_of(&args.name)).await?);
-        let proxies = reports::registered(target).await;
+        let proxies = reports::registered(&target.cluster()).await;
         let problem = match &proxies {
             Ok(proxies) => proxies.is_empty().then(|| "no proxy runs: start one with `quorate proxy`".to_owned()),
-            Err(error) => Some(format!("cannot find the proxies: {}", explained(error))),
+            Err(error) => Some(format!("cannot find the proxies: {error:#}")),
         };
         Ok(Self { stored, proxies: proxies.unwrap_or_default(), problem })
     }
@@ -119,7 +118,7 @@ struct Sample {
 
 impl Sample {
     async fn take(sources: &Sources, service: &str) -> Self {
-        Self { at: Instant::now(), reports: reports::collect(&sources.proxies, service).await }
+        Self { at: Instant::now(), reports: reports::collect(&sources.proxies, Some(service)).await }
     }
 
     /// What each process says about the service. A process that was reached at two addresses counts once.

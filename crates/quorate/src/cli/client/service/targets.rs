@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use http::Method;
-use quorate_client::api::encoded;
+use quorate_control_plane::target_path;
 use quorate_service_catalog::stored::{ServiceList, ServiceRow};
 use quorate_service_catalog::{DEFAULT_GROUP, split_address};
 use serde_json::{Value, json};
@@ -84,8 +84,8 @@ pub struct TargetName {
 }
 
 impl TargetName {
-    pub(super) fn path(&self) -> String {
-        format!("{}/targets/{}", path_of(&self.service), encoded(&self.address))
+    fn path(&self) -> String {
+        target_path(&self.service, &self.address)
     }
 }
 

@@ -1,0 +1,78 @@
+//! The daemon of a JLB machine: it starts the data path, and keeps the machine in the fleet.
+//!
+//! | event                           | action                                                        | where                |
+//! |---------------------------------|---------------------------------------------------------------|----------------------|
+//! | the process starts              | founds the fleet if there is none, and starts the data path   | [`run`]              |
+//! | the stored fleet changes        | tells the data path                                           | `Member::follow`     |
+//! | the stored fleet lacks it       | joins, after a pause if it was removed                        | `Member::join`       |
+//! | another machine seems dead      | removes that machine's roles                                  | `Member::remove`     |
+//! | the process is told to stop     | gives up the roles that end with the process                  | `Member::leave`      |
+//!
+//! [`quorate_protocols::jlb::membership`] has the rules, which the checker shares. The cluster is not on the path of a packet. While it is
+//! away, the machine goes on with the last fleet, which cannot change meanwhile.
+
+mod member;
+mod store;
+
+use std::sync::Arc;
+
+use anyhow::bail;
+use futures_util::future::LocalBoxFuture;
+use quorate_cluster_client::Cluster;
+use quorate_datapath::stored::{StoredFleet, StoredMachine};
+use quorate_datapath::{Settings, watch_machines};
+use tokio::sync::mpsc;
+
+use member::Member;
+pub use store::FleetStore;
+
+/// How many suspects may wait.
+const SUSPECTS_MAX: usize = 16;
+
+/// Runs a machine until `stop` ends. `quic_server_id` is what the QUIC servers of a host put into their connection ids.
+///
+/// # Errors
+/// When the machine cannot start, its thread for packets ends, or the fleet is replaced by one with another secret.
+pub fn run<'a>(
+    cluster: &'a Cluster,
+    settings: &'a Settings,
+    quic_server_id: Option<u32>,
+    stop: LocalBoxFuture<'a, ()>,
+) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        let address = settings.address;
+        let epoch = quorate_runtime::clock::wall_ms();
+        let entry = StoredMachine {
+            epoch,
+            roles: settings.roles.names().map(str::to_owned).collect(),
+            services: settings.services.iter().map(ToString::to_string).collect(),
+            quic_server_id,
+            ..StoredMachine::default()
+        };
+        // This founds the fleet if there is none, and finds out whether the machine would fit in before the kernel is changed.
+        let fits = |fleet: &mut StoredFleet| {
+            let mut trial = fleet.clone();
+            trial.machines.insert(address, entry.clone());
+            trial.write().map(drop)
+        };
+        let mut store = FleetStore::new(cluster);
+        let found = Arc::new(store.change(&StoredFleet::founded(), &fits).await?);
+
+        let (report_silent, silent) = mpsc::channel(SUSPECTS_MAX);
+        let datapath = quorate_datapath::start(settings, epoch, Arc::clone(&found), report_silent)?;
+        let path = datapath.path.map(|path| format!(", on the path {}", path.name())).unwrap_or_default();
+        tracing::info!("{} at {address}{path}", entry.roles.join(" and "));
+
+        let member = Member::new(settings, entry, &datapath, found);
+        let (report_dead, dead) = mpsc::channel(SUSPECTS_MAX);
+        tokio::select! {
+            failed = member.follow(cluster) => match failed? {},
+            failed = watch_machines(address, epoch, member.fleets(), silent, report_dead) => match failed? {},
+            failed = member.write(&mut store, dead) => match failed? {},
+            () = datapath.ended() => bail!("the thread for packets has ended; what it said is above"),
+            () = stop => {}
+        }
+        member.leave(&mut store).await;
+        Ok(())
+    })
+}

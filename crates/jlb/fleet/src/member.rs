@@ -1,0 +1,223 @@
+//! One machine as a member of the fleet. It follows the stored fleet, joins it, and removes dead machines from it.
+
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::ensure;
+use quorate_cluster_client::{Cluster, Follower, Update};
+use quorate_datapath::stored::{FLEET_KEY, StoredFleet, StoredMachine};
+use quorate_datapath::{Handle, Settings, Suspect};
+use quorate_etcd_messages::mvccpb::{KeyValue, event::EventType};
+use quorate_protocols::gossip::Roles;
+use quorate_protocols::jlb::Options;
+use quorate_protocols::jlb::membership::{Standing, may_join, may_remove, standing};
+use quorate_timing::Backoff;
+use tokio::sync::{Mutex, Notify, mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::store::{FleetStore, KEY};
+
+/// How long a machine that was removed waits before it joins again. The pause doubles while that happens again and again.
+const REJOIN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(8));
+/// How long a machine waits after the cluster has not taken its join.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long a suspicion waits for the cluster. Later it may no longer be true.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// A change of the leader takes fewer attempts, and is no news.
+const QUIET_FAILURES: u64 = 3;
+
+pub(crate) struct Member<'a> {
+    address: Ipv4Addr,
+    /// What the fleet should say about this machine.
+    entry: StoredMachine,
+    options: Options,
+    /// Locked while it is told a fleet, so that it hears them in order.
+    datapath: Mutex<&'a Handle>,
+    /// The last fleet that the data path has acted on.
+    heard: watch::Sender<Arc<StoredFleet>>,
+    /// Rung when the stored fleet lacks this process.
+    is_missing: Notify,
+}
+
+/// What came of an attempt to join.
+enum Join {
+    Joined,
+    /// The last fleet that was heard had the machine already.
+    WasMember,
+    /// The machine had to hear the stored fleet first, and now has.
+    Heard,
+    Failed(anyhow::Error),
+}
+
+impl<'a> Member<'a> {
+    /// `datapath` was started with the fleet `found`.
+    pub fn new(settings: &Settings, entry: StoredMachine, datapath: &'a Handle, found: Arc<StoredFleet>) -> Self {
+        Self {
+            address: settings.address,
+            entry,
+            options: settings.options,
+            datapath: Mutex::new(datapath),
+            heard: watch::Sender::new(found),
+            is_missing: Notify::new(),
+        }
+    }
+
+    /// The fleets that the data path has heard.
+    pub fn fleets(&self) -> watch::Receiver<Arc<StoredFleet>> {
+        self.heard.subscribe()
+    }
+
+    /// Follows the stored fleet. It fails only if the machine cannot go on.
+    pub async fn follow(&self, cluster: &Cluster) -> anyhow::Result<Infallible> {
+        let mut follower = Follower::key(cluster, KEY);
+        let mut failures = 0;
+        loop {
+            match follower.next().await {
+                Ok(Update::Page(_)) => {} // one key has no pages
+                Ok(Update::Listed { mut last, .. }) => self.on_value(last.pop()).await?,
+                Ok(Update::Changed(events)) => {
+                    if std::mem::take(&mut failures) >= QUIET_FAILURES {
+                        tracing::info!("following the cluster again");
+                    }
+                    for event in events {
+                        let is_put = event.r#type() == EventType::Put;
+                        self.on_value(event.kv.filter(|_| is_put)).await?;
+                    }
+                }
+                Err(error) => {
+                    failures += 1;
+                    if failures == QUIET_FAILURES {
+                        tracing::warn!("lost the cluster, and going on with the last fleet: {error}");
+                    }
+                }
+            }
+        }
+    }
+
+    async fn on_value(&self, value: Option<KeyValue>) -> anyhow::Result<()> {
+        let stored = match value.map(|kv| StoredFleet::read(&kv.value)).transpose() {
+            Ok(stored) => stored,
+            Err(error) => {
+                tracing::error!("{error:#}");
+                return Ok(());
+            }
+        };
+        // An older fleet was restored from a backup. Like a deleted one, it is replaced by the next join.
+        let stored = stored.filter(|stored| stored.revision >= self.last_heard().revision);
+        if !stored.as_ref().is_some_and(|stored| self.is_member_of(stored)) {
+            self.is_missing.notify_one();
+        }
+        match stored {
+            Some(stored) => self.hear(stored).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Tells the data path a fleet, unless it has heard a later one. A host gives up its flows here if the fleet lacks it.
+    async fn hear(&self, fleet: StoredFleet) -> anyhow::Result<()> {
+        let datapath = self.datapath.lock().await;
+        let heard = self.last_heard();
+        if fleet.revision > heard.revision {
+            ensure!(fleet.secret == heard.secret, "{FLEET_KEY} has another secret now: start this role again");
+            let fleet = Arc::new(fleet);
+            datapath.set_fleet(Arc::clone(&fleet)).await?;
+            self.heard.send_replace(fleet);
+        }
+        Ok(())
+    }
+
+    /// Makes this machine's changes of the fleet, one at a time: it joins whenever it is missing, and removes the `dead`.
+    pub async fn write(&self, store: &mut FleetStore, mut dead: mpsc::Receiver<Suspect>) -> anyhow::Result<Infallible> {
+        let mut join_at = Some(Instant::now());
+        let mut joined_at = None::<Instant>;
+        let mut backoff = REJOIN_BACKOFF;
+        loop {
+            tokio::select! {
+                () = self.is_missing.notified(), if join_at.is_none() => {
+                    backoff.reset_if_stable(joined_at.map_or(Duration::MAX, |at| at.elapsed()));
+                    join_at = Some(Instant::now() + backoff.next_pause());
+                }
+                () = sleep_until(join_at.unwrap_or_else(Instant::now)), if join_at.is_some() => {
+                    join_at = None;
+                    match self.join(store).await? {
+                        Join::Joined => {
+                            if joined_at.replace(Instant::now()).is_some() {
+                                tracing::warn!("was removed from the fleet, and has joined it again");
+                            }
+                        }
+                        Join::WasMember => backoff.reset(),
+                        Join::Heard => join_at = Some(Instant::now()),
+                        Join::Failed(error) => {
+                            tracing::error!("cannot join the fleet, trying again: {error:#}");
+                            join_at = Some(Instant::now() + RETRY_PAUSE);
+                        }
+                    }
+                    forget(&mut dead);
+                }
+                Some(suspect) = dead.recv() => {
+                    if self.last_heard().would_change(suspect) {
+                        match self.remove(store, suspect).await {
+                            Ok(()) => tracing::warn!("{} is silent, and taken for dead", suspect.address),
+                            Err(_) => forget(&mut dead),
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Adds this machine to the stored fleet, if the rules allow it now.
+    async fn join(&self, store: &mut FleetStore) -> anyhow::Result<Join> {
+        let heard = self.last_heard();
+        let add = |fleet: &mut StoredFleet| {
+            let listed = fleet.tenure(self.address);
+            if may_join(self.entry.tenure(), listed, fleet.revision, heard.revision, &self.options) {
+                fleet.machines.insert(self.address, self.entry.clone());
+            }
+            Ok(())
+        };
+        Ok(match store.change(&heard, &add).await {
+            Err(error) => Join::Failed(error),
+            Ok(fleet) if !self.is_member_of(&fleet) => {
+                // Waiting for the follower instead would starve a host while many machines start.
+                self.hear(fleet).await?;
+                Join::Heard
+            }
+            Ok(_) if self.is_member_of(&heard) => Join::WasMember,
+            Ok(_) => Join::Joined,
+        })
+    }
+
+    /// Takes the suspected roles from a machine, if the rules allow it.
+    async fn remove(&self, store: &mut FleetStore, suspect: Suspect) -> anyhow::Result<()> {
+        let heard = self.last_heard();
+        let me = self.address;
+        let dismiss = |fleet: &mut StoredFleet| {
+            ensure!(may_remove(fleet.tenure(me), heard.tenure(me)), "{me} is taken for dead itself");
+            fleet.dismiss(suspect);
+            Ok(())
+        };
+        timeout(REMOVAL_TIMEOUT, store.change(&heard, &dismiss)).await?.map(drop)
+    }
+
+    /// Gives up the roles that end with the process. The flows of an ingress or a host go on in the kernel, and the next process may come soon.
+    pub async fn leave(&self, store: &mut FleetStore) {
+        let own = Suspect { address: self.address, epoch: self.entry.epoch, roles: Roles::TRACKER.and(Roles::EGRESS) };
+        let _ = self.remove(store, own).await; // else the others do it
+    }
+
+    fn is_member_of(&self, fleet: &StoredFleet) -> bool {
+        standing(self.entry.tenure(), fleet.tenure(self.address)) == Standing::Member
+    }
+
+    fn last_heard(&self) -> Arc<StoredFleet> {
+        Arc::clone(&self.heard.borrow())
+    }
+}
+
+/// Drops suspicions that have waited. What is still true comes again.
+fn forget(suspects: &mut mpsc::Receiver<Suspect>) {
+    while suspects.try_recv().is_ok() {}
+}

@@ -1,0 +1,166 @@
+//! A proxy that serves the services of a cluster, and tells the cluster where its reports are.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use futures_util::future::LocalBoxFuture;
+use quorate_cluster_client::{Cluster, Lease};
+use quorate_proxy::Proxy;
+use quorate_service_catalog::stored::{PROXIES_PREFIX, RunningProxy};
+use quorate_service_catalog::{ListenAddress, Problem, ProxySettings};
+use tokio::net::UdpSocket;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::follow::{ServiceFollower, View};
+use crate::host;
+
+/// How long a proxy that has died stays in the list of proxies.
+const LEASE_TTL: Duration = Duration::from_secs(10);
+/// Changes that come within this time are put into force together.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a service with a problem is tried again, since a port may have become free or a file may have arrived.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A proxy of a cluster, before it runs.
+pub struct Daemon {
+    /// Has the services.
+    pub cluster: Cluster,
+    /// Without an admin port, the proxy opens one on loopback.
+    pub settings: ProxySettings,
+    /// Where others reach the admin port, if that is not an address of this machine.
+    pub advertised_admin: Option<String>,
+}
+
+impl Daemon {
+    /// Runs the proxy until it has drained.
+    ///
+    /// # Errors
+    /// When it cannot start, or cannot take over from a running proxy.
+    #[must_use]
+    pub fn run(mut self) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            self.settings.admin.get_or_insert(ListenAddress { ip: Some(Ipv4Addr::LOCALHOST.into()), port: 0 });
+            let (follower, views) = ServiceFollower::start(&self.cluster).await?;
+            let proxy = Proxy::start(self.settings.clone()).await?;
+            let mut updater = Updater { proxy: &proxy, views, problems: BTreeSet::new() };
+            updater.check_takeover().await?;
+            updater.apply().await;
+            if proxy.is_draining() {
+                return Ok(()); // it was stopped before it took over
+            }
+            if !proxy.is_serving() {
+                bail!(
+                    "cannot take over all services, so the running proxy goes on. Mend the problems above, and start again"
+                );
+            }
+            let mut lease = Lease::new(&self.cluster, LEASE_TTL);
+            tokio::select! {
+                () = proxy.clone().until_drained() => {}
+                never = follower.run() => match never {},
+                never = updater.run() => match never {},
+                never = self.stay_registered(&proxy, &mut lease) => match never {},
+            }
+            lease.revoke().await;
+            Ok(())
+        })
+    }
+
+    async fn stay_registered(&self, proxy: &Proxy, lease: &mut Lease) -> Infallible {
+        // Processes in containers may have the same host name and process id.
+        let key = format!("{PROXIES_PREFIX}{}-{}", host(), proxy.admin().instance());
+        loop {
+            let failure = self.renew(proxy, lease, &key).await.err();
+            lease.pause(failure.map(|why| format!("{why:#}"))).await;
+        }
+    }
+
+    /// Renews the lease, and writes the proxy's key if it is missing.
+    async fn renew(&self, proxy: &Proxy, lease: &mut Lease, key: &str) -> anyhow::Result<()> {
+        if let (_, Some(_)) = lease.renew(key).await? {
+            return Ok(());
+        }
+        let admin = match &self.advertised_admin {
+            Some(address) => address.clone(),
+            None => {
+                let bound = proxy.admin_address().context("there is no admin port")?;
+                reachable(bound, &self.cluster).await?.to_string()
+            }
+        };
+        let running = RunningProxy { host: host(), admin, token: proxy.admin().token().to_owned() };
+        lease.put(key, serde_json::to_string(&running)?).await?;
+        tracing::info!("registered as {key}, with the admin address {}", running.admin);
+        Ok(())
+    }
+}
+
+/// Puts the follower's views into force.
+struct Updater<'a> {
+    proxy: &'a Proxy,
+    views: watch::Receiver<View>,
+    /// Those that are logged already.
+    problems: BTreeSet<String>,
+}
+
+impl Updater<'_> {
+    /// A running proxy may serve the last settings that it could read, and this one would close their ports.
+    async fn check_takeover(&self) -> anyhow::Result<()> {
+        let (catalog, unreadable) = self.views.borrow().mirror.catalog();
+        if let Some(problem) = unreadable.iter().find(|problem| !catalog.services.contains_key(&problem.service))
+            && self.proxy.is_successor().await
+        {
+            bail!("cannot take over, so the running proxy goes on: {problem}");
+        }
+        Ok(())
+    }
+
+    async fn run(mut self) -> Infallible {
+        loop {
+            let pause = if self.proxy.table().problems.is_empty() { Duration::MAX } else { RETRY_INTERVAL };
+            let _ = timeout(pause, self.views.changed()).await; // either is a reason to go on
+            self.apply().await;
+            sleep(CHANGE_INTERVAL).await;
+        }
+    }
+
+    /// Gives the newest view to the proxy, and logs the problems that are new.
+    async fn apply(&mut self) {
+        let ((catalog, unreadable), outage) = {
+            let view = self.views.borrow_and_update();
+            (view.mirror.catalog(), view.outage.clone())
+        };
+        let outage = outage.map(|why| format!("it has lost the cluster, and serves what it read last: {why}"));
+        let refused = self.proxy.apply(catalog).await;
+        let mut problems: BTreeSet<_> = unreadable.iter().chain(&refused).map(Problem::to_string).collect();
+        problems.extend(outage.clone());
+        for problem in problems.difference(&self.problems) {
+            tracing::warn!("{problem}");
+        }
+        self.problems = problems;
+        self.proxy.admin().on_cluster(unreadable, outage);
+    }
+}
+
+/// For a port on all addresses, the address from which this machine reaches the cluster.
+async fn reachable(bound: SocketAddr, cluster: &Cluster) -> anyhow::Result<SocketAddr> {
+    if !bound.ip().is_unspecified() {
+        return Ok(bound);
+    }
+    for endpoint in cluster.endpoints() {
+        let endpoint = endpoint.split_once("://").map_or(&**endpoint, |(_, address)| address);
+        let nodes = tokio::net::lookup_host(endpoint).await.into_iter().flatten();
+        for node in nodes.filter(|node| node.is_ipv4() || bound.is_ipv6()) {
+            let any: IpAddr = if node.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+            // Connecting a UDP socket chooses a route, and sends nothing.
+            if let Ok(socket) = UdpSocket::bind((any, 0)).await
+                && socket.connect(node).await.is_ok()
+            {
+                return Ok(SocketAddr::new(socket.local_addr()?.ip(), bound.port()));
+            }
+        }
+    }
+    bail!("cannot tell where others reach this machine: say --advertise-admin HOST:PORT")
+}

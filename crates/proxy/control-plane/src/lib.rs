@@ -1,0 +1,35 @@
+//! Connects proxies and their targets through the keys of a cluster.
+//!
+//! | module       | does                                                                                     |
+//! |--------------|------------------------------------------------------------------------------------------|
+//! | [`register`] | writes a target's key, and keeps it for as long as the target's process runs             |
+//! | `follow`     | keeps a copy of all keys of services current: here a proxy learns of a new target        |
+//! | [`daemon`]   | runs a proxy, puts each change of that copy into force, and tells the cluster where it is |
+//! | [`reports`]  | finds the running proxies, and asks them what they see                                   |
+//!
+//! The cluster is not on the path of a request. While it is away, a proxy serves what it read last.
+
+pub mod daemon;
+mod follow;
+pub mod register;
+pub mod reports;
+
+/// The path of all services in a node's `/v1`.
+pub const SERVICES_PATH: &str = "/v1/services";
+
+/// The path of one service.
+#[must_use]
+pub fn service_path(service: &str) -> String {
+    format!("{SERVICES_PATH}/{service}")
+}
+
+/// The path of one target.
+#[must_use]
+pub fn target_path(service: &str, address: &str) -> String {
+    format!("{}/targets/{}", service_path(service), quorate_client::api::encoded(address))
+}
+
+/// The name of this machine.
+fn host() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}

@@ -1,0 +1,154 @@
+//! A target that exists for as long as this process renews its lease.
+//!
+//! After each renewal the process looks at its key. If the key is gone, it writes the key again as it saw it last, so that a weight or a
+//! drain that an operator has set survives a lost lease. If the key has another lease, a successor has taken the address, and keeps it.
+//!
+//! A command joins late and leaves early: it is registered when its address accepts connections, and it is told to end only after the
+//! proxies have had time to stop sending to it.
+
+use std::convert::Infallible;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use futures_util::future::LocalBoxFuture;
+use http::Method;
+use quorate_cluster_client::{Cluster, Lease};
+use quorate_service_catalog::stored::{Changed, ServiceRow, target_key};
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::Value;
+use tokio::net::TcpStream;
+use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{sleep, timeout};
+
+use crate::{service_path, target_path};
+
+/// How often to try whether the command listens, and how long one attempt may take.
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The shortest term of a lease.
+const TTL_MIN: Duration = Duration::from_secs(2);
+
+/// A target to register.
+pub struct Registration<'a> {
+    /// Has the service.
+    pub cluster: Cluster,
+    /// The name of the service.
+    pub service: &'a str,
+    /// Where proxies reach the target.
+    pub address: &'a str,
+    /// The target's settings, as `/v1` takes them.
+    pub fields: Value,
+    /// How long the target stays when the cluster hears nothing from this process.
+    pub ttl: Duration,
+    /// How long the command goes on after the target has left.
+    pub grace: Duration,
+    /// Called with the node's answer and the lease, whenever the target's key was written.
+    pub on_registered: &'a dyn Fn(&Changed, i64),
+}
+
+impl<'a> Registration<'a> {
+    /// Keeps the target registered until SIGINT or SIGTERM comes, or the `command` that serves it ends. Returns how the command has ended,
+    /// unless the signal that it was sent has ended it.
+    ///
+    /// # Errors
+    /// When the cluster refuses the target, the command cannot start, or a second signal has killed the command.
+    #[must_use]
+    pub fn run(mut self, command: Option<Command>) -> LocalBoxFuture<'a, anyhow::Result<Option<ExitStatus>>> {
+        Box::pin(async move {
+            let mut terminate = signal(SignalKind::terminate())?;
+            let mut interrupt = signal(SignalKind::interrupt())?;
+            let mut signalled = async || {
+                tokio::select! {
+                    _ = terminate.recv() => {}
+                    _ = interrupt.recv() => {}
+                }
+            };
+            let service: ServiceRow = self.cluster.get_json(&service_path(self.service)).await?;
+            let is_probed = command.is_some() && service.settings["protocol"] != "udp";
+            // A refusal is better heard before the command starts.
+            let path = format!("{}?lease=1&dry_run=true", target_path(self.service, self.address));
+            self.cluster.json::<Value>(Method::PUT, &path, Some(&self.fields)).await?;
+
+            let mut child = command.map(start).transpose()?;
+            let mut lease = Lease::new(&self.cluster, self.ttl.max(TTL_MIN));
+            let registered = async {
+                if is_probed {
+                    until_listening(self.address).await;
+                }
+                self.stay_registered(&mut lease).await
+            };
+            let exited = async {
+                match &mut child {
+                    Some(child) => child.wait().await,
+                    None => std::future::pending().await,
+                }
+            };
+            let status = tokio::select! {
+                never = registered => match never {},
+                status = exited => Some(status),
+                () = signalled() => None,
+            };
+            lease.revoke().await;
+            match (status, &mut child) {
+                (Some(status), _) => Ok(Some(status?)),
+                (None, None) => Ok(None),
+                (None, Some(child)) => tokio::select! {
+                    status = stop(child, self.grace) => Ok(Some(status?).filter(|status| status.code().is_some())),
+                    () = signalled() => bail!("the command was killed"),
+                },
+            }
+        })
+    }
+
+    async fn stay_registered(&mut self, lease: &mut Lease) -> Infallible {
+        let key = target_key(self.service, self.address);
+        let mut was_registered = false;
+        loop {
+            let outcome = match lease.renew(&key).await {
+                Err(error) => Err(error.into()),
+                Ok((id, Some(stored))) if stored.lease == id => {
+                    if let Ok(seen) = serde_json::from_slice(&stored.value) {
+                        self.fields = seen;
+                    }
+                    Ok(())
+                }
+                Ok((_, Some(_))) if was_registered => Ok(()), // a successor has the address
+                Ok((id, _)) => self.write(&lease.node(), id).await,
+            };
+            was_registered |= outcome.is_ok();
+            lease.pause(outcome.err().map(|why| format!("{why:#}"))).await;
+        }
+    }
+
+    /// Writes the target's key through `/v1`, which validates it.
+    async fn write(&self, node: &Cluster, lease: i64) -> anyhow::Result<()> {
+        let path = format!("{}?lease={lease:x}", target_path(self.service, self.address));
+        let answer = timeout(self.ttl / 2, node.json(Method::PUT, &path, Some(&self.fields))).await;
+        let changed = answer.context("the node does not answer")??;
+        (self.on_registered)(&changed, lease);
+        Ok(())
+    }
+}
+
+fn start(mut command: Command) -> anyhow::Result<Child> {
+    // In a process group of its own, the command does not get the terminal's Ctrl-C before the target has left.
+    command.process_group(0).stdin(Stdio::null()).kill_on_drop(true);
+    command.spawn().context("cannot run the command")
+}
+
+async fn until_listening(address: &str) {
+    while !matches!(timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
+        sleep(PROBE_INTERVAL).await;
+    }
+}
+
+async fn stop(child: &mut Child, grace: Duration) -> std::io::Result<ExitStatus> {
+    if timeout(grace, child.wait()).await.is_err()
+        && let Some(id) = child.id().and_then(|id| Pid::from_raw(id.cast_signed()))
+    {
+        let _ = kill_process_group(id, Signal::TERM); // it may have ended a moment ago
+    }
+    child.wait().await
+}

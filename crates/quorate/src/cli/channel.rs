@@ -1,3 +1,0 @@
-//! The channel of the cluster's client.
-
-pub use quorate_cluster_client::Channel;

@@ -1,0 +1,10 @@
+//! The side of workflows that runs outside a node: a client of the Step Functions API (`client`), and the worker (`worker`), which runs a
+//! command (`command`) for each task of an activity.
+
+mod client;
+mod command;
+mod worker;
+
+pub use client::{Call, CallError, StepFunctions};
+pub use command::is_program;
+pub use worker::{Report, WorkerSettings, run};
