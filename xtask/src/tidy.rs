@@ -3,8 +3,8 @@
 //! | rule | where it is written down |
 //! |------|--------------------------|
 //! | crates depend only along the listed edges | ARCHITECTURE.md, the block after "The allowed edges" |
-//! | rooms of the node's crate use only lower ones | ARCHITECTURE.md, the block after "The layers of rooms" |
-//! | files stay short | [`LONG_FILES`], which may only shrink |
+//! | rooms of large crates use only lower ones | each crate's header, the block after "The layers of rooms" |
+//! | long files get a warning | [`FILE_LINES_MAX`] |
 //! | every system in the glossary has a file | GLOSSARY.md |
 //! | what must not be written is not written | [`BANS`], each with its reason |
 //! | every dependency has a reason | deny.toml |
@@ -18,11 +18,8 @@ use anyhow::{Context, bail};
 
 use crate::{features, rooms};
 
-/// The longest a file of code may be.
+/// A longer file gets a warning. It does not fail, since a hard limit invites packing statements into lines.
 const FILE_LINES_MAX: usize = 500;
-
-/// Files that are longer, and how long they may be. Shorten one: lower its number. Generated code is not listed.
-const LONG_FILES: &[(&str, usize)] = &[];
 
 /// What must not be written: a text, the folders it must not stand in, folders that are exempt, and why.
 const BANS: &[Ban] = &[
@@ -136,9 +133,8 @@ fn check_file(root: &Path, file: &Path, findings: &mut Vec<String>) -> anyhow::R
     let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     let name = file.strip_prefix(root).unwrap_or(file).to_string_lossy().replace('\\', "/");
     let lines = text.lines().count();
-    let bound = LONG_FILES.iter().find(|(long, _)| *long == name).map_or(FILE_LINES_MAX, |(_, bound)| *bound);
-    if lines > bound {
-        findings.push(format!("{name} has {lines} lines, more than {bound}: split it by role or meaning"));
+    if lines > FILE_LINES_MAX {
+        eprintln!("tidy: warning: {name} has {lines} lines, more than {FILE_LINES_MAX}: does it hide a second role?");
     }
     if name == "xtask/src/tidy.rs" {
         return Ok(()); // the bans themselves

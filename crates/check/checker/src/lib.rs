@@ -44,6 +44,17 @@
 //!
 //! `explore(..)` is short for `Explorer::new(&cast).faults(..).run()`, which also has threads, limits, depth first,
 //! progress, and clocks (alarms and `now` by local clocks of different rates).
+//!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! protocols
+//! casts shrink
+//! explore scenario simulate
+//! cast
+//! linearizable
+//! fingerprint history space_time_diagram
+//! ```
 
 pub mod cast;
 #[cfg(not(test))]

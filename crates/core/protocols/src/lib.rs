@@ -1,6 +1,16 @@
 //! The protocols: everything that sends messages. A protocol consists of roles, each role is a process, and each process is a file.
 //!
 //! This crate is `no_std`, so that the compiler rejects clocks, sockets, files and threads: see ARCHITECTURE.md.
+//!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! jlb
+//! gossip
+//! abd chain paxos
+//! operation
+//! alf message part two_phase_commit
+//! ```
 #![no_std]
 extern crate alloc;
 

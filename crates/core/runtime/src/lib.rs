@@ -1,14 +1,15 @@
 //! The runtime runs processes with real sockets, a real disk and real clocks. It is the only part of Quorate that does input and output,
 //! and it takes no decisions of its own.
 //!
-//! | module | what it does |
-//! |--------|--------------|
-//! | `host` | runs the processes of a node |
-//! | `wal` | the write-ahead log, which keeps the records of processes |
-//! | `net` | messages between nodes, over TCP |
-//! | `datagram` | encrypted messages between nodes, over UDP, and a host for processes that use them |
-//! | `clock` | the chip clock and the wall clock |
-//! | `flight` | the flight recorder: the most recent events |
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! datagram              # encrypted messages between nodes, over UDP, and a host for processes that use them
+//! host fuzz             # runs the processes of a node; entry points for fuzzers
+//! wal                   # the write-ahead log, which keeps the records of processes
+//! net background        # messages between nodes, over TCP; threads of low priority
+//! clock flight          # the chip clock and the wall clock; the most recent events
+//! ```
 
 pub mod background;
 pub mod clock;

@@ -2,6 +2,16 @@
 //!
 //! [`Proxy`] turns a catalog of services into a [`Table`], and runs one [`Worker`] on each core. A worker accepts a [`Client`], and passes
 //! it through `transport` to `http` or to a relay. Those ask the service's `backend` for a target.
+//!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! command
+//! reload
+//! (server table transport http  # one unit: a worker of `server` runs the others, and they use that worker's state
+//!  health dns admin access_log)
+//! backend error
+//! ```
 
 pub mod access_log;
 

@@ -1,11 +1,13 @@
 //! The control plane: decisions about nodes, chains, keyspaces, moves and shards, which the `_system` log orders with Paxos.
 //!
-//! | module | what it does |
-//! |--------|--------------|
-//! | `swami` | the state of the `_system` log, and the process that decides which nodes join and leave each chain |
-//! | `auth` | users and roles, which are part of that state |
-//! | `settings` | the settings of keyspaces and of the cluster, which are part of it, too |
-//! | `cluster` | all processes of one node as a single type, so that one host can run them |
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! cluster     # all processes of one node as a single type, so that one host can run them
+//! (swami      # the state of the `_system` log, and the process that decides which nodes join and leave each chain
+//!  settings)  # the settings of keyspaces and of the cluster: part of that state, and checked against it
+//! auth        # users and roles, which are part of it, too
+//! ```
 //!
 //! This crate is `no_std`, so that the compiler rejects clocks, sockets, files and threads.
 #![no_std]

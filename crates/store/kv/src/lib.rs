@@ -31,6 +31,18 @@
 //!
 //! The crate is `no_std`: it cannot read a clock, a socket, a file or a random source, so two stores that applied the same commands in
 //! the same order are equal.
+//!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! copy expiry history lock previous quota rebuilt span txn version walk weight
+//! (view mvcc command codec check budget layout record            # one unit: a view holds each index and each
+//!  range watch hash compact lease level mounted once prepared    # feature's state, and each of them reads
+//!  present queue range_tombstone ranks share snapshot span_set)  # and changes a view
+//! memory
+//! tree
+//! derived keys table
+//! ```
 #![no_std]
 extern crate alloc;
 

@@ -1,6 +1,21 @@
 //! One node: opens its data folder, runs a loop for each keyspace, and knows the other members. It serves no API.
 //!
-//! ARCHITECTURE.md lists the modules in layers. Start at [`node`], which opens and runs the first loop.
+//! Start at [`node`], which opens and runs the first loop.
+//!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! recovery                               # makes a new cluster from one folder or a snapshot
+//! mounts node                            # runs a loop for each keyspace; opens and runs the first loop
+//! repair responder                       # replaces a damaged folder with data of other nodes; answers their questions
+//! peer_tls                               # certificates for other nodes, the cluster's own CA, tickets
+//! bootstrap metrics snapshot membership  # what a node knows before its log opens; counters; old snapshots; gossip
+//! question                               # what a node asks another one outside of links
+//! registration settings                  # adds a node to the `_system` log; tells that log what the node's file says
+//! keyspace                               # handles and adapters of the loops that own the data
+//! config
+//! duration files folder hex parse
+//! ```
 
 pub mod bootstrap;
 pub mod config;

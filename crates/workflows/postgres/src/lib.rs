@@ -21,6 +21,16 @@
 //! after the engine has said that the transaction is no longer pending. (3) A run asks the engine after it has found no claim, and goes on
 //! only if the transaction is pending. So no claim was forgotten before the run began, and one that is forgotten later makes the run too
 //! old to commit (see [`Decisions`]).
+//!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! (transaction run loss recovery roster)              # one unit: a call, and what finishes it after a crash or a restore
+//! statement
+//! value
+//! (database pool session connection origin timeline)  # one unit: a database, and which server each connection reaches
+//! fault record request settings
+//! ```
 
 mod connection;
 mod database;

@@ -2,6 +2,17 @@
 //!
 //! [`definition`] turns the text of a state machine into a checked syntax tree, whose leaves are the paths, templates and
 //! conditions of [`expression`]. Nothing here has a clock or a source of chance: time is a parameter, the rest is a [`Host`].
+//!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! test_state
+//! execution graph
+//! definition
+//! expression
+//! json
+//! host number time
+//! ```
 #![no_std]
 
 extern crate alloc;
