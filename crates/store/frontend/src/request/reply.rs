@@ -19,7 +19,7 @@ use crate::limits::MemoryPermit;
 const SHORT_BYTES_MAX: usize = 256 << 10;
 const SHORT_LEN_MAX: usize = 4_096;
 
-/// The reply to a [`Request`]. The revision is the store's revision at the time of the reply.
+/// The reply to a [`Request`](super::Request). The revision is the store's revision at the time of the reply.
 #[derive(Debug)]
 pub enum Reply {
     /// The keys.

@@ -152,7 +152,7 @@ impl Transactions {
     /// The decisions of the cluster. The first call in the life of a cluster creates their keyspace.
     ///
     /// # Errors
-    /// See [`Internals::open`].
+    /// See [`Internals::open`](crate::Internals::open).
     pub fn decisions(&self) -> BoxFuture<'_, Result<Decisions, Error>> {
         Box::pin(async move { Ok(Decisions(Arc::new(self.internals.open(KEYSPACE, Replication::Consensus).await?))) })
     }
