@@ -134,6 +134,8 @@ enum Command {
     },
     /// Balance HTTP, TCP and UDP over servers: those of flags, a file or a cluster.
     Proxy {
+        #[command(subcommand)]
+        command: Option<client::ProxyCommand>,
         #[command(flatten)]
         args: Box<client::ProxyArgs>,
         #[command(flatten)]
@@ -392,7 +394,10 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Version { target, command } => asynchronously(client::version(&target, command)),
         Command::Workflow { target, command } => asynchronously(client::workflow(&target, command)),
         Command::Worker { target, args } => asynchronously(client::worker(&target, args)),
-        Command::Proxy { target, args } => asynchronously(client::proxy(&target, *args)),
+        Command::Proxy { target, command: Some(client::ProxyCommand::List), .. } => {
+            asynchronously(client::list_proxies(&target))
+        }
+        Command::Proxy { target, args, command: None } => asynchronously(client::proxy(&target, *args)),
         Command::Service { target, command } => asynchronously(client::service(&target, *command)),
         Command::Target { target, command } => asynchronously(client::target(&target, command)),
         Command::Keyspace { target, command } => asynchronously(client::keyspace(&target, command)),

@@ -168,7 +168,7 @@ async fn chains_and_nodes_are_shown_with_the_names_of_their_keyspaces() {
 }
 
 #[tokio::test]
-async fn targets_can_be_listed() {
+async fn targets_and_proxies_can_be_listed() {
     let cluster = started("lists").await;
     let node = &cluster.nodes[0];
     said(node, &format!("service create web --listen {}", crate::cluster::addresses(1)[0]));
@@ -178,6 +178,11 @@ async fn targets_can_be_listed() {
     said(node, "target undrain web 127.0.0.1:1");
     let listed = &answer(node, "target list")["targets"][0];
     assert!(listed["service"] == "web" && listed["draining"] == false, "{listed}");
+
+    assert_eq!(answer(node, "proxy list"), json!({ "proxies": [] }));
+    let _proxy = Running::start(node, &words("proxy --threads 1"));
+    until("it is listed", || (answer(node, "proxy list")["proxies"][0]["services"] == json!(["web"])).then_some(()));
+    assert!(!said(node, "proxy list --output json").contains("token"), "the token of its reports is a secret");
 }
 
 #[tokio::test]

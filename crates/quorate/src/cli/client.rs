@@ -50,7 +50,10 @@ pub use lease::{LeaseCommand, lease};
 pub use lock::{LockArgs, guarded, lock};
 pub use node::{NodeCommand, node};
 pub use role::{GrantArgs, PermittedKeys, RoleCommand, role};
-pub use service::{ProxyArgs, STORY as SERVICE_STORY, ServiceCommand, TargetCommand, proxy, service, target};
+pub use service::{
+    ProxyArgs, ProxyCommand, STORY as SERVICE_STORY, ServiceCommand, TargetCommand, list_proxies, proxy, service,
+    target,
+};
 pub use settings::{SettingsCommand, settings};
 pub use status::status;
 pub use time::{TimeCommand, time};

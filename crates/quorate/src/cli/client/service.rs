@@ -1,6 +1,7 @@
 //! `quorate service` and `quorate target`: what the proxies of a cluster serve. The node validates each change (`/v1/services`).
 
 mod overview;
+mod proxies;
 mod proxy;
 mod register;
 mod settings;
@@ -16,6 +17,7 @@ use serde_json::Value;
 
 use super::Target;
 use crate::cli::terminal::{Consent, Line, Table, left, right};
+pub use proxies::{ProxyCommand, list_proxies};
 pub use proxy::{ProxyArgs, proxy};
 use settings::Settings;
 pub use targets::{TargetCommand, target};
