@@ -25,7 +25,7 @@ from typing import Any
 
 from . import election, keys, txn
 from .election import Leader
-from .errors import Unknown, Unreachable
+from .errors import Unknown, Unreachable, is_busy
 from .keys import Entry, Fenced, Listing
 from .lease import Lease
 from .lock import Lock
@@ -205,6 +205,7 @@ class Client:
     ) -> tuple[int, Any, bool]:
         """What the first node answers, and whether another one fell silent with the request before."""
         why: list[str] = []
+        busy: tuple[int, Any] | None = None
         first, is_unknown, victims = self._first, False, 0
         for step in range(self.node_count):
             at = (first + step) % self.node_count
@@ -218,11 +219,16 @@ class Client:
                 if (is_unknown and not may_repeat) or victims == VICTIMS_MAX:
                     break
                 continue
+            if is_busy(status, answer):
+                busy = status, answer
+                continue
             # Only a node that answers becomes the first: so threads never push each other back to one that does not.
             self._first = at
             return status, answer, is_unknown
         if is_unknown:
             raise Unknown("no answer, and it is not known whether it was done: " + "; ".join(why))
+        if busy:
+            return *busy, False
         raise Unreachable("no node answers: " + "; ".join(why))
 
     def _ask_node(

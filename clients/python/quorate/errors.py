@@ -75,6 +75,17 @@ def error_of(status: int, answer: Any) -> Error:
     return refused
 
 
+def write_error_of(status: int, answer: Any) -> Error:
+    """The same for a write, which a node may have done before it failed."""
+    error = error_of(status, answer)
+    return Unknown(str(error)) if status in (499, 500) and type(error) is Refused else error
+
+
+def is_busy(status: int, answer: Any) -> bool:
+    """Whether the node did nothing for lack of capacity, so that another one may serve the request."""
+    return status == 429 and refusal(answer, status) != NO_SPACE
+
+
 def asks_for_login(status: int, answer: Any) -> bool:
     """Whether a request was refused because its token is missing or no longer valid."""
     return status == 401 or (status in (400, 500) and refusal(answer, status) in NEEDS_LOGIN)

@@ -7,7 +7,7 @@ import dataclasses
 import urllib.parse
 from typing import TYPE_CHECKING, Any
 
-from .errors import Lost, error_of, refusal
+from .errors import Lost, error_of, refusal, write_error_of
 
 if TYPE_CHECKING:
     from .client import Client
@@ -65,7 +65,7 @@ def call(client: Client, method: str, path: str, body: str | bytes | None = None
     """The answer to a request that has to succeed."""
     status, answer = client.request(method, path, body)
     if status != 200:
-        raise error_of(status, answer)
+        raise error_of(status, answer) if method == "GET" else write_error_of(status, answer)
     return answer
 
 
@@ -113,7 +113,7 @@ class Fenced:
         if status == 412:
             raise Lost(refusal(answer, status))
         if status != 200:
-            raise error_of(status, answer)
+            raise write_error_of(status, answer)
         return answer
 
 

@@ -84,6 +84,8 @@ class Node(http.server.ThreadingHTTPServer):
         #: It falls silent after it has done what it was asked, and before it answers.
         self.withholds_answers = False
         self.dies_of_requests = False
+        #: If set, it answers each request with this status, and does nothing.
+        self.fails_with: int | None = None
         self.connections = 0
         #: What it was asked and has done, beside whether it is there.
         self.asked: list[str] = []
@@ -110,7 +112,9 @@ class Asked(http.server.BaseHTTPRequestHandler):
         if self.path != "/version" and node.dies_of_requests:
             self.close_connection = True
             return
-        if self.path != "/version":
+        if self.path != "/version" and node.fails_with:
+            status, answer = node.fails_with, b'{"error": "not now"}'
+        elif self.path != "/version":
             status, answer = node.cluster.answer(self.command, self.path, self.headers, body)
             node.asked.append(f"{self.command} {self.path}")
             if node.withholds_answers:

@@ -76,6 +76,23 @@ class Requests(unittest.TestCase):
         status, answer = client.request("PUT", KEY, "newer", headers={"idempotency-key": "7"})
         self.assertEqual(status, 409, answer)  # who wants an id is told
 
+    def test_a_busy_node_is_passed_over(self) -> None:
+        cluster = self.cluster(2)
+        client = quorate.Client(cluster.endpoints)
+        cluster.nodes[0].fails_with = 429
+        self.assertEqual(client.put("a", "new"), 2)
+        cluster.nodes[1].fails_with = 429
+        self.assertEqual(client.request("GET", KEY)[0], 429)
+
+    def test_a_write_at_which_a_node_fails_may_have_been_done(self) -> None:
+        cluster = self.cluster(1)
+        cluster.nodes[0].fails_with = 500
+        client = quorate.Client(cluster.endpoints)
+        with self.assertRaises(quorate.Unknown):
+            client.put("a", "new")
+        with self.assertRaises(quorate.Refused):
+            client.entries("a")
+
     def test_threads_do_not_push_each_other_back_to_a_dead_node(self) -> None:
         cluster = self.cluster(2)
         dead, client = cluster.nodes[0], quorate.Client(cluster.endpoints)
