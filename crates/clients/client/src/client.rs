@@ -138,6 +138,8 @@ fn miss_of(call: &Call, answer: &Response<Bytes>) -> Option<Miss> {
     let is_etcd_write = call.is_of_etcd() && call.effect != Effect::None;
     match answer.status().as_u16() {
         502 | 504 => Some(Miss::Unknown),
+        // A node may fail after it has written.
+        500 if !call.is_of_etcd() && call.effect != Effect::None => Some(Miss::Unknown),
         // Unlike `/v1`, etcd's API also gives these statuses to a write that timed out.
         499 | 500 | 503 if is_etcd_write && error_in(answer.body()) != NO_LEADER => Some(Miss::Unknown),
         429 if error_in(answer.body()) == NO_SPACE => None,

@@ -45,7 +45,7 @@ pub enum Rounds {
     One,
     /// Again for so long, as long as some node declines. If no node answers at all, the address is probably wrong.
     WhileDeclined(Duration),
-    /// Again, whatever the nodes say.
+    /// Again, whatever the nodes say. Each node is asked at least once, so that one silent node cannot use up all the time.
     For {
         /// For how long.
         duration: Duration,
@@ -117,6 +117,7 @@ impl Nodes {
             backoff: Backoff::new(PAUSE_MIN, pause_max),
             at: self.preferred.load(Ordering::Relaxed),
             round: Vec::new(),
+            misses: 0,
             unknowns: 0,
         }
     }
@@ -133,6 +134,8 @@ pub struct Failover<'n> {
     at: usize,
     /// The misses of this round, each with its reason.
     round: Vec<(Miss, String)>,
+    /// The misses of all rounds.
+    misses: usize,
     /// The unknown outcomes of all rounds.
     unknowns: u32,
 }
@@ -146,7 +149,7 @@ impl<'n> Failover<'n> {
         let goes_on = match self.policy.rounds {
             Rounds::One => !is_round_over,
             Rounds::WhileDeclined(duration) => !is_round_over || (self.was_declined() && elapsed < duration),
-            Rounds::For { duration, .. } => self.round.is_empty() || elapsed < duration,
+            Rounds::For { duration, .. } => self.misses < self.nodes.endpoints.len() || elapsed < duration,
         };
         if !goes_on || self.unknowns >= self.policy.unknowns_max {
             return None;
@@ -171,6 +174,7 @@ impl<'n> Failover<'n> {
             self.nodes.pass_over(endpoint);
         }
         self.round.push((miss, format!("{endpoint}: {why}")));
+        self.misses += 1;
         self.unknowns += u32::from(miss == Miss::Unknown);
         self.at = (self.at + 1) % self.nodes.endpoints.len();
     }
@@ -230,7 +234,7 @@ mod tests {
             (patient, &[Unsent, Declined, Unsent, Unsent, Unsent, Unsent], "abcabc"),
             (Policy::harmless(Rounds::WhileDeclined(Duration::ZERO)), &[Declined; 3], "abc"),
             (persistent(LONG), &[Unsent; 4], "abcab"),
-            (persistent(Duration::ZERO), &[Unsent], "a"),
+            (persistent(Duration::ZERO), &[Unsent; 4], "abc"),
         ] {
             assert_eq!(asked(&nodes(), policy, misses).await, expected, "{policy:?}");
         }

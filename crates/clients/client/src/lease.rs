@@ -9,7 +9,7 @@ use http::StatusCode;
 use quorate_protocols::alf::Loss;
 use serde_json::json;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::client::{ANSWER_WITHIN, Client, read_answer};
 use crate::entry::etcd_number;
@@ -45,11 +45,12 @@ impl Client {
         let (id, seconds) =
             read_answer(&answer, |granted| etcd_number(&granted["ID"]).zip(etcd_number(&granted["TTL"])))?;
         let renewer = Renewer { client: self.clone(), id, duration: Duration::from_secs(seconds) };
+        let granted = renewer.refreshed(asked).await?;
         let (report, loss) = watch::channel(None);
         let (end, ended) = oneshot::channel();
         let busy = self.busy();
         tokio::spawn(async move {
-            renewer.run(asked, report, ended).await;
+            renewer.run(granted, report, ended).await;
             drop(busy);
         });
         Ok(Lease { client: self.clone(), id, loss, end })
@@ -108,6 +109,15 @@ struct Renewer {
 }
 
 impl Renewer {
+    /// Renews the lease at once if its grant took long, as after a silent node. Returns the moment from which the lease counts.
+    async fn refreshed(&self, asked: Instant) -> Result<Instant, Error> {
+        if asked.elapsed() <= self.duration / RENEWALS {
+            return Ok(asked);
+        }
+        let renewed = timeout(self.duration, self.renew()).await.ok().flatten();
+        renewed.ok_or_else(|| Error::Unreachable("the lease ran out before a node had renewed it".to_owned()))
+    }
+
     async fn run(self, granted: Instant, report: watch::Sender<Option<Loss>>, ended: oneshot::Receiver<()>) {
         tokio::select! {
             loss = self.keep_alive(granted) => {

@@ -19,9 +19,12 @@ use tonic::{Code, Status};
 
 use crate::{Cluster, Error, Session, WatchStream};
 
-/// The first and the longest pause between two attempts.
+/// The first pause between two attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The longest pause before one key is read again, which costs a node little.
+const KEY_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The longest pause before a prefix is listed again.
+const PREFIX_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How many keys to ask for at once.
 const PAGE_KEYS: i64 = 1_024;
 
@@ -32,6 +35,7 @@ pub struct Follower {
     keys: pb::RangeRequest,
     phase: Phase,
     backoff: Backoff,
+    pause_max: Duration,
 }
 
 /// What a follower has learned. A list comes in pages, so that its reader can bound its memory.
@@ -61,19 +65,23 @@ impl Follower {
     /// Follows one key.
     #[must_use]
     pub fn key(cluster: &Cluster, key: Bytes) -> Self {
-        Self::new(cluster, pb::RangeRequest { key, ..Default::default() })
+        Self::new(cluster, pb::RangeRequest { key, ..Default::default() }, KEY_PAUSE_MAX)
     }
 
     /// Follows the keys that begin with `prefix`, which is not empty.
     #[must_use]
     pub fn prefix(cluster: &Cluster, prefix: Bytes) -> Self {
         let range_end = prefix_end(&prefix);
-        Self::new(cluster, pb::RangeRequest { key: prefix, range_end, limit: PAGE_KEYS, ..Default::default() })
+        Self::new(
+            cluster,
+            pb::RangeRequest { key: prefix, range_end, limit: PAGE_KEYS, ..Default::default() },
+            PREFIX_PAUSE_MAX,
+        )
     }
 
-    fn new(cluster: &Cluster, keys: pb::RangeRequest) -> Self {
+    fn new(cluster: &Cluster, keys: pb::RangeRequest, pause_max: Duration) -> Self {
         let phase = Phase::Unlisted { pause: Duration::ZERO };
-        Self { session: Session::new(cluster), keys, phase, backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX) }
+        Self { session: Session::new(cluster), keys, phase, backoff: Backoff::new(PAUSE_MIN, pause_max), pause_max }
     }
 
     /// Waits for the next update. The future must not be dropped in the middle of a list.
@@ -85,7 +93,10 @@ impl Follower {
         Box::pin(async move {
             let update = self.advance().await;
             if update.is_err() {
-                self.session.leave();
+                // A list that could not begin has left its last node already.
+                if !matches!(self.phase, Phase::Unlisted { .. }) {
+                    self.session.leave();
+                }
                 self.list_again();
             }
             update
@@ -106,7 +117,7 @@ impl Follower {
             match &mut self.phase {
                 Phase::Unlisted { pause } => {
                     sleep(*pause).await;
-                    let rounds = self.session.until_timeout(PAUSE_MAX);
+                    let rounds = self.session.until_timeout(self.pause_max);
                     let page = self.session.insist(rounds, &|node| read_page(node, self.keys.clone())).await?;
                     let revision = page.header.map_or(0, |header| header.revision);
                     return Ok(self.on_page(page, revision));
