@@ -130,12 +130,13 @@ impl Encoding {
     }
 
     fn write<M: Message + Serialize + 'static>(self, response: Response<M>) -> Result<Response<Answer>, Status> {
-        let (metadata, message, extensions) = response.into_parts();
+        let (metadata, message, mut extensions) = response.into_parts();
         let write = move || match self {
             Self::Protobuf => Ok(message.encode_to_vec()),
             Self::Json => serde_json::to_vec(&message).map_err(no_json_form),
         };
-        let is_long = extensions.get::<SlowToEncode>().is_some();
+        // The mark is taken away, or the finished bytes would queue for another thread again.
+        let is_long = extensions.remove::<SlowToEncode>().is_some();
         let answer = if is_long { Answer::Long(Box::new(write)) } else { Answer::Written(write()?) };
         Ok(Response::from_parts(metadata, answer, extensions))
     }
