@@ -462,6 +462,7 @@ fn is_from_a_node(error: &(dyn std::error::Error + 'static)) -> bool {
     error.is::<quorate_cluster_client::Error>()
         || error.is::<quorate_client::Error>()
         || error.is::<quorate_client::AcquireError>()
+        || error.is::<quorate_worker::CallError>()
 }
 
 #[cfg(test)]
