@@ -9,8 +9,9 @@
 //! | is empty, or has no log | nothing | its disk was lost: it asks all other members what it had promised, and is in no chain until it is told so |
 //! | the same, and there is no other member to ask | nothing | refused |
 //!
-//! `--found` applies only to an empty folder and is ignored otherwise, so a script can always pass it. A folder with a log is
-//! not empty, even if it has no mark: the previous release leaves none in a folder that it filled again after a loss.
+//! `--found` applies only to an empty folder and is ignored otherwise. It must not stay in a service's unit: if all nodes lost their
+//! folders, they would found an empty cluster. A folder with a log is not empty, even if it has no mark: the previous release leaves none in
+//! a folder that it filled again after a loss.
 //!
 //! Therefore a node whose folder was lost never founds a second cluster, unless an operator tells it to. Rejected: a setting in the
 //! configuration, which would stay there (etcd's `initial-cluster-state`).
