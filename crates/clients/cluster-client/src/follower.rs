@@ -89,7 +89,7 @@ impl Follower {
     /// # Errors
     /// When the watch or a list broke, or no node has begun a list within the timeout. The caller forgets the pages of an unfinished list,
     /// and may call this again at once: it pauses by itself.
-    pub fn next(&mut self) -> BoxFuture<'_, Result<Update, Error>> {
+    pub fn next_update(&mut self) -> BoxFuture<'_, Result<Update, Error>> {
         Box::pin(async move {
             let update = self.advance().await;
             if update.is_err() {

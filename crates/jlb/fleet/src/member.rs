@@ -74,7 +74,7 @@ impl<'a> Member<'a> {
         let mut follower = Follower::key(cluster, KEY);
         let mut failures = 0;
         loop {
-            match follower.next().await {
+            match follower.next_update().await {
                 Ok(Update::Page(_)) => {} // one key has no pages
                 Ok(Update::Listed { mut last, .. }) => self.on_value(last.pop()).await?,
                 Ok(Update::Changed(events)) => {

@@ -59,7 +59,7 @@ impl ServiceFollower {
 
     /// Applies the next update. If that completes a list, returns its revision.
     async fn advance(&mut self) -> Result<Option<i64>, Error> {
-        match self.keys.next().await {
+        match self.keys.next_update().await {
             Ok(Update::Page(page)) => self.on_page(&page),
             Ok(Update::Listed { last, revision }) => {
                 self.on_page(&last);
