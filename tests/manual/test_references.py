@@ -33,8 +33,8 @@ def test_the_index_has_every_page():
 
 def test_the_reference_has_every_command(binary):
     page = (DOCS / "reference/command-line.md").read_text()
-    listed = run(binary, "--help").split("Usage:", 1)[1].split("Options:", 1)[0]
-    names = set(re.findall(r"^  (\w+) ", listed, re.MULTILINE)) - {"help"}
+    listed = run(binary, "--help").split("Usage:", 1)[1].split("\nOptions", 1)[0]
+    names = set(re.findall(r"^  ([\w-]+) ", listed, re.MULTILINE)) - {"help"}
     assert {"put", "serve"} <= names
     assert {name for name in names if f"`quorate {name}" not in page} == set()
 
