@@ -142,7 +142,7 @@ async fn kernel_keyspaces_that_take_no_operation_ids_are_written_too() {
     let client = Client::new([&node.settings.members[0].0]);
     for (name, flags) in [("gossip", ["--replication", "gossip"]), ("hashed", ["--layout", "hashed"])] {
         let prefix = format!("{name}/");
-        quorate(node, &[&["keyspace", "create", name, "--prefix", &prefix], &flags[..]].concat());
+        quorate(node, &[&["keyspace", "create", name, "--prefix", &prefix, "--nodes", "1"], &flags[..]].concat());
         for key in ["a", "b", "c"] {
             client.put(format!("{prefix}{key}"), "x").await.expect(name);
         }

@@ -162,8 +162,8 @@ async fn chains_and_nodes_are_shown_with_the_names_of_their_keyspaces() {
     for keyspace in ["default", "orders", "0"] {
         said(node, &format!("chain copies 1 --keyspace {keyspace}"));
     }
-    assert!(has_row(&said(node, "node show 1"), "keyspaces default, orders"));
-    assert_eq!(answer(node, "node show 1")["keyspaces"], json!(["default", "orders"]));
+    assert!(has_row(&said(node, "node show 1"), "keyspaces default, @workflows, orders"));
+    assert_eq!(answer(node, "node show 1")["keyspaces"], json!(["default", "@workflows", "orders"]));
     assert!(run(node, &words("node show 9")).1.contains("there is no node 9"));
 }
 
