@@ -10,7 +10,7 @@ use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{Mutant, Stage, pid};
 
 use crate::support::explored::{self, holds, refuted};
-use crate::support::simulated::{self, first, found};
+use crate::support::simulated::{self, MUTANT_SEEDS_MAX, first, found};
 
 const TRACKER: Roles = Roles::TRACKER;
 const HOST: Roles = Roles::HOST_AGENT;
@@ -206,7 +206,7 @@ fn each_rule_is_needed() {
     refuted(
         broken!(JoinsUnheard, Shape { evicts: &[HOST], ..safety(one()) }),
         alarms(0).crashes(1).crash_only([pid(Service::HostAgent, NodeId(301))]),
-        expect![""],
+        expect!["refuted in 14 steps: an informed tracker knows the host of each of its flows"],
     );
     refuted(
         broken!(NoHopLimit, Shape { limit: 0, ..two() }),
@@ -229,7 +229,7 @@ fn under_every_fault_a_connection_breaks_only_with_its_host() {
     let broken = |draw: &mut Draw| {
         crowd(&Crowd { alter: |options| options.breaking(Mutant::PlacesEarlyClaims), ..drawn(draw) }, draw)
     };
-    found("PlacesEarlyClaims", simulate(broken, &seeds(0..1_000)));
+    found("PlacesEarlyClaims", simulate(broken, &seeds(0..MUTANT_SEEDS_MAX)));
 }
 
 #[test]
