@@ -1,4 +1,4 @@
-//! Who may do what. The gateway that a client asks checks the request against its node's copy of the users and roles (`auth`).
+//! Checks of permissions. The gateway that a client asks checks the request against its node's copy of the users and roles (`auth`).
 //! What it forwards on the port for nodes is trusted there, so no keyspace needs the table.
 //!
 //! | file | what |
