@@ -11,7 +11,7 @@
 
 use std::cell::Cell;
 
-use quorate_checker::casts::chain::{Shape, Wish, cast};
+use quorate_checker::casts::chain::{ListRequest, Shape, cast};
 use quorate_checker::casts::{Append, Lists, Read};
 use quorate_checker::cost;
 use quorate_checker::explore::Cost;
@@ -23,7 +23,7 @@ const LENGTHS: [u32; 4] = [1, 2, 3, 5];
 
 /// The costs of a put and then a read, asked at member `at`.
 fn put_and_read(node_count: u32, at: u32) -> (Cost, Cost) {
-    let costs = cost(&cast(&Shape::new(node_count, vec![(at, vec![Wish::Append(0, 1), Wish::Read(0)])])));
+    let costs = cost(&cast(&Shape::new(node_count, vec![(at, vec![ListRequest::Append(0, 1), ListRequest::Read(0)])])));
     (costs[0], costs[1])
 }
 

@@ -3,14 +3,14 @@
 use expect_test::{Expect, expect};
 use quorate_checker::cast::Status;
 use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::{HOST, ListRole, Shape, Wish, cast};
+use quorate_checker::casts::chain::{HOST, ListRequest, ListRole, Shape, cast};
 use quorate_checker::{Cast, Explorer, Faults};
 use quorate_model::{Outbox, Pid};
 use quorate_protocols::chain::{LocalMessage, Message, Mutant, Node, Request};
 
 use crate::support::explored::{self, faults, judged};
 
-use Wish::{Append, Read};
+use ListRequest::{Append, Read};
 
 fn holds(shape: &Shape, faults: Faults, expected: Expect) {
     explored::holds(&cast(shape), faults, expected);

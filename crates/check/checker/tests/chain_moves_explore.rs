@@ -3,7 +3,7 @@
 
 use expect_test::{Expect, expect};
 use quorate_checker::Faults;
-use quorate_checker::casts::chain::Wish;
+use quorate_checker::casts::chain::ListRequest;
 use quorate_checker::casts::chain_moves::{Moves, cast};
 use quorate_checker::casts::{self, Lists};
 use quorate_model::{LEVEL_MAX, NodeId, Pid, Process};
@@ -12,7 +12,7 @@ use quorate_protocols::chain::{Change, Entry, Mark, Mutant, Node, OperationId, R
 use crate::support::explored::{self, faults};
 
 use Change::{Admit, Join, Lead, Leave};
-use Wish::{Append, Read};
+use ListRequest::{Append, Read};
 
 /// Also checks that from every state, every request can still be answered.
 fn holds(moves: &Moves, faults: Faults, expected: Expect) {
@@ -82,7 +82,7 @@ fn the_head_of_two_leaves_while_the_other_member_crashes() {
 }
 
 /// A chain of three members, of which one leaves.
-fn one_of_three_leaves(node: u32, people: Vec<(u32, Vec<Wish>)>) -> Moves {
+fn one_of_three_leaves(node: u32, people: Vec<(u32, Vec<ListRequest>)>) -> Moves {
     Moves::new(vec![1, 2, 3], vec![Leave(NodeId(node))], people)
 }
 

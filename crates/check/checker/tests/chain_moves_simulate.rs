@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::Wish;
+use quorate_checker::casts::chain::ListRequest;
 use quorate_checker::casts::chain_moves::{
     DECIDER, LEASE, Lease, Moves, Part, all_hear_answers, bounds, cast, drawn, drawn_retention, drawn_storage,
 };
@@ -46,8 +46,8 @@ fn members_come_and_go_under_every_fault() {
 fn leaver(seeds: &Seeds, lease: Lease, alter: Alter) -> Report {
     let make = |draw: &mut Draw| {
         let leaves = draw.below(2) as u32 + 1;
-        let reads = || (leaves, vec![Wish::Read(0); 12]);
-        let people = vec![reads(), reads(), (3 - leaves, (0..12).map(|item| Wish::Append(0, item)).collect())];
+        let reads = || (leaves, vec![ListRequest::Read(0); 12]);
+        let people = vec![reads(), reads(), (3 - leaves, (0..12).map(|item| ListRequest::Append(0, item)).collect())];
         cast(&Moves::new(vec![1, 2], vec![Change::Leave(NodeId(leaves))], people).leased(lease).altered(alter))
     };
     simulate(make, seeds)
@@ -112,7 +112,7 @@ fn a_node_that_joins_twice_finds_its_copy_again() {
 /// A node joins, leaves and joins again, and crashes now and then.
 fn joins_twice(seeds: &Seeds, lease: Option<Lease>, alter: Alter) -> Report {
     let make = |draw: &mut Draw| {
-        let (three, item) = (NodeId(3), |item| Wish::Append(item % 2, item));
+        let (three, item) = (NodeId(3), |item| ListRequest::Append(item % 2, item));
         let plan = [Change::Join(three), Change::Admit(three), Change::Leave(three)].repeat(2);
         let people = vec![(1, (0..8).map(item).collect()), (3, (8..16).map(item).collect())];
         let moves = Moves::new(vec![1, 2], plan, people).paged(16).altered(alter);
@@ -125,8 +125,8 @@ fn joins_twice(seeds: &Seeds, lease: Option<Lease>, alter: Alter) -> Report {
 fn each_returns(range: Range<u64>, alter: Alter) -> Report {
     let make = |draw: &mut Draw| {
         let plan = [1, 2, 3, 1].map(NodeId).map(|node| [Change::Leave(node), Change::Join(node), Change::Admit(node)]);
-        let people =
-            [1, 2, 3].map(|node| (node, (0..10).map(|item| Wish::Append(item % 2, node * 100 + item)).collect()));
+        let people = [1, 2, 3]
+            .map(|node| (node, (0..10).map(|item| ListRequest::Append(item % 2, node * 100 + item)).collect()));
         let moves = Moves::new(vec![1, 2, 3], plan.concat(), people.to_vec()).paged(16).leased(LEASE).altered(alter);
         let moves = drawn_retention(moves, draw);
         cast(&if draw.per_mille(700) { drawn_storage(moves, draw) } else { moves })
@@ -178,7 +178,7 @@ fn planned_changes_do_not_stall_writes() {
         for seed in 0..20 {
             let people = stay
                 .iter()
-                .map(|node| (*node, (0..150).map(|item| Wish::Append(node % 2, node * 1_000 + item)).collect()));
+                .map(|node| (*node, (0..150).map(|item| ListRequest::Append(node % 2, node * 1_000 + item)).collect()));
             let moves = Moves::new((1..=founder_count).collect(), plan.clone(), people.collect());
             let cast = cast(&moves.leased(Lease { retires: true, ..LEASE }));
             let mut calm = Plan { sync_mean: Duration::from_micros(200), ..Plan::calm(5) };
@@ -199,7 +199,7 @@ fn planned_changes_do_not_stall_writes() {
 /// copy, and the copy must last for at least `least` writes. Returns the claim that fails, if any.
 fn copied_beside_writes((weight_max, least): (usize, usize), alter: Alter) -> Option<String> {
     const WRITES: u32 = 600;
-    let wishes = |who| (0..WRITES).map(move |item| Wish::Append(item % 200, who * WRITES + item));
+    let wishes = |who| (0..WRITES).map(move |item| ListRequest::Append(item % 200, who * WRITES + item));
     let people = (0..4).map(|who| (who % 2 + 1, wishes(who).collect()));
     let plan = vec![Change::Join(NodeId(3)), Change::Admit(NodeId(3))];
     let carried_out = 1 + plan.len() as u64;
@@ -250,7 +250,8 @@ fn commands_that_a_node_forwarded_before_it_left_are_answered() {
         (0..300).find_map(|seed| {
             let leaves = NodeId(seed as u32 % 3 + 1);
             let plan = vec![Change::Leave(leaves), Change::Join(leaves), Change::Admit(leaves)];
-            let people = nodes.map(|node| (node, (0..40).map(|item| Wish::Append(0, node * 1_000 + item)).collect()));
+            let people =
+                nodes.map(|node| (node, (0..40).map(|item| ListRequest::Append(0, node * 1_000 + item)).collect()));
             let moves = Moves::new(nodes.to_vec(), plan, people.to_vec()).leased(Lease { retires: true, ..LEASE });
             let mut calm = Plan { sync_mean: Duration::from_micros(500), ..Plan::calm(5) };
             let begins = Duration::from_millis(200);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::Wish;
+use quorate_checker::casts::chain::ListRequest;
 use quorate_checker::casts::chain_moves::{Moves, cast};
 use quorate_checker::{Alarms, Faults};
 use quorate_model::NodeId;
@@ -14,10 +14,10 @@ use quorate_protocols::chain::{Change, Mutant, Node};
 use crate::support::explored;
 
 use Change::Leave;
-use Wish::{Append, Read};
+use ListRequest::{Append, Read};
 
 /// Nodes have no leases, so the decider removes a member at any moment.
-fn leaseless(founders: Vec<u32>, plan: Vec<Change>, people: Vec<(u32, Vec<Wish>)>) -> Moves {
+fn leaseless(founders: Vec<u32>, plan: Vec<Change>, people: Vec<(u32, Vec<ListRequest>)>) -> Moves {
     let mut moves = Moves::new(founders, plan, people);
     moves.options.lease_term = Some(Duration::ZERO);
     moves.at_level(LEVEL)

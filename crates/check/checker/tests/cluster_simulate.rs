@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::{Seat as _, Wish};
+use quorate_checker::casts::chain::{ListRequest, Seat as _};
 use quorate_checker::casts::cluster::{self, Alter, Shape, drawn, severity};
 use quorate_checker::simulate;
 use quorate_checker::simulate::{Bounds, Draw, Fault, Plan, Report, Severity};
@@ -74,8 +74,8 @@ fn a_member_that_reads_after_its_lease_is_found() {
         let drawn = drawn(draw);
         let writer = draw.below(drawn.node_count.into()) as u32 + 1;
         let wishes = |node| match node == writer {
-            true => (0..30).map(|item| Wish::Append(0, item)).collect(),
-            false => vec![Wish::Read(0); 30],
+            true => (0..30).map(|item| ListRequest::Append(0, item)).collect(),
+            false => vec![ListRequest::Read(0); 30],
         };
         let people = (1..=drawn.node_count).map(|node| (node, wishes(node))).collect();
         Shape { alter, people, keepers: Vec::new(), patience_max: Duration::ZERO, ..drawn }
@@ -178,7 +178,7 @@ fn stuck_by(faults: &[Fault], writer: usize, silence_max: Option<Duration>, alte
     let production = Shape::production(3);
     let shape = Shape {
         options: NodeOptions { silence_max, ..production.options.clone() },
-        people: vec![(writer as u32 + 1, (1..=WRITES).map(|item| Wish::Append(0, item)).collect())],
+        people: vec![(writer as u32 + 1, (1..=WRITES).map(|item| ListRequest::Append(0, item)).collect())],
         alter,
         ..production
     };

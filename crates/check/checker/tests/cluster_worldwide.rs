@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::{Seat as _, Wish};
+use quorate_checker::casts::chain::{ListRequest, Seat as _};
 use quorate_checker::casts::cluster::{self, Alter, Shape};
 use quorate_checker::simulate::{self, Bounds, Draw, Fault, Geography, Plan, Report, Severity, Site, simulate};
 use quorate_control::swami::{self, Swami};
@@ -84,7 +84,7 @@ fn two_slow_nodes_do_not_replace_each_other_for_ever() {
 /// claims that these runs break.
 fn after_two_pauses(level: u32) -> BTreeSet<String> {
     let millis = Duration::from_millis;
-    let people = vec![(1, (1..=60).map(|item| Wish::Append(0, item)).collect())];
+    let people = vec![(1, (1..=60).map(|item| ListRequest::Append(0, item)).collect())];
     let cast = cluster::lasting_cast(&Shape { level, people, loses: true, ..Shape::production(3) });
     let run = |step: u64| {
         let faults = vec![
@@ -115,7 +115,7 @@ fn the_previous_release_refutes_both_claims() {
 /// Returns the claims that these runs break.
 fn after_a_joiner_loses_its_disk(level: u32, alter: impl Fn(Shape) -> Shape) -> BTreeSet<String> {
     let millis = Duration::from_millis;
-    let people = vec![(1, (1..=5).map(|item| Wish::Append(0, item)).collect())];
+    let people = vec![(1, (1..=5).map(|item| ListRequest::Append(0, item)).collect())];
     let cast = cluster::lasting_cast(&alter(Shape { level, people, ..Shape::production(3) })).losing_any_disk();
     let run = |step: u64| {
         let faults = vec![
@@ -166,7 +166,7 @@ const EVERY: Duration = Duration::from_millis(100);
 
 /// A client writes at node `writer` of three for half a minute. Returns the longest wait for an answer, and the number of changes of the chain.
 fn busy(writer: u32, sites: Vec<Site>, faults: Vec<(Duration, Fault)>, alter: Alter, seed: u64) -> (Duration, u64) {
-    let people = vec![(writer, (1..=WRITES).map(|item| Wish::Append(0, item)).collect())];
+    let people = vec![(writer, (1..=WRITES).map(|item| ListRequest::Append(0, item)).collect())];
     let shape = Shape { people, alter, ..Shape::production(3) };
     let begins = Duration::from_secs(10);
     let asks_at = vec![(0..WRITES).map(|at| begins + EVERY * at).collect()];

@@ -17,13 +17,13 @@
 
 use std::time::Duration;
 
-use quorate_checker::casts::paxos_log::{self, Shape, Wish};
+use quorate_checker::casts::paxos_log::{self, LogRequest, Shape};
 use quorate_checker::casts::paxos_register;
 use quorate_checker::cost;
 use quorate_checker::explore::Cost;
 use quorate_protocols::paxos::log::Lease;
 
-use Wish::{Append, Read};
+use LogRequest::{Append, Read};
 
 /// How many members are tried.
 const COUNTS: [u32; 2] = [3, 5];

@@ -3,7 +3,7 @@
 
 use expect_test::{Expect, expect};
 use quorate_checker::casts::Lists;
-use quorate_checker::casts::paxos_log::{self, LogRole, Shape, Wish};
+use quorate_checker::casts::paxos_log::{self, LogRequest, LogRole, Shape};
 use quorate_checker::casts::paxos_register::{self, RegisterRole};
 use quorate_checker::{Explorer, Faults};
 use quorate_model::{Outbox, Pid};
@@ -12,7 +12,7 @@ use quorate_protocols::paxos::register;
 
 use crate::support::explored::{faults, holds, judged, refuted};
 
-use Wish::{Append, Members, Read};
+use LogRequest::{Append, Members, Read};
 
 // The write-once register.
 

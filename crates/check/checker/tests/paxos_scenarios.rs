@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use quorate_checker::casts::Lists;
-use quorate_checker::casts::paxos_log::{self, Shape, Wish, request};
+use quorate_checker::casts::paxos_log::{self, LogRequest, Shape, request};
 use quorate_checker::casts::paxos_register;
 use quorate_checker::scenario::check_file;
 use quorate_protocols::paxos::log::{Lease, LocalMessage, Message, Mutant};
@@ -35,12 +35,12 @@ fn play_log_of(node_count: u32, name: &str, alter: impl Fn(Shape) -> Shape) {
     });
 }
 
-fn wish(words: &str) -> Option<Wish> {
+fn wish(words: &str) -> Option<LogRequest> {
     match words.split_whitespace().collect::<Vec<_>>().as_slice() {
-        ["append", key, item] => Some(Wish::Append(key.parse().ok()?, item.parse().ok()?)),
-        ["read", key] => Some(Wish::Read(key.parse().ok()?)),
+        ["append", key, item] => Some(LogRequest::Append(key.parse().ok()?, item.parse().ok()?)),
+        ["read", key] => Some(LogRequest::Read(key.parse().ok()?)),
         ["members", nodes @ ..] => {
-            Some(Wish::Members(nodes.iter().map(|node| node.parse().ok()).collect::<Option<_>>()?))
+            Some(LogRequest::Members(nodes.iter().map(|node| node.parse().ok()).collect::<Option<_>>()?))
         }
         _ => None,
     }

@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_checker::casts::paxos_log::{LogRole, RoleWithStorage, Shape, Wish};
+use quorate_checker::casts::paxos_log::{LogRequest, LogRole, RoleWithStorage, Shape};
 use quorate_checker::casts::{Lists, paxos_log, paxos_register, paxos_store};
 use quorate_checker::simulate::{Draw, Drift, Fault, Plan, Report, Severity, run};
 use quorate_checker::{Cast, Seeds, simulate};
@@ -60,7 +60,7 @@ fn lists_with_storage_of_their_own_on_a_consensus_log_hold_under_every_fault() {
 #[test]
 fn a_leader_keeps_what_an_absent_member_misses_up_to_a_bound() {
     let failure = |absent_weight_max| {
-        let wishes = (0..200).map(|item| Wish::Append(item, item)).collect();
+        let wishes = (0..200).map(|item| LogRequest::Append(item, item)).collect();
         let mut shape = Shape::new(3, vec![(1, wishes)]).keeping(20).altered(|node| node.at_level(LEVEL_MAX));
         shape.options.absent_weight_max = absent_weight_max;
         let cast = paxos_log::cast(&shape).always("no member needs a copy", |view| {
@@ -105,7 +105,7 @@ fn a_member_that_marks_what_is_not_chosen_is_found() {
 fn a_member_that_restarts_gets_no_slot_again_that_it_had_applied_under_any_leader() {
     let seconds = Duration::from_secs;
     let failure = |restarted: u32, level| {
-        let appends = |items: Range<u32>| items.map(|item| Wish::Append(item, item)).collect();
+        let appends = |items: Range<u32>| items.map(|item| LogRequest::Append(item, item)).collect();
         let people = vec![(1, appends(0..30)), (2, appends(30..60)), (3, appends(60..61))];
         let shape = Shape { level, ..Shape::new(3, people).marking(50) };
         let cast = paxos_log::cast(&shape).always("the first votes stay", move |view| {
@@ -208,7 +208,7 @@ fn broken_rules_of_copies_and_of_backpressure_are_found() {
 /// Three members keep little of the log, are told again and again to store what they have, and are back soon after a crash.
 fn storing(alter: Alter, range: Range<u64>) -> Report {
     let make = |draw: &mut Draw| {
-        let wishes = |node| (0..20).map(|item| Wish::Append(item % 2, node * 100 + item)).collect();
+        let wishes = |node| (0..20).map(|item| LogRequest::Append(item % 2, node * 100 + item)).collect();
         let people = (1..=3).map(|node| (node, wishes(node))).collect();
         let kept = draw.below(3) as usize;
         let mut shape = Shape::new(3, people).keeping(kept).paged(draw.below(3) as usize + 1).altered(alter);

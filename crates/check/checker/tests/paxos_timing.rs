@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_checker::casts::Lists;
-use quorate_checker::casts::paxos_log::{self, LogRole, Shape, Wish};
+use quorate_checker::casts::paxos_log::{self, LogRequest, LogRole, Shape};
 use quorate_checker::simulate::{Bounds, Draw, Fault, Geography, Plan, Severity, Simulation, Site, run};
 use quorate_checker::{Cast, View, simulate};
 use quorate_model::{Instant, Pid};
@@ -56,8 +56,8 @@ fn any_majority_answers_every_request_and_has_every_acknowledged_write() {
             let mut shape = Shape { node_count, member_count: node_count, ..paxos_log::drawn(draw) }.paced();
             for (node, wishes) in &mut shape.people {
                 *node = (*node - 1) % node_count + 1;
-                wishes.retain(|wish| !matches!(wish, Wish::Members(_)));
-                wishes.push(Wish::Read(0));
+                wishes.retain(|wish| !matches!(wish, LogRequest::Members(_)));
+                wishes.push(LogRequest::Read(0));
             }
             paxos_log::cast(&shape)
         };
@@ -107,7 +107,7 @@ impl Lead {
 
 /// A log whose node `at` is asked to append and to read in turn.
 fn asked_at(at: u32, sites: &[Site], count: u32) -> Shape {
-    let wishes = (0..count).map(|item| if item % 2 == 0 { Wish::Append(0, item) } else { Wish::Read(0) });
+    let wishes = (0..count).map(|item| if item % 2 == 0 { LogRequest::Append(0, item) } else { LogRequest::Read(0) });
     Shape::new(sites.len() as u32, vec![(at, wishes.collect())]).paced()
 }
 
@@ -184,7 +184,7 @@ fn a_follower_that_stood_still_does_not_depose_the_leader() {
 fn slowed(nodes: &[usize], alter: fn(Node<Lists>) -> Node<Lists>, seed: u64) -> (Lead, Simulation) {
     let sites = [NEAR; 3];
     let mut shape = asked_at(1, &sites, 1).altered(alter);
-    shape.people.push((2, (1..=40).map(|item| Wish::Append(1, item)).collect()));
+    shape.people.push((2, (1..=40).map(|item| LogRequest::Append(1, item)).collect()));
     let slow = |node: &usize| (SECOND * 2, Fault::SlowDisk { node: *node, factor: 1_000, lasts: ENDS_AT });
     let asks_at = vec![Vec::new(), every(SECOND / 4, SECOND * 2, 40)];
     watched(paxos_log::cast(&shape), &sites, nodes.iter().map(slow).collect(), asks_at, seed)
@@ -210,7 +210,7 @@ fn a_slow_leader_hands_over_although_a_follower_was_slow_before() {
     let sites = [NEAR; 3];
     let slow = |node, from, lasts| (from, Fault::SlowDisk { node, factor: 1_000, lasts });
     let moves = |seed: &u64| {
-        let shape = Shape::new(3, vec![(1, (0..40).map(|item| Wish::Append(0, item)).collect())]).paced();
+        let shape = Shape::new(3, vec![(1, (0..40).map(|item| LogRequest::Append(0, item)).collect())]).paced();
         let faults = vec![slow(2, SECOND / 8, SECOND * 5), slow(0, STEADY_AT, ENDS_AT)];
         let asks_at = [every(SECOND / 4, Duration::ZERO, 20), vec![STEADY_AT; 20]].concat();
         watched(paxos_log::cast(&shape), &sites, faults, vec![asks_at], *seed).0.leaders().len() == 2

@@ -1,7 +1,7 @@
 //! The gossip store in every interleaving of small instances. Each of its rules is broken on purpose, and some interleaving shows it.
 
 use expect_test::{Expect, expect};
-use quorate_checker::casts::push_pull::{Hosted, Shape, Wish, cast, has_converged, has_no_tombstones};
+use quorate_checker::casts::push_pull::{Hosted, Shape, TimedRequest, cast, has_converged, has_no_tombstones};
 use quorate_checker::{Alarms, Cast, Faults};
 use quorate_protocols::gossip::push_pull::{Mutant, Replica, Request};
 
@@ -9,11 +9,11 @@ use crate::support::explored::{self, faults, holds};
 
 type Store = Replica<u32, u64>;
 
-fn write(wall_ms: u64, value: u64) -> Wish {
+fn write(wall_ms: u64, value: u64) -> TimedRequest {
     (wall_ms, Request::Write(0, Some(value)))
 }
 
-fn delete(wall_ms: u64) -> Wish {
+fn delete(wall_ms: u64) -> TimedRequest {
     (wall_ms, Request::Write(0, None))
 }
 

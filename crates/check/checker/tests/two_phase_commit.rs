@@ -1,7 +1,7 @@
 //! Two-phase commit: what it costs, that it is atomic under every fault, that the textbook form blocks, and that the register ends that.
 
 use expect_test::expect;
-use quorate_checker::casts::paxos_log::{self, Wish};
+use quorate_checker::casts::paxos_log::{self, LogRequest};
 use quorate_checker::casts::two_phase_commit::{CommitRole, Form, Shape, cast, drawn};
 use quorate_checker::scenario::check_file;
 use quorate_checker::simulate::Draw;
@@ -48,7 +48,7 @@ fn the_textbook_form_takes_2_plus_2d_durable_writes_and_4d_messages() {
 
 #[test]
 fn a_register_replaces_the_writes_of_the_coordinator_by_one_command_of_a_consensus_log() {
-    let appends = vec![(1, vec![Wish::Append(0, 1), Wish::Append(0, 2)])];
+    let appends = vec![(1, vec![LogRequest::Append(0, 1), LogRequest::Append(0, 2)])];
     let command = cost(&paxos_log::cast(&paxos_log::Shape::new(3, appends)))[1];
     for d in 1..=8 {
         let cost = cost(&cast(&Shape::new(Form::Register, d)))[0];

@@ -20,7 +20,7 @@ use serde_json::Value;
 
 use crate::Claim;
 use crate::machines::{ASKS, GIVES_UP, KEEPS};
-use crate::people::Wish;
+use crate::people::Intervention;
 use crate::services::{Effect, Kind};
 use crate::timers::TICK;
 use crate::world::State;
@@ -32,7 +32,7 @@ pub struct Judge {
     /// By ARN.
     executions: BTreeMap<String, Execution>,
     /// The requests that are under way, each with its count.
-    wishes: BTreeMap<(String, Wish), u32>,
+    wishes: BTreeMap<(String, Intervention), u32>,
 }
 
 /// What the judge knows of an execution.
@@ -54,7 +54,7 @@ struct Execution {
     visits: BTreeMap<String, usize>,
     last_task: String,
     /// The requests that may yet take effect, since their answer was lost.
-    wishes: BTreeMap<Wish, u32>,
+    wishes: BTreeMap<Intervention, u32>,
 }
 
 /// An event of a history: its type, and the name of the state that it enters.
@@ -79,7 +79,7 @@ impl Judge {
         self.executions.values().find(is_unfinished).map(|execution| execution.name.as_str())
     }
 
-    pub fn on_wish_answered(&mut self, wish: Wish, arn: &str) {
+    pub fn on_wish_answered(&mut self, wish: Intervention, arn: &str) {
         self.wishes.entry((arn.to_owned(), wish)).and_modify(|count| *count -= 1);
     }
 
@@ -88,7 +88,7 @@ impl Judge {
     }
 
     /// Whether a request explains a step. One that is under way may be repeated; one that is over explains one late step.
-    fn is_wished(&mut self, wish: Wish, arn: &str) -> bool {
+    fn is_wished(&mut self, wish: Intervention, arn: &str) -> bool {
         let is_under_way = self.wishes.get(&(arn.to_owned(), wish)).is_some_and(|count| *count > 0);
         let unused = self.execution(arn).wishes.entry(wish).or_default();
         let is_wished = is_under_way || *unused > 0;
@@ -136,7 +136,7 @@ impl Execution {
 }
 
 impl State {
-    pub fn on_wish(&mut self, wish: Wish, arn: &str) {
+    pub fn on_wish(&mut self, wish: Intervention, arn: &str) {
         self.log.note(format_args!("somebody asks {}: {wish:?}", self.judge.name(arn)));
         *self.judge.wishes.entry((arn.to_owned(), wish)).or_default() += 1;
         if let Some(execution) = self.judge.executions.get_mut(arn) {
@@ -226,7 +226,7 @@ impl State {
     fn on_redriven(&mut self, arn: &str, old_status: Status) {
         self.log.reach("redriven");
         // The operator meant a parked compensation, which has ended meanwhile. The child now runs on the operator's behalf.
-        if self.judge.is_wished(Wish::Redrive, arn) && old_status != Status::Running {
+        if self.judge.is_wished(Intervention::Redrive, arn) && old_status != Status::Running {
             self.judge.execution(arn).parent = None;
         }
     }
@@ -234,7 +234,7 @@ impl State {
     /// The operator has undone the step that was parked.
     fn on_skipped(&mut self, arn: &str, before: &Value) {
         self.log.reach("skipped");
-        if !self.judge.is_wished(Wish::Skip, arn) {
+        if !self.judge.is_wished(Intervention::Skip, arn) {
             self.log.refute(Claim::Steps, format!("{} skips an undo, and nobody asked", self.judge.name(arn)));
         }
         let after = self.judge.execution(arn).compensation.clone();
@@ -326,7 +326,7 @@ impl State {
             self.log.reach("parked after a failed undo");
         } else if operations(&execution.compensation).any(asks) {
             self.log.reach("parked as defined");
-        } else if self.judge.is_wished(Wish::Park, arn) {
+        } else if self.judge.is_wished(Intervention::Park, arn) {
             self.log.reach("parked on request");
         } else {
             self.log.refute(Claim::Parking, reason);

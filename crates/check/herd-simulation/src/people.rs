@@ -20,7 +20,7 @@ const PAUSES_MS_MAX: [u64; 4] = [60, 400, 2_000, 5_000];
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Wish {
+pub enum Intervention {
     Stop,
     Park,
     Skip,
@@ -67,14 +67,14 @@ async fn use_execution(world: &World, number: usize) {
         let running = world.state().judge.running();
         let any = running.get(world.below(running.len().max(1))).unwrap_or(&root);
         match world.below(8) {
-            0..3 => request(world, Wish::Stop, &root).await,
-            3 => request(world, Wish::Stop, any).await,
-            4 => request(world, Wish::Park, any).await,
+            0..3 => request(world, Intervention::Stop, &root).await,
+            3 => request(world, Intervention::Stop, any).await,
+            4 => request(world, Intervention::Park, any).await,
             5 => {
-                request(world, Wish::Stop, &root).await;
-                request(world, Wish::Park, &root).await;
+                request(world, Intervention::Stop, &root).await;
+                request(world, Intervention::Park, &root).await;
             }
-            _ => request(world, Wish::Redrive, &root).await,
+            _ => request(world, Intervention::Redrive, &root).await,
         }
     }
 }
@@ -84,18 +84,18 @@ pub async fn attend_to_parked(world: Arc<World>) {
     loop {
         sleep(ROUND_INTERVAL).await;
         let parked = world.state().judge.parked();
-        let wish = || if world.one_in(3) { Wish::Skip } else { Wish::Redrive };
+        let wish = || if world.one_in(3) { Intervention::Skip } else { Intervention::Redrive };
         join_all(parked.iter().map(|arn| request(&world, wish(), arn))).await;
     }
 }
 
-async fn request(world: &World, wish: Wish, arn: &str) {
+async fn request(world: &World, wish: Intervention, arn: &str) {
     let token = world.below(usize::MAX).to_string();
     let (operation, request) = match wish {
-        Wish::Stop => ("StopExecution", json!({"executionArn": arn})),
-        Wish::Park => ("ParkExecution", json!({"executionArn": arn})),
-        Wish::Skip => ("StopExecution", json!({"executionArn": arn, "error": "Quorate.Skip"})),
-        Wish::Redrive => ("RedriveExecution", json!({"executionArn": arn, "clientToken": token})),
+        Intervention::Stop => ("StopExecution", json!({"executionArn": arn})),
+        Intervention::Park => ("ParkExecution", json!({"executionArn": arn})),
+        Intervention::Skip => ("StopExecution", json!({"executionArn": arn, "error": "Quorate.Skip"})),
+        Intervention::Redrive => ("RedriveExecution", json!({"executionArn": arn, "clientToken": token})),
     };
     world.state().on_wish(wish, arn);
     world.ask(operation, &request).await;

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use anyhow::{Context, anyhow, ensure};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::membership::{Tenure, roles_after_removal};
-use quorate_protocols::jlb::{Fleet, Machine};
+use quorate_protocols::jlb::{Fleet, FleetMachine};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -153,7 +153,7 @@ impl StoredFleet {
             let Tenure { epoch, roles } = machine.tenure();
             let services: BTreeSet<_> = machine.services.iter().flat_map(|text| address::service(text)).collect();
             let services = services.into_iter().collect();
-            (node_of(*name), Machine { epoch, roles, services, is_draining: self.draining.contains(name) })
+            (node_of(*name), FleetMachine { epoch, roles, services, is_draining: self.draining.contains(name) })
         });
         Fleet::new(self.revision, machines.collect())
     }

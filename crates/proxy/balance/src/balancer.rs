@@ -23,7 +23,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::pool::Pool;
 use crate::rendezvous::winner;
-use crate::target::{Standing, Target};
+use crate::target::{Standing, TrackedTarget};
 use crate::{Announcement, Announcer, Health, Outcome, Policy, Settings, Status};
 
 /// The end of a pause or a step is noticed at most so late, since noticing it takes a look at all targets.
@@ -34,7 +34,7 @@ const TICK: Duration = Duration::from_millis(10);
 pub struct Balancer {
     settings: Settings,
     /// By slot.
-    targets: Vec<Target>,
+    targets: Vec<TrackedTarget>,
     /// Ordered by group.
     pools: Vec<Pool>,
     queue: BTreeMap<Waiter, Waiting>,
@@ -152,15 +152,18 @@ impl Balancer {
         for &settings in &self.settings.targets {
             let slot = *known.entry(settings.key).or_insert_with(|| {
                 free.pop().unwrap_or_else(|| {
-                    self.targets.push(Target::new(settings));
+                    self.targets.push(TrackedTarget::new(settings));
                     Slot(self.targets.len() as u32 - 1)
                 })
             });
             let target = &mut self.targets[slot.index()];
             if target.seat.is_none() {
                 // If it was removed a moment ago, its requests in flight still count against its limit.
-                *target =
-                    Target { in_flight: target.in_flight, unanswered: target.unanswered, ..Target::new(settings) };
+                *target = TrackedTarget {
+                    in_flight: target.in_flight,
+                    unanswered: target.unanswered,
+                    ..TrackedTarget::new(settings)
+                };
                 target.awaits_check = is_running;
                 target.started = is_running.then_some(self.now);
             }
@@ -347,7 +350,7 @@ impl Balancer {
         &self.settings
     }
 
-    fn change(&mut self, slot: Slot, now: Duration, change: impl FnOnce(&mut Target, &Settings, Duration)) {
+    fn change(&mut self, slot: Slot, now: Duration, change: impl FnOnce(&mut TrackedTarget, &Settings, Duration)) {
         self.set_clock(now);
         change(&mut self.targets[slot.index()], &self.settings, self.now);
         self.refresh(slot);

@@ -25,7 +25,7 @@ use rand::Rng;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::rendezvous::{Owners, winner};
-use crate::target::{Standing, Target, WEIGHT_UNIT};
+use crate::target::{Standing, TrackedTarget, WEIGHT_UNIT};
 use crate::tournament::{Entry, Tournament};
 use crate::{GroupId, Policy, Settings, Slot, Wish};
 
@@ -103,7 +103,7 @@ impl Pool {
     }
 
     /// Takes note of a change of the target at `position`.
-    pub fn refresh(&mut self, position: usize, targets: &[Target], settings: &Settings, now: Duration) {
+    pub fn refresh(&mut self, position: usize, targets: &[TrackedTarget], settings: &Settings, now: Duration) {
         let member = &mut self.members[position];
         let standing = targets[member.slot.index()].standing();
         if standing != member.standing {
@@ -117,7 +117,7 @@ impl Pool {
         self.enter(position, targets, settings, now);
     }
 
-    pub fn refresh_all(&mut self, targets: &[Target], settings: &Settings, now: Duration) {
+    pub fn refresh_all(&mut self, targets: &[TrackedTarget], settings: &Settings, now: Duration) {
         self.census.fill(0);
         for member in &mut self.members {
             member.standing = targets[member.slot.index()].standing();
@@ -141,7 +141,7 @@ impl Pool {
     }
 
     /// Brings the sums and the tournament up to date with one target.
-    fn enter(&mut self, position: usize, targets: &[Target], settings: &Settings, now: Duration) {
+    fn enter(&mut self, position: usize, targets: &[TrackedTarget], settings: &Settings, now: Duration) {
         let member = &mut self.members[position];
         let target = &targets[member.slot.index()];
         let weight = target.weight(settings.slow_start, now);
@@ -179,7 +179,7 @@ impl Pool {
         &mut self,
         policy: Policy,
         wish: &Wish,
-        targets: &mut [Target],
+        targets: &mut [TrackedTarget],
         random: &mut Xoshiro256PlusPlus,
         now: Duration,
     ) -> Option<Slot> {
@@ -193,7 +193,7 @@ impl Pool {
         Some(self.members[position].slot)
     }
 
-    fn next_in_turn(&mut self, targets: &mut [Target]) -> Option<usize> {
+    fn next_in_turn(&mut self, targets: &mut [TrackedTarget]) -> Option<usize> {
         let position = self.open.best()?;
         let target = &mut targets[self.members[position].slot.index()];
         let turn = target.last_turn + u128::from(ROUND / self.open.get(position).weight);
@@ -203,7 +203,12 @@ impl Pool {
         Some(position)
     }
 
-    fn better_of_two(&mut self, targets: &[Target], random: &mut Xoshiro256PlusPlus, now: Duration) -> Option<usize> {
+    fn better_of_two(
+        &mut self,
+        targets: &[TrackedTarget],
+        random: &mut Xoshiro256PlusPlus,
+        now: Duration,
+    ) -> Option<usize> {
         let first = self.open.draw(random.next_u64())?;
         let entry = self.open.get(first);
         self.hide(first);
@@ -212,16 +217,18 @@ impl Pool {
         let Some(second) = second else { return Some(first) };
 
         let [one, other] = [first, second].map(|position| &targets[self.members[position].slot.index()]);
-        let latency = |target: &Target| Some(target.latency?.seconds(target.unanswered, now) + LATENCY_FLOOR_SECONDS);
+        let latency =
+            |target: &TrackedTarget| Some(target.latency?.seconds(target.unanswered, now) + LATENCY_FLOOR_SECONDS);
         let slowdown = latency(one).zip(latency(other)).map(|(one, other)| one / other);
         let slowdown = slowdown.filter(|ratio| !(1.0 / LATENCY_MARGIN..LATENCY_MARGIN).contains(ratio)).unwrap_or(1.0);
         // The draws have respected the weights already. Here, a weight only says how many requests in flight are as bad as one.
         let weights = [first, second].map(|position| self.open.get(position).weight as f64);
-        let load = |target: &Target, weight| f64::from(target.in_flight) * weights[0].max(weights[1]) / weight + 1.0;
+        let load =
+            |target: &TrackedTarget, weight| f64::from(target.in_flight) * weights[0].max(weights[1]) / weight + 1.0;
         Some(if load(other, weights[1]) < load(one, weights[0]) * slowdown { second } else { first })
     }
 
-    fn owner(&mut self, hash: u64, targets: &[Target]) -> Option<usize> {
+    fn owner(&mut self, hash: u64, targets: &[TrackedTarget]) -> Option<usize> {
         if !self.has_free_place() {
             return None;
         }

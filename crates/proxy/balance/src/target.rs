@@ -1,6 +1,6 @@
 //! One target: everything that decides whether it may have a request, and how large its share is.
 //!
-//! The operator, the health checks, the target's answers and its announcements each have a say. [`Target::standing`] sums them up as
+//! The operator, the health checks, the target's answers and its announcements each have a say. [`TrackedTarget::standing`] sums them up as
 //! how far the target can be trusted, and the pool decides how much trust it can afford to ask for.
 
 use core::time::Duration;
@@ -87,7 +87,7 @@ pub(crate) enum Standing {
 }
 
 #[derive(Debug)]
-pub(crate) struct Target {
+pub(crate) struct TrackedTarget {
     pub settings: TargetSettings,
     /// The index of its pool, and its position there. `None` when it was removed, and only finishes its requests.
     pub seat: Option<(usize, usize)>,
@@ -106,7 +106,7 @@ pub(crate) struct Target {
     pub last_turn: u128,
 }
 
-impl Target {
+impl TrackedTarget {
     pub fn new(settings: TargetSettings) -> Self {
         Self {
             settings,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_control::settings::Values;
-use quorate_control::swami::{DEFAULT, Replication, State, Wish};
+use quorate_control::swami::{DEFAULT, NewKeyspace, Replication, State};
 use quorate_kv::Revision;
 use quorate_model::{Wire, wire_struct};
 
@@ -32,7 +32,7 @@ pub struct SavedKeyspace {
     /// Its name, with the index of the shard if it is one.
     pub name: String,
     /// The request that creates it.
-    pub wish: Wish,
+    pub wish: NewKeyspace,
     /// What it holds; `None` if the operator left it out.
     pub totals: Option<Totals>,
 }
@@ -75,7 +75,12 @@ impl SavedKeyspace {
     /// The default keyspace, on a chain of `node_count` nodes.
     #[must_use]
     pub fn default_on(node_count: u32, totals: Option<Totals>) -> Self {
-        Self { number: 0, name: DEFAULT.into(), wish: Wish::new(DEFAULT, "", Replication::Chain, node_count), totals }
+        Self {
+            number: 0,
+            name: DEFAULT.into(),
+            wish: NewKeyspace::new(DEFAULT, "", Replication::Chain, node_count),
+            totals,
+        }
     }
 
     /// Whether it has a history and leases, and not only values.

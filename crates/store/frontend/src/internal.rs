@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
-use quorate_control::swami::{self, Answer, INTERNAL_LEVEL, Replication, Wish};
+use quorate_control::swami::{self, Answer, INTERNAL_LEVEL, NewKeyspace, Replication};
 use quorate_kv::{Command, Done, Event, Revision, Span, Txn, TxnDone};
 use quorate_protocols::paxos::log::Request as LogRequest;
 
@@ -52,7 +52,7 @@ impl Internals {
             let state = self.topology.state();
             let in_service = state.nodes.values().filter(|node| node.is_in_service()).count();
             let node_count = if replication == Replication::Chain { NODE_COUNT } else { in_service.min(NODE_COUNT) };
-            let create = swami::Command::Create(Wish::new(name, "", replication, node_count as u32));
+            let create = swami::Command::Create(NewKeyspace::new(name, "", replication, node_count as u32));
             // If another node was faster, the command may be refused, and the keyspace appears all the same.
             let answer = self.topology.decide(LogRequest::Command(create)).await?;
             let asked_at = Instant::now();

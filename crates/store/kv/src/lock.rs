@@ -5,7 +5,7 @@
 //!
 //! | step                 | here                                                     |
 //! |----------------------|----------------------------------------------------------|
-//! | join the queue       | propose [`Claim::join`], then [`Claim::joined`]          |
+//! | join the queue       | propose [`QueueRequest::join`], then [`QueueRequest::joined`]          |
 //! | is it my turn?       | [`Place::ahead`] of a view: nobody, or whom to wait for  |
 //! | am I still queued?   | [`Place::still_stands`]: the lease may have ended in the meantime |
 //! | leave                | propose [`Place::leave`]                                 |
@@ -52,7 +52,7 @@ pub enum Mode {
 
 /// A request to join the queue of a lock or an election.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Claim {
+pub struct QueueRequest {
     queue: Bytes,
     lease: LeaseId,
     mode: Mode,
@@ -80,7 +80,7 @@ impl Wire for Place {
     wire_struct!(queue, key, created, lease);
 }
 
-impl Claim {
+impl QueueRequest {
     /// A request for a lock. `value` says for people who wants it.
     #[must_use]
     pub fn lock(name: &[u8], lease: LeaseId, mode: Mode, value: Bytes) -> Self {
@@ -116,8 +116,8 @@ impl Claim {
         }
     }
 
-    /// The place that [`Claim::join`] got, from the answer to that transaction and the answer's revision. Also the key's value, if the key
-    /// existed before. `None` when the answer does not belong to this transaction.
+    /// The place that [`QueueRequest::join`] got, from the answer to that transaction and the answer's revision. Also the key's
+    /// value, if the key existed before. `None` when the answer does not belong to this transaction.
     #[must_use]
     pub fn joined(&self, revision: Revision, done: &TxnDone) -> Option<(Place, Option<Bytes>)> {
         let place = |created| Place { queue: self.queue.clone(), key: self.key(), created, lease: self.lease };

@@ -14,7 +14,7 @@ use crate::fault::Fault;
 use crate::origin::Server;
 use crate::pool::{Lease, Pool};
 use crate::request::Isolation;
-use crate::settings::{Settings, Target};
+use crate::settings::{Settings, WantedHost};
 use crate::timeline::Timelines;
 use crate::{Failure, Reason};
 
@@ -131,7 +131,7 @@ impl Database {
                 let mut connection = Connection::open(&self.settings, host).await?;
                 let server = Server::behind(&mut connection).await?;
                 self.admit(&mut connection, &server)?;
-                is_chosen = self.settings.target == Target::Primary && !server.is_standby();
+                is_chosen = self.settings.target == WantedHost::Primary && !server.is_standby();
                 self.begin_on(&mut connection, isolation).await?;
                 Ok::<_, Fault>(connection)
             };

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::{
-    self as protocol, Branches, Claim, Decision, Decisions, KeyBranches, Run, Vote,
+    self as protocol, Branches, ClaimedKey, Decision, Decisions, KeyBranches, Run, Vote,
 };
 use quorate_model::Wire as _;
 use serde_json::{Value, json};
@@ -249,7 +249,7 @@ impl Branches for Running<'_> {
         let (proposal, result) = self.proposal(proposed);
         let recorded =
             Recorded { id: self.id.clone(), run: self.run.name.clone(), databases: self.databases.clone(), result };
-        let claim = self.is_pending.then(|| Claim { key: self.id.claim_key(), value: recorded.to_bytes() }); // (1)
+        let claim = self.is_pending.then(|| ClaimedKey { key: self.id.claim_key(), value: recorded.to_bytes() }); // (1)
         let decided = self.decisions.decide(&self.run, &proposal, claim.as_ref()).await.ok()?;
         self.claimed.get_or_init(|| decided.claimed);
         Some(decided.outcome)

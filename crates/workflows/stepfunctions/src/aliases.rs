@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::arn::Arn;
-use crate::catalog::{ATTEMPTS_MAX, Alias, Change, Machine, Route, Stored, Version, key};
+use crate::catalog::{ATTEMPTS_MAX, Alias, Change, Route, StateMachine, Stored, Version, key};
 use crate::exception::Exception;
 use crate::page::Page;
 use crate::shape::Request;
@@ -76,7 +76,7 @@ impl Api {
     pub(crate) async fn delete_alias(&self, request: &Request) -> Answer {
         let (machine_arn, name) = named(request)?;
         for _ in 0..ATTEMPTS_MAX {
-            let Some(machine) = self.read::<Machine>(&key::machine(&machine_arn)).await? else { return empty() };
+            let Some(machine) = self.read::<StateMachine>(&key::machine(&machine_arn)).await? else { return empty() };
             let mut change = Change::default();
             change.delete(key::alias(&machine_arn, name));
             if self.commit_to(&machine, change).await? {
@@ -131,8 +131,8 @@ impl Api {
     }
 
     /// The machine of an alias that is to be written.
-    async fn owner(&self, machine_arn: &str) -> Result<Stored<Machine>, Exception> {
-        let machine = self.read::<Machine>(&key::machine(machine_arn)).await?.ok_or_else(not_found)?;
+    async fn owner(&self, machine_arn: &str) -> Result<Stored<StateMachine>, Exception> {
+        let machine = self.read::<StateMachine>(&key::machine(machine_arn)).await?.ok_or_else(not_found)?;
         if machine.value.is_deleting { Err(Exception::deleting(machine_arn)) } else { Ok(machine) }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | key | document |
 //! |---|---|
-//! | `machine/ARN` | [`Machine`], which is small: lists and every start read it |
+//! | `machine/ARN` | [`StateMachine`], which is small: lists and every start read it |
 //! | `source/ID` | [`Source`]: a line of JSON, then the definition as it was given. It never changes, so nodes cache it by its id |
 //! | `version/ARN/NUMBER` | [`Version`]; the number is subtracted from 2^32 - 1, so that the newest comes first |
 //! | `alias/ARN/NAME` | [`Alias`] |
@@ -38,7 +38,7 @@ pub const ATTEMPTS_MAX: usize = 32;
 
 /// A state machine.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Machine {
+pub struct StateMachine {
     /// Tells it from earlier machines with its ARN. Its executions are listed under this id.
     pub id: String,
     pub created: Millis,
@@ -295,12 +295,12 @@ impl Api {
     }
 
     /// A machine, also one that is being deleted.
-    pub(crate) async fn machine(&self, arn: &str) -> Result<Stored<Machine>, Exception> {
+    pub(crate) async fn machine(&self, arn: &str) -> Result<Stored<StateMachine>, Exception> {
         self.read(&key::machine(arn)).await?.ok_or_else(|| Exception::no_machine(arn))
     }
 
     /// A machine that is not being deleted.
-    pub(crate) async fn active_machine(&self, arn: &str) -> Result<Stored<Machine>, Exception> {
+    pub(crate) async fn active_machine(&self, arn: &str) -> Result<Stored<StateMachine>, Exception> {
         let machine = self.machine(arn).await?;
         if machine.value.is_deleting { Err(Exception::deleting(arn)) } else { Ok(machine) }
     }
@@ -311,7 +311,11 @@ impl Api {
     }
 
     /// Commits a change together with the machine that it concerns, if that machine has not changed since it was read.
-    pub(crate) async fn commit_to(&self, machine: &Stored<Machine>, mut change: Change) -> Result<bool, Exception> {
+    pub(crate) async fn commit_to(
+        &self,
+        machine: &Stored<StateMachine>,
+        mut change: Change,
+    ) -> Result<bool, Exception> {
         change.expect(machine.key.clone(), machine.revision);
         change.put(machine.key.clone(), &machine.value);
         self.commit(change).await

@@ -16,7 +16,7 @@ use quorate_herd::Error;
 use quorate_states_language::execution::{Input, Status};
 
 use crate::arn::Arn;
-use crate::catalog::{ATTEMPTS_MAX, Alias, Change, Machine, Schedule, Stored, Version, key};
+use crate::catalog::{ATTEMPTS_MAX, Alias, Change, Schedule, StateMachine, Stored, Version, key};
 use crate::exception::Exception;
 use crate::shape::Request;
 use crate::wire::empty;
@@ -35,7 +35,7 @@ impl Api {
     pub(crate) async fn delete_machine(&self, request: &Request) -> Answer {
         let arn = Arn::unqualified(request.text("stateMachineArn"))?.text;
         for _ in 0..ATTEMPTS_MAX {
-            let Some(mut machine) = self.read::<Machine>(&key::machine(arn)).await? else { return empty() };
+            let Some(mut machine) = self.read::<StateMachine>(&key::machine(arn)).await? else { return empty() };
             if machine.value.is_deleting {
                 return empty();
             }
@@ -93,7 +93,7 @@ impl Api {
     /// Acts on the ARN of each execution of a machine, and returns how many there were.
     async fn for_each_execution<F: Future<Output = Result<(), Error>>>(
         &self,
-        machine: &Machine,
+        machine: &StateMachine,
         status: Option<Status>,
         act: impl Fn(String) -> F,
     ) -> Result<usize, Error> {
@@ -145,7 +145,7 @@ impl Api {
     }
 
     /// The machine, unless its deletion is finished: one with this ARN that is not being deleted is a new one.
-    async fn doomed_machine(&self, arn: &str) -> Result<Option<Stored<Machine>>, Exception> {
-        Ok(self.read::<Machine>(&key::machine(arn)).await?.filter(|machine| machine.value.is_deleting))
+    async fn doomed_machine(&self, arn: &str) -> Result<Option<Stored<StateMachine>>, Exception> {
+        Ok(self.read::<StateMachine>(&key::machine(arn)).await?.filter(|machine| machine.value.is_deleting))
     }
 }

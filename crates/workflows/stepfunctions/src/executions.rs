@@ -8,7 +8,7 @@ use quorate_states_language::execution::{Description, Input, Refusal, SKIP, Stat
 use serde_json::{Value, json};
 
 use crate::arn::Arn;
-use crate::catalog::{Machine, key};
+use crate::catalog::{StateMachine, key};
 use crate::exception::Exception;
 use crate::page::Page;
 use crate::shape::Request;
@@ -92,7 +92,10 @@ impl Api {
         if record.map_run_arn.is_some() && record.execution.describe().status != Status::Running {
             return Err(refused("Execution was started by a Map Run. Redrive its parent execution."));
         }
-        if self.read::<Machine>(&key::machine(&arn.machine())).await?.is_none_or(|machine| machine.value.is_deleting)
+        if self
+            .read::<StateMachine>(&key::machine(&arn.machine()))
+            .await?
+            .is_none_or(|machine| machine.value.is_deleting)
             && record.execution.describe().status != Status::Running
         {
             return Err(refused("State machine is in DELETING status"));

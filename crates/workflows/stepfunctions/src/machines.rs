@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::arn::{self, Arn, MACHINE};
-use crate::catalog::{ATTEMPTS_MAX, Change, Machine, Settings, Source, Stored, Version, key};
+use crate::catalog::{ATTEMPTS_MAX, Change, Settings, Source, StateMachine, Stored, Version, key};
 use crate::exception::Exception;
 use crate::page::Page;
 use crate::shape::Request;
@@ -35,7 +35,7 @@ impl Api {
         };
 
         for _ in 0..ATTEMPTS_MAX {
-            if let Some(Stored { value: machine, .. }) = self.read::<Machine>(&key::machine(&arn)).await? {
+            if let Some(Stored { value: machine, .. }) = self.read::<StateMachine>(&key::machine(&arn)).await? {
                 if machine.is_deleting {
                     return Err(Exception::deleting(&arn));
                 }
@@ -50,7 +50,7 @@ impl Api {
                     format!("State Machine Already Exists: '{arn}'"),
                 ));
             }
-            let mut machine = Machine {
+            let mut machine = StateMachine {
                 id: uuid(self.random_id()),
                 created: now,
                 is_express,
@@ -126,7 +126,7 @@ impl Api {
         }
         let missing = || Exception::no_machine(arn.text);
         for _ in 0..ATTEMPTS_MAX {
-            let machine = self.read::<Machine>(&key::machine(&arn.machine())).await?.ok_or_else(missing)?.value;
+            let machine = self.read::<StateMachine>(&key::machine(&arn.machine())).await?.ok_or_else(missing)?.value;
             let (source, created, description) = match arn.version() {
                 None => (machine.source, machine.created, None),
                 Some(number) => {
@@ -169,7 +169,7 @@ impl Api {
     pub(crate) async fn list_machines(&self, request: &Request, caller: &dyn Caller) -> Answer {
         let arn_prefix = arn::prefix(caller.region(), MACHINE)?;
         let prefix = key::machine(&arn_prefix);
-        let (machines, token) = self.read_page::<Machine>(&prefix, &Page::new(request, &prefix)?).await?;
+        let (machines, token) = self.read_page::<StateMachine>(&prefix, &Page::new(request, &prefix)?).await?;
         let items = machines.iter().map(|machine| {
             json!({
                 "stateMachineArn": format!("{arn_prefix}{}", machine.name()),

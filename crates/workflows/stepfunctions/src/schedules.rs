@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::arn::Arn;
-use crate::catalog::{ATTEMPTS_MAX, Change, Due, Machine, Schedule, Stored, Times, key};
+use crate::catalog::{ATTEMPTS_MAX, Change, Due, Schedule, StateMachine, Stored, Times, key};
 use crate::exception::Exception;
 use crate::shape::Request;
 use crate::start::{Order, check_input};
@@ -97,7 +97,7 @@ impl Api {
     pub(crate) async fn delete_schedule(&self, request: &Request) -> Answer {
         let machine_arn = Arn::qualified(request.text("stateMachineArn"))?.machine();
         for _ in 0..ATTEMPTS_MAX {
-            let Some(machine) = self.read::<Machine>(&key::machine(&machine_arn)).await? else { return empty() };
+            let Some(machine) = self.read::<StateMachine>(&key::machine(&machine_arn)).await? else { return empty() };
             let Some(schedule) = self.read(&key::schedule(&machine_arn, request.text("name"))).await? else {
                 return empty();
             };

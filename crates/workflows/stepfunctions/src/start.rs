@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::arn::{self, Arn, EXECUTION, EXPRESS};
-use crate::catalog::{ATTEMPTS_MAX, Alias, Machine, Version, encode, key};
+use crate::catalog::{ATTEMPTS_MAX, Alias, StateMachine, Version, encode, key};
 use crate::exception::Exception;
 use crate::programs::Runnable;
 use crate::shape::Request;
@@ -181,10 +181,10 @@ impl Api {
         target: &Arn<'_>,
         machine_arn: &str,
         random: u64,
-    ) -> Result<(Machine, Option<u32>, Arc<Runnable>), Exception> {
+    ) -> Result<(StateMachine, Option<u32>, Arc<Runnable>), Exception> {
         let missing = || Exception::no_machine(target.text);
         for _ in 0..ATTEMPTS_MAX {
-            let machine = self.read::<Machine>(&key::machine(machine_arn)).await?.ok_or_else(missing)?.value;
+            let machine = self.read::<StateMachine>(&key::machine(machine_arn)).await?.ok_or_else(missing)?.value;
             if machine.is_deleting {
                 return Err(Exception::deleting(machine_arn));
             }

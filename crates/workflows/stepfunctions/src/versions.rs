@@ -4,7 +4,7 @@ use quorate_states_language::time::Millis;
 use serde_json::{Value, json};
 
 use crate::arn::Arn;
-use crate::catalog::{ATTEMPTS_MAX, Change, Machine, Stored, Version, key};
+use crate::catalog::{ATTEMPTS_MAX, Change, StateMachine, Stored, Version, key};
 use crate::exception::Exception;
 use crate::page::Page;
 use crate::shape::Request;
@@ -51,7 +51,9 @@ impl Api {
         };
         let machine_arn = arn.machine();
         for _ in 0..ATTEMPTS_MAX {
-            let Some(mut machine) = self.read::<Machine>(&key::machine(&machine_arn)).await? else { return empty() };
+            let Some(mut machine) = self.read::<StateMachine>(&key::machine(&machine_arn)).await? else {
+                return empty();
+            };
             let Some(version) = self.read::<Version>(&key::version(&machine_arn, number)).await? else {
                 return empty();
             };
@@ -84,7 +86,7 @@ impl Api {
 /// Makes the machine's current source, which has no version, the next version.
 pub fn publish(
     arn: &str,
-    machine: &mut Machine,
+    machine: &mut StateMachine,
     description: Option<String>,
     now: Millis,
     change: &mut Change,
@@ -100,7 +102,7 @@ pub fn publish(
 }
 
 /// Deletes a version, and its source unless the machine still has it.
-pub fn remove(machine: &mut Machine, version: Stored<Version>, change: &mut Change) {
+pub fn remove(machine: &mut StateMachine, version: Stored<Version>, change: &mut Change) {
     if version.value.source == machine.source {
         machine.published = None;
     } else {

@@ -108,7 +108,7 @@ pub(super) fn reshard(
 
 /// The options of a lock request. The field names are part of the encoding.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Claim {
+pub(super) struct EncodedLock {
     is_shared: bool,
     value: String,
     is_within: bool,
@@ -116,12 +116,12 @@ pub(super) struct Claim {
     wait_ms: Option<u64>,
 }
 
-pub(super) fn claim(frontend: &Frontend, metadata: &MetadataMap) -> Option<Claim> {
+pub(super) fn claim(frontend: &Frontend, metadata: &MetadataMap) -> Option<EncodedLock> {
     let claim = metadata.get_bin(CLAIM).filter(|_| frontend.topology.may_have_previous_release())?;
     serde_json::from_slice(&claim.to_bytes().ok()?).ok()
 }
 
-impl Claim {
+impl EncodedLock {
     pub fn of(self, request: LockRequest) -> LockRequest {
         let Self { is_shared, value, is_within, is_named, wait_ms } = self;
         let mode = if is_shared { Mode::Shared } else { Mode::Exclusive };

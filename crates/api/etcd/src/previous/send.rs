@@ -28,7 +28,7 @@ use tonic::{ConnectError, Request, Response, Status};
 
 use super::super::{client, convert, election};
 use super::reserving::Reserving;
-use super::{CLAIM, Claim, FENCE, FORWARDED_FOR, FORWARDED_ID, PAGE_BYTES, SHARD, TERM_MS};
+use super::{CLAIM, EncodedLock, FENCE, FORWARDED_FOR, FORWARDED_ID, PAGE_BYTES, SHARD, TERM_MS};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 use quorate_etcd_messages::etcdserverpb::{self as pb, watch_client::WatchClient};
@@ -276,10 +276,10 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall, request: quorate_frontend
             wait_ms,
         }) => {
             let value = String::from_utf8_lossy(&value).into_owned();
-            let claim = Claim { is_shared: mode == Mode::Shared, value, is_within, is_named, wait_ms };
+            let claim = EncodedLock { is_shared: mode == Mode::Shared, value, is_within, is_named, wait_ms };
             let queue = queue_of(&name);
             let mut request = with_call(&outgoing.call, v3lockpb::LockRequest { name, lease: lease.0 });
-            if claim != Claim::default() {
+            if claim != EncodedLock::default() {
                 check_node(&request).or_status()?;
             }
             if outgoing.call.forwarded_for.is_some() {

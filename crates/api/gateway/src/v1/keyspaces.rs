@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::StatusCode;
-use quorate_control::swami::{self, Answer, Command, DEFAULT, Replication, ReshardStep, Wish};
+use quorate_control::swami::{self, Answer, Command, DEFAULT, NewKeyspace, Replication, ReshardStep};
 use quorate_kv::{Command as KvCommand, Range, Span};
 use quorate_model::NodeId;
 use quorate_protocols::abd::Quorums;
@@ -314,7 +314,8 @@ pub(super) async fn create(frontend: &Frontend, wish: KeyspaceWish) -> Result<St
         return Err(Refused(StatusCode::CONFLICT, why));
     }
     let name = wish.name;
-    let wish = Wish { nodes, shard_count, quorums, ..Wish::new(&*name, wish.prefix, replication, node_count) };
+    let wish =
+        NewKeyspace { nodes, shard_count, quorums, ..NewKeyspace::new(&*name, wish.prefix, replication, node_count) };
     let Answer::Created { keyspace } = submit(frontend, SystemRequest::Command(Command::Create(wish))).await? else {
         return Err(super::admin::unexpected_answer());
     };

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_kv::lock::{Claim, Mode, Place, queue, queue_of};
+use quorate_kv::lock::{Mode, Place, QueueRequest, queue, queue_of};
 use quorate_kv::{Command, Expiry, Kv, LeaseId, MemoryTable, Op, Put, Revision, Txn, View};
 use quorate_model::{Context, DecodeError, Event, Instant, Machine as _, Pid, Process, Reader, Wire};
 use quorate_protocols::alf::{Holder, Message, Terms, Timer};
@@ -72,7 +72,7 @@ impl Grantor {
         }
         // A crash between the two commands can leave a lease without a place in the queue.
         if self.places().iter().all(|place| place.lease != lease) {
-            self.change(Command::Txn(Claim::lock(NAME, lease, Mode::Exclusive, Bytes::new()).join()), cx);
+            self.change(Command::Txn(QueueRequest::lock(NAME, lease, Mode::Exclusive, Bytes::new()).join()), cx);
         }
         self.claimants.insert(lease, claimant);
     }
@@ -105,7 +105,7 @@ impl Grantor {
     /// Writes under the lock. Each renewal also stands for a write of its holder, since the network can delay both arbitrarily.
     fn write(&mut self, lease: LeaseId, fence: u64, cx: &mut Context<'_, Self>) {
         let put = Op::Put(Put::new(DATA, fence.to_string()));
-        let key = Claim::lock(NAME, lease, Mode::Exclusive, Bytes::new()).key();
+        let key = QueueRequest::lock(NAME, lease, Mode::Exclusive, Bytes::new()).key();
         let place = Place { queue: queue_of(NAME), key, created: Revision(fence), lease };
         let txn = place.guard(put);
         let compare = if self.mutant == Some(Mutant::ChecksNoFence) { Vec::new() } else { txn.compare };

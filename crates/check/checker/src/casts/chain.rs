@@ -43,7 +43,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// One request of an asker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wish {
+pub enum ListRequest {
     /// Append the item to the key's list.
     Append(u32, u32),
     /// Read the key's list.
@@ -56,7 +56,7 @@ pub struct Shape {
     /// How many members.
     pub node_count: u32,
     /// The askers: the node of each, and its requests in order.
-    pub people: Vec<(u32, Vec<Wish>)>,
+    pub people: Vec<(u32, Vec<ListRequest>)>,
     /// Whether the head batches waiting commands.
     pub batching: bool,
     /// How many commands the head may have taken that are not committed.
@@ -72,7 +72,7 @@ pub struct Shape {
 impl Shape {
     /// Members as in production, without batching.
     #[must_use]
-    pub fn new(node_count: u32, people: Vec<(u32, Vec<Wish>)>) -> Self {
+    pub fn new(node_count: u32, people: Vec<(u32, Vec<ListRequest>)>) -> Self {
         let uncommitted_len_max = NodeOptions::default().uncommitted_len_max;
         Self {
             node_count,
@@ -122,7 +122,7 @@ pub fn drawn(draw: &mut Draw) -> Shape {
         let wishes = (0..=draw.below(12)).map(|_| {
             item += 1;
             let key = draw.below(2) as u32;
-            if draw.per_mille(600) { Wish::Append(key, item) } else { Wish::Read(key) }
+            if draw.per_mille(600) { ListRequest::Append(key, item) } else { ListRequest::Read(key) }
         });
         (node, wishes.collect())
     });
@@ -185,10 +185,10 @@ fn member(shape: &Shape, node: NodeId, members: &[NodeId]) -> Node<Lists> {
     (shape.alter)(Node::new(node, Configuration::new(1, members.to_vec()), options, Lists::default()))
 }
 
-pub(super) fn request(wish: Wish) -> Request<Append, Read> {
+pub(super) fn request(wish: ListRequest) -> Request<Append, Read> {
     match wish {
-        Wish::Append(key, item) => Request::Command(Append { key, item }),
-        Wish::Read(key) => Request::Query(Read { key }),
+        ListRequest::Append(key, item) => Request::Command(Append { key, item }),
+        ListRequest::Read(key) => Request::Query(Read { key }),
     }
 }
 

@@ -12,7 +12,8 @@ use quorate_protocols::operation::Local;
 
 use super::Lists;
 use super::chain::{
-    CastMessage, HOST, ListRole, Seat, Wish, answers, by_key, logs_agree, replicas_agree, request, sees_an_append,
+    CastMessage, HOST, ListRequest, ListRole, Seat, answers, by_key, logs_agree, replicas_agree, request,
+    sees_an_append,
 };
 pub use super::chain_decider::{Decider, Lease};
 use super::with_storage::WithStorage;
@@ -107,7 +108,7 @@ pub struct Moves {
     /// The changes that the decider makes, in order.
     pub plan: Vec<Change>,
     /// The askers: the node of each, and its requests in order.
-    pub people: Vec<(u32, Vec<Wish>)>,
+    pub people: Vec<(u32, Vec<ListRequest>)>,
     /// How the nodes behave.
     pub options: NodeOptions,
     /// How read leases are granted. With `None`, nodes read without a lease.
@@ -123,7 +124,7 @@ pub struct Moves {
 impl Moves {
     /// Nodes as in production, without batching.
     #[must_use]
-    pub fn new(founders: Vec<u32>, plan: Vec<Change>, people: Vec<(u32, Vec<Wish>)>) -> Self {
+    pub fn new(founders: Vec<u32>, plan: Vec<Change>, people: Vec<(u32, Vec<ListRequest>)>) -> Self {
         let joins = plan.iter().filter_map(|change| match change {
             Change::Join(node) => Some(node.0),
             _ => None,
@@ -209,7 +210,7 @@ pub fn drawn(draw: &mut Draw) -> Moves {
         let wishes = (0..=draw.below(12)).map(|_| {
             item += 1;
             let key = draw.below(2) as u32;
-            if draw.per_mille(600) { Wish::Append(key, item) } else { Wish::Read(key) }
+            if draw.per_mille(600) { ListRequest::Append(key, item) } else { ListRequest::Read(key) }
         });
         (node, wishes.collect())
     });
@@ -317,7 +318,7 @@ fn claims(cast: Cast<Part>, moves: &Moves) -> Cast<Part> {
         .sometimes("everything is answered", |view| view.all_answered())
         .sometimes("the plan is carried out", move |view| newest(view).is_some_and(|it| it.prefix_len() == ends_at))
         .finally("who can be admitted is", |view| decider_of(view).is_none_or(|decider| !decider.waits_for_joiner()));
-    let reads = moves.people.iter().flat_map(|(_, wishes)| wishes).any(|wish| matches!(wish, Wish::Read(_)));
+    let reads = moves.people.iter().flat_map(|(_, wishes)| wishes).any(|wish| matches!(wish, ListRequest::Read(_)));
     by_key(if reads { cast.sometimes("a read sees an append", sees_an_append) } else { cast })
 }
 

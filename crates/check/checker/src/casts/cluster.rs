@@ -20,7 +20,7 @@ use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{self, Lease, Members, Request};
 
 use super::Lists;
-use super::chain::{HOST, Wish, answers as answers_of_chain, request};
+use super::chain::{HOST, ListRequest, answers as answers_of_chain, request};
 use super::cluster_claims::{always, claims, lasting_claims, may_lose_disk};
 pub use super::cluster_drawn::{
     bounds, drawn, drawn_moving, drawn_production, production_severity, severity, with_users,
@@ -52,7 +52,7 @@ pub struct Shape {
     /// How the members of the chain behave.
     pub options: NodeOptions,
     /// The askers that write and read: the node of each, and its requests in order.
-    pub people: Vec<(u32, Vec<Wish>)>,
+    pub people: Vec<(u32, Vec<ListRequest>)>,
     /// The operators: the node of each, and its requests in order.
     pub keepers: Vec<(u32, Vec<Request<Command, Query>>)>,
     /// Whether the machines have storage of their own.
@@ -141,7 +141,7 @@ pub fn tiny(node_count: u32) -> Cast<Part> {
         lease: Lease { term, drift_per_million: 0 },
         patience_max: Duration::ZERO,
         options: NodeOptions { batching: false, lease_term: Some(term), ..NodeOptions::default() },
-        people: vec![(1, vec![Wish::Append(0, 1), Wish::Read(0)])],
+        people: vec![(1, vec![ListRequest::Append(0, 1), ListRequest::Read(0)])],
         ..Shape::production(node_count)
     };
     always(cast_without_claims(&shape), &shape)

@@ -11,7 +11,7 @@ use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{Lease, Request};
 
 use super::Lists;
-use super::chain::Wish;
+use super::chain::ListRequest;
 use super::cluster::{Alter, CHAIN, Shape, cast};
 use super::cluster_claims::keeps_users;
 use super::cluster_part::Part;
@@ -97,12 +97,14 @@ pub fn drawn(draw: &mut Draw) -> Shape {
 #[must_use]
 pub fn drawn_production(node_count: u32, draw: &mut Draw) -> Shape {
     let mut items = 1..;
-    let mut append = |key| Wish::Append(key, items.next().expect("there are numbers enough"));
+    let mut append = |key| ListRequest::Append(key, items.next().expect("there are numbers enough"));
     let people = (1..=node_count).map(|node| {
         let keys: Vec<_> = (0..draw.below(5)).map(|_| draw.below(2) as u32).collect();
-        let mut wishes: Vec<_> =
-            keys.into_iter().map(|key| if draw.per_mille(600) { append(key) } else { Wish::Read(key) }).collect();
-        wishes.extend([append(0), Wish::Read(0)]);
+        let mut wishes: Vec<_> = keys
+            .into_iter()
+            .map(|key| if draw.per_mille(600) { append(key) } else { ListRequest::Read(key) })
+            .collect();
+        wishes.extend([append(0), ListRequest::Read(0)]);
         (node, wishes)
     });
     let people = people.collect();
@@ -140,14 +142,14 @@ fn drawn_len(len_min: u32, draw: &mut Draw) -> u32 {
     len_min + draw.below(u64::from(LEN_MAX - len_min) + 1) as u32
 }
 
-fn drawn_askers(node_count: u32, draw: &mut Draw) -> Vec<(u32, Vec<Wish>)> {
+fn drawn_askers(node_count: u32, draw: &mut Draw) -> Vec<(u32, Vec<ListRequest>)> {
     let mut item = 0;
     let people = (0..=draw.below(5)).map(|_| {
         let node = draw.below(node_count.into()) as u32 + 1;
         let wishes = (0..=draw.below(16)).map(|_| {
             item += 1;
             let key = draw.below(2) as u32;
-            if draw.per_mille(600) { Wish::Append(key, item) } else { Wish::Read(key) }
+            if draw.per_mille(600) { ListRequest::Append(key, item) } else { ListRequest::Read(key) }
         });
         (node, wishes.collect())
     });

@@ -21,7 +21,7 @@ use quorate_protocols::jlb::{
 
 use self::clients::Clients;
 use self::control_log::ControlLog;
-use self::machine::{Career, Machine, Role};
+use self::machine::{Career, CastMachine, Role};
 use crate::cast::{Cast, View};
 use crate::simulate::{Bounds, Draw, Severity};
 
@@ -193,14 +193,14 @@ fn fleet_of(counts: [u32; 4], options: Options, mut career: impl FnMut(Service, 
     let mut all = Vec::new();
     for ((service, roles, first), count) in ROLES.into_iter().zip(counts) {
         let services = if service == Service::HostAgent { vec![SERVICE] } else { Vec::new() };
-        let entry = jlb::Machine { epoch: 1, roles, services, is_draining: false };
+        let entry = jlb::FleetMachine { epoch: 1, roles, services, is_draining: false };
         all.extend((0..count).map(|at| (pid(service, NodeId(first + at)), entry.clone(), career(service, at))));
     }
     let founders = all.iter().filter(|(_, _, career)| !matches!(career, Career::Joins(_)));
     let fleet = Arc::new(Fleet::new(1, founders.map(|(pid, entry, _)| (pid.node, entry.clone())).collect()));
     let mut cast = Cast::new().process(CONTROL_LOG, JlbRole::ControlLog(ControlLog::new(Arc::clone(&fleet), options)));
     for (pid, entry, career) in all {
-        cast = cast.process(pid, JlbRole::Machine(Box::new(Machine::new(pid, entry, career, options, &fleet))));
+        cast = cast.process(pid, JlbRole::Machine(Box::new(CastMachine::new(pid, entry, career, options, &fleet))));
     }
     cast.reopens(|_, _, crashed, chance| match crashed {
         JlbRole::Machine(machine) => JlbRole::Machine(Box::new(machine.after_crash(chance))),
@@ -222,12 +222,12 @@ fn fleet_of(counts: [u32; 4], options: Options, mut career: impl FnMut(Service, 
     })
 }
 
-fn machines<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a Machine> {
+fn machines<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a CastMachine> {
     view.processes().filter_map(|(_, role)| if let JlbRole::Machine(machine) = role { Some(&**machine) } else { None })
 }
 
 /// The machines, without the hosts that are removed and have yet to hear of it. None while the control log is down.
-fn members<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a Machine> {
+fn members<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a CastMachine> {
     let log = control_log(view);
     machines(view).filter(move |it| log.is_some_and(|log| log.is_host(it.node) || log.removal(it.node) <= it.absent_in))
 }
@@ -273,7 +273,7 @@ pub enum Message {
     /// Outside to host: the socket closes.
     Close(Flow),
     /// Machine to control log: this is what the machine is, and the last revision that it has heard of.
-    Register(jlb::Machine, u64),
+    Register(jlb::FleetMachine, u64),
     /// Machine to control log, in place of the failure detector: the machine is gone.
     Dead,
     /// Outside to control log: remove one of these machines, although it may be alive.
@@ -328,7 +328,7 @@ pub enum Timer {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum JlbRole {
     /// A machine of the fleet.
-    Machine(Box<Machine>),
+    Machine(Box<CastMachine>),
     /// Orders the changes of the fleet.
     ControlLog(ControlLog),
     /// All clients.

@@ -4,7 +4,7 @@ use quorate_model::quorum::majority;
 use quorate_model::{NodeId, Pid, Process};
 use quorate_protocols::paxos::log::{Item, LocalMessage, Message, Node, Request};
 
-use super::paxos_log::{LogRole, RoleWithStorage, Shape, Wish};
+use super::paxos_log::{LogRequest, LogRole, RoleWithStorage, Shape};
 use super::{Append, ListSpec, Lists};
 use crate::cast::{Call, Cast, Status, View};
 
@@ -49,10 +49,12 @@ pub(super) fn claims<P: Seat>(cast: Cast<P>, shape: &Shape) -> Cast<P> {
         members(view, node_count).filter_map(|(live, _)| live).all(|it| it.status().waiting_len <= waiting_len_max)
     });
     let wishes = || shape.people.iter().flat_map(|(_, wishes)| wishes);
-    if wishes().any(|wish| matches!(wish, Wish::Read(_))) && wishes().any(|wish| matches!(wish, Wish::Append(..))) {
+    if wishes().any(|wish| matches!(wish, LogRequest::Read(_)))
+        && wishes().any(|wish| matches!(wish, LogRequest::Append(..)))
+    {
         cast = cast.sometimes("a read sees an append", a_read_sees_an_append);
     }
-    if wishes().any(|wish| matches!(wish, Wish::Members(_))) {
+    if wishes().any(|wish| matches!(wish, LogRequest::Members(_))) {
         return cast;
     }
     cast.always("what is chosen is on the disks of a quorum", move |view| chosen_is_durable(view, member_count))

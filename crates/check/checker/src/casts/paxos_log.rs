@@ -24,7 +24,7 @@ pub type RoleWithStorage = operation::Role<WithStorage<Node<Lists>>, Client<List
 
 /// One request of an asker.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Wish {
+pub enum LogRequest {
     /// Append the item to the key's list.
     Append(u32, u32),
     /// Read the key's list.
@@ -41,7 +41,7 @@ pub struct Shape {
     /// How many of them, from the first on, are members when the log begins.
     pub member_count: u32,
     /// The askers: the node of each, and its requests in order.
-    pub people: Vec<(u32, Vec<Wish>)>,
+    pub people: Vec<(u32, Vec<LogRequest>)>,
     /// The options of the members.
     pub options: NodeOptions,
     /// Whether members may lose their disks.
@@ -63,7 +63,7 @@ pub struct Shape {
 impl Shape {
     /// Members as in production, which keep what they applied.
     #[must_use]
-    pub fn new(node_count: u32, people: Vec<(u32, Vec<Wish>)>) -> Self {
+    pub fn new(node_count: u32, people: Vec<(u32, Vec<LogRequest>)>) -> Self {
         let options = NodeOptions { kept_weight_max: 1_000, ..NodeOptions::default() };
         Self {
             node_count,
@@ -169,9 +169,9 @@ pub fn drawn(draw: &mut Draw) -> Shape {
             item += 1;
             let key = draw.below(2) as u32;
             match draw.below(1_000) {
-                0..100 if changes => Wish::Members(drawn_members(node_count, draw)),
-                0..600 => Wish::Append(key, item),
-                _ => Wish::Read(key),
+                0..100 if changes => LogRequest::Members(drawn_members(node_count, draw)),
+                0..600 => LogRequest::Append(key, item),
+                _ => LogRequest::Read(key),
             }
         });
         (node, wishes.collect())
@@ -227,7 +227,7 @@ pub fn drawn_losing(draw: &mut Draw) -> Shape {
     shape.node_count = shape.node_count.max(LOSING_COUNT_MIN);
     shape.member_count = shape.member_count.max(LOSING_COUNT_MIN);
     for wish in shape.people.iter_mut().flat_map(|(_, wishes)| wishes) {
-        if let Wish::Members(nodes) = wish {
+        if let LogRequest::Members(nodes) = wish {
             let others: Vec<_> = (1..=shape.node_count).filter(|node| !nodes.contains(node)).collect();
             nodes.extend(others.into_iter().take((LOSING_COUNT_MIN as usize).saturating_sub(nodes.len())));
         }
@@ -354,10 +354,10 @@ fn after_loss(shape: &Shape, pid: Pid, nth: u64) -> LogRole {
 
 /// Converts a wish to a request of the log.
 #[must_use]
-pub fn request(wish: &Wish) -> Request<Append, Read> {
+pub fn request(wish: &LogRequest) -> Request<Append, Read> {
     match wish {
-        Wish::Append(key, item) => Request::Command(Append { key: *key, item: *item }),
-        Wish::Read(key) => Request::Query(Read { key: *key }),
-        Wish::Members(nodes) => Request::Members(nodes.iter().copied().map(NodeId).collect::<Vec<_>>().into()),
+        LogRequest::Append(key, item) => Request::Command(Append { key: *key, item: *item }),
+        LogRequest::Read(key) => Request::Query(Read { key: *key }),
+        LogRequest::Members(nodes) => Request::Members(nodes.iter().copied().map(NodeId).collect::<Vec<_>>().into()),
     }
 }

@@ -5,13 +5,13 @@ use quorate_kv::Reply;
 use quorate_model::{NodeId, Pid, Process as _};
 use quorate_protocols::paxos::log::{Client, ClientBounds, LocalMessage, Members, Message, Node, NodeOptions, Role};
 
-use super::store::{Machine, op_of, request, ret_of, wish};
+use super::store::{MemoryKv, op_of, request, ret_of, wish};
 use crate::cast::{Call, Cast, Status};
 use crate::linearizable::Store;
 use crate::simulate::Draw;
 
 /// A log's process over the store.
-pub type StoreRole = Role<Machine>;
+pub type StoreRole = Role<MemoryKv>;
 
 /// The limits of random instances.
 const NODE_COUNT_MAX: u64 = 5;
@@ -31,7 +31,7 @@ pub fn drawn(draw: &mut Draw) -> Cast<StoreRole> {
     };
     let mut cast = Cast::new();
     for &node in &nodes {
-        let mut member = Node::new(node, members.clone(), options.clone(), Machine::default());
+        let mut member = Node::new(node, members.clone(), options.clone(), MemoryKv::default());
         member.replay(Node::nothing_to_recall());
         cast = cast
             .process(Pid::consensus(node.0, 0), Role::Node(Box::new(member)))

@@ -16,7 +16,7 @@ type CastMessage = Message<u32, u64>;
 type Store = Replica<u32, u64>;
 
 /// An offset of the wall clock in milliseconds, and the request that is made with it.
-pub type Wish = (u64, Request<u32, u64>);
+pub type TimedRequest = (u64, Request<u32, u64>);
 
 /// A replica with a stub host that tells it the time. The wall clock is the chip clock plus the offset in the request.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -87,7 +87,7 @@ pub struct Shape {
     /// What all replicas hold from the beginning.
     pub held: Vec<(u32, u64)>,
     /// The askers: the node of each, and its requests in order.
-    pub people: Vec<(u32, Vec<Wish>)>,
+    pub people: Vec<(u32, Vec<TimedRequest>)>,
     /// Whether disks may be lost.
     pub losable: bool,
     /// Changes each replica before it starts. Tests use it to break a rule.
@@ -97,7 +97,7 @@ pub struct Shape {
 impl Shape {
     /// Replicas that drop a tombstone as soon as all replicas have it.
     #[must_use]
-    pub fn new(replica_count: u32, people: Vec<(u32, Vec<Wish>)>) -> Self {
+    pub fn new(replica_count: u32, people: Vec<(u32, Vec<TimedRequest>)>) -> Self {
         let replicas = (1..=replica_count).map(NodeId).collect();
         let options = ReplicaOptions { tombstones_for: Duration::ZERO, ..ReplicaOptions::new(replicas) };
         Self { options, held: Vec::new(), people, losable: false, alter: |replica| replica }
@@ -181,7 +181,7 @@ pub fn cast(shape: &Shape) -> Cast<Hosted> {
         cast = cast.process(Pid::storage(node.0, 0), replica(shape, node.0, 1));
     }
     for (at, (node, wishes)) in (0..).zip(&shape.people) {
-        let ask = |(token, (wall_ms, request)): (u64, &Wish)| {
+        let ask = |(token, (wall_ms, request)): (u64, &TimedRequest)| {
             Message::Local(LocalMessage::Ask { token, wall_ms: *wall_ms, request: request.clone() })
         };
         let asks: Vec<_> = (1..).zip(wishes).map(ask).collect();

@@ -15,9 +15,9 @@ use crate::cast::{Call, Cast, Status};
 use crate::linearizable::{Condition, Store, StoreOp, StoreRet, Write};
 use crate::simulate::Draw;
 
-pub(super) type Machine = Kv<MemoryTable>;
+pub(super) type MemoryKv = Kv<MemoryTable>;
 /// A chain's process over the store.
-pub type StoreRole = Role<Machine>;
+pub type StoreRole = Role<MemoryKv>;
 pub(super) type StoreRequest = StoreOp<u8, u64>;
 
 /// The limits of random instances.
@@ -34,7 +34,7 @@ pub fn drawn(draw: &mut Draw) -> Cast<StoreRole> {
     let mut cast = Cast::new();
     for &node in &members {
         let options = NodeOptions { batching, ..NodeOptions::default() };
-        let member = Node::new(node, Configuration::new(1, members.clone()), options, Machine::default());
+        let member = Node::new(node, Configuration::new(1, members.clone()), options, MemoryKv::default());
         cast = cast
             .process(Pid::chain(node.0, 0), Role::Node(Box::new(member)))
             .process(Pid::client(node.0, 0), Role::Client(Client::new(ClientBounds::default())));

@@ -21,8 +21,8 @@ use crate::explore::{Clocks, Faults};
 pub(super) fn chain(settings: &Settings) -> Box<dyn Instance> {
     let (nodes, appends, reads) = (settings.get("nodes"), settings.get("appends"), settings.get("reads"));
     let people = vec![
-        (1, (1..=appends).map(|item| chain::Wish::Append(0, item)).collect()),
-        (nodes.min(2), (0..reads).map(|_| chain::Wish::Read(0)).collect()),
+        (1, (1..=appends).map(|item| chain::ListRequest::Append(0, item)).collect()),
+        (nodes.min(2), (0..reads).map(|_| chain::ListRequest::Read(0)).collect()),
     ];
     let cast = chain::cast(&chain::Shape::new(nodes, people));
     Box::new(Small {
@@ -39,8 +39,8 @@ fn operations((first, firsts): (&'static str, u32), (second, seconds): (&'static
 pub(super) fn paxos(settings: &Settings) -> Box<dyn Instance> {
     let (nodes, appends, reads) = (settings.get("nodes"), settings.get("appends"), settings.get("reads"));
     let people = vec![
-        (1, (1..=appends).map(|item| paxos_log::Wish::Append(0, item)).collect()),
-        (nodes.min(2), (0..reads).map(|_| paxos_log::Wish::Read(0)).collect()),
+        (1, (1..=appends).map(|item| paxos_log::LogRequest::Append(0, item)).collect()),
+        (nodes.min(2), (0..reads).map(|_| paxos_log::LogRequest::Read(0)).collect()),
     ];
     let cast = paxos_log::cast(&paxos_log::Shape::new(nodes, people)).can_always_answer();
     Box::new(Small {
@@ -134,7 +134,7 @@ pub(super) fn moves(settings: &Settings) -> Box<dyn Instance> {
     } else {
         vec![Change::Leave(NodeId(1))]
     };
-    let people = vec![(nodes, vec![chain::Wish::Append(0, 1), chain::Wish::Read(0)])];
+    let people = vec![(nodes, vec![chain::ListRequest::Append(0, 1), chain::ListRequest::Read(0)])];
     let cast = chain_moves::cast(&chain_moves::Moves::new((1..=nodes).collect(), plan, people));
     Box::new(Small::new(cast.can_always_answer(), settings.faults()))
 }

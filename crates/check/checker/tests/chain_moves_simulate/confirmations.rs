@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_checker::casts::chain::Wish;
+use quorate_checker::casts::chain::ListRequest;
 use quorate_checker::casts::chain_moves::{Moves, cast, drawn};
 use quorate_checker::simulate;
 use quorate_checker::simulate::Draw;
@@ -27,8 +27,8 @@ fn holds_and_is_refuted(moves: &Moves, name: &str, broken: Alter, from: u64) {
     found(name, run(broken, mutant_seeds(from)));
 }
 
-fn appends() -> Vec<Wish> {
-    (0..12).map(|item| Wish::Append(0, item)).collect()
+fn appends() -> Vec<ListRequest> {
+    (0..12).map(|item| ListRequest::Append(0, item)).collect()
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn reads_without_leases_hold_under_every_fault() {
 
 #[test]
 fn a_member_that_takes_a_late_confirmation_for_a_new_one_is_found() {
-    let reads = || (1, vec![Wish::Read(0); 24]);
+    let reads = || (1, vec![ListRequest::Read(0); 24]);
     let moves = Moves::new(vec![1, 2], vec![Change::Leave(NodeId(1))], vec![reads(), reads(), (2, appends())]);
     let run =
         |alter: Alter, range| simulate(|_: &mut Draw| cast(&leaseless(moves.clone()).altered(alter)), &seeds(range));
@@ -53,7 +53,7 @@ fn a_member_that_takes_a_late_confirmation_for_a_new_one_is_found() {
 #[test]
 fn a_tail_that_speaks_for_a_joiner_that_may_be_a_member_is_found() {
     let plan = vec![Change::Join(NodeId(2)), Change::Admit(NodeId(2)), Change::Leave(NodeId(1))];
-    let reads = || (1, vec![Wish::Read(0); 24]);
+    let reads = || (1, vec![ListRequest::Read(0); 24]);
     let moves = Moves::new(vec![1], plan, vec![reads(), reads(), (2, appends())]);
     holds_and_is_refuted(&moves, "ConfirmsWithoutJoiner", |node| node.breaking(Mutant::ConfirmsWithoutJoiner), 0);
 }

@@ -68,7 +68,7 @@ struct Waiting<K, V> {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 enum Phase<K, V> {
     /// Storages are asked for one register.
-    Querying { key: K, wish: Wish<V>, highest: Highest<V> },
+    Querying { key: K, wish: ReadOrWrite<V>, highest: Highest<V> },
     /// Storages are asked for many registers.
     Listing { from: K, until: Option<K>, count_max: u64, found: Found<K, V> },
     /// Storages are asked to store these. Then the client answers.
@@ -79,7 +79,9 @@ impl<K: Datum, V: Datum> Phase<K, V> {
     /// About how many bytes it takes.
     fn weight(&self) -> usize {
         match self {
-            Self::Querying { key, wish: Wish::Write(Some(value)), highest } => value.weight() + highest.weight(key),
+            Self::Querying { key, wish: ReadOrWrite::Write(Some(value)), highest } => {
+                value.weight() + highest.weight(key)
+            }
             Self::Querying { key, highest, .. } => highest.weight(key),
             Self::Listing { found, .. } => found.weight(),
             Self::Storing { registers, .. } => page::weight(registers.iter().map(|(key, held)| (key, held))),
@@ -88,7 +90,7 @@ impl<K: Datum, V: Datum> Phase<K, V> {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-enum Wish<V> {
+enum ReadOrWrite<V> {
     Read,
     Write(Option<V>),
 }
@@ -131,9 +133,9 @@ impl<K: Datum, V: Datum> Client<K, V> {
             return cx.send(asker, LocalMessage::Busy { token }.into());
         }
         let phase = match request {
-            Request::Read(key) => Phase::Querying { key, wish: Wish::Read, highest: Highest::default() },
+            Request::Read(key) => Phase::Querying { key, wish: ReadOrWrite::Read, highest: Highest::default() },
             Request::Write(key, value) => {
-                Phase::Querying { key, wish: Wish::Write(value), highest: Highest::default() }
+                Phase::Querying { key, wish: ReadOrWrite::Write(value), highest: Highest::default() }
             }
             Request::List { from, until, count_max } => {
                 Phase::Listing { from, until, count_max, found: Found::default() }
@@ -290,12 +292,12 @@ impl<K: Datum, V: Datum> Client<K, V> {
         let Some(mut waiting) = self.end(round) else { return };
         let quorum = self.configuration.quorums.write();
         let (unconfirmed, answer) = match waiting.phase {
-            Phase::Querying { key, wish: Wish::Read, highest } => {
+            Phase::Querying { key, wish: ReadOrWrite::Read, highest } => {
                 let unconfirmed =
                     if highest.is_confirmed(quorum) { Vec::new() } else { vec![(key, highest.held.clone())] };
                 (unconfirmed, Answer::Read(highest.held))
             }
-            Phase::Querying { key, wish: Wish::Write(value), highest } => {
+            Phase::Querying { key, wish: ReadOrWrite::Write(value), highest } => {
                 let version = Version { counter: highest.held.version.counter + 1, write: self.name(round, cx) };
                 (vec![(key, Versioned { version, value })], Answer::Written(version))
             }

@@ -11,7 +11,7 @@ use crate::gossip::Roles;
 
 /// One machine.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Machine {
+pub struct FleetMachine {
     /// Differs for each start of the machine's process.
     pub epoch: u64,
     /// What it does.
@@ -26,7 +26,7 @@ pub struct Machine {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Fleet {
     revision: u64,
-    machines: BTreeMap<NodeId, Machine>,
+    machines: BTreeMap<NodeId, FleetMachine>,
     trackers: Vec<NodeId>,
     egresses: Vec<NodeId>,
     /// For each service, the hosts that take new flows.
@@ -36,7 +36,7 @@ pub struct Fleet {
 impl Fleet {
     /// The fleet at `revision`. Each change raises the revision by one.
     #[must_use]
-    pub fn new(revision: u64, machines: BTreeMap<NodeId, Machine>) -> Self {
+    pub fn new(revision: u64, machines: BTreeMap<NodeId, FleetMachine>) -> Self {
         let mut fleet = Self { revision, machines, ..Self::default() };
         fleet.trackers = fleet.with_role(Roles::TRACKER).collect();
         fleet.egresses = fleet.with_role(Roles::EGRESS).collect();
@@ -56,7 +56,7 @@ impl Fleet {
 
     /// All machines.
     #[must_use]
-    pub fn machines(&self) -> &BTreeMap<NodeId, Machine> {
+    pub fn machines(&self) -> &BTreeMap<NodeId, FleetMachine> {
         &self.machines
     }
 

@@ -11,7 +11,7 @@
 //! Rejected: letting a host join once it has heard of any removal. A join whose answer was lost is tried again, and may meet a second removal
 //! of which the host has not heard.
 
-use super::{Machine, Mutant, Options};
+use super::{FleetMachine, Mutant, Options};
 use crate::gossip::Roles;
 
 /// One process of a machine, with roles: those that it runs, that a fleet gives it, or that it is suspected in.
@@ -23,8 +23,8 @@ pub struct Tenure {
     pub roles: Roles,
 }
 
-impl From<&Machine> for Tenure {
-    fn from(machine: &Machine) -> Self {
+impl From<&FleetMachine> for Tenure {
+    fn from(machine: &FleetMachine) -> Self {
         Self { epoch: machine.epoch, roles: machine.roles }
     }
 }

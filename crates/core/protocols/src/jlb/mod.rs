@@ -56,7 +56,7 @@ use core::time::Duration;
 
 pub use directory::{FlowDirectory, Rendezvous, Trackers};
 pub use egress::Egress;
-pub use fleet::{Fleet, Machine};
+pub use fleet::{Fleet, FleetMachine};
 pub use flow::{Flow, Packet, ServiceAddress, Stage, Transport};
 pub use host_agent::{Decision, HostAgent};
 pub use ingress::Ingress;

@@ -5,7 +5,7 @@ use core::net::IpAddr;
 
 use quorate_model::{DecodeError, Reader, Wire, decode_count, wire_enum, wire_struct};
 
-use super::{Ballot, Fleet, Flow, Machine, Packet, PeerMessage, Placement, ServiceAddress, Stage, Transport};
+use super::{Ballot, Fleet, FleetMachine, Flow, Packet, PeerMessage, Placement, ServiceAddress, Stage, Transport};
 use crate::gossip::Roles;
 
 impl Wire for ServiceAddress {
@@ -57,7 +57,7 @@ fn take<const COUNT: usize>(input: &mut Reader) -> Result<[u8; COUNT], DecodeErr
     input.take(COUNT)?[..].try_into().map_err(|_| DecodeError::Short)
 }
 
-impl Wire for Machine {
+impl Wire for FleetMachine {
     fn encode(&self, out: &mut Vec<u8>) {
         (self.epoch, self.roles.0).encode(out);
         self.services.encode(out);

@@ -22,7 +22,7 @@ use super::NetConfig;
 use super::hello::{HELLO, HELLO_TIMEOUT, Hello, HelloError, REFUSED, Supported, read_first_frame, send_frame};
 use super::lane::Lane;
 use super::release::Release;
-use super::security::Claim;
+use super::security::ExpectedNode;
 
 /// How a node founded its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,7 +170,7 @@ pub async fn ask_whether_new(config: &NetConfig, to: NodeId, address: &str) -> R
         address: config.introduction.address.clone(),
     };
     let asking = async {
-        let mut stream = config.security.connect(Claim { cluster: &config.cluster, node: to, address }).await?;
+        let mut stream = config.security.connect(ExpectedNode { cluster: &config.cluster, node: to, address }).await?;
         send_frame(&mut stream, &hello.frame(HELLO)).await?;
         match read_first_frame(&mut stream, &mut BytesMut::new()).await? {
             (REFUSED, payload) => Err(HelloError::from_refusal(payload, config.node)),

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 use super::hello::{self, HELLO, Hello, HelloError, PING, PONG, REFUSED, WELCOME, frame_of, take_frame};
-use super::security::{Claim, Tls};
+use super::security::{ExpectedNode, Tls};
 use super::{Common, LaneId, NetConfig, NetMetrics, PING_EVERY, SILENCE_MAX, wrong_port};
 
 /// The pauses between two dials. With jitter, so that nodes which lost a peer at the same time do not all dial it at the same time.
@@ -156,7 +156,7 @@ struct Opened {
 async fn open<M>(common: &Common<M>, node: NodeId, address: &str) -> Result<Opened, HelloError> {
     let NetConfig { cluster, security, .. } = &common.config;
     let settings = security.changes();
-    Ok(Opened { stream: security.connect(Claim { cluster, node, address }).await?, settings })
+    Ok(Opened { stream: security.connect(ExpectedNode { cluster, node, address }).await?, settings })
 }
 
 /// Connects to `address` and shakes hands. Returns the stream, and a buffer with the bytes that followed the answer.

@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::hello::{ANSWER, HelloError, QUESTION, REFUSED, frame_of, read_frame, send_frame};
-use super::security::{Claim, Security, chain_of};
+use super::security::{ExpectedNode, Security, chain_of};
 use super::{Common, Exchange};
 
 /// How many questions may wait until the node takes them.
@@ -101,7 +101,7 @@ impl Security {
         address: &str,
         body: Bytes,
     ) -> Result<Bytes, AskError> {
-        let stream = self.connect(Claim { cluster, node: to, address }).await?;
+        let stream = self.connect(ExpectedNode { cluster, node: to, address }).await?;
         send(stream, &(Some((cluster.to_owned(), from)), body)).await
     }
 }

@@ -94,7 +94,7 @@ impl Tls {
     /// When it would refuse a certificate.
     pub fn rehearse(&self, cluster: &str, node: NodeId, address: &str) -> Result<(), HelloError> {
         let shown = self.acceptor.rehearse(&self.connector).map_err(|error| HelloError::Tls(error.to_string()))?;
-        let claim = Claim { cluster, node, address };
+        let claim = ExpectedNode { cluster, node, address };
         claim.check(&shown.server, &Names::default())?;
         // The allowed names are those of the other nodes, and need not include this one's.
         let names = Names { ignores_address: self.names.ignores_address, ..Names::default() };
@@ -108,7 +108,7 @@ pub struct Security(watch::Sender<Option<Arc<Tls>>>);
 
 /// The node that the other side of a connection is supposed to be.
 #[derive(Clone, Copy)]
-pub(super) struct Claim<'a> {
+pub(super) struct ExpectedNode<'a> {
     pub cluster: &'a str,
     pub node: NodeId,
     pub address: &'a str,
@@ -145,7 +145,7 @@ impl Security {
     }
 
     /// Connects to a node, and checks its certificate before anything is sent.
-    pub(super) async fn connect(&self, to: Claim<'_>) -> Result<Stream, HelloError> {
+    pub(super) async fn connect(&self, to: ExpectedNode<'_>) -> Result<Stream, HelloError> {
         let tls = self.tls().filter(|tls| tls.mode != TlsMode::Allow);
         let connecting = Stream::connect(to.address, tls.as_ref().map(|tls| &tls.connector));
         let stream = timeout(HELLO_TIMEOUT, connecting).await.map_err(|_| HelloError::Silent)??;
@@ -166,7 +166,11 @@ impl Security {
     }
 
     /// Checks that a dialer is the node that it claims to be. `chain` is `None` on a plain connection.
-    pub(super) fn check_dialer(&self, chain: Option<&[Certificate]>, claim: Claim<'_>) -> Result<(), HelloError> {
+    pub(super) fn check_dialer(
+        &self,
+        chain: Option<&[Certificate]>,
+        claim: ExpectedNode<'_>,
+    ) -> Result<(), HelloError> {
         match (self.tls(), chain) {
             (Some(tls), None) if tls.mode == TlsMode::Require => Err(HelloError::TlsRequired),
             (None, _) | (_, None) => Ok(()),
@@ -184,7 +188,7 @@ pub(super) fn chain_of(stream: &Stream) -> Option<Vec<Certificate>> {
     stream.is_tls().then(|| stream.peer_chain())
 }
 
-impl Claim<'_> {
+impl ExpectedNode<'_> {
     fn check(self, certificate: &Certificate, names: &Names) -> Result<(), HelloError> {
         let Certificate { uris, hosts, common_name, .. } = certificate;
         let (uri, host) = (node_uri(self.cluster, self.node), host_of(self.address));
@@ -211,7 +215,9 @@ impl<M> super::Common<M> {
     /// Checks that a dialer with these certificates is `node`, and that `node` belongs to the cluster.
     pub(super) fn check_dialer(&self, chain: Option<&[Certificate]>, node: NodeId) -> Result<(), HelloError> {
         let address = self.address_book.address_of(node).ok_or(HelloError::UnknownPeer(node))?;
-        self.config.security.check_dialer(chain, Claim { cluster: &self.config.cluster, node, address: &address })
+        self.config
+            .security
+            .check_dialer(chain, ExpectedNode { cluster: &self.config.cluster, node, address: &address })
     }
 
     /// Waits until the settings refuse a dialer that was accepted.

@@ -22,7 +22,7 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use self::roles::Machine;
+use self::roles::RunningRoles;
 use crate::report::{self, Report};
 use crate::stored::StoredFleet;
 use crate::{PORT, Path, Settings, sockets};
@@ -92,7 +92,7 @@ pub fn start(
     let listener = TcpListener::bind(own).with_context(|| format!("cannot use the TCP port {own}"))?;
     listener.set_nonblocking(true)?;
     let token = report::token(&fleet.secret, settings.address);
-    let machine = Machine::new(settings, epoch, fleet, socket, silent)?;
+    let machine = RunningRoles::new(settings, epoch, fleet, socket, silent)?;
     let (commands, received) = mpsc::channel(BATCH_MAX);
     let handle = Handle { path: machine.kernel.path(), commands: commands.clone() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -118,7 +118,10 @@ pub(crate) fn bind(address: Ipv4Addr) -> anyhow::Result<UdpSocket> {
     })
 }
 
-async fn run(mut machine: Machine, mut commands: mpsc::Receiver<Command>) -> std::io::Result<std::convert::Infallible> {
+async fn run(
+    mut machine: RunningRoles,
+    mut commands: mpsc::Receiver<Command>,
+) -> std::io::Result<std::convert::Infallible> {
     let socket = tokio::net::UdpSocket::from_std(machine.kernel.socket.try_clone()?)?;
     // Tokio waits for any descriptor that it is told is a pipe.
     let tun = machine

@@ -30,7 +30,7 @@ use crate::{PORT, Settings, sockets};
 const SERVICES: [Service; 4] = [Service::Ingress, Service::Tracker, Service::HostAgent, Service::Egress];
 
 /// One machine.
-pub(super) struct Machine {
+pub(super) struct RunningRoles {
     pub settings: Settings,
     pub kernel: Kernel,
     pub fleet: Arc<Fleet>,
@@ -59,7 +59,7 @@ pub(super) struct Counts {
     pub dropped: BTreeMap<&'static str, u64>,
 }
 
-impl Machine {
+impl RunningRoles {
     pub fn new(
         settings: &Settings,
         epoch: u64,

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use quorate_protocols::jlb::{Flow, FlowDirectory, Rendezvous};
 
-use super::roles::Machine;
+use super::roles::RunningRoles;
 use crate::address::{address_of, node_of};
 use crate::report::{Report, Sighting};
 
-impl Machine {
+impl RunningRoles {
     pub(super) fn report(&mut self, client: Option<SocketAddr>) -> Report {
         let ingress = self.ingress.as_ref().map(|ingress| ("ingress", ingress.process.hosts().len()));
         let tracker = self.tracker.as_ref().map(|tracker| ("tracker", tracker.process.placements().len()));

@@ -11,7 +11,7 @@ use quorate_balance::{Balancer, Outcome, Place, Refusal, Slot, State};
 use quorate_service_catalog::Service;
 use quorate_service_catalog::report::{Counts, ServiceReport, TargetReport, TargetState};
 
-use super::{Backend, Grant, Target};
+use super::{Backend, Grant, LiveTarget};
 
 /// The targets and counters of one service.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(super) struct Ledger {
 }
 
 struct Account {
-    target: Arc<Target>,
+    target: Arc<LiveTarget>,
     counts: Counts,
     /// What the latest health check said.
     why: String,
@@ -44,7 +44,7 @@ impl Ledger {
             };
             let account = previous.get_mut(slot.index()).and_then(|account| account.take_if(is_same));
             let account = account.unwrap_or_else(|| Account {
-                target: Arc::new(Target::new(wanted, slot, backend.clone())),
+                target: Arc::new(LiveTarget::new(wanted, slot, backend.clone())),
                 counts: Counts::default(),
                 why: String::new(),
             });
@@ -74,7 +74,7 @@ impl Ledger {
         (place, Arc::clone(&account.expect("the balancer gives places only on configured targets").target))
     }
 
-    pub fn on_outcome(&mut self, target: &Target, outcome: Outcome, latency: Duration) {
+    pub fn on_outcome(&mut self, target: &LiveTarget, outcome: Outcome, latency: Duration) {
         let counts = match self.account(target) {
             Some(account) => Some(&mut account.counts),
             None => self.totals.groups.get_mut(&*target.group),
@@ -95,13 +95,13 @@ impl Ledger {
         }
     }
 
-    pub fn on_health(&mut self, target: &Target, why: &str) {
+    pub fn on_health(&mut self, target: &LiveTarget, why: &str) {
         if let Some(account) = self.account(target) {
             why.clone_into(&mut account.why);
         }
     }
 
-    pub fn targets(&self) -> Vec<Arc<Target>> {
+    pub fn targets(&self) -> Vec<Arc<LiveTarget>> {
         self.in_order().map(|account| Arc::clone(&account.target)).collect()
     }
 
@@ -140,7 +140,7 @@ impl Ledger {
         self.order.iter().filter_map(|slot| self.accounts[slot.index()].as_ref())
     }
 
-    fn account(&mut self, target: &Target) -> Option<&mut Account> {
+    fn account(&mut self, target: &LiveTarget) -> Option<&mut Account> {
         self.accounts.get_mut(target.id.slot.index())?.as_mut().filter(|account| account.target.id == target.id)
     }
 }

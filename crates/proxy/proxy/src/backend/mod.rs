@@ -7,10 +7,10 @@
 //! wait on one thread while another has a free place, and each thread would have to find out for itself that a target fails.
 
 mod ledger;
+mod reservation;
 mod target;
 #[cfg(test)]
 mod tests;
-mod ticket;
 mod waiting;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,8 +23,8 @@ use quorate_service_catalog::report::ServiceReport;
 use quorate_service_catalog::{DEFAULT_GROUP, Policy, Service};
 
 use self::ledger::Ledger;
-pub use self::target::{Target, TargetId};
-pub use self::ticket::Ticket;
+pub use self::reservation::Reservation;
+pub use self::target::{LiveTarget, TargetId};
 use self::waiting::{Mailboxes, Waiting};
 
 /// The response header with which a target announces itself.
@@ -68,7 +68,7 @@ struct State {
 }
 
 /// A place, and the target on which it is.
-type Grant = (Place, Arc<Target>);
+type Grant = (Place, Arc<LiveTarget>);
 
 impl Backend {
     /// The backend of a new service.
@@ -128,7 +128,7 @@ impl Backend {
     ///
     /// # Errors
     /// Why no target takes the request.
-    pub async fn acquire(self: &Arc<Self>, wish: Wish<'_>) -> Result<Ticket, Refusal> {
+    pub async fn acquire(self: &Arc<Self>, wish: Wish<'_>) -> Result<Reservation, Refusal> {
         let admitted = self.ask(wish, |state, wish, now| {
             Ok(match state.balancer.acquire(wish, now)? {
                 Admitted::Placed(place) => Ok(state.ledger.grant(place)),
@@ -143,7 +143,7 @@ impl Backend {
             // On the heap, so that the futures of requests that do not wait have no room for a timer.
             Err((waiter, deadline)) => Box::pin(Waiting::new(self, waiter).decision(deadline)).await?,
         };
-        Ok(Ticket::new(self, grant))
+        Ok(Reservation::new(self, grant))
     }
 
     /// Takes one retry from the budget, if it has one.
@@ -158,7 +158,7 @@ impl Backend {
     }
 
     /// The targets, in the order of the configuration.
-    pub fn targets(&self) -> Vec<Arc<Target>> {
+    pub fn targets(&self) -> Vec<Arc<LiveTarget>> {
         self.with_state(|state| state.ledger.targets())
     }
 

@@ -20,7 +20,7 @@ pub struct TargetId {
 
 /// One target of a service.
 #[derive(Debug)]
-pub struct Target {
+pub struct LiveTarget {
     /// Stays the same while the target keeps its address and its group.
     pub id: TargetId,
     /// `host:port`.
@@ -32,7 +32,7 @@ pub struct Target {
     backend: Weak<Backend>,
 }
 
-impl Target {
+impl LiveTarget {
     pub(super) fn new(settings: &quorate_service_catalog::Target, slot: Slot, backend: Weak<Backend>) -> Self {
         static SERIALS: AtomicU64 = AtomicU64::new(0);
         Self {

@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::*;
 
-type Request = Pin<Box<dyn Future<Output = Result<Ticket, Refusal>> + Send>>;
+type Request = Pin<Box<dyn Future<Output = Result<Reservation, Refusal>> + Send>>;
 
 fn service(addresses: &[&str]) -> Service {
     let targets = addresses.iter().copied().map(quorate_service_catalog::Target::new).collect();
@@ -30,9 +30,9 @@ fn request(backend: &Arc<Backend>) -> Request {
     Box::pin(async move { backend.acquire(wish(&backend)).await })
 }
 
-fn free_place(backend: &Arc<Backend>) -> Ticket {
-    let Poll::Ready(Ok(ticket)) = poll(&mut request(backend), &Arc::default()) else { panic!("a place is free") };
-    ticket
+fn free_place(backend: &Arc<Backend>) -> Reservation {
+    let Poll::Ready(Ok(reservation)) = poll(&mut request(backend), &Arc::default()) else { panic!("a place is free") };
+    reservation
 }
 
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl Wake for Bell {
     }
 }
 
-fn poll(request: &mut Request, bell: &Arc<Bell>) -> Poll<Result<Ticket, Refusal>> {
+fn poll(request: &mut Request, bell: &Arc<Bell>) -> Poll<Result<Reservation, Refusal>> {
     request.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(bell))))
 }
 
@@ -87,8 +87,8 @@ fn threads_that_race_and_leave_keep_the_limit_and_lose_no_wake_up() {
                 }
                 std::thread::yield_now();
             }
-            if let Poll::Ready(ticket) = polled {
-                assert!(ticket.is_ok() && in_flight.fetch_add(1, Ordering::SeqCst) < 2);
+            if let Poll::Ready(reservation) = polled {
+                assert!(reservation.is_ok() && in_flight.fetch_add(1, Ordering::SeqCst) < 2);
                 std::thread::yield_now();
                 in_flight.fetch_sub(1, Ordering::SeqCst);
             }

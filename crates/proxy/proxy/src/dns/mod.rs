@@ -21,7 +21,7 @@ use tracing::warn;
 use self::answer::{Carrier, answer};
 use self::zone::Endpoint;
 use crate::Table;
-use crate::backend::Target;
+use crate::backend::LiveTarget;
 use crate::transport::{DATAGRAM_BYTES_MAX, DatagramListener};
 
 /// The most TCP connections. Further ones wait in the kernel's backlog.
@@ -118,6 +118,6 @@ fn endpoints(table: &Table, service: &str, group: Option<&str>) -> Option<Vec<En
     Some(endpoints)
 }
 
-fn is_offered(target: &Target) -> bool {
+fn is_offered(target: &LiveTarget) -> bool {
     target.is_healthy() && target.weight() > 0
 }

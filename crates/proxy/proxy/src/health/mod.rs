@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 
-use crate::backend::{Announcement, Announcer, Target, TargetId};
+use crate::backend::{Announcement, Announcer, LiveTarget, TargetId};
 use crate::transport::Dialer;
 use crate::{Served, Table};
 
@@ -122,7 +122,7 @@ impl Watches {
 /// A target, and the way to it.
 struct Subject {
     service: Arc<str>,
-    target: Arc<Target>,
+    target: Arc<LiveTarget>,
     dialer: Dialer,
     turns: Arc<Semaphore>,
 }

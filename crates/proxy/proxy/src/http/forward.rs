@@ -27,7 +27,7 @@ use super::response_body::ResponseBody;
 use super::session::{InFlight, Session};
 use super::target::{Attempt, Exchange, Failure, Reuse};
 use super::{route, validate};
-use crate::backend::{self, Announcement, Announcer, GroupId, Outcome, Ticket, Wish};
+use crate::backend::{self, Announcement, Announcer, GroupId, Outcome, Reservation, Wish};
 use crate::{Served, Table};
 
 /// How often one attempt may find its pooled connection closed.
@@ -48,11 +48,11 @@ pub(super) async fn answer(
         Err(refusal) => refusal,
         Ok(served) => match forward(session, served, &head, body, &mut record).await {
             Err(refusal) => refusal,
-            Ok((parts, exchange, ticket)) => {
+            Ok((parts, exchange, reservation)) => {
                 if let Some(record) = &mut record {
                     record.status = Some(parts.status);
                 }
-                let mut body = ResponseBody::of_target(exchange, ticket, record, in_flight);
+                let mut body = ResponseBody::of_target(exchange, reservation, record, in_flight);
                 body.tunnel_timeout = served.service.timeouts.tunnel;
                 return Response::from_parts(parts, body);
             }
@@ -94,7 +94,7 @@ async fn forward(
     head: &Outgoing<'_>,
     body: &RequestBody,
     record: &mut Option<Box<Record>>,
-) -> Result<(response::Parts, Exchange, Ticket), Refusal> {
+) -> Result<(response::Parts, Exchange, Reservation), Refusal> {
     if let Some(record) = record {
         record.service = served.name.clone();
     }
@@ -107,19 +107,19 @@ async fn forward(
         _ => 0,
     };
     let mut tried = Vec::new();
-    let mut ticket = served.backend.acquire(Wish { group, hash, avoid: &[] }).await?;
+    let mut reservation = served.backend.acquire(Wish { group, hash, avoid: &[] }).await?;
     loop {
         if let Some(record) = record {
-            (record.target, record.retries) = (Some(ticket.target().clone()), tried.len() as u32);
+            (record.target, record.retries) = (Some(reservation.target().clone()), tried.len() as u32);
         }
-        let failure = match exchange(&Attempt { session, served, target: ticket.target(), head, body }).await {
+        let failure = match exchange(&Attempt { session, served, target: reservation.target(), head, body }).await {
             Ok((mut parts, exchange)) => {
-                ticket.excuse(body.waited());
-                on_response(&mut parts, &mut ticket);
+                reservation.excuse(body.waited());
+                on_response(&mut parts, &mut reservation);
                 if let Some(name) = new_cookie {
-                    set_cookie(&mut parts.headers, name, &ticket.target().group, session);
+                    set_cookie(&mut parts.headers, name, &reservation.target().group, session);
                 }
-                return Ok((parts, exchange, ticket));
+                return Ok((parts, exchange, reservation));
             }
             Err(failure) => failure,
         };
@@ -127,20 +127,20 @@ async fn forward(
             Failure::RequestBody | Failure::ClientTimeout | Failure::Untranslatable => {}
             // The target may have given up on a slow client, which must not get it ejected.
             Failure::Closed | Failure::Reset if body.is_wanted() && !body.is_complete() => {}
-            Failure::Unreachable => ticket.answered(Outcome::Unreachable),
-            _ => ticket.answered(Outcome::Error),
+            Failure::Unreachable => reservation.answered(Outcome::Unreachable),
+            _ => reservation.answered(Outcome::Error),
         }
         let is_safe = match failure {
             Failure::Unreachable | Failure::NotAccepted => true,
             Failure::Closed | Failure::Reset => head.is_idempotent() && !body.is_consumed(),
             _ => false,
         };
-        tried.push(ticket.target().id);
-        drop(ticket);
+        tried.push(reservation.target().id);
+        drop(reservation);
         if !(is_safe && tried.len() <= served.service.retries as usize && body.rewind() && served.backend.may_retry()) {
             return Err(failure.into());
         }
-        ticket = served.backend.acquire(Wish { group, hash, avoid: &tried }).await.map_err(|_| failure)?;
+        reservation = served.backend.acquire(Wish { group, hash, avoid: &tried }).await.map_err(|_| failure)?;
     }
 }
 
@@ -204,7 +204,7 @@ fn set_cookie(fields: &mut HeaderMap, name: &str, group: &str, session: &Session
 }
 
 /// Tells the balancer what the head of a response says about its target.
-fn on_response(response: &mut response::Parts, ticket: &mut Ticket) {
+fn on_response(response: &mut response::Parts, reservation: &mut Reservation) {
     let (mut has_admission, mut has_grpc_failed) = (false, false);
     for (name, value) in &response.headers {
         match name.as_str() {
@@ -218,11 +218,11 @@ fn on_response(response: &mut response::Parts, ticket: &mut Ticket) {
         && let Some(value) = response.headers.remove(backend::ADMISSION_HEADER)
         && let Some(announcement) = Announcement::parse(value.as_bytes())
     {
-        ticket.target().announce(Announcer::Header, announcement);
+        reservation.target().announce(Announcer::Header, announcement);
     }
     // Any client can cause these two.
     let is_unsupported =
         matches!(response.status, StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED);
     let has_failed = has_grpc_failed || (response.status.is_server_error() && !is_unsupported);
-    ticket.answered(if has_failed { Outcome::Error } else { Outcome::Success });
+    reservation.answered(if has_failed { Outcome::Error } else { Outcome::Success });
 }

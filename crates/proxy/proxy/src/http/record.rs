@@ -10,7 +10,7 @@ use super::headers::Outgoing;
 use super::request_body::RequestBody;
 use super::session::Session;
 use crate::access_log::Line;
-use crate::backend::Target;
+use crate::backend::LiveTarget;
 
 /// One sampled request.
 pub(super) struct Record {
@@ -23,7 +23,7 @@ pub(super) struct Record {
     id: String,
     body: RequestBody,
     pub service: Arc<str>,
-    pub target: Option<Arc<Target>>,
+    pub target: Option<Arc<LiveTarget>>,
     pub retries: u32,
     pub status: Option<StatusCode>,
     pub tunnel_bytes_in: u64,

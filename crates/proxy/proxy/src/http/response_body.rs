@@ -16,14 +16,14 @@ use super::record::Record;
 use super::refusal::Refusal;
 use super::session::{InFlight, Session};
 use super::target::{Exchange, Failure};
-use crate::backend::Ticket;
+use crate::backend::Reservation;
 use crate::transport::Stream;
 
 /// A target's body, or a text of the proxy's own.
 pub(super) struct ResponseBody {
     content: Content,
     /// Dropped after `content`, so that the next in the queue finds the connection in the pool.
-    _ticket: Option<Ticket>,
+    _reservation: Option<Reservation>,
     record: Option<Box<Record>>,
     in_flight: InFlight,
     pub tunnel_timeout: Duration,
@@ -36,8 +36,13 @@ enum Content {
 }
 
 impl ResponseBody {
-    pub fn of_target(exchange: Exchange, ticket: Ticket, record: Option<Box<Record>>, in_flight: InFlight) -> Self {
-        Self::new(Content::Target(exchange), Some(ticket), record, in_flight)
+    pub fn of_target(
+        exchange: Exchange,
+        reservation: Reservation,
+        record: Option<Box<Record>>,
+        in_flight: InFlight,
+    ) -> Self {
+        Self::new(Content::Target(exchange), Some(reservation), record, in_flight)
     }
 
     pub fn of_refusal(text: Bytes, refusal: Refusal, record: Option<Box<Record>>, in_flight: InFlight) -> Self {
@@ -48,8 +53,13 @@ impl ResponseBody {
         Self::new(Content::Own { text: Bytes::new(), refusal: None }, None, None, in_flight)
     }
 
-    fn new(content: Content, ticket: Option<Ticket>, record: Option<Box<Record>>, in_flight: InFlight) -> Self {
-        let mut body = Self { content, _ticket: ticket, record, in_flight, tunnel_timeout: Duration::ZERO };
+    fn new(
+        content: Content,
+        reservation: Option<Reservation>,
+        record: Option<Box<Record>>,
+        in_flight: InFlight,
+    ) -> Self {
+        let mut body = Self { content, _reservation: reservation, record, in_flight, tunnel_timeout: Duration::ZERO };
         let is_finished = body.is_at_end();
         if let Some(record) = &mut body.record {
             record.is_finished = is_finished;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_service_catalog::Timeouts;
 
 use super::target::Slot;
-use crate::backend::Target;
+use crate::backend::LiveTarget;
 use crate::transport::Dialer;
 use crate::{Client, Worker};
 
@@ -56,7 +56,7 @@ impl Session {
     }
 
     /// The connections to `target` that this client may use.
-    pub fn slot(&self, target: &Arc<Target>, dialer: &Dialer) -> Rc<Slot> {
+    pub fn slot(&self, target: &Arc<LiveTarget>, dialer: &Dialer) -> Rc<Slot> {
         let owner = if dialer.is_per_client() { std::ptr::from_ref(self).addr() } else { 0 };
         self.owns_connections.set(self.owns_connections.get() || owner != 0);
         self.worker.http.pool.slot(owner, target, dialer.id())

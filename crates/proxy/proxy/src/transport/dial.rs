@@ -19,7 +19,7 @@ use super::credentials::Credentials;
 use super::names::Names;
 use super::proxy_protocol::{self, Origin};
 use crate::Client;
-use crate::backend::Target;
+use crate::backend::LiveTarget;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
@@ -82,7 +82,7 @@ impl Dialer {
     ///
     /// # Errors
     /// When the target cannot be reached in time, or the TLS handshake fails. Nothing of the client's was sent.
-    pub async fn dial(&self, target: &Target, client: Option<&Client>) -> io::Result<Stream> {
+    pub async fn dial(&self, target: &LiveTarget, client: Option<&Client>) -> io::Result<Stream> {
         let origin = client.map(|client| Origin { peer: client.peer, local: client.local, server_name: None });
         self.open(&target.address, origin, self.settings.speaks).await
     }

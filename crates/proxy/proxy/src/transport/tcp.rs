@@ -14,7 +14,7 @@ use super::choice::choose;
 use super::proxy_protocol::Origin;
 use super::{Stream, relay};
 use crate::access_log::Line;
-use crate::backend::{Outcome, Target, Ticket};
+use crate::backend::{LiveTarget, Outcome, Reservation};
 use crate::{Client, Served, Worker};
 
 /// Serves one connection until it ends, and logs it.
@@ -24,7 +24,7 @@ pub async fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) {
     let connected = Box::pin(connect(&served, &stream, &client, &mut tried)).await;
     drop(served); // a connection can outlive many configurations
     let (bytes_in, bytes_out, error) = match connected {
-        Ok((mut target, _ticket)) => {
+        Ok((mut target, _reservation)) => {
             let relayed = relay(&mut stream, &mut target, idle).await;
             (relayed.client_bytes, relayed.target_bytes, relayed.error.map(describe))
         }
@@ -48,26 +48,26 @@ async fn connect(
     served: &Served,
     stream: &Stream,
     client: &Client,
-    tried: &mut Vec<Arc<Target>>,
-) -> Result<(Stream, Ticket), String> {
+    tried: &mut Vec<Arc<LiveTarget>>,
+) -> Result<(Stream, Reservation), String> {
     let origin = Origin { peer: client.peer, local: client.local, server_name: stream.server_name() };
     let (mut avoid, mut failure) = (Vec::new(), None);
     loop {
-        let mut ticket = tokio::select! {
+        let mut reservation = tokio::select! {
             biased;
             chosen = choose(served, client.peer, &avoid) => chosen.map_err(|why| failure.unwrap_or_else(|| why.to_owned()))?,
             () = left(stream) => return Err("the client left the queue".to_owned()),
         };
-        avoid.push(ticket.target().id);
-        tried.push(Arc::clone(ticket.target()));
-        let why = match served.dialer.open(&ticket.target().address, Some(origin), None).await {
+        avoid.push(reservation.target().id);
+        tried.push(Arc::clone(reservation.target()));
+        let why = match served.dialer.open(&reservation.target().address, Some(origin), None).await {
             Ok(target) => {
-                ticket.answered(Outcome::Success);
-                return Ok((target, ticket));
+                reservation.answered(Outcome::Success);
+                return Ok((target, reservation));
             }
             Err(error) => format!("cannot connect to the target: {error}"),
         };
-        ticket.answered(Outcome::Unreachable);
+        reservation.answered(Outcome::Unreachable);
         if tried.len() > served.service.retries as usize || !served.backend.may_retry() {
             return Err(why);
         }

@@ -33,7 +33,7 @@ use tracing::warn;
 use super::choice::choose;
 use super::{DATAGRAM_BYTES_MAX, DatagramListener, Path};
 use crate::access_log::Line;
-use crate::backend::{Health, Outcome, Target, Ticket};
+use crate::backend::{Health, LiveTarget, Outcome, Reservation};
 use crate::{Client, Served, Worker};
 
 /// The most flows of one listener on one thread.
@@ -99,7 +99,7 @@ struct Flow {
 /// A flow's way to its target.
 struct Link {
     socket: UdpSocket,
-    target: Arc<Target>,
+    target: Arc<LiveTarget>,
     health_read_at: Cell<Instant>,
 }
 
@@ -196,14 +196,14 @@ impl Listener {
     /// The task of one flow.
     async fn run(self: Rc<Self>, flow: Rc<Flow>, client: Client, served: Arc<Served>) {
         let (began, idle) = (Instant::now(), served.service.timeouts.idle);
-        let (mut ticket, mut is_answered) = (None, false);
+        let (mut reservation, mut is_answered) = (None, false);
         let relaying = async {
-            let link = Box::pin(link(served, client.peer, &mut ticket)).await?;
+            let link = Box::pin(link(served, client.peer, &mut reservation)).await?;
             let link = flow.link.get_or_init(|| link);
             flow.waiting.take().iter().for_each(|(datagram, _)| self.forward(&flow, datagram));
             while self.relay_reply(&flow, link).await {
-                if let Some(ticket) = ticket.as_mut().filter(|_| !is_answered) {
-                    ticket.answered(Outcome::Success);
+                if let Some(reservation) = reservation.as_mut().filter(|_| !is_answered) {
+                    reservation.answered(Outcome::Success);
                     is_answered = true;
                 }
             }
@@ -216,11 +216,11 @@ impl Listener {
             () = async { self.worker.draining().await; flow.silent_for(DRAIN_IDLE).await } => Ok(End::Idle),
         };
         self.end(&flow, End::Idle);
-        if let (Ok(End::Unreachable), Some(ticket), false) = (&ended, &mut ticket, is_answered) {
-            ticket.answered(Outcome::Unreachable);
+        if let (Ok(End::Unreachable), Some(reservation), false) = (&ended, &mut reservation, is_answered) {
+            reservation.answered(Outcome::Unreachable);
         }
         if self.worker.log.is_sampled() {
-            let target = ticket.as_ref().map(Ticket::target);
+            let target = reservation.as_ref().map(Reservation::target);
             self.worker.log.write(Line {
                 target: target.map(|target| &*target.address),
                 group: target.map(|target| &*target.group),
@@ -254,12 +254,12 @@ impl Listener {
     }
 }
 
-/// Chooses the target, whose place it leaves in `ticket`, and connects a socket to it.
-async fn link(served: Arc<Served>, peer: SocketAddr, ticket: &mut Option<Ticket>) -> Result<Link, String> {
-    let ticket = ticket.insert(choose(&served, peer, &[]).await?);
-    let target = Arc::clone(ticket.target());
+/// Chooses the target, whose place it leaves in `reservation`, and connects a socket to it.
+async fn link(served: Arc<Served>, peer: SocketAddr, reservation: &mut Option<Reservation>) -> Result<Link, String> {
+    let reservation = reservation.insert(choose(&served, peer, &[]).await?);
+    let target = Arc::clone(reservation.target());
     let addresses = served.dialer.resolve(&target.address).await.map_err(|error| {
-        ticket.answered(Outcome::Unreachable);
+        reservation.answered(Outcome::Unreachable);
         error.to_string()
     })?;
     // UDP cannot tell which address of a name works, and a server that has only one family mostly has IPv4.
@@ -268,7 +268,7 @@ async fn link(served: Arc<Served>, peer: SocketAddr, ticket: &mut Option<Ticket>
         if address.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
     let socket = UdpSocket::bind(any).await.map_err(|error| format!("cannot open a socket: {error}"))?;
     socket.connect(address).await.map_err(|error| {
-        ticket.answered(Outcome::Unreachable);
+        reservation.answered(Outcome::Unreachable);
         format!("cannot reach the target: {error}")
     })?;
     Ok(Link { socket, target, health_read_at: Cell::new(Instant::now()) })

@@ -78,7 +78,7 @@ async fn add_warnings(target: &Target, rows: &mut [Row]) {
     let lists = target.http_each::<ChainList>(endpoints.clone(), CHAINS_PATH).await;
     let claims = rows.iter().zip(&lists).filter_map(|(row, list)| {
         let cluster_id = row.status.as_ref()?.header?.cluster_id;
-        Some(clusters::Claim { endpoint: &row.endpoint, cluster_id, list: list.as_ref() })
+        Some(clusters::ClusterView { endpoint: &row.endpoint, cluster_id, list: list.as_ref() })
     });
     let warnings = match clusters::warning(&claims.collect::<Vec<_>>()) {
         Some(warning) => vec![warning], // the chains of several clusters cannot be judged together

@@ -54,7 +54,7 @@ mod tests {
 
     use quorate_model::Machine as _;
 
-    use super::super::keyspaces::{Replication, Wish};
+    use super::super::keyspaces::{NewKeyspace, Replication};
     use super::super::system::{Answer, Command, Founded, System};
     use super::*;
 
@@ -72,9 +72,9 @@ mod tests {
         let founded = Founded { wanted_len: 3, members: [1, 2, 3].map(NodeId).to_vec() };
         apply(Command::Found { nodes, chains: [(0, founded)].into() });
         let mut create = |name: &str, replication, nodes: &[u32]| {
-            let wish = Wish::new(name, format!("/{name}/"), replication, nodes.len() as u32);
+            let wish = NewKeyspace::new(name, format!("/{name}/"), replication, nodes.len() as u32);
             let nodes = nodes.iter().copied().map(NodeId).collect();
-            let Answer::Created { keyspace } = apply(Command::Create(Wish { nodes, ..wish })) else {
+            let Answer::Created { keyspace } = apply(Command::Create(NewKeyspace { nodes, ..wish })) else {
                 panic!("{name} can be made")
             };
             keyspace

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use quorate_model::NodeId;
 
-use super::keyspaces::Wish;
+use super::keyspaces::NewKeyspace;
 use super::moves::Step;
 use super::refusal::Refusal;
 use super::shard::ReshardStep;
@@ -88,7 +88,7 @@ pub enum Command {
     /// Change the settings. From feature level 5 on.
     Settings(crate::settings::Change),
     /// Create a keyspace.
-    Create(Wish),
+    Create(NewKeyspace),
     /// Delete the keyspace with this name, and all its keys.
     Delete(String),
     /// A node begins with an empty folder for a keyspace.

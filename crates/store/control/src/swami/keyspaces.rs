@@ -74,7 +74,7 @@ impl Replication {
 
 /// A request to create a keyspace.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Wish {
+pub struct NewKeyspace {
     /// The name: letters, digits, `.`, `-` and `_`.
     pub name: String,
     /// The prefix of all its keys.
@@ -91,7 +91,7 @@ pub struct Wish {
     pub quorums: Option<abd::Quorums>,
 }
 
-impl Wish {
+impl NewKeyspace {
     /// Whether it asks for an internal keyspace.
     #[must_use]
     pub fn is_internal(&self) -> bool {
@@ -150,7 +150,7 @@ impl State {
         settled.flat_map(|keyspace| &keyspace.founders).filter(|founder| **founder == node).count()
     }
 
-    pub(super) fn create(&mut self, wish: &Wish) -> Result<Answer, Refusal> {
+    pub(super) fn create(&mut self, wish: &NewKeyspace) -> Result<Answer, Refusal> {
         check(wish, self.level)?;
         for (number, keyspace) in &self.keyspaces {
             let shard_count = keyspace.shard.map(|shard| shard.count);
@@ -184,7 +184,7 @@ impl State {
 
     pub(super) fn found_keyspace(
         &mut self,
-        wish: &Wish,
+        wish: &NewKeyspace,
         name: String,
         shard: Option<Shard>,
         mut founders: Vec<NodeId>,
@@ -198,7 +198,7 @@ impl State {
             let (configuration, changes) = (Configuration::new(1, founders.clone()), VecDeque::new());
             self.chains.insert(number, Chain { revision, wanted_len: wish.node_count, configuration, changes });
         }
-        let Wish { prefix, replication, quorums, .. } = wish.clone();
+        let NewKeyspace { prefix, replication, quorums, .. } = wish.clone();
         let (begun, is_open, registers) = (BTreeMap::new(), wish.is_internal(), None);
         let keyspace = Keyspace { name, prefix, replication, founders, begun, is_open, registers, shard, quorums };
         self.keyspaces.insert(number, keyspace);
@@ -206,7 +206,7 @@ impl State {
     }
 
     /// Chooses the first nodes of the requested keyspace.
-    pub(super) fn founders(&self, wish: &Wish) -> Result<Vec<NodeId>, Refusal> {
+    pub(super) fn founders(&self, wish: &NewKeyspace) -> Result<Vec<NodeId>, Refusal> {
         for node in &wish.nodes {
             let registered = self.nodes.get(node).ok_or(Refusal::UnknownNode(*node))?;
             if !registered.is_in_service() {
@@ -286,7 +286,7 @@ impl State {
     }
 }
 
-fn check(wish: &Wish, level: u32) -> Result<(), Refusal> {
+fn check(wish: &NewKeyspace, level: u32) -> Result<(), Refusal> {
     let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     let is_name = (1..=NAME_BYTES_MAX).contains(&wish.name.len()) && wish.name.bytes().all(is_letter);
     let is_for_clients = is_name && wish.name != DEFAULT && (1..=PREFIX_BYTES_MAX).contains(&wish.prefix.len());
@@ -321,7 +321,7 @@ impl Wire for Replication {
     }
 }
 
-impl Wire for Wish {
+impl Wire for NewKeyspace {
     wire_struct!(name, prefix, replication, node_count, nodes, shard_count, quorums);
 }
 

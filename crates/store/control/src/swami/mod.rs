@@ -70,7 +70,7 @@ mod wire;
 
 pub use decide::{Decision, Observed, decide};
 pub use decider::Swami;
-pub use keyspaces::{DEFAULT, INTERNAL_LEVEL, Keyspace, NAME_BYTES_MAX, PREFIX_BYTES_MAX, Replication, Wish};
+pub use keyspaces::{DEFAULT, INTERNAL_LEVEL, Keyspace, NAME_BYTES_MAX, NewKeyspace, PREFIX_BYTES_MAX, Replication};
 pub use moves::{Move, Pass, Stage, Step};
 pub use mutant::Mutant;
 pub use refusal::Refusal;

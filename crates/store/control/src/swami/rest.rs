@@ -89,7 +89,7 @@ mod tests {
     use quorate_model::Machine as _;
 
     use super::super::system::{Addresses, Command, System};
-    use super::super::{Replication, Wish};
+    use super::super::{NewKeyspace, Replication};
     use super::*;
 
     const SPACE: u32 = 1;
@@ -99,7 +99,7 @@ mod tests {
         let mut system = System::default();
         let addresses = |node: u32| Addresses { peer: format!("p{node}"), client: format!("c{node}") };
         let nodes = (1..=4).map(|node| (NodeId(node), addresses(node))).collect();
-        let wish = Wish::new("a", "/a/", Replication::Chain, 3);
+        let wish = NewKeyspace::new("a", "/a/", Replication::Chain, 3);
         for command in [
             Command::Found { nodes, chains: BTreeMap::new() },
             Command::Create(wish),

@@ -22,7 +22,7 @@ use core::num::NonZeroU32;
 use quorate_model::hash::Shard;
 use quorate_model::{DecodeError, Reader, Wire, wire_struct};
 
-use super::keyspaces::{Keyspace, Wish};
+use super::keyspaces::{Keyspace, NewKeyspace};
 use super::refusal::Refusal;
 use super::system::{Answer, CHAIN_COUNT_MAX, State};
 
@@ -43,7 +43,7 @@ impl Keyspace {
     }
 }
 
-impl Wish {
+impl NewKeyspace {
     /// The name and the shard of each keyspace that this request creates.
     pub(super) fn parts(&self) -> Vec<(String, Option<Shard>)> {
         let Some(count) = self.shard_count else { return alloc::vec![(self.name.clone(), None)] };
@@ -121,8 +121,8 @@ impl State {
             return Err(Refusal::Full);
         }
         let node_count = self.chains.get(number).map_or(first.founders.len() as u32, |chain| chain.wanted_len);
-        let wish = Wish::new(name, first.prefix.clone(), first.replication, node_count);
-        let wish = Wish { shard_count: Some(to), ..wish };
+        let wish = NewKeyspace::new(name, first.prefix.clone(), first.replication, node_count);
+        let wish = NewKeyspace { shard_count: Some(to), ..wish };
         for (name, shard) in wish.parts().into_iter().skip(from.get() as usize) {
             let founders = self.founders(&wish)?; // if this succeeds for the first shard, it does for all
             self.found_keyspace(&wish, name, shard, founders);
@@ -196,7 +196,7 @@ mod tests {
 
     fn wish(name: &str, prefix: &'static str, shards: u32) -> Command {
         let shard_count = NonZeroU32::new(shards);
-        Command::Create(Wish { shard_count, ..Wish::new(name, prefix, Replication::Chain, 3) })
+        Command::Create(NewKeyspace { shard_count, ..NewKeyspace::new(name, prefix, Replication::Chain, 3) })
     }
 
     fn all_answer(system: &mut System, commands: impl IntoIterator<Item = (Command, Answer)>) {

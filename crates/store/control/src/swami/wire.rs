@@ -145,7 +145,7 @@ mod tests {
 
     use quorate_model::{Machine, NodeId};
 
-    use super::super::keyspaces::{Replication, Wish};
+    use super::super::keyspaces::{NewKeyspace, Replication};
     use super::super::refusal::Refusal;
     use super::super::system::System;
     use super::*;
@@ -163,8 +163,8 @@ mod tests {
         (system, command)
     }
 
-    fn wish(name: &str, prefix: &'static str, replication: Replication) -> Wish {
-        Wish::new(name, prefix, replication, 2)
+    fn wish(name: &str, prefix: &'static str, replication: Replication) -> NewKeyspace {
+        NewKeyspace::new(name, prefix, replication, 2)
     }
 
     fn change(change: Change, expected: u64) -> Command {

@@ -7,7 +7,7 @@ use quorate_model::{NodeId, Process as _};
 use quorate_protocols::chain::{Configuration, Entry, Node, NodeOptions, OperationId, Record};
 use quorate_protocols::operation::OperationState;
 
-use crate::swami::{Command, Replication, System, Wish};
+use crate::swami::{Command, NewKeyspace, Replication, System};
 
 #[test]
 fn salvage_applies_each_entry_once_and_leaves_a_chain_of_one_member() {
@@ -17,7 +17,7 @@ fn salvage_applies_each_entry_once_and_leaves_a_chain_of_one_member() {
     let entry = |number, name: &str| Entry {
         operation: OperationId { owner: NodeId(1), epoch: 1, number },
         done_below: 0,
-        command: Command::Create(Wish::new(name, "/", Replication::Chain, 1)),
+        command: Command::Create(NewKeyspace::new(name, "/", Replication::Chain, 1)),
     };
     let mut node = new();
     node.replay(Record::Configured(three));

@@ -14,8 +14,8 @@ use quorate_model::hash::Shard;
 use quorate_model::{Instant, NodeId, Wire};
 
 use crate::swami::{
-    Addresses, Answer, Chain, Command, Founded, Keyspace, Move, Refusal, Registered, Replication, ReshardStep,
-    Resharding, Stage, State, Step, System, Wanted, Wish,
+    Addresses, Answer, Chain, Command, Founded, Keyspace, Move, NewKeyspace, Refusal, Registered, Replication,
+    ReshardStep, Resharding, Stage, State, Step, System, Wanted,
 };
 use quorate_protocols::abd;
 use quorate_protocols::chain::membership::{self, Asked};
@@ -256,10 +256,10 @@ fn messages_and_records_of_logs_that_are_decided_by_consensus() {
 }
 
 /// A request for a hashed keyspace of registers.
-fn wish() -> Wish {
-    let wish = Wish::new("name", "/p/", Replication::Quorum, 3);
+fn wish() -> NewKeyspace {
+    let wish = NewKeyspace::new("name", "/p/", Replication::Quorum, 3);
     let quorums = Some(abd::Quorums::majorities(3));
-    Wish { nodes: vec![ONE, FAR], shard_count: NonZeroU32::new(8), quorums, ..wish }
+    NewKeyspace { nodes: vec![ONE, FAR], shard_count: NonZeroU32::new(8), quorums, ..wish }
 }
 
 #[test]

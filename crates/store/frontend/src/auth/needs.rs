@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use quorate_control::auth::{Resource, Verb};
-use quorate_kv::lock::{Claim, queue_of};
+use quorate_kv::lock::{QueueRequest, queue_of};
 use quorate_kv::{Command, Delete, LeaseId, Op, Put, Span, Txn};
 
 use crate::request::{Request, Right};
@@ -94,7 +94,7 @@ pub(crate) fn needs(action: Action<'_>) -> Vec<Need<'_>> {
 }
 
 fn of_request(request: &Request) -> Vec<Need<'static>> {
-    let join = |name: &Bytes, claim: Claim| [of_txn(&claim.join()), vec![read(below(name))]].concat();
+    let join = |name: &Bytes, claim: QueueRequest| [of_txn(&claim.join()), vec![read(below(name))]].concat();
     match request {
         Request::Range(request) => vec![read(request.range.span.clone())],
         Request::Read(txn, _) => of_txn(txn),
@@ -104,8 +104,8 @@ fn of_request(request: &Request) -> Vec<Need<'static>> {
         Request::RevokeLease(lease) => vec![Need::LeaseEnd(*lease)],
         Request::TimeToLive(lease, true) => vec![Need::LeasedKeys(Right::Read, Some(*lease))],
         Request::Leases => vec![Need::LeasedKeys(Right::Read, None)],
-        Request::Lock(lock) => join(&lock.name, Claim::lock(&lock.name, lock.lease, lock.mode, Bytes::new())),
-        Request::Campaign { name, lease, .. } => join(name, Claim::election(name, *lease, Bytes::new())),
+        Request::Lock(lock) => join(&lock.name, QueueRequest::lock(&lock.name, lock.lease, lock.mode, Bytes::new())),
+        Request::Campaign { name, lease, .. } => join(name, QueueRequest::election(name, *lease, Bytes::new())),
         Request::Unlock(key) => vec![write(Span::Key(key.clone()))],
         Request::Proclaim(place, value) => of_txn(&place.proclaim(value.clone())),
         Request::Resign(place) => of_txn(&place.leave()),

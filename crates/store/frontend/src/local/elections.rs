@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_kv::lock::{Claim, Place};
+use quorate_kv::lock::{Place, QueueRequest};
 use quorate_kv::{Command, LeaseId, Span, TxnDone};
 
 use super::queue::{Queue, Withdraw};
@@ -20,7 +20,7 @@ pub(super) async fn campaign(
     value: &Bytes,
 ) -> Result<Reply, Declined> {
     let mut queue = Queue::named(stores, name)?;
-    let (place, there) = queue.join(&Claim::election(name, lease, value.clone())).await?;
+    let (place, there) = queue.join(&QueueRequest::election(name, lease, value.clone())).await?;
     let withdraw = Withdraw::on_drop(&queue, &place);
     if there.is_some_and(|there| there != *value) {
         proclaim(stores, &place, value).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::api::Saying;
-use quorate_kv::lock::{Claim, Place, deadlock};
+use quorate_kv::lock::{Place, QueueRequest, deadlock};
 use quorate_kv::{Command, Delete, KeyValue, LeaseId, Span};
 use quorate_node::parse;
 use tokio::time::timeout;
@@ -20,7 +20,7 @@ use crate::stores::{Store, Stores, read_offloaded};
 
 pub(super) async fn lock(stores: &Arc<Stores>, request: &LockRequest) -> Result<Reply, Declined> {
     let LockRequest { name, lease, mode, value, has_other_locks, is_resumable, wait_ms } = request;
-    let claim = Claim::lock(name, *lease, *mode, value.clone());
+    let claim = QueueRequest::lock(name, *lease, *mode, value.clone());
     let mut queue = Queue::named(stores, name)?;
     let (place, there) = queue.join(&claim).await?;
     // If this client disconnects, delete its place, with two exceptions. A place that existed already belongs to an

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_kv::lock::{Claim, Place, holder, queue_of};
+use quorate_kv::lock::{Place, QueueRequest, holder, queue_of};
 use quorate_kv::{Command, KeyValue, LeaseId, Revision, Span};
 
 use crate::declined::Declined;
@@ -54,7 +54,10 @@ impl Queue {
     ///
     /// If a client disconnects before it learns of its place, the place stays until the lease ends, as in etcd: the
     /// client may have repeated its request at another node, and hold the lock there.
-    pub(super) fn join<'a>(&'a mut self, claim: &'a Claim) -> BoxFuture<'a, Result<(Place, Option<Bytes>), Declined>> {
+    pub(super) fn join<'a>(
+        &'a mut self,
+        claim: &'a QueueRequest,
+    ) -> BoxFuture<'a, Result<(Place, Option<Bytes>), Declined>> {
         Box::pin(async move {
             let join = Command::Txn(claim.join());
             self.store.check_kind(&join)?;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use quorate_backup::{Piece, SavedKeyspace, SavedSettings, SnapshotWriter, check_space};
-use quorate_control::swami::{State, Wish};
+use quorate_control::swami::{NewKeyspace, State};
 use quorate_kv::Revision;
 use quorate_node::metrics::Metrics;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
@@ -184,8 +184,10 @@ fn listed(state: &State) -> Vec<SavedKeyspace> {
     let node_count =
         |number| state.chains.get(&number).map_or(state.members(number).len() as u32, |chain| chain.wanted_len);
     let others = state.keyspaces.iter().filter(|(_, keyspace)| keyspace.is_open).map(|(number, keyspace)| {
-        let wish = Wish::new(keyspace.called(), keyspace.prefix.clone(), keyspace.replication, node_count(*number));
-        let wish = Wish { shard_count: keyspace.shard.map(|shard| shard.count), quorums: keyspace.quorums, ..wish };
+        let wish =
+            NewKeyspace::new(keyspace.called(), keyspace.prefix.clone(), keyspace.replication, node_count(*number));
+        let wish =
+            NewKeyspace { shard_count: keyspace.shard.map(|shard| shard.count), quorums: keyspace.quorums, ..wish };
         SavedKeyspace { number: *number, name: keyspace.name.clone(), wish, totals: None }
     });
     std::iter::once(SavedKeyspace::default_on(node_count(0), None)).chain(others).collect()

@@ -3,7 +3,7 @@
 //! | key | value |
 //! |-----|-------|
 //! | `k/RUN`, `d/RUN` | the [`Decision`] of a run that has only keys, or of one that a workflow started |
-//! | `c/NAME` | a [`Claim`]: which run speaks for a transaction that may be tried several times |
+//! | `c/NAME` | a [`ClaimedKey`]: which run speaks for a transaction that may be tried several times |
 //! | `b/RUN` | a roster: the branches of a run in databases, with their servers. From feature level 7 on |
 //! | `p/BRANCH`, `h/RUN` | a [`Report`](super::Report) to a person, and the decision that a person made by hand |
 //! | `s/EXECUTION/OPERATION/RUN` | a sighting: the operation has a run whose decision may be lost |
@@ -128,7 +128,7 @@ impl Decision {
 
 /// A key and a value that are written together with a run's decision. Only the first run that claims a key gets its proposal.
 #[derive(Clone, Debug)]
-pub struct Claim {
+pub struct ClaimedKey {
     /// A key of the kind [`Kind::Claims`].
     pub key: Bytes,
     /// What later runs are to learn.
@@ -198,13 +198,13 @@ impl Decisions {
         &'a self,
         run: &'a Run,
         proposal: &'a Decision,
-        claim: Option<&'a Claim>,
+        claim: Option<&'a ClaimedKey>,
     ) -> BoxFuture<'a, Result<Decided, Error>> {
         Box::pin(async move {
             let propose = put(&run.id, proposal.to_bytes());
             let write = match claim {
                 None => propose,
-                Some(Claim { key, value }) => Op::Txn(Txn {
+                Some(ClaimedKey { key, value }) => Op::Txn(Txn {
                     compare: vec![is_missing(key)],
                     success: vec![propose, put(key, value.clone())],
                     failure: vec![put(&run.id, Decision::Abort.to_bytes())],
@@ -449,7 +449,7 @@ pub(super) mod tests {
             (Outcome::Commit, winner.clone()),
             (Outcome::Abort, winner.clone()),
         ]) {
-            let claim = Claim { key: key.clone(), value: run.name.clone().into() };
+            let claim = ClaimedKey { key: key.clone(), value: run.name.clone().into() };
             for _ in 0..2 {
                 let decided = decisions.decide(run, &COMMIT, Some(&claim)).await?;
                 assert_eq!((decided.outcome, decided.claimed), expected);

@@ -41,7 +41,7 @@ use crate::limits::Limits;
 use crate::request::{Call, TxnReply};
 use crate::route::Router;
 pub use branches::KeyBranches;
-pub use decisions::{Claim, Decided, Decision, Decisions, Entry, Kind, Store};
+pub use decisions::{ClaimedKey, Decided, Decision, Decisions, Entry, Kind, Store};
 pub use driver::{Branches, commit, resolve};
 pub use recovery::{Ages, Doubts, FORGET_INTERVAL, KEPT_FOR};
 pub use reports::{Report, Resolution, Trouble, Unresolved};

@@ -2,27 +2,27 @@
 
 use alloc::vec;
 
-use super::super::lock::{self, Claim, Mode, Place};
+use super::super::lock::{self, Mode, Place, QueueRequest};
 use super::super::*;
 use super::{Store, answer, b};
 
-fn join(store: &mut Store, claim: &Claim) -> Place {
+fn join(store: &mut Store, claim: &QueueRequest) -> Place {
     joined(store, claim).0
 }
 
-fn joined(store: &mut Store, claim: &Claim) -> (Place, Option<Bytes>) {
+fn joined(store: &mut Store, claim: &QueueRequest) -> (Place, Option<Bytes>) {
     let answer = answer(store, Command::Txn(claim.join()));
     let Ok(Done::Txn(done)) = answer.outcome else { panic!("joining was refused: {answer:?}") };
     claim.joined(answer.revision, &done).expect("the answer is one to joining")
 }
 
 /// A claim of an exclusive lock.
-fn claim(name: &[u8], lease: i64) -> Claim {
-    Claim::lock(name, LeaseId(lease), Mode::Exclusive, Bytes::new())
+fn claim(name: &[u8], lease: i64) -> QueueRequest {
+    QueueRequest::lock(name, LeaseId(lease), Mode::Exclusive, Bytes::new())
 }
 
-fn shared(name: &[u8], lease: i64) -> Claim {
-    Claim::lock(name, LeaseId(lease), Mode::Shared, Bytes::new())
+fn shared(name: &[u8], lease: i64) -> QueueRequest {
+    QueueRequest::lock(name, LeaseId(lease), Mode::Shared, Bytes::new())
 }
 
 fn store_with_leases(count: i64) -> Store {
@@ -88,9 +88,9 @@ fn locks_whose_names_begin_alike_do_not_wait_for_each_other() {
 #[test]
 fn a_leader_proclaims_and_resigns_only_from_its_own_place() {
     let mut store = store_with_leases(2);
-    let claim = Claim::election(b"e", LeaseId(1), b("one"));
+    let claim = QueueRequest::election(b"e", LeaseId(1), b("one"));
     let first = join(&mut store, &claim);
-    let again = Claim::election(b"e", LeaseId(1), b("changed"));
+    let again = QueueRequest::election(b"e", LeaseId(1), b("changed"));
     assert_eq!(joined(&mut store, &again), (first.clone(), Some(b("one"))), "the old value stays");
 
     let succeeded = |store: &mut Store, txn: Txn| match answer(store, Command::Txn(txn)).outcome {

@@ -41,7 +41,7 @@ fn text(text: &str) -> Bytes {
 
 /// What a writer wants to do, given the versions that it has read.
 #[derive(Clone, Debug)]
-enum Wish {
+enum Intent {
     Base(Option<Version>, Bytes),
     Detail(Version, &'static [u8], Bytes),
     Forget(Version),
@@ -57,23 +57,23 @@ struct Model {
 
 impl Model {
     /// Does what a writer wants. Returns whether it was allowed.
-    fn grant(&mut self, wish: Wish) -> bool {
+    fn grant(&mut self, wish: Intent) -> bool {
         match wish {
-            Wish::Base(newest, base) if newest == self.newest => {
+            Intent::Base(newest, base) if newest == self.newest => {
                 let next = newest.map_or(Version(1), Version::next);
                 self.newest = Some(next);
                 self.versions.insert(next, (base, BTreeMap::new())).is_none()
             }
-            Wish::Detail(version, detail, value) if Some(version) == self.newest => {
+            Intent::Detail(version, detail, value) if Some(version) == self.newest => {
                 let (_, details) = self.versions.get_mut(&version).expect("the newest is never forgotten");
                 details.insert(detail, value);
                 true
             }
-            Wish::Forget(oldest) if Some(oldest) <= self.newest => {
+            Intent::Forget(oldest) if Some(oldest) <= self.newest => {
                 self.versions = self.versions.split_off(&oldest);
                 true
             }
-            Wish::Sweep => true,
+            Intent::Sweep => true,
             _ => false,
         }
     }
@@ -110,14 +110,14 @@ impl Model {
     }
 }
 
-fn some_wish(versions: &Versions, view: &View<MemoryTable>, step: usize, chance: &mut impl Rng) -> Wish {
+fn some_wish(versions: &Versions, view: &View<MemoryTable>, step: usize, chance: &mut impl Rng) -> Intent {
     let newest = versions.newest(view);
     let value = text(&step.to_string());
     match (newest, chance.random_range(0..10)) {
-        (None, _) | (_, 0..2) => Wish::Base(newest, value),
-        (Some(newest), 2..8) => Wish::Detail(newest, DETAILS.choose(chance).expect("there are some"), value),
-        (Some(newest), 8) => Wish::Forget(Version(chance.random_range(0..=newest.0 + 1))),
-        _ => Wish::Sweep,
+        (None, _) | (_, 0..2) => Intent::Base(newest, value),
+        (Some(newest), 2..8) => Intent::Detail(newest, DETAILS.choose(chance).expect("there are some"), value),
+        (Some(newest), 8) => Intent::Forget(Version(chance.random_range(0..=newest.0 + 1))),
+        _ => Intent::Sweep,
     }
 }
 
@@ -125,15 +125,15 @@ fn some_wish(versions: &Versions, view: &View<MemoryTable>, step: usize, chance:
 fn history(seed: u64, bend: fn(&mut Txn)) -> Result<(), String> {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
     let (mut store, versions, mut model) = (Store::default(), Versions::of("prices"), Model::default());
-    let mut thinking: Vec<(Wish, Txn)> = Vec::new();
+    let mut thinking: Vec<(Intent, Txn)> = Vec::new();
     for step in 0..STEPS {
         if thinking.len() < 4 && chance.random() {
             let wish = some_wish(&versions, store.view(), step, &mut chance);
             let txn = match wish.clone() {
-                Wish::Base(newest, base) => versions.put_base(newest, base),
-                Wish::Detail(version, detail, value) => versions.put_detail(version, detail, value),
-                Wish::Forget(oldest) => versions.forget(oldest),
-                Wish::Sweep => versions.sweep(store.view()).unwrap_or_default(),
+                Intent::Base(newest, base) => versions.put_base(newest, base),
+                Intent::Detail(version, detail, value) => versions.put_detail(version, detail, value),
+                Intent::Forget(oldest) => versions.forget(oldest),
+                Intent::Sweep => versions.sweep(store.view()).unwrap_or_default(),
             };
             thinking.push((wish, txn));
         } else if !thinking.is_empty() {

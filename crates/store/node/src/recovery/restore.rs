@@ -11,7 +11,7 @@ use quorate_backup::{Checksum, SavedKeyspace, SavedSettings, Snapshot, Totals, d
 use quorate_control::auth::{self, Table as Auth};
 use quorate_control::settings::{self, Settings};
 use quorate_control::swami::{
-    Addresses, Answer, CHAIN_LENGTH_MAX, Command, Founded, INTERNAL_LEVEL, Replication, System, Wish,
+    Addresses, Answer, CHAIN_LENGTH_MAX, Command, Founded, INTERNAL_LEVEL, NewKeyspace, Replication, System,
 };
 use quorate_kv::Revision;
 use quorate_model::time::HybridTime;
@@ -238,7 +238,7 @@ impl NewCluster {
             }
             decide(&mut self.system, &Command::Level(INTERNAL_LEVEL))?;
         }
-        let wish = Wish { node_count, nodes: Vec::new(), quorums: None, ..saved.wish.clone() };
+        let wish = NewKeyspace { node_count, nodes: Vec::new(), quorums: None, ..saved.wish.clone() };
         decide(&mut self.system, &Command::Create(wish))?;
         let created = self.system.state().keyspaces.iter().find(|(_, keyspace)| keyspace.name == saved.name);
         let number = *created.ok_or_else(|| damaged("a keyspace has two names"))?.0;

@@ -45,7 +45,7 @@ pub(crate) struct Settings {
     pub application_name: String,
     /// For each address. `Duration::MAX` is no limit.
     pub connect_timeout: Duration,
-    pub target: Target,
+    pub target: WantedHost,
     pub keepalive: Option<TcpKeepalive>,
     pub tcp_user_timeout: Option<Duration>,
     pub tls: Tls,
@@ -65,7 +65,7 @@ pub(crate) struct Host {
 
 /// Which host gets the branches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Target {
+pub(crate) enum WantedHost {
     /// The first that takes writes.
     ReadWrite,
     /// The first that is no standby, even while it takes no writes.
@@ -92,7 +92,8 @@ impl Settings {
             given.refuse("passfile", "beside a password")?;
         }
         let fallback_name = given.text("fallback_application_name");
-        let targets = [("any", Target::ReadWrite), ("read-write", Target::ReadWrite), ("primary", Target::Primary)];
+        let targets =
+            [("any", WantedHost::ReadWrite), ("read-write", WantedHost::ReadWrite), ("primary", WantedHost::Primary)];
         let bindings = [
             ("disable", ChannelBinding::Disable),
             ("prefer", ChannelBinding::Prefer),
@@ -106,7 +107,7 @@ impl Settings {
             options: given.text("options"),
             application_name: given.text("application_name").or(fallback_name).unwrap_or_else(|| "quorate".to_owned()),
             connect_timeout: connect_timeout(&mut given)?,
-            target: given.choice("target_session_attrs", &targets)?.unwrap_or(Target::ReadWrite),
+            target: given.choice("target_session_attrs", &targets)?.unwrap_or(WantedHost::ReadWrite),
             keepalive: keepalive(&mut given)?,
             tcp_user_timeout: positive(&mut given, "tcp_user_timeout")?.map(|ms| Duration::from_millis(ms.into())),
             tls: Tls::parse(&mut given, &hosts)?,

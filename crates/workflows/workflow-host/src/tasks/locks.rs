@@ -8,7 +8,7 @@ use quorate_frontend::auth::Action;
 use quorate_frontend::{Call, Error, Frontend, LockRequest};
 use quorate_herd::LockHolder;
 use quorate_kv::LeaseId;
-use quorate_kv::lock::{Claim, Mode};
+use quorate_kv::lock::{Mode, QueueRequest};
 use quorate_runtime::clock;
 use quorate_states_language::execution::CallFailure;
 
@@ -32,7 +32,7 @@ pub(super) async fn lock(frontend: &Frontend, holder: LockHolder) -> Result<u64,
 pub(super) async fn unlock(frontend: &Frontend, holder: LockHolder) -> Result<(), Error> {
     let (call, lease) = (Call::of_node(), lease_of(&holder));
     // In another keyspace than the default one, the key would outlive its lease for a third of the term.
-    let key = Claim::lock(holder.name.as_bytes(), lease, Mode::Exclusive, Bytes::new()).key();
+    let key = QueueRequest::lock(holder.name.as_bytes(), lease, Mode::Exclusive, Bytes::new()).key();
     let is_over = |error: Error| match crate::stores::classified(error.clone()) {
         quorate_herd::Error::Refused(_) => Ok(()), // there is no such lease, or there can be no such lock
         _ => Err(error),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_model::{Context, Event, NodeId, Pid, Service};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::membership::{Tenure, may_join, roles_after_removal};
-use quorate_protocols::jlb::{Fleet, Machine, Options, pid};
+use quorate_protocols::jlb::{Fleet, FleetMachine, Options, pid};
 
 use super::{JlbRole, Message, ROLES};
 
@@ -66,7 +66,7 @@ impl ControlLog {
         }
     }
 
-    fn on_register(&mut self, from: Pid, machine: Machine, heard: u64, cx: &mut Context<'_, JlbRole>) {
+    fn on_register(&mut self, from: Pid, machine: FleetMachine, heard: u64, cx: &mut Context<'_, JlbRole>) {
         if self.epochs.get(&from.node).is_some_and(|least| *least > machine.epoch) {
             return;
         }
@@ -84,7 +84,7 @@ impl ControlLog {
     fn remove(&mut self, node: NodeId, cx: &mut Context<'_, JlbRole>) {
         let machine = self.fleet.machines()[&node].clone();
         if let Some(roles) = roles_after_removal(Tenure::from(&machine), self.listed(node)) {
-            let rest = (roles != Roles::default()).then_some(Machine { roles, ..machine });
+            let rest = (roles != Roles::default()).then_some(FleetMachine { roles, ..machine });
             self.change(node, rest, cx);
         }
     }
@@ -93,7 +93,7 @@ impl ControlLog {
         self.fleet.machines().get(&node).map(Tenure::from)
     }
 
-    fn change(&mut self, changed: NodeId, machine: Option<Machine>, cx: &mut Context<'_, JlbRole>) {
+    fn change(&mut self, changed: NodeId, machine: Option<FleetMachine>, cx: &mut Context<'_, JlbRole>) {
         let before = Arc::clone(&self.fleet);
         let mut machines = before.machines().clone();
         machines.remove(&changed);

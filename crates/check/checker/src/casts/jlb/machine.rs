@@ -42,7 +42,7 @@ pub(super) enum Role {
 
 /// A machine of the fleet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Machine {
+pub struct CastMachine {
     pub(super) node: NodeId,
     pub(super) role: Role,
     pub(super) sockets: BTreeSet<Flow>,
@@ -56,7 +56,7 @@ pub struct Machine {
     pub(super) absent_in: u64,
     /// How often the whole machine has died.
     pub(super) life: u64,
-    entry: jlb::Machine,
+    entry: jlb::FleetMachine,
     career: Career,
     options: Options,
     /// The fleet that it was founded with, until it starts.
@@ -64,8 +64,14 @@ pub struct Machine {
     revision: u64,
 }
 
-impl Machine {
-    pub(super) fn new(pid: Pid, entry: jlb::Machine, career: Career, options: Options, fleet: &Arc<Fleet>) -> Self {
+impl CastMachine {
+    pub(super) fn new(
+        pid: Pid,
+        entry: jlb::FleetMachine,
+        career: Career,
+        options: Options,
+        fleet: &Arc<Fleet>,
+    ) -> Self {
         let founded = fleet.machines().contains_key(&pid.node).then(|| Arc::clone(fleet));
         let role = match pid.service {
             Service::Ingress => Role::Ingress(Ingress::new(Rendezvous, options)),
@@ -96,8 +102,12 @@ impl Machine {
 
     pub(super) fn after_crash(&self, chance: &mut dyn Choose) -> Self {
         let (epoch, options) = (self.entry.epoch + 1, self.options);
-        let mut next =
-            Self { founded: None, revision: 0, entry: jlb::Machine { epoch, ..self.entry.clone() }, ..self.clone() };
+        let mut next = Self {
+            founded: None,
+            revision: 0,
+            entry: jlb::FleetMachine { epoch, ..self.entry.clone() },
+            ..self.clone()
+        };
         let (has_tables, may_vanish) = (!matches!(self.role, Role::Tracker(_)), self.career == Career::Explored);
         let keeps_tables = has_tables && chance.choose(2) == 0;
         next.role = match &self.role {

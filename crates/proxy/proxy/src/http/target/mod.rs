@@ -27,7 +27,7 @@ use super::headers::Outgoing;
 use super::pipe::Source;
 use super::request_body::RequestBody;
 use super::session::Session;
-use crate::backend::Target;
+use crate::backend::LiveTarget;
 use crate::table::Served;
 use crate::transport::Stream;
 
@@ -77,7 +77,7 @@ pub(super) enum Reuse {
 pub(super) struct Attempt<'a> {
     pub session: &'a Session,
     pub served: &'a Served,
-    pub target: &'a Arc<Target>,
+    pub target: &'a Arc<LiveTarget>,
     pub head: &'a Outgoing<'a>,
     pub body: &'a RequestBody,
 }

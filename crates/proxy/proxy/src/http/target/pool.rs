@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 
 use super::Failure;
 use super::http2::Connection;
-use crate::backend::Target;
+use crate::backend::LiveTarget;
 use crate::http::timer::Timer;
 use crate::transport::Stream;
 
@@ -48,7 +48,7 @@ struct Key {
 
 /// The connections that can stand in for one another.
 pub(in crate::http) struct Slot {
-    target: Arc<Target>,
+    target: Arc<LiveTarget>,
     idle: RefCell<Vec<(Box<Link>, u32)>>,
     idle_count: Rc<Cell<usize>>,
     shared: RefCell<Vec<Rc<Connection>>>,
@@ -62,7 +62,7 @@ pub(super) struct Link {
 }
 
 impl Pool {
-    pub fn slot(self: &Rc<Self>, owner: usize, target: &Arc<Target>, dialer: u64) -> Rc<Slot> {
+    pub fn slot(self: &Rc<Self>, owner: usize, target: &Arc<LiveTarget>, dialer: u64) -> Rc<Slot> {
         if !self.is_swept.replace(true) {
             tokio::task::spawn_local(sweep(Rc::downgrade(self)));
         }

@@ -8,7 +8,7 @@
 use quorate_gateway::v1::ChainList;
 
 /// What an endpoint says about its cluster.
-pub(super) struct Claim<'a> {
+pub(super) struct ClusterView<'a> {
     pub endpoint: &'a str,
     pub cluster_id: u64,
     /// `None` if this user may not list the nodes.
@@ -16,7 +16,7 @@ pub(super) struct Claim<'a> {
 }
 
 /// A warning, if the claims cannot come from one cluster.
-pub(super) fn warning(claims: &[Claim<'_>]) -> Option<String> {
+pub(super) fn warning(claims: &[ClusterView<'_>]) -> Option<String> {
     let mut pairs = claims.iter().flat_map(|one| claims.iter().map(move |other| (one, other)));
     if let Some((one, other)) = pairs.clone().find(|(one, other)| one.cluster_id != other.cluster_id) {
         let endpoints = |id| {
@@ -73,7 +73,7 @@ mod tests {
     }
 
     fn warns(one: &ChainList, other: &ChainList) -> bool {
-        warning(&[one, other].map(|list| Claim { endpoint: "e", cluster_id: 1, list: Some(list) })).is_some()
+        warning(&[one, other].map(|list| ClusterView { endpoint: "e", cluster_id: 1, list: Some(list) })).is_some()
     }
 
     #[test]

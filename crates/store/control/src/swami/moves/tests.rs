@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use quorate_model::{Machine, NodeId, Wire};
 
-use super::super::keyspaces::{Replication, Wish};
+use super::super::keyspaces::{NewKeyspace, Replication};
 use super::super::refusal::Refusal;
 use super::super::system::{Addresses, Answer, Command, State, System};
 use super::{Pass, Step};
@@ -26,7 +26,7 @@ fn founded(replication: Replication, on: &[u32]) -> System {
     let registered = (1..=5).map(|node| (NodeId(node), addresses(node))).collect();
     let mut system = System::default();
     system.apply(1, &Command::Found { nodes: registered, chains: BTreeMap::new() });
-    let wish = Wish { nodes: nodes(on), ..Wish::new("k", "/k/", replication, on.len() as u32) };
+    let wish = NewKeyspace { nodes: nodes(on), ..NewKeyspace::new("k", "/k/", replication, on.len() as u32) };
     assert_eq!(system.apply(1, &Command::Create(wish)), Answer::Created { keyspace: KEYSPACE });
     for node in on {
         let begin = Command::Begin { keyspace: KEYSPACE, node: NodeId(*node), nonce: u64::from(*node) };

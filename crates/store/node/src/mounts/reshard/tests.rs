@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Waker};
 
-use quorate_control::swami::{self, Addresses, Answer, Replication, System, Wish};
+use quorate_control::swami::{self, Addresses, Answer, NewKeyspace, Replication, System};
 use quorate_kv::{Command, Delete, Done, Kv, MemoryTable, Put, Range as Keys, Refused, Reply, Revision, Span};
 use quorate_model::{Machine as _, NodeId, hash};
 use rand::{RngExt as _, SeedableRng as _};
@@ -67,7 +67,7 @@ impl World {
         let mut system = System::default();
         let addresses = Addresses { peer: "p".into(), client: "c".into() };
         let found = swami::Command::Found { nodes: [(NodeId(1), addresses)].into(), chains: BTreeMap::new() };
-        let wish = Wish { shard_count: Some(count(from)), ..Wish::new("h", "/", Replication::Chain, 1) };
+        let wish = NewKeyspace { shard_count: Some(count(from)), ..NewKeyspace::new("h", "/", Replication::Chain, 1) };
         let reshard = swami::Command::Reshard("h".into(), ReshardStep::Wish(count(to)));
         for command in [found, swami::Command::Create(wish), swami::Command::Open(1), reshard] {
             let answer = system.apply(0, &command);

@@ -1,28 +1,28 @@
-//! One request or connection in flight. However it ends, dropping its ticket frees its place.
+//! One request or connection in flight. However it ends, dropping its reservation frees its place.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_balance::{Outcome, Place};
 
-use super::{Backend, Grant, Target};
+use super::{Backend, Grant, LiveTarget};
 
-/// A place on a target. A ticket that is dropped without an outcome says nothing about the target: the client has left.
+/// A place on a target. A reservation that is dropped without an outcome says nothing about the target: the client has left.
 #[derive(Debug)]
-pub struct Ticket {
+pub struct Reservation {
     backend: Arc<Backend>,
-    target: Arc<Target>,
-    /// `None` only while the ticket is dropped.
+    target: Arc<LiveTarget>,
+    /// `None` only while the reservation is dropped.
     place: Option<Place>,
 }
 
-impl Ticket {
+impl Reservation {
     pub(super) fn new(backend: &Arc<Backend>, (place, target): Grant) -> Self {
         Self { backend: Arc::clone(backend), target, place: Some(place) }
     }
 
     /// Where the request goes.
-    pub fn target(&self) -> &Arc<Target> {
+    pub fn target(&self) -> &Arc<LiveTarget> {
         &self.target
     }
 
@@ -42,7 +42,7 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for Reservation {
     fn drop(&mut self) {
         let Some(place) = self.place.take() else { return };
         self.backend.with_state(|state| {
