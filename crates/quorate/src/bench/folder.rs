@@ -17,7 +17,7 @@ use quorate_node::parse::prefix_end;
 use super::connection::{CallError, Link};
 use super::plan::{DELETE_RANGE, RANGE, RETRY_PAUSE};
 use super::{BenchArgs, BenchError};
-use crate::cli::terminal::aside;
+use crate::cli::shared::aside;
 
 /// What follows `--prefix` in every key that a run reads, writes or deletes.
 const ROOT: &str = "quorate-bench/";

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_etcd_messages::etcdserverpb as pb;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
@@ -15,7 +16,6 @@ use super::connection::{CallError, Link};
 use super::plan::{AUTHENTICATE, PUT, Plan, RANGE, TXN, compare_and_set, get, put, revision_after};
 use super::report::{Kind, Report, Tally};
 use super::{BenchArgs, BenchError, Stop, Workload};
-use quorate_etcd_messages::etcdserverpb as pb;
 
 /// The CPU time that this process has used since it started.
 pub(super) fn cpu_used() -> Duration {

@@ -22,15 +22,14 @@ mod watch;
 
 use std::time::Duration;
 
-use connection::CallError;
-use folder::Folder;
+use quorate_timing::duration::number_of_seconds;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::cli::endpoints::Endpoints;
-use crate::cli::terminal::{Output, aside};
-pub use report::{Latency, Report};
+use crate::cli::shared::{Endpoints, Output, aside};
+use connection::CallError;
+use folder::Folder;
 
-use quorate_timing::duration::number_of_seconds;
+pub use report::{Latency, Report};
 
 /// Puts a load on a server of etcd's API and prints what it did.
 #[derive(Clone, Debug, clap::Args)]

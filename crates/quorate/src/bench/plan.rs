@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use quorate_etcd_messages::etcdserverpb as pb;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinSet;
 
 use super::connection::{CallError, Link};
 use super::{BenchArgs, BenchError, Stop};
-use quorate_etcd_messages::etcdserverpb as pb;
 
 /// How many keys one transaction writes while the store is filled. etcd accepts 128 operations in a transaction.
 const FILL_BATCH: u64 = 100;

@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use super::BenchArgs;
-use crate::cli::terminal::{Line, Table, left, right};
+use crate::cli::shared::{Line, Table, left, right};
 
 /// Histograms keep latencies to three digits, from 1 us to an hour.
 const DIGITS: u8 = 3;

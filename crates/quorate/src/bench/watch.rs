@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, BytesMut};
-use pb::watch_request::RequestUnion;
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb::watch_request::RequestUnion;
+use quorate_node::parse::prefix_end;
 use tokio::time::{sleep, timeout};
 
 use super::connection::{CallError, Incoming, Link, Outgoing};
@@ -18,8 +20,6 @@ use super::load::{links, on_threads};
 use super::plan::{PUT, Plan, WATCH, put};
 use super::report::{Kind, Report, Tally};
 use super::{BenchArgs, BenchError, Stop};
-use quorate_etcd_messages::etcdserverpb as pb;
-use quorate_node::parse::prefix_end;
 
 /// Writes per second without `--rate`: so few that no server is saturated, and the delay is that of the watch alone.
 const RATE_DEFAULT: f64 = 200.0;

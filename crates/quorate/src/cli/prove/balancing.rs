@@ -10,7 +10,7 @@ use quorate_balance::simulation::{Plot, Row, Scenario, Setup};
 use quorate_timing::duration::seconds;
 
 use super::examples;
-use crate::cli::terminal::{Output, Table, emit_paragraph, left, right, say};
+use crate::cli::shared::{Output, Table, emit_paragraph, left, right, say};
 
 /// The name of the subcommand.
 pub const BALANCING: &str = "balancing";

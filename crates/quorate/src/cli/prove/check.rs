@@ -7,11 +7,11 @@ use anyhow::bail;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand, value_parser};
 use quorate_checker::Exploration;
 use quorate_checker::protocols::{Instance, PROTOCOLS, Protocol, Setting, Settings, Values};
+use quorate_timing::duration::seconds;
 use serde::Serialize;
 
 use super::{ALL, draw_to, examples, progress_bar, subcommand, threads};
-use crate::cli::terminal::{Line, Output, Table, emit_paragraph, left, right, say};
-use quorate_timing::duration::seconds;
+use crate::cli::shared::{Line, Output, Table, emit_paragraph, left, right, say};
 
 /// What to explore.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::simulate::SeedArgs;
 use super::{examples, progress_bar, threads};
-use crate::cli::terminal::{Output, emit_paragraph, say};
+use crate::cli::shared::{Output, emit_paragraph, say};
 
 /// The name of the subcommand.
 pub const HERD: &str = "herd";

@@ -8,13 +8,13 @@ use anyhow::bail;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use quorate_checker::protocols::{PROTOCOLS, Protocol, Simulation};
 use quorate_checker::simulate::Report;
+use quorate_timing::duration::seconds;
 use serde::Serialize;
 
 use super::balancing::{BALANCING, BalancingArgs, simulate_balancing};
 use super::herd::{HERD, HerdArgs, simulate_herd};
 use super::{ALL, draw_to, examples, progress_bar, subcommand, threads};
-use crate::cli::terminal::{Output, Table, emit_paragraph, left, right, say};
-use quorate_timing::duration::seconds;
+use crate::cli::shared::{Output, Table, emit_paragraph, left, right, say};
 
 /// What to simulate.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use quorate_model::time::{Order, happens_before, message_path};
 use quorate_model::trace::{Step, Trace, What};
 use serde::Serialize;
 
-use crate::cli::terminal::{Output, Table, left, right, say};
+use crate::cli::shared::{Output, Table, left, right, say};
 
 /// Looks at one history step by step.
 #[derive(clap::Subcommand, Debug)]

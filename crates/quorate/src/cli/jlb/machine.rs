@@ -1,0 +1,179 @@
+//! `quorate ingress`, `tracker`, `host-agent` and `egress`: the flags of a machine of a fleet. `quorate_fleet` runs it.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Parser, ValueEnum, value_parser};
+use quorate_datapath::{Path, Settings, address, default_address};
+use quorate_protocols::gossip::Roles;
+use quorate_protocols::jlb::{Options, ServiceAddress};
+use quorate_server::interrupted;
+use quorate_timing::duration::some_seconds;
+
+use super::PINS;
+use crate::cli::shared::{Remote, block_on};
+
+/// What a machine does.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    /// Takes the packets of clients, and sends each to the host of its flow.
+    Ingress,
+    /// Knows the host of each flow, and finds one for a new flow.
+    Tracker,
+    /// Accepts flows for the servers on its machine.
+    HostAgent,
+    /// Sends the replies of hosts to clients.
+    Egress,
+}
+
+impl Role {
+    fn roles(self) -> Roles {
+        match self {
+            Self::Ingress => Roles::INGRESS,
+            Self::Tracker => Roles::TRACKER,
+            Self::HostAgent => Roles::HOST_AGENT,
+            Self::Egress => Roles::EGRESS,
+        }
+    }
+}
+
+/// The flags of a role.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_help = "Examples:
+  quorate tracker --endpoints 10.0.0.1:2379
+  quorate ingress --also tracker,egress
+  quorate host-agent --serve 203.0.113.1:80 --serve '[2001:db8::1]:443/udp' --limit 5000
+
+A role that stops leaves its flows in the kernel for the next start. `quorate jlb clean` removes them.")]
+pub struct MachineArgs {
+    /// Further roles of this machine. An ingress cannot be a host.
+    #[arg(long, value_name = "ROLE", value_delimiter = ',')]
+    also: Vec<Role>,
+    /// The IPv4 address at which other machines reach this one [default: that of the default route].
+    #[arg(long)]
+    address: Option<Ipv4Addr>,
+    /// How packets are moved [default: the fastest that works].
+    #[arg(long, value_parser = PossibleValuesParser::new(Path::ALL.map(Path::name)).map(path_named))]
+    path: Option<Path>,
+    /// The smallest MTU between the machines [default: that of the device].
+    #[arg(long)]
+    mtu: Option<u32>,
+    /// A BPF file system, where programs and flows outlive the process.
+    #[arg(long, default_value = PINS)]
+    pins: PathBuf,
+    /// The size of the flow table.
+    #[arg(long, default_value_t = Options::default().flows_max, value_parser = value_parser!(u32).range(16..=100_000_000))]
+    flows_max: u32,
+    /// What the host serves, like 203.0.113.1:80 or `[2001:db8::1]:53/udp`; may be repeated.
+    #[arg(long, value_name = "ADDRESS:PORT", value_delimiter = ',', value_parser = address::service, help_heading = "Host agent")]
+    serve: Vec<ServiceAddress>,
+    /// With so many flows, the host takes a new one only if all hosts that were asked are at their limits [default: none].
+    #[arg(long, value_name = "FLOWS", help_heading = "Host agent")]
+    limit: Option<u32>,
+    /// A UDP flow whose client is silent lasts at least so long, and about twice as long at most.
+    #[arg(long, default_value = "30s", value_parser = some_seconds, help_heading = "Host agent")]
+    udp_idle: Duration,
+    /// Eight hexadecimal digits that the host's QUIC servers put after the first byte of their connection ids.
+    #[arg(long, value_name = "HEX", value_parser = server_id, help_heading = "Host agent")]
+    quic_server_id: Option<u32>,
+    /// How many hosts a new flow is offered to.
+    #[arg(long, default_value_t = Options::default().hops_max, value_parser = value_parser!(u32).range(1..=16), help_heading = "Tracker")]
+    hops_max: u32,
+    /// How many new flows XDP lets through in a second, on each core.
+    #[arg(long, default_value_t = 20_000, value_parser = value_parser!(u32).range(1..=10_000_000), help_heading = "Ingress")]
+    new_flows_max: u32,
+}
+
+fn path_named(name: String) -> Path {
+    Path::ALL.into_iter().find(|path| path.name() == name).expect("clap has checked it")
+}
+
+fn server_id(text: &str) -> Result<u32, &'static str> {
+    let is_digits = text.len() == 8 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    u32::from_str_radix(text, 16).ok().filter(|_| is_digits).ok_or("write eight hexadecimal digits, like 0000002a")
+}
+
+impl MachineArgs {
+    fn roles(&self, role: Role) -> anyhow::Result<Roles> {
+        let roles = self.also.iter().map(|also| also.roles()).fold(role.roles(), Roles::and);
+        if roles.has(Roles::HOST_AGENT) {
+            ensure!(!self.serve.is_empty(), "say what this host serves, like --serve 203.0.113.1:80");
+            ensure!(
+                !roles.has(Roles::INGRESS),
+                "a host cannot be an ingress, since it would keep all packets for itself"
+            );
+        } else if !self.serve.is_empty() || self.limit.is_some() || self.quic_server_id.is_some() {
+            bail!(
+                "--serve, --limit and --quic-server-id are for `quorate host-agent`. The other roles learn the services from the hosts"
+            );
+        }
+        Ok(roles)
+    }
+
+    fn settings(&self, role: Role, remote: &Remote) -> anyhow::Result<Settings> {
+        let Self { path, mtu, flows_max, hops_max, new_flows_max, udp_idle, .. } = *self;
+        let (roles, address) = (self.roles(role)?, self.address.map_or_else(default_address, Ok)?);
+        ensure!(
+            address::is_routable(address.into()),
+            "other machines cannot reach {address}: choose another --address"
+        );
+        let options = Options { flows_max, hops_max, limit: self.limit.unwrap_or(u32::MAX), ..Options::default() };
+        let (services, pins) = (self.serve.clone(), self.pins.clone());
+        let nodes = remote
+            .endpoints
+            .iter()
+            .filter_map(|node| Some(node.rsplit('/').next()?.parse::<SocketAddr>().ok()?.ip()))
+            .collect();
+        Ok(Settings { address, roles, services, nodes, path, mtu, pins, options, new_flows_max, udp_idle })
+    }
+}
+
+/// A role that a node has besides: the value of `quorate serve --jlb`.
+#[derive(Parser, Clone, Debug)]
+#[command(name = "--jlb", no_binary_name = true)]
+pub struct NodeRole {
+    role: Role,
+    #[command(flatten)]
+    args: MachineArgs,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl NodeRole {
+    /// Reads a role with its flags. Unless they say otherwise, it asks the node at `endpoint`, and waits until the cluster is there.
+    ///
+    /// # Errors
+    /// When the flags are wrong.
+    pub fn read(line: &str, endpoint: &str) -> anyhow::Result<Self> {
+        let mut words = shell_words::split(line).context("--jlb")?;
+        for (flag, value) in [("--endpoints", endpoint), ("--timeout", "1h")] {
+            if !words.iter().any(|word| word.starts_with(flag)) {
+                words.extend([flag, value].map(str::to_owned));
+            }
+        }
+        let own =
+            Self::try_parse_from(words).map_err(|error| anyhow::anyhow!("--jlb: {}", error.to_string().trim()))?;
+        own.args.roles(own.role).map(|_| own)
+    }
+
+    /// Runs the role on a thread. If it fails, the node goes on without it.
+    pub fn start(self) {
+        std::thread::spawn(move || {
+            if let Err(error) = block_on(machine(&self.remote, self.role, &self.args)) {
+                tracing::error!("this node goes on without its role in JLB: {error:#}");
+            }
+        });
+    }
+}
+
+/// Runs a machine until it is told to stop.
+///
+/// # Errors
+/// When it cannot start.
+pub async fn machine(remote: &Remote, role: Role, args: &MachineArgs) -> anyhow::Result<()> {
+    let settings = args.settings(role, remote)?;
+    quorate_fleet::run(&remote.cluster(), &settings, args.quic_server_id, Box::pin(interrupted())).await
+}

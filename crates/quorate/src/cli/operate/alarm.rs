@@ -1,0 +1,66 @@
+//! `quorate alarm`: the alarms that make a store refuse requests. They are the same as those of `etcdctl alarm`.
+
+use quorate_etcd_messages::etcdserverpb::alarm_request::AlarmAction;
+use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_etcd_messages::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use serde_json::{Value, json};
+
+use crate::cli::shared::{Line, Remote, Table, left, right};
+
+/// Shows and ends alarms.
+#[derive(clap::Subcommand, Clone, Copy, Debug)]
+pub enum AlarmCommand {
+    /// List the alarms that are raised, and what to do about each.
+    #[command(after_help = "Examples:
+  quorate alarm list
+  quorate alarm list --output json | jq '.alarms | length'")]
+    List,
+    /// End all alarms. Remove their cause first, or they are raised again.
+    #[command(after_help = "Example, when the store has reached its quota:
+  quorate settings set quota_bytes 8589934592
+  quorate alarm disarm")]
+    Disarm,
+}
+
+/// Runs `quorate alarm`.
+///
+/// # Errors
+/// When no node answers, or the cluster refuses.
+pub async fn alarm(remote: &Remote, command: AlarmCommand) -> anyhow::Result<()> {
+    let mut alarms = send(remote, AlarmRequest::default()).await?;
+    if matches!(command, AlarmCommand::Disarm) {
+        for AlarmMember { member_id, alarm } in std::mem::take(&mut alarms) {
+            let request = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
+            alarms.extend(send(remote, request).await?);
+        }
+    }
+    let row = |raised: &AlarmMember| json!({ "node": raised.member_id, "alarm": raised.alarm().as_str_name() });
+    let answer = json!({ "alarms": Value::from_iter(alarms.iter().map(row)) });
+    remote.output.print(&answer, || match command {
+        _ if alarms.is_empty() => vec!["no alarm is raised".into()],
+        AlarmCommand::List => table(&alarms),
+        AlarmCommand::Disarm => alarms.iter().map(disarmed).collect(),
+    })
+}
+
+async fn send(remote: &Remote, request: AlarmRequest) -> anyhow::Result<Vec<AlarmMember>> {
+    let answer = remote.call(async |node| MaintenanceClient::new(node).alarm(remote.request(request)).await).await?;
+    Ok(answer.alarms)
+}
+
+fn table(alarms: &[AlarmMember]) -> Vec<Line> {
+    let mut table = Table::new(&[right("node"), left("alarm"), left("what to do")]);
+    for raised in alarms {
+        let advice = match raised.alarm() {
+            AlarmType::Nospace => "delete keys and compact, or raise quota_bytes; then `quorate alarm disarm`",
+            AlarmType::Corrupt => "its data differs from that of other nodes: repair it; then `quorate alarm disarm`",
+            AlarmType::None => "",
+        };
+        table.row(&[&raised.member_id, &raised.alarm().as_str_name(), &advice]);
+    }
+    table.lines()
+}
+
+fn disarmed(raised: &AlarmMember) -> Line {
+    format!("disarmed {} of node {}", raised.alarm().as_str_name(), raised.member_id).into()
+}

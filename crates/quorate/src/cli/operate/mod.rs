@@ -1,0 +1,12 @@
+//! The commands that look at a cluster, change it, save it and bring it back.
+
+pub mod alarm;
+pub mod chain;
+pub mod import;
+pub mod node;
+pub mod recover;
+pub mod settings;
+pub mod snapshot;
+pub mod status;
+pub mod time;
+pub mod wal;

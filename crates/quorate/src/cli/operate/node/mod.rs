@@ -1,0 +1,213 @@
+//! `quorate node`: shows the nodes of a cluster, as one of them knows them, and adds, drains and removes nodes.
+
+mod join;
+mod trust;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use http::Method;
+use quorate_gateway::v1::{KEYSPACES_PATH, KeyspaceList, NODES_PATH, NodeList, NodeRow};
+use quorate_model::NodeId;
+use quorate_timing::duration::approximate;
+use serde_json::{Value, json};
+
+use super::chain::node_number;
+use crate::cli::shared::{Line, Remote, Table, facts, left, right};
+use join::{JoinArgs, join};
+use trust::{CaCommand, TicketArgs};
+
+/// Looks at the nodes of a cluster, and changes which there are.
+#[derive(clap::Subcommand, Debug)]
+pub enum NodeCommand {
+    /// List all nodes, as far as the node that answers knows them.
+    #[command(after_help = "Examples:
+  quorate node list                               asks the first endpoint that answers
+  quorate node list --endpoints 127.0.0.1:22379   what that node knows
+  quorate node list --output json | jq '.nodes[] | select(.standing != \"alive\") | .name'
+
+A node is alive, suspected (it did not answer, and has time to), dead, left (it was stopped in good order), or unknown
+(configured and never heard of). One that is removed can be stopped, and is forgotten some time after. `seen` is how long ago the
+node that answers last heard of it.")]
+    List,
+    /// Show a node: its addresses, its version, and the keyspaces that it holds.
+    #[command(after_help = "Examples:
+  quorate node show 2
+  quorate node show 2 --output json | jq -r '.keyspaces[]'
+
+`epoch` grows with each start of the node.")]
+    Show(NodeNumber),
+    /// Add a node: registers it with any node of the cluster, and writes the configuration that it starts with.
+    #[command(after_help = "Examples:
+  quorate node join 10.0.0.1:2380 --ticket quorate1-... --data /var/lib/quorate --client 10.0.0.4:2379 --peer 10.0.0.4:2380
+  quorate node join --endpoints 10.0.0.1:2379 --data /var/lib/quorate --client 10.0.0.4:2379 --peer 10.0.0.4:2380
+  quorate serve --config /var/lib/quorate/quorate.toml
+  quorate chain resize 4                            lets it join the chain at once
+
+With TLS between nodes, use a ticket from `quorate node ticket`: it needs no other credentials, and fetches the CA and the gossip keys.
+Without a ticket, a cluster with `gossip_keys` (`quorate dev` has one) needs --gossip-keys-from: the configuration of a node,
+copied here. The same --peer gives the same node again, so this can be run again.")]
+    #[command(visible_alias = "add")]
+    Join(Box<JoinArgs>),
+    /// Print a ticket that admits one node within one hour, to a cluster with TLS between its nodes.
+    #[command(after_help = "Examples:
+  quorate node ticket                 give the line to `quorate node join ADDRESS --ticket`
+  quorate node ticket --ttl 5m
+
+Keep a ticket like the password of root: a node can read and change everything.")]
+    Ticket(TicketArgs),
+    /// Show or replace the cluster's own CA, which issues the certificates of nodes.
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  quorate node ca show
+  quorate node ca rotate              clients are served meanwhile"
+    )]
+    Ca(CaCommand),
+    /// Move a node out of all keyspaces, each as another node takes its place.
+    #[command(after_help = "Examples:
+  quorate node drain 3
+  quorate node show 3                 until it holds no keyspace")]
+    Drain(NodeNumber),
+    /// Return a drained node to service, so that it gets keyspaces again.
+    #[command(after_help = "Example:
+  quorate node undrain 3")]
+    Undrain(NodeNumber),
+    /// Move a node out of all keyspaces and forget it. It can be stopped when `quorate node list` calls it removed.
+    #[command(after_help = "Examples:
+  quorate node remove 3
+  quorate node list                                 until it is called removed
+
+With as many nodes as a chain wants members nobody can take its place: add a node first, or `quorate chain resize`. Where a keyspace
+of another kind would keep it this is refused, and says which. A node that is down leaves chains by itself, and others go on without it;
+but what only it has, as the last writes of a keyspace by `gossip`, is waited for until it is back or --lost.")]
+    Remove {
+        /// Which node.
+        #[command(flatten)]
+        node: NodeNumber,
+        /// The node is gone for good: do not wait for data that only it had.
+        #[arg(long)]
+        lost: bool,
+    },
+    /// The earlier name of `undrain`.
+    Restore(NodeNumber),
+}
+
+/// Which node.
+#[derive(clap::Args, Debug)]
+pub struct NodeNumber {
+    /// Its number, which `quorate node list` shows.
+    node: String,
+}
+
+/// Runs `quorate node`.
+///
+/// # Errors
+/// When no node answers, or the cluster refuses the request.
+pub async fn node(remote: &Remote, command: NodeCommand) -> anyhow::Result<()> {
+    match command {
+        NodeCommand::List => {
+            let list: NodeList = remote.http_get(NODES_PATH).await?;
+            remote.output.print(&list, || list_lines(&list))
+        }
+        NodeCommand::Show(which) => show(remote, node_number(&which.node)?).await,
+        NodeCommand::Join(args) => join(remote, *args).await,
+        NodeCommand::Ticket(args) => trust::ticket(remote, &args).await,
+        NodeCommand::Ca(command) => trust::ca(remote, command).await,
+        NodeCommand::Drain(node) => {
+            let done = "leaves its keyspaces as others take its places: `quorate keyspace list` shows how far it is";
+            change(remote, Method::POST, &node, "/drain", done).await
+        }
+        NodeCommand::Undrain(node) | NodeCommand::Restore(node) => {
+            change(remote, Method::POST, &node, "/restore", "is in service").await
+        }
+        NodeCommand::Remove { node, lost } => {
+            let done = "leaves its keyspaces; stop it when `quorate node list` calls it removed";
+            change(remote, Method::DELETE, &node, if lost { "?lost=1" } else { "" }, done).await
+        }
+    }
+}
+
+async fn change(remote: &Remote, method: Method, which: &NodeNumber, verb: &str, done: &str) -> anyhow::Result<()> {
+    let NodeId(node) = node_number(&which.node)?;
+    let answer: Value = remote.http(method, &format!("{NODES_PATH}/{node}{verb}"), None::<&()>).await?;
+    remote.output.say(&answer, format!("node {node} {done}"))
+}
+
+fn list_lines(list: &NodeList) -> Vec<Line> {
+    let mut table = Table::new(&[
+        right("node"),
+        left("name"),
+        left("health"),
+        left("membership"),
+        right("seen"),
+        left("client"),
+        left("peer"),
+        left("zone"),
+        right("load"),
+        left("version"),
+        left("roles"),
+    ]);
+    for row in &list.nodes {
+        let membership = row.wanted.as_deref().unwrap_or_default();
+        let [client, peer, zone, load, version, roles] = profile_of(row);
+        let (health, seen) = (row.standing.name(), approximate(Duration::from_millis(row.news_ms)));
+        table.row(&[&row.node, &row.name, &health, &membership, &seen, &client, &peer, &zone, &load, &version, &roles]);
+    }
+    let mut lines = table.lines();
+    lines.extend(list.unstarted.iter().map(|node| never_ran(*node).into()));
+    if list.health_signs > 0 {
+        lines.push(format!("node {} misses messages of other nodes, so it may be wrong about them", list.asked).into());
+    }
+    lines
+}
+
+/// What a node has said about itself: its addresses for clients and for nodes, its zone, load, version and roles.
+fn profile_of(row: &NodeRow) -> [String; 6] {
+    let Some(profile) = row.profile.clone() else { return Default::default() };
+    let load = format!("{}%", profile.load_per_mille / 10);
+    [profile.client, profile.peer, profile.zone, load, profile.version, profile.roles.join(",")]
+}
+
+fn never_ran(node: u32) -> String {
+    format!(
+        "node {node} is registered and never ran: start it with what `quorate node join` wrote, or `quorate node remove {node}`"
+    )
+}
+
+async fn show(remote: &Remote, NodeId(node): NodeId) -> anyhow::Result<()> {
+    let list: NodeList = remote.http_get(NODES_PATH).await?;
+    let row = list.nodes.iter().find(|row| row.node == node);
+    ensure!(row.is_some() || !list.unstarted.contains(&node), never_ran(node));
+    let row = row.with_context(|| format!("there is no node {node}: `quorate node list` shows which there are"))?;
+    // What gossip knows is worth showing also to a user who may not list keyspaces.
+    let keyspaces = remote.http_get::<KeyspaceList>(KEYSPACES_PATH).await.ok().map(|list| {
+        let held = list.keyspaces.into_iter().filter(|keyspace| keyspace.nodes.contains(&node));
+        Vec::from_iter(held.map(|keyspace| keyspace.name))
+    });
+    let mut answer = json!(row);
+    answer["keyspaces"] = json!(keyspaces);
+    remote.output.print(&answer, || {
+        let [client, peer, zone, load, version, roles] = profile_of(row);
+        let keyspaces = match keyspaces {
+            None => "not known".to_owned(),
+            Some(names) if names.is_empty() => "none".to_owned(),
+            Some(names) => names.join(", "),
+        };
+        facts(&[
+            ("node", node.to_string()),
+            ("name", row.name.clone()),
+            ("health", row.standing.name().to_owned()),
+            ("membership", row.wanted.clone().unwrap_or_default()),
+            ("seen", format!("{} ago, by node {}", approximate(Duration::from_millis(row.news_ms)), list.asked)),
+            ("client", client),
+            ("peer", peer),
+            ("zone", zone),
+            ("load", load),
+            ("version", version),
+            ("epoch", row.incarnation.0.to_string()),
+            ("roles", roles),
+            ("keyspaces", keyspaces),
+        ])
+    })
+}

@@ -1,0 +1,97 @@
+//! `quorate settings`: shows and changes the settings that concern a keyspace or the cluster.
+
+use http::Method;
+use quorate_gateway::v1::{NewValue, SETTINGS_PATH};
+use quorate_node::config::settings::NAMES;
+use quorate_node::settings::Overview;
+use serde_json::Value;
+
+use crate::cli::shared::{Line, Remote, Table, left, right};
+use crate::cli::users::encoded;
+
+/// Works with the settings of the cluster.
+#[derive(clap::Subcommand, Debug)]
+#[command(after_help = "Examples:
+  quorate settings show
+  quorate settings set quota_bytes 8589934592
+  quorate settings set auto_compaction_retention 72h
+  quorate settings set auto_compaction_retention '10000 revisions' --keyspace logs
+  quorate settings unset quota_bytes")]
+pub enum SettingsCommand {
+    /// Show what is in force, and the nodes whose files differ.
+    #[command(visible_alias = "list")]
+    Show,
+    /// Set a value on all nodes, whatever their files say. No node has to restart.
+    Set {
+        /// The setting.
+        #[command(flatten)]
+        key: KeyArgs,
+        /// The value, written as in the configuration file.
+        value: String,
+    },
+    /// Take back what was set, so that the files of the nodes decide again.
+    Unset {
+        /// The setting.
+        #[command(flatten)]
+        key: KeyArgs,
+    },
+}
+
+/// Which setting.
+#[derive(clap::Args, Debug)]
+pub struct KeyArgs {
+    /// The setting.
+    #[arg(value_parser = NAMES.map(|(_, name)| name))]
+    name: String,
+    /// Only for this keyspace.
+    #[arg(long, value_name = "NAME")]
+    keyspace: Option<String>,
+}
+
+/// Runs `quorate settings`.
+///
+/// # Errors
+/// When no node answers, or the cluster refuses.
+pub async fn settings(remote: &Remote, command: SettingsCommand) -> anyhow::Result<()> {
+    let (method, key, body, done) = match command {
+        SettingsCommand::Show => {
+            let overview: Overview = remote.http_get(SETTINGS_PATH).await?;
+            return remote.output.print(&overview, || lines(&overview));
+        }
+        SettingsCommand::Set { key, value } => {
+            let done = format!("is {value}");
+            (Method::PUT, key, serde_json::to_vec(&NewValue { value })?, done)
+        }
+        SettingsCommand::Unset { key } => (Method::DELETE, key, Vec::new(), "follows the files".to_owned()),
+    };
+    let KeyArgs { name, keyspace } = key;
+    let query = keyspace.as_ref().map(|keyspace| format!("?keyspace={}", encoded(keyspace))).unwrap_or_default();
+    let answer = remote.http_bytes(method, &format!("{SETTINGS_PATH}/{name}{query}"), body.into()).await?;
+    let of = keyspace.map(|keyspace| format!(" of keyspace {keyspace}")).unwrap_or_default();
+    remote.output.say(&serde_json::from_slice::<Value>(answer.body())?, format!("{name}{of} {done}"))
+}
+
+fn lines(overview: &Overview) -> Vec<Line> {
+    let mut table = Table::new(&[left("setting"), left("keyspace"), right("value"), left("from")]);
+    for row in &overview.settings {
+        table.row(&[&row.name, &row.keyspace.as_deref().unwrap_or("*"), &row.value, &row.source]);
+    }
+    let mut lines = table.lines();
+    lines.extend(overview.differences.iter().map(|difference| format!("warning: {difference}").into()));
+    if !overview.is_shared {
+        lines.push("These are the values of one node: below feature level 5, each node follows its own file.".into());
+    }
+    lines
+}
+
+/// What `quorate status` says about the settings of one endpoint, among `all` that answered.
+pub(super) fn warnings<'a>(own: &Overview, mut all: impl Iterator<Item = &'a Overview>) -> Vec<String> {
+    if own.is_shared {
+        return own.differences.iter().map(ToString::to_string).collect();
+    }
+    if all.all(|other| other.is_shared || other.settings == own.settings) {
+        return Vec::new();
+    }
+    let why = "the files of these nodes differ, and below feature level 5 each node follows its own: compare `quorate settings show` on each";
+    vec![why.to_owned()]
+}

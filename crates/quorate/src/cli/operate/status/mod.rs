@@ -1,0 +1,138 @@
+//! `quorate status`: shows every endpoint, side by side.
+
+mod clusters;
+
+use std::collections::BTreeSet;
+use std::error::Error as _;
+use std::time::Duration;
+
+use anyhow::bail;
+use quorate_cluster_client::START;
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_gateway::v1::{CHAINS_PATH, ChainList, SETTINGS_PATH};
+use quorate_node::settings::Overview;
+use serde::Serialize;
+
+use super::chain::places;
+use super::{chain, settings};
+use crate::cli::shared::{Line, Remote, Table, left, read_refusal, right};
+
+/// How long a node that has told its status may take to say what it knows of its cluster.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Serialize)]
+struct Row {
+    endpoint: String,
+    /// The place of the node in the chain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    place: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<pb::StatusResponse>,
+    /// What an operator should look at.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+/// Why a node's status is unknown.
+enum Untold {
+    /// The node gave no answer.
+    Silent(String),
+    /// The node answered with a refusal, for example because it wants a login.
+    Refused(String),
+}
+
+/// Runs `quorate status`.
+///
+/// # Errors
+/// When no node tells its status.
+pub async fn status(remote: &Remote) -> anyhow::Result<()> {
+    let (mut rows, mut refusal) = (Vec::new(), None);
+    for endpoint in remote.endpoints.iter() {
+        let (status, place, error) = match status_of(remote, endpoint).await {
+            Ok((status, place)) => (Some(status), place, None),
+            Err(Untold::Silent(why)) => (None, None, Some(why)),
+            Err(Untold::Refused(why)) => {
+                refusal = Some(why.clone());
+                (None, None, Some(why))
+            }
+        };
+        rows.push(Row { endpoint: endpoint.clone(), place, error, status, warnings: Vec::new() });
+    }
+    add_warnings(remote, &mut rows).await;
+    remote.output.print(&rows, || lines(&rows))?;
+    if rows.iter().all(|row| row.status.is_none()) {
+        match refusal {
+            Some(why) => bail!("no node tells its status: {why}"),
+            None => bail!("no node answers. {START}"),
+        }
+    }
+    Ok(())
+}
+
+/// Asks the nodes that answered about their clusters.
+async fn add_warnings(remote: &Remote, rows: &mut [Row]) {
+    let remote = Remote { timeout: remote.timeout.min(DETAILS_TIMEOUT), ..remote.clone() };
+    let mut rows: Vec<_> = rows.iter_mut().filter(|row| row.status.is_some()).collect();
+    let endpoints: Vec<_> = rows.iter().map(|row| row.endpoint.clone()).collect();
+    let lists = remote.http_each::<ChainList>(endpoints.clone(), CHAINS_PATH).await;
+    let claims = rows.iter().zip(&lists).filter_map(|(row, list)| {
+        let cluster_id = row.status.as_ref()?.header?.cluster_id;
+        Some(clusters::ClusterView { endpoint: &row.endpoint, cluster_id, list: list.as_ref() })
+    });
+    let warnings = match clusters::warning(&claims.collect::<Vec<_>>()) {
+        Some(warning) => vec![warning], // the chains of several clusters cannot be judged together
+        None => chain::warnings(&remote, &lists.iter().flatten().collect::<Vec<_>>()).await,
+    };
+    let overviews = remote.http_each::<Overview>(endpoints, SETTINGS_PATH).await;
+    for (row, overview) in rows.iter_mut().zip(&overviews) {
+        row.warnings.extend(warnings.clone());
+        row.warnings.extend(overview.iter().flat_map(|own| settings::warnings(own, overviews.iter().flatten())));
+    }
+}
+
+/// The status of a node and its place in the chain, or why they are unknown.
+async fn status_of(remote: &Remote, endpoint: &str) -> Result<(pb::StatusResponse, Option<&'static str>), Untold> {
+    let channel = remote.connect_to(endpoint).await.map_err(|error| Untold::Silent(format!("{error:#}")))?;
+    let mut maintenance = MaintenanceClient::new(channel);
+    let status = maintenance.status(remote.request(pb::StatusRequest {})).await;
+    let status = match status {
+        Ok(status) => status.into_inner(),
+        Err(error) if error.source().is_some() => return Err(Untold::Silent(read_refusal(&error))),
+        Err(error) => return Err(Untold::Refused(read_refusal(&error))),
+    };
+    let me = status.header.and_then(|header| u32::try_from(header.member_id).ok());
+    let place =
+        places(remote.endpoints.only(endpoint)).await.and_then(|places| Some(*places.get(&me?).unwrap_or(&"none")));
+    Ok((status, place))
+}
+
+fn lines(rows: &[Row]) -> Vec<Line> {
+    let numbers = ["member", "place", "revision", "applied", "bytes"].map(right);
+    let mut table = Table::new(&[&[left("endpoint")][..], &numbers, &[left("problems")]].concat());
+    for Row { endpoint, place, error, status, .. } in rows {
+        let Some(status) = status else {
+            table.row(&[endpoint, &"", &"", &"", &"", &"", &error.as_deref().unwrap_or("does not answer")]);
+            continue;
+        };
+        let header = status.header.unwrap_or_default();
+        let member = format!("{:x}", header.member_id);
+        let place = place.unwrap_or("?");
+        let problems = Vec::from_iter(status.errors.iter().map(|error| error.trim_end())).join("  ");
+        table.row(&[
+            endpoint,
+            &member,
+            &place,
+            &header.revision,
+            &status.raft_applied_index,
+            &status.db_size,
+            &problems,
+        ]);
+    }
+    let warnings: BTreeSet<_> = rows.iter().flat_map(|row| &row.warnings).collect();
+    let mut lines = table.lines();
+    lines.extend(warnings.iter().map(|warning| format!("warning: {warning}").into()));
+    lines
+}

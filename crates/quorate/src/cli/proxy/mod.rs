@@ -1,0 +1,47 @@
+//! The commands of the proxy. Here are the flags of `quorate proxy`; with a cluster, `quorate_control_plane` runs it.
+
+mod overview;
+pub mod proxies;
+mod register;
+pub mod service;
+mod settings;
+mod show;
+pub mod targets;
+
+use anyhow::anyhow;
+use quorate_control_plane::daemon::Daemon;
+use quorate_proxy::Options;
+use quorate_service_catalog::split_address;
+
+use crate::cli::shared::Remote;
+
+/// The flags of `quorate proxy`.
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate proxy --listen :8080 --to 10.0.0.1:80,10.0.0.2:80
+  quorate proxy --listen :5432 --to db-1:5432,db-2:5432 --protocol tcp --policy least-connections
+  quorate proxy --config proxy.toml --check
+  quorate proxy --config proxy.toml --takeover proxy.sock    run it again to replace the running proxy
+  quorate proxy                                              the services of a cluster: see `quorate service --help`
+  quorate proxy --endpoints 10.0.0.1:2379 --admin :9900      so that `quorate service show` reaches it from other machines")]
+pub struct ProxyArgs {
+    #[command(flatten)]
+    options: Options,
+    /// With a cluster: where others reach --admin, if that is not an address of this machine.
+    #[arg(long, value_name = "HOST:PORT", requires = "admin", conflicts_with = "standalone")]
+    #[arg(value_parser = |text: &str| split_address(text).map(|_| text.to_owned()))]
+    advertise_admin: Option<String>,
+}
+
+/// Runs `quorate proxy` until it has drained.
+///
+/// # Errors
+/// When it cannot start.
+pub async fn proxy(remote: &Remote, args: ProxyArgs) -> anyhow::Result<()> {
+    if args.options.is_standalone() {
+        return Ok(quorate_proxy::run(args.options).await?);
+    }
+    let settings = args.options.settings();
+    settings.check().map_err(|(key, why)| anyhow!("--{}: {why}", key.replace('_', "-")))?;
+    Daemon { cluster: remote.cluster(), settings, advertised_admin: args.advertise_admin }.run().await
+}

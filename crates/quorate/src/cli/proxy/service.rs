@@ -1,0 +1,158 @@
+//! `quorate service` and `quorate target`: what the proxies of a cluster serve. The node validates each change (`/v1/services`).
+
+use anyhow::{Context, bail};
+use http::Method;
+use quorate_control_plane::{SERVICES_PATH, service_path};
+use quorate_service_catalog::check_name;
+use quorate_service_catalog::stored::{Changed, ServiceList, ServiceRow};
+use serde_json::Value;
+
+use super::settings::Settings;
+use super::show;
+use crate::cli::shared::{Consent, Line, Remote, Table, left, right};
+
+/// The examples of `quorate service --help`.
+pub const STORY: &str = "Example:
+  quorate service create web --listen :8080 --policy two-choices
+  quorate target add web 10.0.0.5:80 --weight 3
+  quorate proxy                 on each machine that is to serve them
+  quorate service show web      rate, errors and latency of each target";
+
+/// Works with services.
+#[derive(clap::Subcommand, Debug)]
+pub enum ServiceCommand {
+    /// Create a service, which every proxy then serves.
+    #[command(after_help = "Examples:
+  quorate service create web --listen :8080 --policy two-choices
+  quorate service create web --listen :8080 --to 10.0.0.5:80,10.0.0.6:80 --health /healthz
+  quorate service create db --listen :5432 --protocol tcp --health tcp
+  quorate service create web --file web.toml")]
+    Create {
+        /// Its name: small letters, digits and hyphens.
+        #[arg(value_parser = name)]
+        name: String,
+        /// Its settings.
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Change the settings that are named; with --file, replace them all.
+    #[command(after_help = "Examples:
+  quorate service update web --policy least-connections
+  quorate service update web --group default=90 --group canary=10 --sticky cookie:group
+  quorate service update web --set timeouts.connect=1s --unset health
+  quorate service update web --file web.toml --if-revision 17")]
+    Update {
+        /// Its name.
+        #[arg(value_parser = name)]
+        name: String,
+        /// What changes.
+        #[command(flatten)]
+        settings: Settings,
+        /// Only if the settings are still at this revision, which `quorate service list` shows.
+        #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
+        if_revision: Option<u64>,
+    },
+    /// List the services.
+    #[command(after_help = "Example:
+  quorate service list --output json")]
+    List,
+    /// Show rate, errors and latency of each target, and compare the groups of an experiment.
+    Show(show::ShowArgs),
+    /// Delete a service and its targets.
+    #[command(after_help = "Examples:
+  quorate service delete web          asks first, on a terminal
+  quorate service delete web --yes")]
+    Delete {
+        /// Its name.
+        #[arg(value_parser = name)]
+        name: String,
+        /// Whether to ask first.
+        #[command(flatten)]
+        consent: Consent,
+    },
+}
+
+/// Runs `quorate service`.
+///
+/// # Errors
+/// When no node answers, or the change is refused.
+pub async fn service(remote: &Remote, command: ServiceCommand) -> anyhow::Result<()> {
+    match command {
+        ServiceCommand::Create { name, settings } => {
+            let path = format!("{}?if_revision=0&dry_run={}", service_path(&name), settings.dry_run);
+            let changed = change(remote, Method::PUT, &path, &settings.fields()?).await?;
+            say_changed(remote, &changed, &format!("created {name}"))
+        }
+        ServiceCommand::Update { name, settings, mut if_revision } => {
+            let fields = settings.fields()?;
+            let method = if settings.file.is_some() { Method::PUT } else { Method::PATCH };
+            if method == Method::PATCH && fields == serde_json::json!({}) {
+                bail!("say what changes: see `quorate service update --help`");
+            }
+            if method == Method::PUT && if_revision.is_none() {
+                // Without a condition, a misspelt name would create a service.
+                if_revision = Some(remote.http_get::<ServiceRow>(&service_path(&name)).await?.revision);
+            }
+            let condition = if_revision.map(|revision| format!("&if_revision={revision}")).unwrap_or_default();
+            let path = format!("{}?dry_run={}{condition}", service_path(&name), settings.dry_run);
+            say_changed(remote, &change(remote, method, &path, &fields).await?, &format!("updated {name}"))
+        }
+        ServiceCommand::List => {
+            let list: ServiceList = remote.http_get(SERVICES_PATH).await?;
+            remote.output.print(&list, || list_lines(&list))
+        }
+        ServiceCommand::Show(args) => show::show(remote, &args).await,
+        ServiceCommand::Delete { name, consent } => {
+            consent.ask(&format!("Delete the service {name} and its targets? All proxies stop serving it."))?;
+            let changed = change(remote, Method::DELETE, &service_path(&name), &Value::Null).await?;
+            if !changed.changed {
+                bail!("there is no service {name}: `quorate service list` shows which there are");
+            }
+            say_changed(remote, &changed, &format!("deleted {name}"))
+        }
+    }
+}
+
+pub(super) fn name(text: &str) -> Result<String, String> {
+    check_name(text).map(|()| text.to_owned())
+}
+
+/// Sends a change, and never sends it twice.
+pub(super) async fn change(remote: &Remote, method: Method, path: &str, fields: &Value) -> anyhow::Result<Changed> {
+    let body = if fields.is_null() { String::new() } else { fields.to_string() };
+    let answer = remote.http_bytes(method, path, body.into()).await?;
+    serde_json::from_slice(answer.body()).context("it answers what is not understood: is it of another version?")
+}
+
+pub(super) fn say_changed(remote: &Remote, changed: &Changed, done: &str) -> anyhow::Result<()> {
+    let line = if changed.changed { done } else { "the change is valid; nothing was written" };
+    remote.output.say(changed, line)
+}
+
+fn list_lines(list: &ServiceList) -> Vec<Line> {
+    if list.services.is_empty() {
+        return vec!["there are no services: `quorate service create --help` shows how to create one".into()];
+    }
+    let columns =
+        [left("service"), left("listen"), left("protocol"), left("policy"), right("targets"), right("revision")];
+    let mut table = Table::new(&columns);
+    for row in &list.services {
+        let [listen, protocol, policy] = summary(&row.settings);
+        table.row(&[&row.name, &listen, &protocol, &policy, &row.targets.len(), &row.revision]);
+    }
+    let mut lines = table.lines();
+    let problems = list.services.iter().flat_map(|row| &row.problems);
+    lines.extend(problems.map(|problem| format!("problem: {problem}").into()));
+    lines
+}
+
+/// Where a service listens, its protocol and its policy.
+pub(super) fn summary(settings: &Value) -> [String; 3] {
+    let listen: Vec<_> = settings["listen"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let word = |key: &str, default: &str| settings[key].as_str().unwrap_or(default).to_owned();
+    [
+        if listen.is_empty() { "-".to_owned() } else { listen.join(",") },
+        word("protocol", "http"),
+        word("policy", "round-robin"),
+    ]
+}

@@ -1,0 +1,4 @@
+//! The commands that run nodes.
+
+pub mod dev;
+pub mod serve;

@@ -1,0 +1,105 @@
+//! `quorate serve`: the flags of a node, and what `--check` prints. `quorate_server` runs the node.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, ensure};
+use quorate_node::config::{AuthConfig, ClientTlsConfig, KeyspaceConfig, PeerTlsConfig};
+use quorate_node::folder;
+use quorate_server::{Launch, Overrides, Report, Server, Setting};
+
+use crate::cli::DIE_WITH_PARENT;
+use crate::cli::jlb::machine::NodeRole;
+use crate::cli::shared::{Output, say};
+
+/// Runs one node.
+#[derive(clap::Args, Debug)]
+#[command(after_help = include_str!("serve/help.txt"))]
+pub struct ServeArgs {
+    /// The configuration file.
+    #[arg(long, value_parser = folder::named)]
+    config: PathBuf,
+    /// If the data folder is empty, found the cluster with the other nodes of the configuration. Refused when one of them has met this node.
+    #[arg(long)]
+    found: bool,
+    /// Check the configuration and the files that it names, explain it, and start nothing.
+    #[arg(long)]
+    check: bool,
+    /// How --check prints.
+    #[arg(long, value_enum, default_value_t, requires = "check")]
+    output: Output,
+    /// Also be a machine of JLB: a role with its flags, like tracker or 'host-agent --serve 203.0.113.1:80'.
+    #[arg(long, value_name = "ROLE")]
+    jlb: Option<String>,
+    /// Listen on other addresses than loopback even without TLS.
+    #[arg(long, env = "QUORATE_INSECURE", value_parser = clap::builder::BoolishValueParser::new())]
+    insecure: bool,
+    /// Further host names under which clients without TLS reach this node; `*` is any.
+    #[arg(long, env = "ETCD_HOST_WHITELIST", value_name = "HOSTS", value_delimiter = ',')]
+    host_whitelist: Option<Vec<String>>,
+    /// Also serve /metrics and the health probes, and nothing else, at these URLs.
+    #[arg(long, env = "ETCD_LISTEN_METRICS_URLS", value_name = "URLS", value_delimiter = ',')]
+    listen_metrics_urls: Option<Vec<String>>,
+    #[command(flatten)]
+    client_tls: ClientTlsConfig,
+    #[command(flatten)]
+    auto_compaction: KeyspaceConfig,
+    #[command(flatten, next_help_heading = "TLS between nodes")]
+    peer_tls: PeerTlsConfig,
+    #[command(flatten)]
+    auth: AuthConfig,
+}
+
+impl ServeArgs {
+    fn overrides(&self) -> Overrides {
+        Overrides {
+            insecure: self.insecure,
+            hosts: self.host_whitelist.clone(),
+            listen_metrics: self.listen_metrics_urls.clone(),
+            client_tls: self.client_tls.clone(),
+            auto_compaction: self.auto_compaction.clone(),
+            peer_tls: self.peer_tls.clone(),
+            auth: self.auth.clone(),
+        }
+    }
+}
+
+/// Runs the node until it is told to stop.
+///
+/// # Errors
+/// When the configuration is wrong, a port is taken, the data folder is not this node's or is damaged, or the node fails.
+pub fn run(args: &ServeArgs) -> anyhow::Result<()> {
+    if std::env::var_os(DIE_WITH_PARENT).is_some() {
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
+            .context("cannot ask to die with the parent")?;
+    }
+    let read = if args.check { Server::inspect } else { Server::prepare };
+    let server = read(&args.config, args.overrides())?;
+    let role = args.jlb.as_deref().map(|line| NodeRole::read(line, &server.config().me().client)).transpose()?;
+    if args.check {
+        return print(server.report(), args.output);
+    }
+    if let Some(role) = role {
+        role.start();
+    }
+    server.run(&Launch {
+        may_found: args.found,
+        restart_arguments: std::env::args_os().skip(1).filter(|word| word != "--found").collect(),
+        jsonata_arguments: vec!["jsonata-worker".to_owned()],
+    })
+}
+
+fn print(report: &Report, output: Output) -> anyhow::Result<()> {
+    ensure!(report.refusals.is_empty(), "{}", report.refusals.join("\n"));
+    if output == Output::Json {
+        say!("{}", serde_json::to_string(report)?);
+        return Ok(());
+    }
+    for Setting { name, value } in &report.settings {
+        say!("{name:<12} {value}");
+    }
+    for warning in &report.warnings {
+        say!("{:<12} {warning}", "warning");
+    }
+    say!("The configuration is valid.");
+    Ok(())
+}

@@ -1,0 +1,23 @@
+//! What the commands of all products share.
+
+mod credentials;
+mod endpoints;
+mod guarded;
+mod remote;
+mod terminal;
+
+pub use credentials::CredentialArgs;
+pub use endpoints::Endpoints;
+pub use guarded::{end_like, guarded, guarded_command};
+pub use remote::{RETRY_PAUSE, Remote, read_refusal, refusal};
+pub use terminal::{
+    Consent, Line, Output, Table, aside, confirm, emit, emit_paragraph, facts, harmless, harmless_lines, left,
+    next_screen, right,
+};
+pub(crate) use terminal::{mention, say};
+
+/// Runs a command to its end on this thread. The future is boxed, so that the runtime is compiled once for all commands.
+pub fn block_on<'w>(work: impl Future<Output = anyhow::Result<()>> + 'w) -> anyhow::Result<()> {
+    let work: futures_util::future::LocalBoxFuture<'w, _> = Box::pin(work);
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
+}

@@ -1,0 +1,11 @@
+//! The commands of the store: keys, leases, locks, versions and keyspaces.
+
+pub mod elect;
+pub mod key;
+pub mod keys;
+pub mod keyspace;
+pub mod lease;
+pub mod lock;
+pub mod txn;
+pub mod version;
+pub mod watch;

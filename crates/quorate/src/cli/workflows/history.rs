@@ -1,0 +1,165 @@
+//! Reads the history of an execution a page at a time: to print it, to follow it, and to mark its states in a picture.
+//!
+//! The API has no way to wait for an event, and its last page has no token. So a reader that follows asks for the newest event,
+//! and when that is new, reads on from the last token that it had.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_states_language::Mark;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::service::{Call, CallError, Service};
+use super::{date, short, word};
+use crate::cli::shared::{Line, Output, Table, emit, left, right};
+
+/// What follows the name of a state in the events of its compensation.
+const COMPENSATION: &str = " (compensation)";
+const PAGE_EVENTS: usize = 200;
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// How much of an event's data a line has.
+const DETAIL_CHARACTERS_MAX: usize = 120;
+
+pub(super) async fn print(service: &Service<'_>, arn: &str) -> anyhow::Result<()> {
+    Reader::new(service, arn).read(&mut |event| say_line(line(service, event))).await
+}
+
+pub(super) async fn follow(service: &Service<'_>, arn: &str) -> anyhow::Result<()> {
+    Reader::new(service, arn).follow(say_line).await.map(drop)
+}
+
+fn say_line(line: Line) -> anyhow::Result<()> {
+    Ok(emit(&[line])?)
+}
+
+/// Whether an execution waits for a person.
+pub(super) fn is_parked(execution: &Value) -> bool {
+    execution["compensation"]["status"] == "PARKED"
+}
+
+pub(super) struct Reader<'a> {
+    service: &'a Service<'a>,
+    arn: String,
+    /// Of the page that has the last event that was read.
+    token: Value,
+    last_id: u64,
+    /// Once it follows an execution, it outlasts any outage.
+    is_following: bool,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(service: &'a Service<'a>, arn: &str) -> Self {
+        Self { service, arn: arn.into(), token: Value::Null, last_id: 0, is_following: false }
+    }
+
+    /// Leaves out the events so far.
+    pub async fn skip_past(&mut self) -> Result<(), CallError> {
+        self.last_id = self.newest_id().await?;
+        Ok(())
+    }
+
+    /// Prints events until the execution has ended or is parked, and returns its description.
+    pub async fn follow(&mut self, mut print: impl FnMut(Line) -> anyhow::Result<()>) -> anyhow::Result<Value> {
+        let (service, mut pause) = (self.service, PAUSE_MIN);
+        loop {
+            // The status is read first, so that no event can come after the last read.
+            let execution = self.call("DescribeExecution", json!({"executionArn": self.arn})).await?;
+            self.is_following = true;
+            if self.newest_id().await? > self.last_id {
+                self.read(&mut |event| print(line(service, event))).await?;
+                pause = PAUSE_MIN;
+            }
+            if execution["status"] != "RUNNING" || is_parked(&execution) {
+                return Ok(execution);
+            }
+            sleep(pause).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    /// Visits the events that are new.
+    async fn read(&mut self, visit: &mut dyn FnMut(&Value) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        loop {
+            let request = json!({"executionArn": self.arn, "maxResults": PAGE_EVENTS, "nextToken": self.token});
+            let mut page = self.call("GetExecutionHistory", request).await?;
+            for event in page["events"].as_array().into_iter().flatten() {
+                if let Some(id) = event["id"].as_u64().filter(|id| *id > self.last_id) {
+                    self.last_id = id;
+                    visit(event)?;
+                }
+            }
+            match page["nextToken"].take() {
+                Value::Null => return Ok(()),
+                token => self.token = token,
+            }
+        }
+    }
+
+    async fn newest_id(&self) -> Result<u64, CallError> {
+        let request =
+            json!({"executionArn": self.arn, "maxResults": 1, "reverseOrder": true, "includeExecutionData": false});
+        Ok(self.call("GetExecutionHistory", request).await?["events"][0]["id"].as_u64().unwrap_or(0))
+    }
+
+    async fn call(&self, operation: &'static str, request: Value) -> Result<Value, CallError> {
+        let call = Call::new(operation, request);
+        if self.is_following { self.service.insist(&call).await } else { self.service.send(&call).await }
+    }
+}
+
+fn details(event: &Value) -> &Value {
+    let mut members = event.as_object().into_iter().flatten();
+    members.find(|(name, _)| name.ends_with("EventDetails")).map_or(&Value::Null, |(_, details)| details)
+}
+
+fn line(service: &Service, event: &Value) -> Line {
+    if service.remote.output == Output::Json {
+        return event.to_string().into();
+    }
+    let (details, kind) = (details(event), word(&event["type"]));
+    let data: &[&str] =
+        if kind.ends_with("StateEntered") || kind.ends_with("StateExited") { &[] } else { &["input", "output"] };
+    let keys = ["name", "index", "resourceType", "resource", "workerName", "error", "cause"].iter().chain(data);
+    let parts: Vec<_> = keys.map(|key| short(&details[key])).filter(|part| !part.is_empty()).collect();
+    let mut detail = parts.join("  ");
+    if let Some((end, _)) = detail.char_indices().nth(DETAIL_CHARACTERS_MAX) {
+        detail.replace_range(end.., "...");
+    }
+    let mut table =
+        Table::untitled(&[right("id").at_least(4), left("time"), left("event").at_least(23), left("detail")]);
+    table.row(&[&word(&event["id"]), &date(&event["timestamp"]), &kind, &detail]);
+    table.lines().remove(0)
+}
+
+/// What has last happened to each state of an execution.
+pub(super) async fn marks(service: &Service<'_>, arn: &str) -> anyhow::Result<BTreeMap<String, Mark>> {
+    let (mut marks, mut failures) = (BTreeMap::new(), BTreeSet::new());
+    let mut visit = |event: &Value| {
+        let (kind, name) = (word(&event["type"]), details(event)["name"].as_str().unwrap_or_default());
+        // A state whose error was caught is left too, directly after the failure.
+        let has_failed = failures.remove(&event["previousEventId"].as_u64());
+        match name.strip_suffix(COMPENSATION) {
+            _ if kind.ends_with("Failed") || kind.ends_with("TimedOut") => drop(failures.insert(event["id"].as_u64())),
+            Some(name) if kind.ends_with("StateExited") && !has_failed => {
+                marks.insert(name.into(), Mark::Compensated);
+            }
+            Some(_) => {}
+            None if kind.ends_with("StateExited") && !has_failed => drop(marks.insert(name.into(), Mark::Succeeded)),
+            // Unless it is left or still active, it has failed.
+            None if kind.ends_with("StateEntered") => drop(marks.insert(name.into(), Mark::Failed)),
+            None => {}
+        }
+        Ok(())
+    };
+    // A state that is left between these two reads is shown as active, and not as failed.
+    let before = service.call("DescribeExecution", json!({"executionArn": arn})).await?;
+    Reader::new(service, arn).read(&mut visit).await?;
+    let after = service.call("DescribeExecution", json!({"executionArn": arn})).await?;
+    for name in [&before, &after].into_iter().filter_map(|execution| execution["activeStates"].as_array()).flatten() {
+        let name = name.as_str().unwrap_or_default();
+        marks.insert(name.strip_suffix(COMPENSATION).unwrap_or(name).into(), Mark::Active);
+    }
+    Ok(marks)
+}

@@ -1,0 +1,143 @@
+//! The commands about definitions and state machines. A file is checked here, by the same parser as in a node, so that checking
+//! and drawing need no cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::{anyhow, bail};
+use quorate_jsonata::Sandbox;
+use quorate_states_language::definition::{Kind, Resource, Unknown};
+use quorate_states_language::{Definition, Diagnostic};
+use serde_json::{Value, json};
+
+use super::service::{Service, note};
+use super::{ARN_PREFIX, Type, arn, date, document, history, is_execution, read_text, short, table, word};
+use crate::cli::shared::{Consent, harmless};
+
+/// The API demands a role. Tasks run with the rights of the user who wrote the definition, so it means nothing.
+const ROLE_ARN: &str = "arn:aws:iam::000000000000:role/quorate";
+
+pub(super) fn validate(service: &Service, file: &Path, kind: Type) -> anyhow::Result<()> {
+    let diagnostics = parse(&read_text(file)?, kind).err().unwrap_or_default();
+    let listed: Value = (diagnostics.iter())
+        .map(|one| json!({"severity": "ERROR", "code": one.code, "message": one.message, "location": one.location}))
+        .collect();
+    let answer = json!({"result": if diagnostics.is_empty() { "OK" } else { "FAIL" }, "diagnostics": listed});
+    service.print(&answer, diagnostics.is_empty().then_some("OK"))?;
+    if diagnostics.is_empty() { Ok(()) } else { Err(invalid(&file.display().to_string(), &diagnostics)) }
+}
+
+pub(super) async fn create(service: &Service<'_>, name: &str, file: &Path, kind: Type) -> anyhow::Result<()> {
+    let text = read_text(file)?;
+    let definition = parse(&text, kind).map_err(|flaws| invalid(&file.display().to_string(), &flaws))?;
+    let machine_arn = arn("stateMachine", name);
+    let old = match service.call("DescribeStateMachine", json!({"stateMachineArn": machine_arn})).await {
+        Err(error) if error.is("StateMachineDoesNotExist") || error.is("InvalidArn") => None,
+        described => Some(described?),
+    };
+    if let Some(old) = old.as_ref().filter(|old| old["type"] != kind.name()) {
+        bail!("{name} has the type {}, which cannot change: check --express, or delete it first", word(&old["type"]));
+    }
+    let mut lines = Vec::new();
+    for activity in activities(&definition) {
+        match (
+            service.call("DescribeActivity", json!({"activityArn": activity})).await,
+            activity.strip_prefix(ARN_PREFIX),
+        ) {
+            (Ok(_), _) => {}
+            (Err(error), Some(rest)) if error.is("ActivityDoesNotExist") => {
+                let name = rest.trim_start_matches("activity:");
+                service.call("CreateActivity", json!({"name": name})).await?;
+                lines.push(format!("created the activity {name}"));
+            }
+            (Err(error), None) if error.is("ActivityDoesNotExist") => {
+                note(&format!(
+                    "{activity} does not exist, so its tasks will fail. This command creates only {ARN_PREFIX}activity:NAME"
+                ));
+            }
+            (Err(error), _) => note(&format!("cannot tell whether {activity} exists: {error}")),
+        }
+    }
+    let change = match old {
+        None => {
+            let request = json!({"name": name, "definition": text, "roleArn": ROLE_ARN, "type": kind.name()});
+            service.call("CreateStateMachine", request).await.map(|_| "created")?
+        }
+        Some(old) if old["definition"] == text && old["status"] == "ACTIVE" => "unchanged",
+        Some(_) => {
+            let request = json!({"stateMachineArn": machine_arn, "definition": text});
+            service.call("UpdateStateMachine", request).await.map(|_| "updated")?
+        }
+    };
+    lines.push(format!("{change} {name}"));
+    service.print(&json!({"stateMachineArn": machine_arn, "change": change}), lines)
+}
+
+pub(super) async fn show(service: &Service<'_>, name: &str) -> anyhow::Result<()> {
+    let machine = service.call("DescribeStateMachine", json!({"stateMachineArn": arn("stateMachine", name)})).await?;
+    service.print(&machine, machine["definition"].as_str().map(|text| document(text.trim_end())))
+}
+
+pub(super) async fn list(service: &Service<'_>, limit: usize) -> anyhow::Result<()> {
+    let answer = service.list("ListStateMachines", json!({}), "stateMachines", limit).await?;
+    let row = |machine: &Value| {
+        vec![short(&machine["stateMachineArn"]), word(&machine["type"]), date(&machine["creationDate"])]
+    };
+    service.print(&answer, table(&["machine", "type", "created"], &answer["stateMachines"], row))
+}
+
+pub(super) async fn delete(service: &Service<'_>, name: &str, consent: Consent) -> anyhow::Result<()> {
+    let request = json!({"stateMachineArn": arn("stateMachine", name)});
+    service.call("DescribeStateMachine", request.clone()).await?; // the API deletes a mistyped name without a word
+    consent.ask(&format!("Delete the state machine {name}, with its versions, aliases and schedules?"))?;
+    service.print(&service.call("DeleteStateMachine", request).await?, [format!("deleted {name}")])
+}
+
+pub(super) async fn graph(service: &Service<'_>, source: &str) -> anyhow::Result<()> {
+    let file = Path::new(source);
+    let is_file = source == "-" || (file.exists() && !file.is_dir()) || source.ends_with(".json");
+    let (described, marks) = if is_file || (source.contains('/') && !source.contains(':')) {
+        (json!({"definition": read_text(file)?}), BTreeMap::new())
+    } else if is_execution(source) {
+        let execution = arn("execution", source);
+        let described = service.call("DescribeStateMachineForExecution", json!({"executionArn": execution})).await?;
+        (described, history::marks(service, &execution).await?)
+    } else {
+        (
+            service.call("DescribeStateMachine", json!({"stateMachineArn": arn("stateMachine", source)})).await?,
+            BTreeMap::new(),
+        )
+    };
+    let definition = parse(described["definition"].as_str().unwrap_or_default(), Type::Standard);
+    let svg = quorate_states_language::graph(&definition.map_err(|flaws| invalid(source, &flaws))?, &marks);
+    service.print(&json!({"svg": svg}), [document(svg.trim_end())])
+}
+
+fn parse(text: &str, kind: Type) -> Result<Definition, Vec<Diagnostic>> {
+    let mut sandbox = Sandbox::new("/proc/self/exe".into(), vec!["jsonata-worker".into()]);
+    Definition::parse(text, kind == Type::Express, &mut sandbox)
+}
+
+fn invalid(source: &str, diagnostics: &[Diagnostic]) -> anyhow::Error {
+    let lines: String = diagnostics.iter().map(|one| format!("\n  {}", harmless(&one.to_string()))).collect();
+    anyhow!("{source} is not a valid definition:{lines}")
+}
+
+/// The ARNs of all activities that tasks and their compensations name.
+fn activities(definition: &Definition) -> BTreeSet<&str> {
+    let mut resources = Vec::new();
+    for state in definition.states.values() {
+        let Kind::Task(task) = &state.kind else { continue };
+        resources.push(&task.resource);
+        if let Some(compensate) = &task.compensate {
+            resources.push(&compensate.resource);
+            if let Unknown::QueryThenUndo(query) = &compensate.unknown {
+                resources.push(query);
+            }
+        }
+    }
+    resources
+        .into_iter()
+        .filter_map(|one| if let Resource::Activity(arn) = one { Some(arn.as_str()) } else { None })
+        .collect()
+}

@@ -1,0 +1,351 @@
+//! `quorate workflow`: state machines and their executions, through the API of Step Functions.
+//!
+//! A state machine is called by its name, and an execution `MACHINE:NAME`, which is the end of its ARN. Whole ARNs work too, and
+//! are needed for what an SDK has created in another region. With `--output json`, answers are printed as the API gives them.
+
+pub mod commit;
+mod executions;
+mod history;
+mod machines;
+mod schedules;
+mod service;
+pub mod worker;
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use quorate_states_language::definition::DEFINITION_BYTES_MAX;
+use serde_json::Value;
+
+use crate::cli::shared::{Consent, Line, Remote, Table, left};
+use service::Service;
+
+/// How the ARNs begin that a request without a signature creates.
+const ARN_PREFIX: &str = "arn:aws:states:us-east-1:000000000000:";
+
+/// The examples of `quorate workflow --help`.
+pub const STORY: &str = r#"Example:
+  quorate workflow create order order.json
+  quorate worker reserve -- ./reserve.sh              in another terminal, for each activity
+  quorate workflow start order '{"sku": 7}' --name first --follow
+  quorate workflow history order:first
+  quorate workflow graph order:first > order.svg"#;
+
+/// What to do with workflows.
+#[derive(clap::Subcommand, Debug)]
+pub enum WorkflowCommand {
+    /// Create a state machine and the activities that it names, or give it a new definition.
+    #[command(after_help = "Example:
+  quorate workflow create order order.json     executions that are running keep their old definition")]
+    Create {
+        /// The name of the state machine.
+        name: String,
+        /// Its definition; `-` is standard input.
+        file: PathBuf,
+        /// Make it an express workflow: at most five minutes, and no history.
+        #[arg(long)]
+        express: bool,
+    },
+    /// Check a definition. Needs no cluster.
+    #[command(after_help = "Example:
+  quorate workflow validate order.json")]
+    Validate {
+        /// The definition; `-` is standard input.
+        file: PathBuf,
+        /// Refuse what express workflows cannot do.
+        #[arg(long)]
+        express: bool,
+    },
+    /// Start an execution, and print its name.
+    #[command(after_help = r#"Examples:
+  quorate workflow start order '{"sku": 7}'
+  quorate workflow start order - --name order-17 < input.json     a name can be used only once
+  total=$(quorate workflow start order --follow | jq .total)"#)]
+    Start {
+        /// The state machine, which may have `:VERSION` or `:ALIAS` after it.
+        machine: String,
+        /// JSON; `-` is standard input.
+        #[arg(default_value = "{}", allow_negative_numbers = true)]
+        input: String,
+        /// The name of the execution. By default a random one.
+        #[arg(long)]
+        name: Option<String>,
+        /// Print events to standard error until it ends, and then its output. Fail unless it succeeds.
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Show the status of an execution, or the definition of a state machine.
+    #[command(after_help = "Examples:
+  quorate workflow show order:first
+  quorate workflow show order > order.json")]
+    Show {
+        /// `MACHINE:NAME`, `MACHINE`, or an ARN.
+        name: String,
+    },
+    /// Print the events of an execution.
+    #[command(after_help = "Examples:
+  quorate workflow history order:first --follow
+  quorate workflow history order:first --output json     one event a line, with all of its data")]
+    History {
+        /// `MACHINE:NAME`, or an ARN.
+        execution: String,
+        /// Go on until the execution ends.
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Continue an execution from the step that failed, or resume its parked compensation.
+    #[command(after_help = "Example:
+  quorate workflow redrive order:first --follow")]
+    Redrive {
+        /// `MACHINE:NAME`, or an ARN.
+        execution: String,
+        /// Print events to standard error until it ends, and then its output. Fail unless it succeeds.
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Stop an execution. Its children are stopped, and its completed steps are compensated, if they say how.
+    #[command(after_help = "Example:
+  quorate workflow stop order:first --cause 'cancelled by the customer'")]
+    Stop {
+        /// `MACHINE:NAME`, or an ARN.
+        execution: String,
+        /// The name of an error, for the history.
+        #[arg(long)]
+        error: Option<String>,
+        /// Why, for the history.
+        #[arg(long)]
+        cause: Option<String>,
+    },
+    /// Hold the compensation of an execution until you redrive it. An undo that is under way may still take effect.
+    #[command(after_help = "Example:
+  quorate workflow park order:first --reason 'the refund service pays twice'
+  quorate workflow redrive order:first     goes on")]
+    Park {
+        /// `MACHINE:NAME`, or an ARN.
+        execution: String,
+        /// Why, for whoever finds it parked.
+        #[arg(long)]
+        reason: Option<String>,
+    },
+    /// List the state machines, or the executions of one, newest first.
+    #[command(after_help = "Examples:
+  quorate workflow list
+  quorate workflow list order --status failed
+  quorate workflow list --status parked")]
+    List {
+        /// The state machine.
+        #[arg(required_if_eq_any(["running", "succeeded", "failed", "timed_out", "aborted"].map(|status| ("status", status))))]
+        machine: Option<String>,
+        /// Only executions with this status. `parked` lists those that wait for a person, of all machines if none is named.
+        #[arg(long, ignore_case = true)]
+        #[arg(value_parser = ["running", "succeeded", "failed", "timed_out", "aborted", "parked"])]
+        status: Option<String>,
+        /// Print at most so many; 0 is all.
+        #[arg(long, default_value_t = 100)]
+        limit: usize,
+    },
+    /// Delete a state machine with its versions, aliases and schedules.
+    #[command(after_help = "Examples:
+  quorate workflow delete order          asks first, on a terminal
+  quorate workflow delete order --yes")]
+    Delete {
+        /// The state machine.
+        machine: String,
+        /// Whether to ask first.
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Draw a definition as SVG. For an execution, mark where it is.
+    #[command(after_help = "Examples:
+  quorate workflow graph order.json > order.svg     needs no cluster
+  quorate workflow graph order > order.svg
+  quorate workflow graph order:first > order.svg")]
+    Graph {
+        /// A file, `MACHINE`, `MACHINE:NAME`, or an ARN.
+        source: String,
+    },
+    /// Start executions at regular times.
+    #[command(after_help = schedules::EXAMPLES)]
+    Schedule {
+        /// What to do.
+        #[command(subcommand)]
+        command: schedules::ScheduleCommand,
+    },
+    /// Show the unfinished operations that have a resource in their `Affects`.
+    #[command(after_help = "Example:
+  quorate workflow operations account/42")]
+    Operations {
+        /// The name of the resource.
+        resource: String,
+    },
+}
+
+/// Runs `quorate workflow`.
+///
+/// # Errors
+/// When no node answers, the request is refused, a definition is not valid, or an execution that is followed does not succeed.
+pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Result<()> {
+    let service = &Service::new(remote);
+    match command {
+        WorkflowCommand::Create { name, file, express } => {
+            machines::create(service, &name, &file, Type::of(express)).await
+        }
+        WorkflowCommand::Validate { file, express } => machines::validate(service, &file, Type::of(express)),
+        WorkflowCommand::Start { machine, input, name, follow } => {
+            let request = executions::start_request(&machine, &input, name)?;
+            if follow { executions::run(service, request).await } else { executions::start(service, request).await }
+        }
+        WorkflowCommand::Show { name } if is_execution(&name) => {
+            executions::show(service, &execution_arn(&name)?).await
+        }
+        WorkflowCommand::Show { name } => machines::show(service, &name).await,
+        WorkflowCommand::History { execution, follow: false } => {
+            history::print(service, &execution_arn(&execution)?).await
+        }
+        WorkflowCommand::History { execution, follow: true } => {
+            history::follow(service, &execution_arn(&execution)?).await
+        }
+        WorkflowCommand::Redrive { execution, follow: false } => {
+            executions::redrive(service, &execution_arn(&execution)?).await
+        }
+        WorkflowCommand::Redrive { execution, follow: true } => {
+            executions::rerun(service, &execution_arn(&execution)?).await
+        }
+        WorkflowCommand::Stop { execution, error, cause } => {
+            executions::stop(service, &execution_arn(&execution)?, error, cause).await
+        }
+        WorkflowCommand::Park { execution, reason } => {
+            executions::park(service, &execution_arn(&execution)?, reason).await
+        }
+        WorkflowCommand::List { machine, status: Some(status), limit } if status.eq_ignore_ascii_case("parked") => {
+            executions::list_parked(service, machine.as_deref(), limit).await
+        }
+        WorkflowCommand::List { machine: None, limit, .. } => machines::list(service, limit).await,
+        WorkflowCommand::List { machine: Some(machine), status, limit } => {
+            executions::list(service, &machine, status, limit).await
+        }
+        WorkflowCommand::Delete { machine, consent } => machines::delete(service, &machine, consent).await,
+        WorkflowCommand::Graph { source } => machines::graph(service, &source).await,
+        WorkflowCommand::Schedule { command } => schedules::run(service, command).await,
+        WorkflowCommand::Operations { resource } => executions::operations(service, &resource).await,
+    }
+}
+
+/// The type of a state machine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Type {
+    Standard,
+    Express,
+}
+
+impl Type {
+    fn of(express_flag: bool) -> Self {
+        if express_flag { Self::Express } else { Self::Standard }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Standard => "STANDARD",
+            Self::Express => "EXPRESS",
+        }
+    }
+}
+
+/// `kind` is `stateMachine`, `execution` or `activity`.
+fn arn(kind: &str, name: &str) -> String {
+    if name.starts_with("arn:") { name.into() } else { format!("{ARN_PREFIX}{kind}:{name}") }
+}
+
+fn is_execution(name: &str) -> bool {
+    if name.starts_with("arn:") { name.split(':').nth(5) != Some("stateMachine") } else { name.contains(':') }
+}
+
+fn execution_arn(name: &str) -> anyhow::Result<String> {
+    if !is_execution(name) {
+        bail!("`{name}` is no execution: say MACHINE:NAME, as `quorate workflow list {name}` prints it");
+    }
+    Ok(arn("execution", name))
+}
+
+/// The name that these commands take for an ARN.
+fn short(arn: &Value) -> String {
+    let arn = word(arn);
+    arn.strip_prefix(ARN_PREFIX).and_then(|rest| rest.split_once(':')).map_or(arn.clone(), |(_, name)| name.into())
+}
+
+/// A value as text: a string without its quotes. JSON and causes often have several lines, which read better joined than escaped.
+fn word(value: &Value) -> String {
+    let text = match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.trim_end().into(),
+        other => other.to_string(),
+    };
+    text.replace(['\n', '\r', '\t'], " ")
+}
+
+/// The API counts seconds since 1970.
+pub(super) fn date(seconds: &Value) -> String {
+    seconds
+        .as_f64()
+        .map(|seconds| quorate_states_language::time::text((seconds * 1000.0).round() as u64))
+        .unwrap_or_default()
+}
+
+/// A name that nobody else has.
+fn unique_name() -> String {
+    use quorate_states_language::Host;
+    let mut host = quorate_jsonata::Unconfined;
+    quorate_states_language::expression::uuid(host.random(), host.random())
+}
+
+/// Reads a file, or standard input for `-`. Editors and shells of Windows write a byte order mark, and sometimes UTF-16.
+fn read_text(file: &Path) -> anyhow::Result<String> {
+    let read = || {
+        let source: Box<dyn Read> =
+            if file == "-" { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(file)?) };
+        let (mut bytes, bytes_max) = (Vec::new(), 2 * DEFINITION_BYTES_MAX + 2);
+        if source.take(bytes_max as u64 + 1).read_to_end(&mut bytes)? > bytes_max {
+            bail!("it has more than {DEFINITION_BYTES_MAX} bytes");
+        }
+        let units =
+            |bytes: &[u8], unit: fn([u8; 2]) -> u16| bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>();
+        Ok(match &bytes[..] {
+            [0xff, 0xfe, rest @ ..] => String::from_utf16(&units(rest, u16::from_le_bytes))?,
+            [0xfe, 0xff, rest @ ..] => String::from_utf16(&units(rest, u16::from_be_bytes))?,
+            [0xef, 0xbb, 0xbf, rest @ ..] | rest => str::from_utf8(rest)?.to_owned(),
+        })
+    };
+    read().with_context(|| format!("cannot read {}", file.display()))
+}
+
+/// The input of an execution, from an argument.
+fn read_input(argument: &str) -> anyhow::Result<String> {
+    let input = if argument == "-" { read_text(Path::new("-"))? } else { argument.into() };
+    match quorate_states_language::json::parse(&input) {
+        Ok(_) => Ok(input.trim().into()),
+        Err(reason) => bail!("the input is not JSON ({reason}). To read it from a file, say: - < FILE"),
+    }
+}
+
+impl Service<'_> {
+    /// Prints the answer as JSON, or else these lines.
+    fn print(&self, answer: &Value, lines: impl IntoIterator<Item = impl Into<Line>>) -> anyhow::Result<()> {
+        self.remote.output.print(answer, || lines.into_iter().map(Into::into).collect())
+    }
+}
+
+/// A definition, an output or a picture, which a pipe gets unchanged.
+fn document(text: &str) -> Line {
+    Line::Value(text.to_owned().into())
+}
+
+/// The lines of a table with a row for each item. Without items it has none.
+fn table(titles: &[&'static str], items: &Value, cells: fn(&Value) -> Vec<String>) -> Vec<Line> {
+    let Some(items) = items.as_array().filter(|items| !items.is_empty()) else { return Vec::new() };
+    let mut table = Table::new(&Vec::from_iter(titles.iter().copied().map(left)));
+    for item in items {
+        table.row_of(cells(item));
+    }
+    table.lines()
+}

@@ -1,0 +1,230 @@
+//! All commands of `quorate`, and the function that runs each.
+
+use std::ffi::OsString;
+use std::io::Write as _;
+
+use clap::{Args, Subcommand};
+
+use super::{man, program};
+use crate::bench;
+use crate::cli::jlb;
+use crate::cli::jlb::machine::{MachineArgs, Role, machine};
+use crate::cli::operate::{alarm, chain, import, node, recover, settings, snapshot, status, time, wal};
+use crate::cli::prove::{self, latency};
+use crate::cli::proxy::{self, proxies, service, targets};
+use crate::cli::run::{dev, serve};
+use crate::cli::shared::{Output, Remote, block_on, guarded};
+use crate::cli::store::{elect, key, keys, keyspace, lease, lock, txn, version, watch};
+use crate::cli::users::{self, role};
+use crate::cli::workflows::{self, commit, worker};
+
+/// Each command also has a place in [`super::help::GROUPS`].
+#[derive(Subcommand, Debug)]
+pub enum Command {
+    /// Start a cluster on this machine, to try things out.
+    Dev(dev::DevArgs),
+    /// Run one node.
+    Serve(Box<serve::ServeArgs>),
+    /// Read keys.
+    Get(WithArgs<keys::GetArgs>),
+    /// Write a key.
+    Put(WithArgs<keys::PutArgs>),
+    /// Delete keys.
+    #[command(visible_alias = "delete")]
+    Del(WithArgs<keys::DelArgs>),
+    /// Print changes as they come.
+    Watch(WithArgs<watch::WatchArgs>),
+    /// Read and write several keys at one revision, if all conditions hold.
+    Txn(WithArgs<txn::TxnArgs>),
+    /// Forget old versions.
+    Compact(WithArgs<keys::CompactArgs>),
+    /// Work with leases: keys that are deleted when nobody renews their lease.
+    Lease(WithVerb<lease::LeaseCommand>),
+    /// Run a command while a lock is held; show who has locks.
+    Lock(WithArgs<lock::LockArgs>),
+    /// Lead when it is your turn, or see who does.
+    Elect(WithArgs<elect::ElectArgs>),
+    /// Run a command that dies with the process that started this.
+    #[command(hide = true)]
+    Guarded {
+        #[arg(last = true, required = true)]
+        run: Vec<OsString>,
+    },
+    /// Evaluate JSONata for the process that started this.
+    #[command(hide = true)]
+    JsonataWorker,
+    /// Keep old versions of what changes, and details that stay with the version that they were written for.
+    #[command(after_help = version::STORY)]
+    Version(WithVerb<version::VersionCommand>),
+    /// Create state machines in the Amazon States Language, start them, and see what they do.
+    #[command(after_help = workflows::STORY)]
+    Workflow(WithVerb<workflows::WorkflowCommand>),
+    /// Run a command for each task of a workflow's activity: JSON in, JSON out.
+    Worker(WithArgs<worker::WorkerArgs>),
+    /// Balance HTTP, TCP and UDP over servers: those of flags, a file or a cluster.
+    Proxy {
+        #[command(subcommand)]
+        command: Option<proxies::ProxyCommand>,
+        #[command(flatten)]
+        args: Box<proxy::ProxyArgs>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Say what the proxies of a cluster serve, and see how it goes.
+    #[command(after_help = service::STORY)]
+    Service(WithVerb<Box<service::ServiceCommand>>),
+    /// List, add, drain and remove the servers of a service.
+    #[command(after_help = service::STORY)]
+    Target(WithVerb<targets::TargetCommand>),
+    /// Take the packets of clients, and send each to the host of its flow.
+    Ingress(Box<WithArgs<MachineArgs>>),
+    /// Know the host of each flow, and find one for a new flow.
+    Tracker(Box<WithArgs<MachineArgs>>),
+    /// Accept flows for the servers on this machine.
+    HostAgent(Box<WithArgs<MachineArgs>>),
+    /// Send the replies of hosts to clients.
+    Egress(Box<WithArgs<MachineArgs>>),
+    /// Look at JLB, the packet balancer that survives the loss of any machine; drain its hosts.
+    #[command(after_help = jlb::STORY)]
+    Jlb(WithVerb<jlb::JlbCommand>),
+    /// Give keys with a prefix a keyspace of their own, on other nodes or on one alone.
+    Keyspace(WithVerb<keyspace::KeyspaceCommand>),
+    /// Show the members of chains, and change how many there are.
+    Chain(WithVerb<chain::ChainCommand>),
+    /// Show which nodes there are; add, drain and remove nodes.
+    Node(WithVerb<node::NodeCommand>),
+    /// Show and change the quota, automatic compaction, and other settings of the whole cluster.
+    Settings(WithVerb<settings::SettingsCommand>),
+    /// List and end alarms: the store is full, or the data of a node differs.
+    Alarm(WithVerb<alarm::AlarmCommand>),
+    /// Show and resolve the branches of two-phase commit that need a person.
+    #[command(after_help = "Examples:
+  quorate commit list
+  quorate commit show ID
+  quorate commit resolve ID --commit")]
+    Commit(WithVerb<commit::CommitCommand>),
+    /// Create users, and give them roles and access keys.
+    User(WithVerb<users::UserCommand>),
+    /// Say what the users with a role may do.
+    Role(WithVerb<role::RoleCommand>),
+    /// Turn authentication on or off.
+    Auth(WithVerb<users::AuthCommand>),
+    /// Show the status of each node.
+    Status(Remote),
+    /// Make keys that spread evenly over shards, or over the places of an object store.
+    Key(Local<key::KeyCommand>),
+    /// Show the clocks that locks and leases are counted on.
+    Time(WithVerb<time::TimeCommand>),
+    /// Measure how long operations take on this machine, from a register to a disk.
+    Latency(latency::LatencyArgs),
+    /// Begin a new cluster with what one node has, when most others are gone for good.
+    Recover(recover::RecoverArgs),
+    /// Save the keys as a file, and begin a new cluster with such a file.
+    Snapshot(WithVerb<snapshot::SnapshotCommand>),
+    /// Begin a cluster with the data of an etcd, from its snapshot or while it runs.
+    Import(import::ImportArgs),
+    /// Look at a write-ahead log.
+    Wal(Local<wal::WalCommand>),
+    /// Explore every interleaving of a small instance of a protocol.
+    Check(Local<prove::CheckCommand>),
+    /// Run random histories of a protocol with every fault.
+    Simulate(Local<prove::SimulateCommand>),
+    /// Show which step of a simulated history could have caused which.
+    Trace(Local<prove::TraceCommand>),
+    /// Load a cluster and measure.
+    Bench(bench::BenchArgs),
+    /// Print the completion script of a shell.
+    #[command(after_help = "Example:
+  quorate completion bash > /etc/bash_completion.d/quorate")]
+    Completion {
+        /// Which shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages.
+    Man(man::ManArgs),
+}
+
+/// A command that asks a cluster, and has arguments of its own.
+#[derive(Args, Debug)]
+pub struct WithArgs<A: Args> {
+    #[command(flatten)]
+    remote: Remote,
+    #[command(flatten)]
+    args: A,
+}
+
+/// A command that asks a cluster, and has subcommands.
+#[derive(Args, Debug)]
+pub struct WithVerb<V: Subcommand> {
+    #[command(flatten)]
+    remote: Remote,
+    #[command(subcommand)]
+    verb: V,
+}
+
+/// A command that needs no cluster, and has subcommands.
+#[derive(Args, Debug)]
+pub struct Local<V: Subcommand> {
+    #[command(subcommand)]
+    verb: V,
+    /// How to print.
+    #[arg(long, value_enum, default_value_t, global = true)]
+    output: Output,
+}
+
+pub fn run(command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::Dev(args) => block_on(dev::run(args)),
+        Command::Serve(args) => serve::run(&args),
+        Command::Get(WithArgs { remote, args }) => block_on(keys::get(&remote, args)),
+        Command::Put(WithArgs { remote, args }) => block_on(keys::put(&remote, args)),
+        Command::Del(WithArgs { remote, args }) => block_on(keys::del(&remote, args)),
+        Command::Watch(WithArgs { remote, args }) => block_on(watch::watch(&remote, args)),
+        Command::Txn(WithArgs { remote, args }) => block_on(txn::txn(&remote, args)),
+        Command::Compact(WithArgs { remote, args }) => block_on(keys::compact(&remote, args)),
+        Command::Lease(WithVerb { remote, verb }) => block_on(lease::lease(&remote, verb)),
+        Command::Lock(WithArgs { remote, args }) => block_on(lock::lock(&remote, args)),
+        Command::Elect(WithArgs { remote, args }) => block_on(elect::elect(&remote, args)),
+        Command::Version(WithVerb { remote, verb }) => block_on(version::version(&remote, verb)),
+        Command::Keyspace(WithVerb { remote, verb }) => block_on(keyspace::keyspace(&remote, verb)),
+        Command::Workflow(WithVerb { remote, verb }) => block_on(workflows::workflow(&remote, verb)),
+        Command::Worker(WithArgs { remote, args }) => block_on(worker::worker(&remote, args)),
+        Command::Commit(WithVerb { remote, verb }) => block_on(commit::commit(&remote, verb)),
+        Command::Service(WithVerb { remote, verb }) => block_on(service::service(&remote, *verb)),
+        Command::Target(WithVerb { remote, verb }) => block_on(targets::target(&remote, verb)),
+        Command::Jlb(WithVerb { remote, verb }) => block_on(jlb::jlb(&remote, verb)),
+        Command::Chain(WithVerb { remote, verb }) => block_on(chain::chain(&remote, verb)),
+        Command::Node(WithVerb { remote, verb }) => block_on(node::node(&remote, verb)),
+        Command::Settings(WithVerb { remote, verb }) => block_on(settings::settings(&remote, verb)),
+        Command::Alarm(WithVerb { remote, verb }) => block_on(alarm::alarm(&remote, verb)),
+        Command::Time(WithVerb { remote, verb }) => block_on(time::time(&remote, verb)),
+        Command::Snapshot(WithVerb { remote, verb }) => block_on(snapshot::run(&remote, verb)),
+        Command::User(WithVerb { remote, verb }) => block_on(users::user(&remote, verb)),
+        Command::Role(WithVerb { remote, verb }) => block_on(role::role(&remote, verb)),
+        Command::Auth(WithVerb { remote, verb }) => block_on(users::auth(&remote, verb)),
+        Command::Status(remote) => block_on(status::status(&remote)),
+        Command::Proxy { remote, command: Some(proxies::ProxyCommand::List), .. } => block_on(proxies::list(&remote)),
+        Command::Proxy { remote, args, command: None } => block_on(proxy::proxy(&remote, *args)),
+        Command::Ingress(flags) => block_on(machine(&flags.remote, Role::Ingress, &flags.args)),
+        Command::Tracker(flags) => block_on(machine(&flags.remote, Role::Tracker, &flags.args)),
+        Command::HostAgent(flags) => block_on(machine(&flags.remote, Role::HostAgent, &flags.args)),
+        Command::Egress(flags) => block_on(machine(&flags.remote, Role::Egress, &flags.args)),
+        Command::Import(args) => block_on(import::run(args)),
+        Command::Bench(args) => block_on(bench::run(args)),
+        Command::Key(Local { verb, output }) => key::run(&verb, output),
+        Command::Wal(Local { verb, output }) => wal::run(&verb, output),
+        Command::Check(Local { verb, output }) => prove::check(verb, output),
+        Command::Simulate(Local { verb, output }) => prove::simulate_command(verb, output),
+        Command::Trace(Local { verb, output }) => prove::trace(verb, output),
+        Command::Latency(args) => latency::run(&args),
+        Command::Recover(args) => recover::run(&args),
+        Command::Guarded { run } => guarded(&run),
+        Command::JsonataWorker => Ok(quorate_jsonata::serve()?),
+        Command::Man(args) => man::run(&args, program()),
+        Command::Completion { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut program(), "quorate", &mut script);
+            Ok(std::io::stdout().write_all(&script)?)
+        }
+    }
+}
