@@ -93,5 +93,5 @@ impl Folder {
 }
 
 fn link(args: &BenchArgs, endpoint: &str) -> Link {
-    Link::secured(endpoint, args.endpoints.credentials().clone())
+    Link::secured(endpoint, args.endpoints.credentials.clone())
 }

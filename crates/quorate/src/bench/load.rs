@@ -30,7 +30,7 @@ pub(super) fn share(total: u64, part: u64, parts: u64) -> u64 {
 
 /// Opens the connections of one thread.
 pub(super) async fn links(args: &BenchArgs, thread: u32) -> Result<Vec<Rc<Link>>, BenchError> {
-    let credentials = args.endpoints.credentials();
+    let credentials = &args.endpoints.credentials;
     let credentials = if args.workload == Workload::Login { credentials.without_login() } else { credentials.clone() };
     let mut links = Vec::new();
     for connection in (thread..args.connection_count()).step_by(args.thread_count() as usize) {
@@ -202,7 +202,7 @@ impl Client {
             }
             Workload::Cas => self.compare_and_set().await,
             Workload::Login => {
-                let login = self.args.endpoints.credentials().login().expect("the arguments were checked");
+                let login = self.args.endpoints.credentials.login().expect("the arguments were checked");
                 let answer =
                     self.link.unary::<pb::AuthenticateResponse>(AUTHENTICATE, login, self.args.request_timeout());
                 answer.await.map(|_| Kind::Read)

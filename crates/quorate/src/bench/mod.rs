@@ -172,7 +172,7 @@ impl BenchArgs {
         if self.endpoints.iter().any(|endpoint| !endpoint.contains(':')) {
             return Err(BenchError::Argument("--endpoints: give each as host:port".into()));
         }
-        if self.workload == Workload::Login && self.endpoints.credentials().login().is_none() {
+        if self.workload == Workload::Login && self.endpoints.credentials.login().is_none() {
             return Err(BenchError::Argument("`login` needs --user NAME:PASSWORD".into()));
         }
         if self.workload == Workload::Range && self.range_keys > self.keys {

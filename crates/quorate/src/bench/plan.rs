@@ -146,7 +146,7 @@ async fn write_until_answered(
 
 /// Writes every key once, in large transactions.
 pub(super) async fn fill(args: &BenchArgs, stop: &Stop) -> Result<(), BenchError> {
-    let link = Arc::new(Link::secured(&args.endpoints[0], args.endpoints.credentials().clone()));
+    let link = Arc::new(Link::secured(&args.endpoints[0], args.endpoints.credentials.clone()));
     let mut plan = Plan::new(args, u32::MAX);
     let pair_bytes = u64::from(args.key_bytes) + u64::from(args.value_bytes);
     let batch = (FILL_BATCH_BYTES / pair_bytes).clamp(1, FILL_BATCH);

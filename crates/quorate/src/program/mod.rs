@@ -13,7 +13,7 @@ use clap::{CommandFactory, FromArgMatches, Parser};
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::format::debug_fn;
 
-use crate::cli::shared::{harmless, harmless_lines, refusal};
+use crate::cli::shared::{harmless, harmless_lines};
 use commands::{Command, run};
 
 /// The command line. Its title is the description of the package.
@@ -80,7 +80,7 @@ fn is_closed_output(error: &anyhow::Error) -> bool {
 /// The error with its causes. If a request was refused, only what the node said, with its code.
 fn explain(error: &anyhow::Error) -> String {
     if let Some(status) = error.downcast_ref::<tonic::Status>() {
-        return harmless(&refusal(status)).into_owned();
+        return harmless(&quorate_cluster_client::Error::from(status.clone()).to_string()).into_owned();
     }
     let mut line = error.to_string();
     for cause in error.chain().skip(1).map(ToString::to_string) {

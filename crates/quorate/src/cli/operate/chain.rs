@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use http::Method;
+use quorate_cluster_client::{Cluster, Credentials};
 use quorate_gateway::v1::{
     CHAINS_PATH, ChainList, ChainRow, Copies, Head, KEYSPACES_PATH, KeyspaceList, Length, OwnRow,
 };
-use quorate_model::NodeId;
 use quorate_protocols::chain::membership::Pace;
 use serde::Serialize;
 
-use crate::cli::shared::{Endpoints, Line, Output, Remote, Table, left, right, say};
+use crate::cli::shared::{Line, Output, Remote, Table, left, right, say};
 
 /// The keyspace with the number 0, which every cluster has.
 const DEFAULT_KEYSPACE: &str = "default";
@@ -65,7 +65,7 @@ answers a read. `distance` is the round trip to the node that decides on members
     Lead {
         /// The member's number.
         #[arg(value_parser = node_number)]
-        node: NodeId,
+        node: u32,
         /// The name of the chain's keyspace.
         #[arg(long, default_value = DEFAULT_KEYSPACE)]
         keyspace: String,
@@ -84,6 +84,13 @@ struct ChainReport {
     prefix_len: u64,
     swami: Option<u32>,
     members: Vec<Member>,
+}
+
+impl ChainReport {
+    /// The members without the joiner.
+    fn admitted(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.place != "joiner")
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -120,8 +127,8 @@ pub async fn chain(remote: &Remote, command: ChainCommand) -> anyhow::Result<()>
             change(remote, &keyspace, "copies", &Copies { least }, &done).await
         }
         ChainCommand::Lead { node, keyspace } => {
-            let done = format!("node {} is the head of the chain of keyspace {keyspace}", node.0);
-            change(remote, &keyspace, "head", &Head { node: node.0 }, &done).await
+            let done = format!("node {node} is the head of the chain of keyspace {keyspace}");
+            change(remote, &keyspace, "head", &Head { node }, &done).await
         }
     }
 }
@@ -185,11 +192,11 @@ impl KeyspaceNames {
     }
 }
 
-/// The place of each registered node in the first chain, by the node's number, as `node` knows it. `None` if that node does
-/// not answer.
-pub async fn places(node: Endpoints) -> Option<BTreeMap<u32, &'static str>> {
-    let remote = Remote { endpoints: node, output: Output::Text, timeout: Duration::from_secs(2) };
-    let list: ChainList = remote.http_get(CHAINS_PATH).await.ok()?;
+/// The place of each registered node in the first chain, by the node's number, as the node at `endpoint` knows it. `None` if
+/// that node does not answer.
+pub async fn places(endpoint: &str, credentials: &Credentials) -> Option<BTreeMap<u32, &'static str>> {
+    let node = Cluster::new(&[endpoint.to_owned()], credentials, Duration::from_secs(2));
+    let list: ChainList = node.get_json(CHAINS_PATH).await.ok()?;
     let mut places: BTreeMap<_, _> = list.nodes.iter().map(|registered| (registered.node, "spare")).collect();
     if let Some(row) = list.chains.first() {
         let count = row.members.len();
@@ -271,7 +278,8 @@ async fn own_lists(remote: &Remote, list: &ChainList) -> BTreeMap<u32, ChainList
     let line = |row: &ChainRow| row.members.iter().map(|member| member.node).chain(row.joiner).collect::<Vec<_>>();
     let members: BTreeSet<u32> = list.chains.iter().flat_map(line).chain(list.system.iter().copied()).collect();
     let asked: Vec<_> = list.nodes.iter().filter(|registered| members.contains(&registered.node)).collect();
-    let answers = remote.http_each(asked.iter().map(|registered| registered.client.clone()), CHAINS_PATH).await;
+    let clients = Vec::from_iter(asked.iter().map(|registered| registered.client.clone()));
+    let answers = remote.http_each(&clients, CHAINS_PATH).await;
     asked.iter().zip(answers).filter_map(|(registered, answer)| Some((registered.node, answer?))).collect()
 }
 
@@ -308,7 +316,7 @@ fn report(
 fn chain_lines(chain: &ChainReport) -> Vec<Line> {
     let ChainReport { name, wanted, prefix_len, least_copies, .. } = chain;
     let decider = chain.swami.map_or_else(|| "nobody".to_owned(), |node| format!("node {node}"));
-    let count = chain.members.iter().filter(|member| member.place != "joiner").count();
+    let count = chain.admitted().count();
     let title = format!(
         "chain of keyspace {name}: {count} of {wanted} members, configuration {prefix_len}; {decider} decides on members; \
          least copies: {least_copies}"
@@ -376,8 +384,8 @@ fn remarks(member: &Member) -> Vec<&str> {
 
 /// Why writes to the chain wait, if they do so until a node returns or an operator acts.
 fn why_writes_wait(chain: &ChainReport) -> Option<&'static str> {
-    let members = || chain.members.iter().filter(|member| member.place != "joiner");
-    let (count, answering) = (members().count() as u32, members().filter(|member| member.own.is_some()).count() as u32);
+    let count = chain.admitted().count() as u32;
+    let answering = chain.admitted().filter(|member| member.own.is_some()).count() as u32;
     if chain.held {
         Some("The chain is short, and writes wait: a member has lost its data. They go on when it has joined again")
     } else if answering < count && answering < chain.least_copies {
@@ -392,7 +400,7 @@ fn why_writes_wait(chain: &ChainReport) -> Option<&'static str> {
 
 /// What it means for writes if the chain has fewer members than it wants.
 fn shortage(chain: &ChainReport) -> Option<&'static str> {
-    let count = chain.members.iter().filter(|member| member.place != "joiner").count() as u32;
+    let count = chain.admitted().count() as u32;
     if count < chain.least_copies {
         Some("The chain is short: it still grows, and writes are on fewer disks than its least copies")
     } else if count == chain.least_copies && count < chain.wanted {
@@ -405,15 +413,7 @@ fn shortage(chain: &ChainReport) -> Option<&'static str> {
 }
 
 /// Parses the number of a node.
-///
-/// # Errors
-/// When the text is no such number.
-pub fn node_number(text: &str) -> anyhow::Result<NodeId> {
-    let number = text.strip_prefix("node").unwrap_or(text);
-    number
-        .parse()
-        .map(NodeId)
-        .ok()
-        .filter(|node| node.0 > 0)
-        .with_context(|| format!("`{text}` is no node: give its number, which `quorate node list` shows"))
+pub fn node_number(text: &str) -> anyhow::Result<u32> {
+    let number = text.strip_prefix("node").unwrap_or(text).parse().ok().filter(|number| *number > 0);
+    number.with_context(|| format!("`{text}` is no node: give its number, which `quorate node list` shows"))
 }

@@ -1,13 +1,13 @@
 //! `quorate settings`: shows and changes the settings that concern a keyspace or the cluster.
 
 use http::Method;
+use quorate_client::api::encoded;
 use quorate_gateway::v1::{NewValue, SETTINGS_PATH};
 use quorate_node::config::settings::NAMES;
 use quorate_node::settings::Overview;
 use serde_json::Value;
 
 use crate::cli::shared::{Line, Remote, Table, left, right};
-use crate::cli::users::encoded;
 
 /// Works with the settings of the cluster.
 #[derive(clap::Subcommand, Debug)]
@@ -30,11 +30,7 @@ pub enum SettingsCommand {
         value: String,
     },
     /// Take back what was set, so that the files of the nodes decide again.
-    Unset {
-        /// The setting.
-        #[command(flatten)]
-        key: KeyArgs,
-    },
+    Unset(KeyArgs),
 }
 
 /// Which setting.
@@ -62,13 +58,13 @@ pub async fn settings(remote: &Remote, command: SettingsCommand) -> anyhow::Resu
             let done = format!("is {value}");
             (Method::PUT, key, serde_json::to_vec(&NewValue { value })?, done)
         }
-        SettingsCommand::Unset { key } => (Method::DELETE, key, Vec::new(), "follows the files".to_owned()),
+        SettingsCommand::Unset(key) => (Method::DELETE, key, Vec::new(), "follows the files".to_owned()),
     };
     let KeyArgs { name, keyspace } = key;
     let query = keyspace.as_ref().map(|keyspace| format!("?keyspace={}", encoded(keyspace))).unwrap_or_default();
-    let answer = remote.http_bytes(method, &format!("{SETTINGS_PATH}/{name}{query}"), body.into()).await?;
+    let answer: Value = remote.http_once(method, &format!("{SETTINGS_PATH}/{name}{query}"), body.into()).await?;
     let of = keyspace.map(|keyspace| format!(" of keyspace {keyspace}")).unwrap_or_default();
-    remote.output.say(&serde_json::from_slice::<Value>(answer.body())?, format!("{name}{of} {done}"))
+    remote.output.say(&answer, format!("{name}{of} {done}"))
 }
 
 fn lines(overview: &Overview) -> Vec<Line> {

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_backup::{Backup, Checksum, Destination, SavedKeyspace, Snapshot, Totals};
-use quorate_cluster_client::{Channel, SnapshotStream};
+use quorate_cluster_client::SnapshotStream;
 use quorate_etcd::WITHOUT_KEYSPACE;
 use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
 use quorate_etcd_messages::etcdserverpb::{PutRequest, SnapshotRequest};
@@ -111,11 +111,7 @@ pub enum SnapshotCommand {
 pub async fn run(remote: &Remote, command: SnapshotCommand) -> anyhow::Result<()> {
     let output = remote.output;
     match command {
-        SnapshotCommand::Save { file, without } => {
-            let mut part = part_of(&file)?;
-            download(remote.connect().await?, &without, ASSEMBLY_MAX, &mut part).await?;
-            keep(part, &file, output)
-        }
+        SnapshotCommand::Save { file, without } => save(remote, &file, &without).await,
         SnapshotCommand::Show { file } | SnapshotCommand::Status { file } => {
             Contents::of(&file).with_context(|| format!("cannot read {}", file.display()))?.print(&file, output)
         }
@@ -130,24 +126,22 @@ pub async fn run(remote: &Remote, command: SnapshotCommand) -> anyhow::Result<()
     }
 }
 
-/// Writes the snapshot of a Quorate or etcd server to `out`. Waits at most `patience` for each part.
-async fn download(
-    channel: Channel,
-    without: &[String],
-    patience: Duration,
-    out: &mut impl Write,
-) -> anyhow::Result<()> {
+/// Saves the snapshot of a Quorate or etcd server.
+async fn save(remote: &Remote, file: &Path, without: &[String]) -> anyhow::Result<()> {
+    let mut out = part_of(file)?;
+    let channel = remote.cluster().connect().await?;
     let mut request = tonic::Request::new(SnapshotRequest {});
     for name in without {
         request.metadata_mut().append(WITHOUT_KEYSPACE, name.parse().context("--without takes names of keyspaces")?);
     }
     let progress = download_counter();
-    let mut parts = SnapshotStream::open(channel, request, patience).await?;
+    let mut parts = SnapshotStream::open(channel, request, ASSEMBLY_MAX).await?;
     while let Some(part) = parts.next().await? {
         out.write_all(&part.blob).context("cannot write the snapshot")?;
         progress(part.blob.len() as u64, part.remaining_bytes);
     }
-    Ok(())
+    drop(progress); // the bar disappears before the result is printed
+    keep(out, file, remote.output)
 }
 
 /// A file beside `file` that only this user may read, and that is removed unless it is kept.
@@ -184,14 +178,8 @@ fn backups(path: &Path) -> anyhow::Result<(Destination, Vec<Backup>)> {
 
 fn list(config: &Path, output: Output) -> anyhow::Result<()> {
     let (_, backups) = backups(config)?;
-    if output == Output::Json {
-        say!("{}", json!({ "backups": backups }));
-        return Ok(());
-    }
-    for backup in backups {
-        say!("{}  {} bytes", backup.name, backup.bytes);
-    }
-    Ok(())
+    let line = |backup: &Backup| format!("{}  {} bytes", backup.name, backup.bytes).into();
+    output.print(&json!({ "backups": backups }), || backups.iter().map(line).collect())
 }
 
 fn fetch(file: &Path, config: &Path, name: Option<String>, output: Output) -> anyhow::Result<()> {
@@ -226,14 +214,11 @@ async fn load(remote: &Remote, file: &Path, name: &str) -> anyhow::Result<()> {
             Ok(())
         })?;
     }
-    let (keys, client, count) = (puts.len(), KvClient::new(remote.connect().await?), versions_counter());
+    let client = KvClient::new(remote.cluster().connect().await?);
+    let (keys, count) = (puts.len(), versions_counter());
     let sent = stream::iter(puts).map(async |put| client.clone().put(put).await.map(|_| count()));
     sent.buffer_unordered(PUTS_AT_ONCE).try_collect::<()>().await?;
-    match remote.output {
-        Output::Json => say!("{}", json!({ "keys": keys })),
-        Output::Text => say!("{keys} keys were written"),
-    }
-    Ok(())
+    remote.output.say(&json!({ "keys": keys }), format!("{keys} keys were written"))
 }
 
 /// What a checked file holds.
@@ -337,13 +322,8 @@ pub(super) fn report(
         say!("{answer}");
         return Ok(());
     }
-    say!(
-        "{} holds revision {} with {} keys, and {} users",
-        config.data.display(),
-        restored.revision,
-        restored.keys,
-        restored.users
-    );
+    let Restored { revision, keys, users, .. } = restored;
+    say!("{} holds revision {revision} with {keys} keys, and {users} users", config.data.display());
     if !restored.keyspaces.is_empty() {
         say!("Other keyspaces: {}", restored.keyspaces.join(", "));
         say!(

@@ -64,7 +64,7 @@ struct Reading {
 /// # Errors
 /// When no node answers.
 pub async fn time(remote: &Remote, TimeCommand::Show { over }: TimeCommand) -> anyhow::Result<()> {
-    let connections = Connections::secured(remote.endpoints.security());
+    let connections = Connections::secured(remote.endpoints.credentials.security());
     let (mut first, mut why) = (Vec::new(), Vec::new());
     for endpoint in remote.endpoints.iter() {
         match read(&connections, endpoint).await {

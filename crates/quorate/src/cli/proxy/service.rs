@@ -1,6 +1,6 @@
 //! `quorate service` and `quorate target`: what the proxies of a cluster serve. The node validates each change (`/v1/services`).
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use http::Method;
 use quorate_control_plane::{SERVICES_PATH, service_path};
 use quorate_service_catalog::check_name;
@@ -120,8 +120,7 @@ pub(super) fn name(text: &str) -> Result<String, String> {
 /// Sends a change, and never sends it twice.
 pub(super) async fn change(remote: &Remote, method: Method, path: &str, fields: &Value) -> anyhow::Result<Changed> {
     let body = if fields.is_null() { String::new() } else { fields.to_string() };
-    let answer = remote.http_bytes(method, path, body.into()).await?;
-    serde_json::from_slice(answer.body()).context("it answers what is not understood: is it of another version?")
+    remote.http_once(method, path, body.into()).await
 }
 
 pub(super) fn say_changed(remote: &Remote, changed: &Changed, done: &str) -> anyhow::Result<()> {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::overview::{Experiment, Figures, GroupLine, Overview, ProxyLine, TargetLine};
 use super::service::name;
-use crate::cli::shared::{Output, Remote, next_screen};
+use crate::cli::shared::{Output, Remote, next_screen, until_ctrl_c};
 
 /// Shows a service.
 #[derive(clap::Args, Debug)]
@@ -46,10 +46,7 @@ pub struct ShowArgs {
 }
 
 pub(super) async fn show(remote: &Remote, args: &ShowArgs) -> anyhow::Result<()> {
-    tokio::select! {
-        shown = measure(remote, args) => shown,
-        _ = tokio::signal::ctrl_c(), if args.watch => Ok(()),
-    }
+    if args.watch { until_ctrl_c(measure(remote, args)).await } else { measure(remote, args).await }
 }
 
 async fn measure(remote: &Remote, args: &ShowArgs) -> anyhow::Result<()> {

@@ -4,7 +4,6 @@ use std::ops::Deref;
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use quorate_client::Security;
 use quorate_client::endpoint::{DEFAULT_ENDPOINTS, ENDPOINTS_VARIABLE, endpoints};
 use quorate_cluster_client::Credentials;
 
@@ -14,7 +13,8 @@ use super::CredentialArgs;
 #[derive(Clone, Debug)]
 pub struct Endpoints {
     addresses: Vec<String>,
-    credentials: Credentials,
+    /// The certificates and the password.
+    pub credentials: Credentials,
 }
 
 /// The addresses as the user writes them.
@@ -30,31 +30,6 @@ struct RawEndpoints {
     endpoints: Vec<String>,
     #[command(flatten)]
     credentials: CredentialArgs,
-}
-
-impl Endpoints {
-    /// A single address.
-    #[must_use]
-    pub fn one(endpoint: &str, credentials: &Credentials) -> Self {
-        Self { addresses: vec![endpoint.to_owned()], credentials: credentials.clone() }
-    }
-
-    /// Another node, with the same credentials.
-    #[must_use]
-    pub fn only(&self, endpoint: &str) -> Self {
-        Self::one(endpoint, &self.credentials)
-    }
-
-    /// The certificates and the password.
-    #[must_use]
-    pub fn credentials(&self) -> &Credentials {
-        &self.credentials
-    }
-
-    /// The same for `quorate-client`.
-    pub fn security(&self) -> Security {
-        self.credentials.security()
-    }
 }
 
 impl Deref for Endpoints {

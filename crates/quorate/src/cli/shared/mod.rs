@@ -9,12 +9,20 @@ mod terminal;
 pub use credentials::CredentialArgs;
 pub use endpoints::Endpoints;
 pub use guarded::{end_like, guarded, guarded_command};
-pub use remote::{RETRY_PAUSE, Remote, read_refusal, refusal};
+pub use remote::Remote;
 pub use terminal::{
     Consent, Line, Output, Table, aside, confirm, emit, emit_paragraph, facts, harmless, harmless_lines, left,
     next_screen, right,
 };
 pub(crate) use terminal::{mention, say};
+
+/// Runs a command that has no end of its own, until it fails or the user presses Ctrl-C.
+pub async fn until_ctrl_c(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    tokio::select! {
+        ended = work => ended,
+        _ = tokio::signal::ctrl_c() => Ok(()),
+    }
+}
 
 /// Runs a command to its end on this thread. The future is boxed, so that the runtime is compiled once for all commands.
 pub fn block_on<'w>(work: impl Future<Output = anyhow::Result<()>> + 'w) -> anyhow::Result<()> {

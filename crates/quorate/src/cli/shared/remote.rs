@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{Method, Response};
-use quorate_cluster_client::{Channel, Cluster, Error, Repeat};
-use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_cluster_client::{Channel, Cluster, Repeat};
 use quorate_etcd_messages::metadata::OPERATION_ID;
 use quorate_timing::duration::some_seconds;
 use serde::Serialize;
@@ -14,9 +14,6 @@ use serde::de::DeserializeOwned;
 use tonic::Status;
 
 use super::{Endpoints, Output};
-
-/// How long to wait before all nodes are asked again, when none of them took a request.
-pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Which nodes to ask, and how to print their answers.
 #[derive(clap::Args, Clone, Debug)]
@@ -36,21 +33,10 @@ impl Remote {
     /// A client of these nodes.
     #[must_use]
     pub fn cluster(&self) -> Cluster {
-        Cluster::new(&self.endpoints, self.endpoints.credentials(), self.timeout)
+        Cluster::new(&self.endpoints, &self.endpoints.credentials, self.timeout)
     }
 
-    /// Connects to the first node that answers.
-    ///
-    /// # Errors
-    /// When none does; the error says what to do.
-    pub async fn connect(&self) -> anyhow::Result<Channel> {
-        Ok(self.cluster().connect().await?)
-    }
-
-    pub async fn connect_to(&self, address: &str) -> anyhow::Result<Channel> {
-        Ok(self.cluster().connect_to(address).await?)
-    }
-
+    /// Makes a gRPC call at the first node that serves it.
     pub async fn call<T>(
         &self,
         send: impl AsyncFn(Channel) -> Result<tonic::Response<T>, Status>,
@@ -58,10 +44,7 @@ impl Remote {
         Ok(self.cluster().call(send).await?)
     }
 
-    pub async fn range(&self, request: &pb::RangeRequest) -> anyhow::Result<pb::RangeResponse> {
-        Ok(self.cluster().range(request).await?)
-    }
-
+    /// A gRPC request with the timeout.
     pub fn request<T>(&self, message: T) -> tonic::Request<T> {
         self.request_once(message, None)
     }
@@ -77,9 +60,6 @@ impl Remote {
     }
 
     /// Asks one node after the other until one answers. Two nodes may both execute the request.
-    ///
-    /// # Errors
-    /// When no node answers, or the one that answers refuses.
     pub async fn http<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -90,41 +70,33 @@ impl Remote {
     }
 
     /// The same with bodies that are not JSON, and with the head of the answer. Does not send a write twice.
-    ///
-    /// # Errors
-    /// As for [`Remote::http`], and when a node stops answering after a write was sent to it.
     pub async fn http_bytes(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Response<Bytes>> {
         let repeat = if method.is_safe() { Repeat::Harmless } else { Repeat::Never };
         Ok(self.cluster().http(method, path, body, repeat).await?)
     }
 
+    /// The same, if the answer is JSON.
+    pub async fn http_once<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<T> {
+        let answer = self.http_bytes(method, path, body).await?;
+        serde_json::from_slice(answer.body()).context("it answers what is not understood: is it of another version?")
+    }
+
     /// Asks all these nodes at once for what is at `path`; `None` for a node that does not answer.
-    pub async fn http_each<T: DeserializeOwned>(
-        &self,
-        clients: impl IntoIterator<Item = String>,
-        path: &str,
-    ) -> Vec<Option<T>> {
-        let cluster = &self.cluster();
-        let asked = clients.into_iter().map(|client| async move { cluster.only(&client).get_json(path).await.ok() });
-        join_all(asked).await
+    pub async fn http_each<T: DeserializeOwned>(&self, clients: &[String], path: &str) -> Vec<Option<T>> {
+        let bodies = self.bodies(clients, path).await;
+        bodies.into_iter().map(|body| serde_json::from_slice(&body?).ok()).collect()
+    }
+
+    async fn bodies(&self, clients: &[String], path: &str) -> Vec<Option<Bytes>> {
+        let ask = async |client: &String| {
+            let answer = self.cluster().only(client).http(Method::GET, path, Bytes::new(), Repeat::Harmless).await;
+            answer.ok().map(Response::into_body)
+        };
+        join_all(clients.iter().map(ask)).await
     }
 
     /// Asks for what is at `path`.
-    ///
-    /// # Errors
-    /// As for [`Remote::http`].
     pub async fn http_get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         self.http(Method::GET, path, None::<&()>).await
     }
-}
-
-/// Describes in one line a request that was refused or got no answer: what the node said, with its code, or what is known.
-#[must_use]
-pub fn refusal(status: &Status) -> String {
-    Error::from(status.clone()).to_string()
-}
-
-/// The same for a request that only reads.
-pub fn read_refusal(status: &Status) -> String {
-    Error::of_read(status.clone()).to_string()
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::builder::NonEmptyStringValueParser;
+use quorate_client::failover::PAUSE_MAX;
 use quorate_etcd_messages::v3electionpb::LeaderRequest;
 use quorate_etcd_messages::v3electionpb::election_client::ElectionClient;
 
 use super::lock::{client, lock_duration, run_while_held};
-use crate::cli::shared::{Line, RETRY_PAUSE, Remote};
+use crate::cli::shared::{Line, Remote, until_ctrl_c};
 
 /// Leads when it is its turn, or observes who does.
 #[derive(clap::Args, Debug)]
@@ -36,30 +37,26 @@ pub struct ElectArgs {
 /// # Errors
 /// When the lead is lost, or no node answers.
 pub async fn elect(remote: &Remote, args: ElectArgs) -> anyhow::Result<()> {
-    let Some(value) = args.value else { return observe(remote, args.name).await };
+    let Some(value) = args.value else { return until_ctrl_c(observe(remote, args.name)).await };
     let client = client(remote);
     let lead = client.lock(args.name).duration(args.duration).value(value);
     run_while_held(&client, lead, &args.run).await
 }
 
 async fn observe(remote: &Remote, name: String) -> anyhow::Result<()> {
+    let request = LeaderRequest { name: name.into() };
     let mut silent = 0;
     loop {
-        let request = LeaderRequest { name: name.clone().into() };
-        let mut leaders = ElectionClient::new(remote.connect().await?).observe(request).await?.into_inner();
-        loop {
-            let leader = tokio::select! {
-                leader = leaders.message() => leader,
-                _ = tokio::signal::ctrl_c() => return Ok(()),
-            };
-            let Ok(Some(leader)) = leader else { break }; // the loop goes on with another node
+        let mut leaders = remote.call(async |node| ElectionClient::new(node).observe(request.clone()).await).await?;
+        while let Ok(Some(leader)) = leaders.message().await {
             silent = 0;
             remote.output.print(&leader, || leader.kv.iter().map(|kv| Line::key(&kv.value)).collect())?;
         }
+        // The stream has ended, so another node is asked. Nodes may take it and end it at once, again and again.
         silent += 1;
-        if remote.timeout < RETRY_PAUSE * silent {
+        if remote.timeout < PAUSE_MAX * silent {
             bail!("no node tells who leads");
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(PAUSE_MAX).await;
     }
 }

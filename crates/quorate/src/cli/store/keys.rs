@@ -5,6 +5,7 @@ use bytes::Bytes;
 use quorate_etcd::{client, convert};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
+use quorate_etcd_messages::mvccpb::KeyValue;
 use quorate_frontend::compare_and_set;
 use quorate_kv::{Delete, LeaseId, Op, OpDone, Put, Span};
 use quorate_node::parse::{self, Fence, prefix_end};
@@ -86,7 +87,7 @@ pub async fn get(remote: &Remote, args: GetArgs) -> anyhow::Result<()> {
         serializable: args.serializable,
         ..Default::default()
     };
-    let answer = remote.range(&request).await?;
+    let answer = remote.cluster().range(&request).await?;
     remote.output.print(&answer, || {
         if args.count_only {
             return vec![answer.count.to_string().into()];
@@ -94,15 +95,21 @@ pub async fn get(remote: &Remote, args: GetArgs) -> anyhow::Result<()> {
         if args.print_value_only {
             return answer.kvs.iter().map(|kv| Line::Value(kv.value.clone())).collect();
         }
-        answer.kvs.iter().flat_map(|kv| lines(&kv.key, (!args.keys_only).then_some(&kv.value))).collect()
+        if args.keys_only {
+            return answer.kvs.iter().map(|kv| Line::key(&kv.key)).collect();
+        }
+        answer.kvs.iter().flat_map(lines).collect()
     })
 }
 
 /// A key, and its value on the next line.
-pub(super) fn lines(key: &Bytes, value: Option<&Bytes>) -> Vec<Line> {
-    let mut lines = vec![Line::key(key)];
-    lines.extend(value.cloned().map(Line::Value));
-    lines
+pub(super) fn lines(kv: &KeyValue) -> [Line; 2] {
+    [Line::key(&kv.key), Line::Value(kv.value.clone())]
+}
+
+/// A line that says what was done, and the keys that it concerns.
+pub(super) fn headed<'k>(head: &str, kvs: impl IntoIterator<Item = &'k KeyValue>) -> Vec<Line> {
+    std::iter::once(head.into()).chain(kvs.into_iter().flat_map(lines)).collect()
 }
 
 /// Writes a key.
@@ -157,11 +164,7 @@ pub async fn put(remote: &Remote, args: PutArgs) -> anyhow::Result<()> {
             }
         }
     };
-    remote.output.print(&answer, || {
-        let mut out = vec![Line::from("OK")];
-        out.extend(answer.prev_kv.iter().flat_map(|kv| lines(&kv.key, Some(&kv.value))));
-        out
-    })
+    remote.output.print(&answer, || headed("OK", answer.prev_kv.as_slice()))
 }
 
 const OTHER_ANSWER: &str = "the node answers another question: is it of another version?";
@@ -247,11 +250,7 @@ pub async fn del(remote: &Remote, args: DelArgs) -> anyhow::Result<()> {
             _ => bail!(OTHER_ANSWER),
         },
     };
-    remote.output.print(&answer, || {
-        let mut out = vec![answer.deleted.to_string().into()];
-        out.extend(answer.prev_kvs.iter().flat_map(|kv| lines(&kv.key, Some(&kv.value))));
-        out
-    })
+    remote.output.print(&answer, || headed(&answer.deleted.to_string(), &answer.prev_kvs))
 }
 
 /// Forgets old versions.

@@ -6,8 +6,9 @@ use std::io::IsTerminal as _;
 use anyhow::ensure;
 use http::Method;
 use quorate_gateway::v1::{
-    CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceRow, KeyspaceWish, Places, Revision, Shards,
+    CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceRow, Places, Revision, Shards,
 };
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cli::operate::chain::node_number;
@@ -48,7 +49,7 @@ and `gossip` it has to give that first. `quorate node drain` and `quorate node r
         /// Its name; `default` has all keys that no other has.
         name: String,
         /// The nodes to move to. There may be more or fewer than before, except for the kinds `quorum` and `local`.
-        #[arg(long, required = true, value_delimiter = ',', value_parser = number)]
+        #[arg(long, required = true, value_delimiter = ',', value_parser = node_number)]
         on: Vec<u32>,
     },
     /// Delete a keyspace, and all that is in it.
@@ -83,8 +84,8 @@ moves, and no other.")]
     },
 }
 
-/// What a new keyspace should be like.
-#[derive(clap::Args, Debug)]
+/// What a new keyspace should be like. As JSON, this is the request of `/v1`.
+#[derive(clap::Args, Debug, Serialize)]
 pub struct CreateArgs {
     /// What to call it.
     name: String,
@@ -100,7 +101,7 @@ pub struct CreateArgs {
     #[arg(long)]
     nodes: Option<u32>,
     /// On which nodes; by default on those that have the fewest keyspaces.
-    #[arg(long, value_delimiter = ',', value_parser = number)]
+    #[arg(long, value_delimiter = ',', value_parser = node_number)]
     on: Vec<u32>,
     /// `ordered`: its keys stay together. `hashed`: they are spread by their hashes over shards, each a keyspace of its own, so that keys
     /// which begin alike are not all written in one place. A transaction or a watch is then limited to one shard.
@@ -118,28 +119,8 @@ pub struct CreateArgs {
     write_quorum: Option<u32>,
     /// Hide keys that exist under the prefix already, until the keyspace is deleted.
     #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     hide_existing: bool,
-}
-
-impl From<CreateArgs> for KeyspaceWish {
-    fn from(args: CreateArgs) -> Self {
-        Self {
-            name: args.name,
-            prefix: args.prefix,
-            replication: args.replication,
-            nodes: args.nodes,
-            on: args.on,
-            layout: Some(args.layout),
-            shards: args.shards,
-            read_quorum: args.read_quorum,
-            write_quorum: args.write_quorum,
-            hide_existing: args.hide_existing,
-        }
-    }
-}
-
-fn number(text: &str) -> Result<u32, String> {
-    node_number(text).map(|node| node.0).map_err(|error| error.to_string())
 }
 
 /// Runs `quorate keyspace`.
@@ -148,15 +129,9 @@ fn number(text: &str) -> Result<u32, String> {
 /// When no node answers, or the cluster refuses the request.
 pub async fn keyspace(remote: &Remote, command: KeyspaceCommand) -> anyhow::Result<()> {
     match command {
-        KeyspaceCommand::Create(args) => create(remote, &args.into()).await,
-        KeyspaceCommand::List => {
-            let list: KeyspaceList = remote.http_get(KEYSPACES_PATH).await?;
-            print(remote, &with_revisions(remote, list.keyspaces).await?)
-        }
-        KeyspaceCommand::Show { name } => {
-            let list: KeyspaceList = remote.http_get(&format!("{KEYSPACES_PATH}/{name}")).await?;
-            print(remote, &with_revisions(remote, list.keyspaces).await?) // if the keyspace is hashed, these are all its shards
-        }
+        KeyspaceCommand::Create(args) => create(remote, &args).await,
+        KeyspaceCommand::List => list(remote, KEYSPACES_PATH).await,
+        KeyspaceCommand::Show { name } => list(remote, &format!("{KEYSPACES_PATH}/{name}")).await,
         KeyspaceCommand::Move { name, on } => {
             let path = format!("{KEYSPACES_PATH}/{name}/move");
             let done: Value = remote.http(Method::POST, &path, Some(&Places { on: on.clone() })).await?;
@@ -195,8 +170,8 @@ pub async fn keyspace(remote: &Remote, command: KeyspaceCommand) -> anyhow::Resu
     }
 }
 
-async fn create(remote: &Remote, wish: &KeyspaceWish) -> anyhow::Result<()> {
-    let KeyspaceWish { name, prefix, .. } = wish;
+async fn create(remote: &Remote, wish: &CreateArgs) -> anyhow::Result<()> {
+    let CreateArgs { name, prefix, .. } = wish;
     let done: Value = remote.http(Method::POST, KEYSPACES_PATH, Some(wish)).await?;
     let mut line = if done["ready"] == true {
         format!("keys that begin with {prefix} are in keyspace {name} now")
@@ -229,7 +204,7 @@ async fn with_revisions(remote: &Remote, mut rows: Vec<KeyspaceRow>) -> anyhow::
     }
     let nodes = remote.http_get::<ChainList>(CHAINS_PATH).await?.nodes.into_iter();
     let clients = nodes.filter(|registered| holders.contains(&registered.node)).map(|registered| registered.client);
-    let answers: Vec<Option<KeyspaceList>> = remote.http_each(clients, KEYSPACES_PATH).await;
+    let answers: Vec<Option<KeyspaceList>> = remote.http_each(&Vec::from_iter(clients), KEYSPACES_PATH).await;
     let answers: Vec<_> = answers.into_iter().flatten().flat_map(|list| list.keyspaces).collect();
     for row in rows.iter_mut().filter(|row| row.revision.is_none()) {
         let same = answers.iter().filter(|other| other.keyspace == row.keyspace);
@@ -238,7 +213,10 @@ async fn with_revisions(remote: &Remote, mut rows: Vec<KeyspaceRow>) -> anyhow::
     Ok(rows)
 }
 
-fn print(remote: &Remote, rows: &[KeyspaceRow]) -> anyhow::Result<()> {
+/// Prints the keyspaces at `path`. For a hashed keyspace, these are all its shards.
+async fn list(remote: &Remote, path: &str) -> anyhow::Result<()> {
+    let list: KeyspaceList = remote.http_get(path).await?;
+    let rows = &with_revisions(remote, list.keyspaces).await?;
     remote.output.print(&json!({ "keyspaces": rows }), || {
         let columns =
             [left("keyspace"), left("prefix"), left("replication"), left("layout"), right("revision"), left("nodes")];

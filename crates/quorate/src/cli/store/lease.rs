@@ -6,11 +6,10 @@ use anyhow::bail;
 use quorate_cluster_client::{Session, whole_seconds};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::lease_client::LeaseClient;
-use quorate_kv::LeaseId;
 use quorate_node::parse;
 use quorate_timing::duration::some_seconds;
 
-use crate::cli::shared::{Line, Remote};
+use crate::cli::shared::{Line, Remote, until_ctrl_c};
 
 /// Works with leases.
 #[derive(clap::Subcommand, Debug)]
@@ -27,34 +26,28 @@ pub enum LeaseCommand {
         ttl: Duration,
     },
     /// End a lease and delete its keys.
-    Revoke {
-        /// The lease, in hexadecimal.
-        #[arg(value_parser = parse::lease)]
-        lease: LeaseId,
-    },
+    Revoke(LeaseArg),
     /// Renew a lease until Ctrl-C, at whichever node answers.
     KeepAlive {
-        /// The lease, in hexadecimal.
-        #[arg(value_parser = parse::lease)]
-        lease: LeaseId,
+        #[command(flatten)]
+        lease: LeaseArg,
         /// Renew once.
         #[arg(long)]
         once: bool,
     },
     /// Show how long a lease has left, and its keys.
-    Show {
-        /// The lease, in hexadecimal.
-        #[arg(value_parser = parse::lease)]
-        lease: LeaseId,
-    },
+    Show(LeaseArg),
     /// List all leases.
     List,
     /// The earlier name of `show`.
-    Ttl {
-        /// The lease, in hexadecimal.
-        #[arg(value_parser = parse::lease)]
-        lease: LeaseId,
-    },
+    Ttl(LeaseArg),
+}
+
+#[derive(clap::Args, Debug)]
+pub struct LeaseArg {
+    /// The lease, in hexadecimal.
+    #[arg(value_parser = |text: &str| parse::lease(text).map(|lease| lease.0))]
+    lease: i64,
 }
 
 /// Runs `quorate lease`.
@@ -69,17 +62,14 @@ pub async fn lease(remote: &Remote, command: LeaseCommand) -> anyhow::Result<()>
                 remote.call(async |node| LeaseClient::new(node).lease_grant(remote.request(request)).await).await?;
             remote.output.say(&answer, format!("lease {:x} granted with {} s", answer.id, answer.ttl))
         }
-        LeaseCommand::Revoke { lease: LeaseId(lease) } => {
+        LeaseCommand::Revoke(LeaseArg { lease }) => {
             let request = pb::LeaseRevokeRequest { id: lease };
             let answer =
                 remote.call(async |node| LeaseClient::new(node).lease_revoke(remote.request(request)).await).await?;
             remote.output.say(&answer, format!("lease {lease:x} revoked"))
         }
-        LeaseCommand::KeepAlive { lease: LeaseId(lease), once } => tokio::select! {
-            ended = keep_alive(remote, lease, once) => ended,
-            _ = tokio::signal::ctrl_c() => Ok(()),
-        },
-        LeaseCommand::Show { lease: LeaseId(lease) } | LeaseCommand::Ttl { lease: LeaseId(lease) } => {
+        LeaseCommand::KeepAlive { lease, once } => until_ctrl_c(keep_alive(remote, lease.lease, once)).await,
+        LeaseCommand::Show(LeaseArg { lease }) | LeaseCommand::Ttl(LeaseArg { lease }) => {
             let request = pb::LeaseTimeToLiveRequest { id: lease, keys: true };
             let send = async |node| LeaseClient::new(node).lease_time_to_live(remote.request(request)).await;
             let answer = remote.call(send).await?;
@@ -95,9 +85,8 @@ pub async fn lease(remote: &Remote, command: LeaseCommand) -> anyhow::Result<()>
             let send =
                 async |node| LeaseClient::new(node).lease_leases(remote.request(pb::LeaseLeasesRequest {})).await;
             let answer = remote.call(send).await?;
-            remote
-                .output
-                .print(&answer, || answer.leases.iter().map(|lease| format!("{:x}", lease.id).into()).collect())
+            let ids = answer.leases.iter().map(|lease| format!("{:x}", lease.id).into());
+            remote.output.print(&answer, || ids.collect())
         }
     }
 }

@@ -179,23 +179,22 @@ fn lines(row: &LockRow) -> Vec<Line> {
 }
 
 /// Names this process to clients that wait.
-pub(super) fn owner() -> String {
+fn owner() -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{host}:{}", std::process::id())
 }
 
 /// A client for locks.
 pub(super) fn client(remote: &Remote) -> Client {
-    Client::new(remote.endpoints.iter().cloned()).secured(remote.endpoints.security())
+    Client::new(remote.endpoints.iter().cloned()).secured(remote.endpoints.credentials.security())
 }
 
 async fn hold(remote: &Remote, wanted: Wanted) -> anyhow::Result<()> {
     let client = client(remote);
     let mut options = client.lock(wanted.name).duration(wanted.duration).owner(owner());
-    options = match wanted.when_cut_off {
-        CutOff::Release => options,
-        CutOff::Block => options.when_cut_off(WhenCutOff::Block),
-    };
+    if let CutOff::Block = wanted.when_cut_off {
+        options = options.when_cut_off(WhenCutOff::Block);
+    }
     if wanted.shared {
         options = options.shared();
     }
@@ -225,10 +224,7 @@ pub(super) async fn run_while_held(client: &Client, options: LockOptions, run: &
         None => Ok(None),
     };
     client.settled().await;
-    match done? {
-        None => Ok(()),
-        Some(status) => end_like(status),
-    }
+    done?.map_or(Ok(()), end_like)
 }
 
 /// Runs a command while a lock is held, and returns how the command ended. Without a command, holds the lock until Ctrl-C.

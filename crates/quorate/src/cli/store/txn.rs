@@ -62,9 +62,7 @@ pub async fn txn(remote: &Remote, args: TxnArgs) -> anyhow::Result<()> {
 fn answer_lines(answer: &pb::ResponseOp) -> Vec<Line> {
     use pb::response_op::Response;
     match &answer.response {
-        Some(Response::ResponseRange(range)) => {
-            range.kvs.iter().flat_map(|kv| lines(&kv.key, Some(&kv.value))).collect()
-        }
+        Some(Response::ResponseRange(range)) => range.kvs.iter().flat_map(lines).collect(),
         Some(Response::ResponsePut(_)) => vec!["OK".into()],
         Some(Response::ResponseDeleteRange(delete)) => vec![delete.deleted.to_string().into()],
         Some(Response::ResponseTxn(_)) | None => Vec::new(),

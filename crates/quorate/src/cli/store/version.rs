@@ -3,7 +3,7 @@
 use anyhow::Context;
 use bytes::Bytes;
 use http::{Method, Response, header};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_client::api::encoded;
 use quorate_gateway::v1::VERSIONS_PATH;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -183,8 +183,4 @@ fn version_of(answer: &Response<Bytes>) -> anyhow::Result<u32> {
 
 fn path(name: &str, query: &str) -> String {
     format!("{VERSIONS_PATH}{}?{query}", encoded(name))
-}
-
-fn encoded(text: &str) -> impl std::fmt::Display {
-    utf8_percent_encode(text, NON_ALPHANUMERIC)
 }

@@ -5,8 +5,8 @@ use quorate_cluster_client::{Error, Watch};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::mvccpb::Event;
 
-use super::keys::{KeyArgs, lines};
-use crate::cli::shared::{Line, Remote};
+use super::keys::{KeyArgs, headed};
+use crate::cli::shared::{Line, Remote, until_ctrl_c};
 
 /// Prints changes as they come.
 #[derive(clap::Args, Debug)]
@@ -34,10 +34,7 @@ pub struct WatchArgs {
 /// # Errors
 /// When no node answers, or the revision was compacted.
 pub async fn watch(remote: &Remote, args: WatchArgs) -> anyhow::Result<()> {
-    tokio::select! {
-        ended = follow(remote, &args) => ended,
-        _ = tokio::signal::ctrl_c() => Ok(()),
-    }
+    until_ctrl_c(follow(remote, &args)).await
 }
 
 async fn follow(remote: &Remote, args: &WatchArgs) -> anyhow::Result<()> {
@@ -54,11 +51,8 @@ async fn follow(remote: &Remote, args: &WatchArgs) -> anyhow::Result<()> {
         let answer = watch.next().await.map_err(|error| with_advice(error, watch.next_revision()))?;
         remote.output.print(&answer, || {
             if args.print_value_only {
-                return answer
-                    .events
-                    .iter()
-                    .filter_map(|event| Some(Line::Value(event.kv.as_ref()?.value.clone())))
-                    .collect();
+                let kvs = answer.events.iter().filter_map(|event| event.kv.as_ref());
+                return kvs.map(|kv| Line::Value(kv.value.clone())).collect();
             }
             answer.events.iter().flat_map(event_lines).collect()
         })?;
@@ -79,12 +73,5 @@ fn with_advice(error: Error, from: i64) -> anyhow::Error {
 
 fn event_lines(event: &Event) -> Vec<Line> {
     let kind = if event.r#type == 0 { "PUT" } else { "DELETE" };
-    let mut out = vec![Line::from(kind)];
-    if let Some(kv) = &event.prev_kv {
-        out.extend(lines(&kv.key, Some(&kv.value)));
-    }
-    if let Some(kv) = &event.kv {
-        out.extend(lines(&kv.key, Some(&kv.value)));
-    }
-    out
+    headed(kind, event.prev_kv.iter().chain(&event.kv))
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use http::Method;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_client::api::encoded;
 use quorate_frontend::reset_root_password;
 use quorate_node::config::Config;
 use quorate_node::folder;
@@ -48,10 +48,7 @@ pub enum UserCommand {
     /// Create a user. The password comes from the terminal, or from the first line of standard input.
     Create(NewUser),
     /// Delete a user.
-    Delete {
-        /// The user.
-        name: String,
-    },
+    Delete(UserName),
     /// Set a new password, which ends the user's tokens.
     Passwd {
         /// The user, or NAME:PASSWORD.
@@ -74,29 +71,13 @@ Examples:
     List,
     /// Show a user's roles and access keys.
     #[command(alias = "get")]
-    Show {
-        /// The user.
-        name: String,
-    },
+    Show(UserName),
     /// Give a user a role.
-    GrantRole {
-        /// The user.
-        name: String,
-        /// The role.
-        role: String,
-    },
+    GrantRole(UserRole),
     /// Take a role from a user.
-    RevokeRole {
-        /// The user.
-        name: String,
-        /// The role.
-        role: String,
-    },
+    RevokeRole(UserRole),
     /// Create an access key for signed requests, and print ID:SECRET. The secret is never shown again.
-    CreateKey {
-        /// The user.
-        name: String,
-    },
+    CreateKey(UserName),
     /// Delete an access key.
     DeleteKey {
         /// The user.
@@ -107,10 +88,21 @@ Examples:
     /// The earlier name of `create`.
     Add(NewUser),
     /// The earlier name of `create-key`.
-    AddKey {
-        /// The user.
-        name: String,
-    },
+    AddKey(UserName),
+}
+
+#[derive(clap::Args, Debug)]
+pub struct UserName {
+    /// The user.
+    name: String,
+}
+
+#[derive(clap::Args, Debug)]
+pub struct UserRole {
+    /// The user.
+    name: String,
+    /// The role.
+    role: String,
 }
 
 /// A user to create.
@@ -150,7 +142,9 @@ pub async fn user(remote: &Remote, command: UserCommand) -> anyhow::Result<()> {
             let request = json!({ "name": name, "password": password, "options": { "no_password": no_password } });
             ("user/add", request, format!("user {name} added"))
         }
-        UserCommand::Delete { name } => ("user/delete", json!({ "name": name }), format!("user {name} deleted")),
+        UserCommand::Delete(UserName { name }) => {
+            ("user/delete", json!({ "name": name }), format!("user {name} deleted"))
+        }
         UserCommand::Passwd { name } => {
             let (name, password) = with_password(&name)?;
             ("user/changepw", json!({ "name": name, "password": password }), format!("password of {name} changed"))
@@ -161,21 +155,21 @@ pub async fn user(remote: &Remote, command: UserCommand) -> anyhow::Result<()> {
             reset_root_password(&config, &password, remote.timeout).await?;
             return remote.output.say(&json!({ "user": name }), format!("password of {name} changed"));
         }
-        UserCommand::GrantRole { name, role } => {
+        UserCommand::GrantRole(UserRole { name, role }) => {
             ("user/grant", json!({ "user": name, "role": role }), format!("role {role} granted to {name}"))
         }
-        UserCommand::RevokeRole { name, role } => {
+        UserCommand::RevokeRole(UserRole { name, role }) => {
             ("user/revoke", json!({ "name": name, "role": role }), format!("role {role} revoked from {name}"))
         }
         UserCommand::List => return list(remote, "user/list", "users").await,
-        UserCommand::Show { name } => {
+        UserCommand::Show(UserName { name }) => {
             let roles = texts(&v3(remote, "user/get", json!({ "name": name })).await?["roles"]);
             let ids = texts(&v1(remote, Method::GET, &keys(&name)).await?["access_keys"]);
             let line = |items: &[String]| if items.is_empty() { "none".to_owned() } else { items.join(" ") };
             let shown = vec![format!("roles: {}", line(&roles)).into(), format!("access keys: {}", line(&ids)).into()];
             return remote.output.print(&json!({ "roles": roles, "access_keys": ids }), || shown);
         }
-        UserCommand::CreateKey { name } | UserCommand::AddKey { name } => {
+        UserCommand::CreateKey(UserName { name }) | UserCommand::AddKey(UserName { name }) => {
             let key = v1(remote, Method::POST, &keys(&name)).await?;
             return remote.output.say(&key, format!("{}:{}", text(&key["id"]), text(&key["secret"])));
         }
@@ -209,25 +203,20 @@ fn with_password(name: &str) -> anyhow::Result<(&str, String)> {
 }
 
 /// Calls etcd's Auth service.
-pub(super) async fn v3(remote: &Remote, call: &str, request: Value) -> anyhow::Result<Value> {
-    let answer = remote.http_bytes(Method::POST, &format!("/v3/auth/{call}"), request.to_string().into()).await?;
-    Ok(serde_json::from_slice(answer.body())?)
+async fn v3(remote: &Remote, call: &str, request: Value) -> anyhow::Result<Value> {
+    remote.http_once(Method::POST, &format!("/v3/auth/{call}"), request.to_string().into()).await
 }
 
-pub(super) async fn v1(remote: &Remote, method: Method, path: &str) -> anyhow::Result<Value> {
-    Ok(serde_json::from_slice(remote.http_bytes(method, path, Bytes::new()).await?.body())?)
+async fn v1(remote: &Remote, method: Method, path: &str) -> anyhow::Result<Value> {
+    remote.http_once(method, path, Bytes::new()).await
 }
 
-pub(super) async fn list(remote: &Remote, call: &str, field: &str) -> anyhow::Result<()> {
+async fn list(remote: &Remote, call: &str, field: &str) -> anyhow::Result<()> {
     let names = texts(&v3(remote, call, json!({})).await?[field]);
     remote.output.print(&json!({ field: names }), || names.into_iter().map(Line::from).collect())
 }
 
-pub(super) fn encoded(name: &str) -> String {
-    utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
-}
-
-pub(super) fn text(value: &Value) -> &str {
+fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 

@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use http::Method;
+use quorate_client::api::encoded;
 use quorate_etcd::client;
 use quorate_etcd_messages::authpb::Permission;
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_kv::Span;
 use serde_json::json;
 
-use super::{encoded, list, text, v1, v3};
+use super::{list, text, v1, v3};
 use crate::cli::shared::{Line, Remote};
 
 /// The kinds of permissions, in the order of etcd's numbers.
@@ -24,23 +25,14 @@ const ACCESS: [&str; 3] = ["read", "write", "readwrite"];
   quorate role show orders")]
 pub enum RoleCommand {
     /// Create a role.
-    Create {
-        /// The role.
-        role: String,
-    },
+    Create(RoleName),
     /// Delete a role, and take it from all users.
-    Delete {
-        /// The role.
-        role: String,
-    },
+    Delete(RoleName),
     /// List all roles.
     List,
     /// Show what a role allows.
     #[command(alias = "get")]
-    Show {
-        /// The role.
-        role: String,
-    },
+    Show(RoleName),
     /// Let a role read or write keys.
     GrantPermission {
         /// The role.
@@ -65,10 +57,13 @@ pub enum RoleCommand {
     /// Remove such a grant.
     Revoke(GrantArgs),
     /// The earlier name of `create`.
-    Add {
-        /// The role.
-        role: String,
-    },
+    Add(RoleName),
+}
+
+#[derive(clap::Args, Debug)]
+pub struct RoleName {
+    /// The role.
+    role: String,
 }
 
 /// The keys of a permission.
@@ -108,10 +103,12 @@ pub struct GrantArgs {
 /// When no node answers, or the cluster refuses.
 pub async fn role(remote: &Remote, command: RoleCommand) -> anyhow::Result<()> {
     let (call, request, done) = match command {
-        RoleCommand::Create { role } | RoleCommand::Add { role } => {
+        RoleCommand::Create(RoleName { role }) | RoleCommand::Add(RoleName { role }) => {
             ("role/add", json!({ "name": role }), format!("role {role} added"))
         }
-        RoleCommand::Delete { role } => ("role/delete", json!({ "role": role }), format!("role {role} deleted")),
+        RoleCommand::Delete(RoleName { role }) => {
+            ("role/delete", json!({ "role": role }), format!("role {role} deleted"))
+        }
         RoleCommand::GrantPermission { role, access, keys } => {
             let (key, range_end) = keys.range();
             let perm_type = ACCESS.iter().position(|word| *word == access).expect("clap allows no other") as i32;
@@ -123,7 +120,7 @@ pub async fn role(remote: &Remote, command: RoleCommand) -> anyhow::Result<()> {
             ("role/revoke", json!(pb::AuthRoleRevokePermissionRequest { role, key, range_end }), done)
         }
         RoleCommand::List => return list(remote, "role/list", "roles").await,
-        RoleCommand::Show { role } => return show(remote, &role).await,
+        RoleCommand::Show(RoleName { role }) => return show(remote, &role).await,
         RoleCommand::Grant(grant) => return grant.send(remote, Method::PUT).await,
         RoleCommand::Revoke(grant) => return grant.send(remote, Method::DELETE).await,
     };

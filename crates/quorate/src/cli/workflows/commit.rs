@@ -1,12 +1,12 @@
 //! `quorate commit`: shows and resolves the branches of two-phase commit that need a person.
 
 use http::Method;
+use quorate_client::api::encoded;
 use quorate_frontend::two_phase_commit::{Report, Trouble};
 use quorate_gateway::v1::{BranchList, COMMITS_PATH, Resolve, Resolved, ShownBranch};
 use serde_json::Value;
 
 use crate::cli::shared::{Line, Remote, Table, facts, left};
-use crate::cli::users::encoded;
 
 /// Works with the branches of transactions that need a person.
 #[derive(clap::Subcommand, Debug)]
@@ -73,8 +73,8 @@ pub async fn commit(remote: &Remote, command: CommitCommand) -> anyhow::Result<(
             };
             let body = serde_json::to_vec(&Resolve { resolved, operations })?;
             let path = format!("{COMMITS_PATH}/{}/resolve", encoded(&id));
-            let answer = remote.http_bytes(Method::POST, &path, body.into()).await?;
-            remote.output.say(&serde_json::from_slice::<Value>(answer.body())?, format!("{id} {done}"))
+            let answer: Value = remote.http_once(Method::POST, &path, body.into()).await?;
+            remote.output.say(&answer, format!("{id} {done}"))
         }
     }
 }

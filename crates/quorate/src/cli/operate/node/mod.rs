@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use http::Method;
 use quorate_gateway::v1::{KEYSPACES_PATH, KeyspaceList, NODES_PATH, NodeList, NodeRow};
-use quorate_model::NodeId;
 use quorate_timing::duration::approximate;
 use serde_json::{Value, json};
 
@@ -129,7 +128,7 @@ pub async fn node(remote: &Remote, command: NodeCommand) -> anyhow::Result<()> {
 }
 
 async fn change(remote: &Remote, method: Method, which: &NodeNumber, verb: &str, done: &str) -> anyhow::Result<()> {
-    let NodeId(node) = node_number(&which.node)?;
+    let node = node_number(&which.node)?;
     let answer: Value = remote.http(method, &format!("{NODES_PATH}/{node}{verb}"), None::<&()>).await?;
     remote.output.say(&answer, format!("node {node} {done}"))
 }
@@ -175,7 +174,7 @@ fn never_ran(node: u32) -> String {
     )
 }
 
-async fn show(remote: &Remote, NodeId(node): NodeId) -> anyhow::Result<()> {
+async fn show(remote: &Remote, node: u32) -> anyhow::Result<()> {
     let list: NodeList = remote.http_get(NODES_PATH).await?;
     let row = list.nodes.iter().find(|row| row.node == node);
     ensure!(row.is_some() || !list.unstarted.contains(&node), never_ran(node));

@@ -53,11 +53,7 @@ pub(super) async fn ca(remote: &Remote, command: CaCommand) -> anyhow::Result<()
         CaCommand::Show => remote.http_get("/v1/ca").await?,
         CaCommand::Rotate => rotate(remote).await?,
     };
-    match remote.output {
-        Output::Json => say!("{}", json!(status)),
-        Output::Text => say!("CA {}: {}", status.authorities.join(" and "), progress(&status)),
-    }
-    Ok(())
+    remote.output.say(&status, format!("CA {}: {}", status.authorities.join(" and "), progress(&status)))
 }
 
 /// Asks for a change and follows it. Gives up when it makes no progress for the timeout.

@@ -7,21 +7,20 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use anyhow::bail;
-use quorate_cluster_client::START;
+use quorate_cluster_client::{Error, START};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_gateway::v1::{CHAINS_PATH, ChainList, SETTINGS_PATH};
 use quorate_node::settings::Overview;
 use serde::Serialize;
 
-use super::chain::places;
 use super::{chain, settings};
-use crate::cli::shared::{Line, Remote, Table, left, read_refusal, right};
+use crate::cli::shared::{Line, Remote, Table, left, right};
 
 /// How long a node that has told its status may take to say what it knows of its cluster.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Row {
     endpoint: String,
     /// The place of the node in the chain.
@@ -36,14 +35,6 @@ struct Row {
     warnings: Vec<String>,
 }
 
-/// Why a node's status is unknown.
-enum Untold {
-    /// The node gave no answer.
-    Silent(String),
-    /// The node answered with a refusal, for example because it wants a login.
-    Refused(String),
-}
-
 /// Runs `quorate status`.
 ///
 /// # Errors
@@ -51,15 +42,18 @@ enum Untold {
 pub async fn status(remote: &Remote) -> anyhow::Result<()> {
     let (mut rows, mut refusal) = (Vec::new(), None);
     for endpoint in remote.endpoints.iter() {
-        let (status, place, error) = match status_of(remote, endpoint).await {
-            Ok((status, place)) => (Some(status), place, None),
-            Err(Untold::Silent(why)) => (None, None, Some(why)),
-            Err(Untold::Refused(why)) => {
-                refusal = Some(why.clone());
-                (None, None, Some(why))
+        let mut row = Row { endpoint: endpoint.clone(), ..Row::default() };
+        match status_of(remote, endpoint).await {
+            Ok((status, place)) => (row.status, row.place) = (Some(status), place),
+            Err(error) => {
+                row.error = Some(error.to_string());
+                // A status without a source is the node's own answer, which may ask for a login.
+                if error.status().is_some_and(|status| status.source().is_none()) {
+                    refusal = row.error.clone();
+                }
             }
-        };
-        rows.push(Row { endpoint: endpoint.clone(), place, error, status, warnings: Vec::new() });
+        }
+        rows.push(row);
     }
     add_warnings(remote, &mut rows).await;
     remote.output.print(&rows, || lines(&rows))?;
@@ -77,7 +71,7 @@ async fn add_warnings(remote: &Remote, rows: &mut [Row]) {
     let remote = Remote { timeout: remote.timeout.min(DETAILS_TIMEOUT), ..remote.clone() };
     let mut rows: Vec<_> = rows.iter_mut().filter(|row| row.status.is_some()).collect();
     let endpoints: Vec<_> = rows.iter().map(|row| row.endpoint.clone()).collect();
-    let lists = remote.http_each::<ChainList>(endpoints.clone(), CHAINS_PATH).await;
+    let lists = remote.http_each::<ChainList>(&endpoints, CHAINS_PATH).await;
     let claims = rows.iter().zip(&lists).filter_map(|(row, list)| {
         let cluster_id = row.status.as_ref()?.header?.cluster_id;
         Some(clusters::ClusterView { endpoint: &row.endpoint, cluster_id, list: list.as_ref() })
@@ -86,7 +80,7 @@ async fn add_warnings(remote: &Remote, rows: &mut [Row]) {
         Some(warning) => vec![warning], // the chains of several clusters cannot be judged together
         None => chain::warnings(&remote, &lists.iter().flatten().collect::<Vec<_>>()).await,
     };
-    let overviews = remote.http_each::<Overview>(endpoints, SETTINGS_PATH).await;
+    let overviews = remote.http_each::<Overview>(&endpoints, SETTINGS_PATH).await;
     for (row, overview) in rows.iter_mut().zip(&overviews) {
         row.warnings.extend(warnings.clone());
         row.warnings.extend(overview.iter().flat_map(|own| settings::warnings(own, overviews.iter().flatten())));
@@ -94,18 +88,12 @@ async fn add_warnings(remote: &Remote, rows: &mut [Row]) {
 }
 
 /// The status of a node and its place in the chain, or why they are unknown.
-async fn status_of(remote: &Remote, endpoint: &str) -> Result<(pb::StatusResponse, Option<&'static str>), Untold> {
-    let channel = remote.connect_to(endpoint).await.map_err(|error| Untold::Silent(format!("{error:#}")))?;
-    let mut maintenance = MaintenanceClient::new(channel);
-    let status = maintenance.status(remote.request(pb::StatusRequest {})).await;
-    let status = match status {
-        Ok(status) => status.into_inner(),
-        Err(error) if error.source().is_some() => return Err(Untold::Silent(read_refusal(&error))),
-        Err(error) => return Err(Untold::Refused(read_refusal(&error))),
-    };
+async fn status_of(remote: &Remote, endpoint: &str) -> Result<(pb::StatusResponse, Option<&'static str>), Error> {
+    let mut maintenance = MaintenanceClient::new(remote.cluster().connect_to(endpoint).await?);
+    let status = maintenance.status(remote.request(pb::StatusRequest {})).await.map_err(Error::of_read)?.into_inner();
     let me = status.header.and_then(|header| u32::try_from(header.member_id).ok());
-    let place =
-        places(remote.endpoints.only(endpoint)).await.and_then(|places| Some(*places.get(&me?).unwrap_or(&"none")));
+    let places = chain::places(endpoint, &remote.endpoints.credentials).await;
+    let place = places.and_then(|places| Some(*places.get(&me?).unwrap_or(&"none")));
     Ok((status, place))
 }
 

@@ -32,7 +32,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cli::operate::chain;
-use crate::cli::shared::{Endpoints, mention};
+use crate::cli::shared::mention;
 use certificates::DevCertificates;
 use launcher::Launcher;
 
@@ -271,7 +271,7 @@ async fn watch_over(
                 announced = true;
                 std::fs::write(founded, "").with_context(|| format!("cannot write {}", founded.display()))?;
                 nodes.iter().for_each(|node| node.launcher.prints_all.store(true, Ordering::Relaxed));
-                let places = chain::places(Endpoints::one(some, &credentials)).await;
+                let places = chain::places(some, &credentials).await;
                 announce(nodes, places.as_ref(), data, ephemeral, tls, started.elapsed());
             } else if started.elapsed() > READY_TIMEOUT && ready.is_empty() {
                 bail!(
