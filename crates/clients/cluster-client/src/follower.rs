@@ -72,11 +72,8 @@ impl Follower {
     #[must_use]
     pub fn prefix(cluster: &Cluster, prefix: Bytes) -> Self {
         let range_end = prefix_end(&prefix);
-        Self::new(
-            cluster,
-            pb::RangeRequest { key: prefix, range_end, limit: PAGE_KEYS, ..Default::default() },
-            PREFIX_PAUSE_MAX,
-        )
+        let keys = pb::RangeRequest { key: prefix, range_end, limit: PAGE_KEYS, ..Default::default() };
+        Self::new(cluster, keys, PREFIX_PAUSE_MAX)
     }
 
     fn new(cluster: &Cluster, keys: pb::RangeRequest, pause_max: Duration) -> Self {

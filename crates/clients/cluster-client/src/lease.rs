@@ -69,10 +69,10 @@ impl Lease {
         Ok(*self.id.insert(granted.into_inner().id))
     }
 
-    /// The node that has answered the last renewal.
+    /// The node that has answered the last renewal, for a request that must not wait for a stalled one.
     #[must_use]
     pub fn node(&self) -> Cluster {
-        self.session.node()
+        self.session.cluster().only(self.session.endpoint())
     }
 
     /// Writes a key with this lease.

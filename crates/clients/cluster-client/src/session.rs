@@ -8,8 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_client::failover::{Nodes, PAUSE_MAX, Policy, Rounds};
-use quorate_etcd_messages::etcdserverpb::{self as pb, kv_client::KvClient, lease_client::LeaseClient};
+use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
+use quorate_etcd_messages::etcdserverpb::lease_client::LeaseClient;
+use quorate_etcd_messages::etcdserverpb::{self as pb};
 use quorate_etcd_messages::mvccpb::KeyValue;
+use quorate_timing::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -18,7 +21,7 @@ use tonic::Streaming;
 use crate::{Channel, Cluster, Error, ErrorKind, MESSAGE_BYTES_MAX};
 
 /// How long one node may take before the next one is asked. It doubles with each node that takes longer, since all may be slow.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUTS: Backoff = Backoff::new(Duration::from_secs(2), Duration::MAX);
 
 /// One attempt at a request, at the node in use.
 type Attempt<'a, T> = dyn for<'s> Fn(&'s mut Session) -> BoxFuture<'s, Result<T, Error>> + Send + Sync + 'a;
@@ -44,12 +47,6 @@ impl Session {
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
-    }
-
-    /// Only the node in use, for a request that must not wait for a stalled one.
-    #[must_use]
-    pub fn node(&self) -> Cluster {
-        self.cluster.only(self.endpoint())
     }
 
     /// Turns to the next node.
@@ -123,14 +120,14 @@ impl Session {
     pub(crate) async fn insist<T>(&mut self, rounds: Rounds, attempt: &Attempt<'_, T>) -> Result<T, Error> {
         let nodes = self.nodes.clone();
         let mut failover = nodes.failover(Policy::harmless(rounds));
-        let mut patience = ATTEMPT_TIMEOUT;
+        let mut late_count = 0;
         while failover.next().await.is_some() {
-            let error = match timeout(patience, attempt(self)).await {
+            let error = match timeout(ATTEMPT_TIMEOUTS.pause_after(late_count), attempt(self)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(error)) if error.is_lasting() => return Err(error),
                 Ok(Err(error)) => error,
                 Err(_) => {
-                    patience *= 2;
+                    late_count += 1;
                     Error::late()
                 }
             };

@@ -122,11 +122,8 @@ impl MachineArgs {
         );
         let options = Options { flows_max, hops_max, limit: self.limit.unwrap_or(u32::MAX), ..Options::default() };
         let (services, pins) = (self.serve.clone(), self.pins.clone());
-        let nodes = remote
-            .endpoints
-            .iter()
-            .filter_map(|node| Some(node.rsplit('/').next()?.parse::<SocketAddr>().ok()?.ip()))
-            .collect();
+        let ip_of = |node: &String| Some(node.rsplit('/').next()?.parse::<SocketAddr>().ok()?.ip());
+        let nodes = remote.endpoints.iter().filter_map(ip_of).collect();
         Ok(Settings { address, roles, services, nodes, path, mtu, pins, options, new_flows_max, udp_idle })
     }
 }

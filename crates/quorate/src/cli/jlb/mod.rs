@@ -99,10 +99,8 @@ pub async fn jlb(remote: &Remote, command: JlbCommand) -> anyhow::Result<()> {
         }
         JlbCommand::Remove { machine } => {
             let remove = |fleet: &mut StoredFleet| {
-                ensure!(
-                    fleet.draining.remove(&machine) | fleet.machines.remove(&machine).is_some(),
-                    no_machine(machine)
-                );
+                let was_draining = fleet.draining.remove(&machine);
+                ensure!(fleet.machines.remove(&machine).is_some() || was_draining, no_machine(machine));
                 Ok(())
             };
             let said =

@@ -9,20 +9,13 @@ use quorate_datapath::report::{self, Report, Sighting, Traffic};
 use quorate_datapath::stored::{StoredFleet, StoredMachine};
 use quorate_protocols::gossip::Roles;
 use serde::Serialize;
+use serde_json::json;
 
 use crate::cli::shared::{Line, Remote, Table, left, right};
 use crate::cli::workflows::date;
 
 /// How many machines are asked at a time.
 const ASKED_MAX: usize = 64;
-
-#[derive(Serialize)]
-struct Status<'a> {
-    revision: u64,
-    machines: Vec<Row<'a>>,
-    /// What keeps the fleet from serving, or from surviving a failure.
-    problems: Vec<String>,
-}
 
 #[derive(Serialize)]
 struct Row<'a> {
@@ -46,12 +39,12 @@ async fn ask(fleet: &StoredFleet, client: Option<SocketAddr>) -> Vec<Row<'_>> {
 
 pub(super) async fn status(remote: &Remote, fleet: &StoredFleet) -> anyhow::Result<()> {
     let machines = ask(fleet, None).await;
-    let status = Status { revision: fleet.revision, problems: problems(fleet, &machines), machines };
-    remote.output.print(&status, || {
-        let mut lines = machine_table(&status.machines, fleet.revision);
+    let problems = problems(fleet, &machines);
+    remote.output.print(&json!({ "revision": fleet.revision, "machines": machines, "problems": problems }), || {
+        let mut lines = machine_table(&machines, fleet.revision);
         lines.push("".into());
-        lines.extend(service_table(fleet, &status.machines));
-        let notes = status.machines.iter().filter_map(dropped).chain(status.problems.iter().cloned());
+        lines.extend(service_table(fleet, &machines));
+        let notes = machines.iter().filter_map(dropped).chain(problems.iter().cloned());
         let notes = Vec::from_iter(notes.map(Line::from));
         if !notes.is_empty() {
             lines.push("".into());
@@ -120,13 +113,13 @@ fn cells(row: &Row<'_>, revision: u64) -> Vec<String> {
     ]
 }
 
+/// What keeps the fleet from serving, or from surviving a failure.
 fn problems(stored: &StoredFleet, rows: &[Row<'_>]) -> Vec<String> {
     let (fleet, mut problems) = (stored.fleet(), Vec::new());
-    for role in [Roles::INGRESS, Roles::TRACKER, Roles::HOST_AGENT]
-        .into_iter()
-        .filter(|role| fleet.with_role(*role).next().is_none())
-    {
-        problems.extend(role.names().map(|name| format!("no flow can open: start `quorate {name}`")));
+    for role in [Roles::INGRESS, Roles::TRACKER, Roles::HOST_AGENT] {
+        if fleet.with_role(role).next().is_none() {
+            problems.extend(role.names().map(|name| format!("no flow can open: start `quorate {name}`")));
+        }
     }
     if fleet.trackers().len() == 1 {
         problems.push("flows depend on one tracker: start `quorate tracker` on a second machine".to_owned());
@@ -143,14 +136,6 @@ fn problems(stored: &StoredFleet, rows: &[Row<'_>]) -> Vec<String> {
 }
 
 #[derive(Serialize)]
-struct Sightings {
-    client: SocketAddr,
-    sightings: Vec<Seen>,
-    /// The machines that could not be asked.
-    silent: Vec<Ipv4Addr>,
-}
-
-#[derive(Serialize)]
 struct Seen {
     machine: Ipv4Addr,
     #[serde(flatten)]
@@ -158,26 +143,24 @@ struct Seen {
 }
 
 pub(super) async fn flow(remote: &Remote, fleet: &StoredFleet, client: SocketAddr) -> anyhow::Result<()> {
-    let mut found = Sightings { client, sightings: Vec::new(), silent: Vec::new() };
+    let (mut sightings, mut unasked) = (Vec::new(), Vec::new());
     for Row { address: machine, report, .. } in ask(fleet, Some(client)).await {
-        found.silent.extend(report.is_none().then_some(machine));
-        found
-            .sightings
-            .extend(report.into_iter().flat_map(|it| it.sightings).map(|sighting| Seen { machine, sighting }));
+        match report {
+            Some(report) => sightings.extend(report.sightings.into_iter().map(|sighting| Seen { machine, sighting })),
+            None => unasked.push(machine),
+        }
     }
-    let silent = found.silent.iter().map(|machine| format!("{machine} does not answer"));
-    if found.sightings.is_empty() {
+    let silent = unasked.iter().map(|machine| format!("{machine} does not answer"));
+    if sightings.is_empty() {
         let silent: String = silent.map(|line| format!("; {line}")).collect();
         bail!(
             "no machine knows a flow of {client}. A flow is forgotten a few seconds after its end, and while its host is removed{silent}"
         );
     }
     let order = |role: &str| ["ingress", "primary", "secondary", "host"].iter().position(|own| *own == role);
-    found.sightings.sort_by_key(|seen| (seen.sighting.service.clone(), order(&seen.sighting.role)));
+    sightings.sort_by_key(|seen| (seen.sighting.service.clone(), order(&seen.sighting.role)));
     let mut lines = Vec::new();
-    for Sighting { service, host, decided_by, revision, since_ms, .. } in
-        found.sightings.iter().map(|seen| &seen.sighting)
-    {
+    for Sighting { service, host, decided_by, revision, since_ms, .. } in sightings.iter().map(|seen| &seen.sighting) {
         let Some(since) = since_ms.map(|ms| date(&(ms as f64 / 1e3).into())) else { continue };
         lines.push(Line::from(match (decided_by, revision) {
             (Some(tracker), Some(revision)) => {
@@ -187,10 +170,10 @@ pub(super) async fn flow(remote: &Remote, fleet: &StoredFleet, client: SocketAdd
         }));
     }
     let mut table = Table::new(&["known to", "machine", "service", "host"].map(left));
-    for Seen { machine, sighting } in &found.sightings {
+    for Seen { machine, sighting } in &sightings {
         table.row(&[&sighting.role, machine, &sighting.service, &sighting.host]);
     }
     lines.extend(table.lines());
     lines.extend(silent.map(Line::from));
-    remote.output.print(&found, || lines)
+    remote.output.print(&json!({ "client": client, "sightings": sightings, "silent": unasked }), || lines)
 }

@@ -14,6 +14,8 @@ use crate::cli::shared::{Output, Table, left, right, say};
 
 /// How often the progress bar moves.
 const TICK: Duration = Duration::from_millis(100);
+/// How much of a [`time`] is its date.
+const DATE_LEN: usize = "2026-12-25".len();
 
 /// Shows what a stopped node has, and begins a new cluster with it.
 #[derive(clap::Args, Debug)]
@@ -53,7 +55,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<()> {
             config.cluster
         );
     }
-    let suggested = format!("{}-{}-{}", config.cluster, config.node, date(now()).replace('-', ""));
+    let suggested = format!("{}-{}-{}", config.cluster, config.node, time(now())[..DATE_LEN].replace('-', ""));
     let cluster = args.new_cluster.as_ref().unwrap_or(&suggested);
     let progress = ProgressBar::new_spinner(); // it is on standard error, and is shown only on a terminal
     progress.enable_steady_tick(TICK);
@@ -118,13 +120,8 @@ pub fn say_next(config: &Config, path: &Path, cluster: &str, started_with: &Path
 
 fn show(survey: &Survey) -> anyhow::Result<()> {
     let age = Duration::from_secs(u64::try_from(now() - survey.last_write).unwrap_or(0));
-    say!(
-        "node {} of cluster {}, written to last at {} UTC, {} ago",
-        survey.node,
-        survey.cluster,
-        time(survey.last_write),
-        approximate(age)
-    );
+    let (written, age) = (time(survey.last_write), approximate(age));
+    say!("node {} of cluster {}, written to last at {written} UTC, {age} ago", survey.node, survey.cluster);
     let others = survey.nodes.iter().filter(|node| node.node != survey.node);
     let others: Vec<_> = others.map(|node| format!("{} ({})", node.node, node.peer)).collect();
     say!("other nodes that it knew: {}", if others.is_empty() { "none".to_owned() } else { others.join(", ") });
@@ -172,19 +169,8 @@ fn now() -> i64 {
 
 /// A moment in seconds since 1970, as people write it.
 fn time(seconds: i64) -> String {
-    let second = seconds.rem_euclid(86_400);
-    format!("{} {:02}:{:02}:{:02}", date(seconds), second / 3_600, second / 60 % 60, second % 60)
-}
-
-/// The date of a moment. Years are counted from March here, so that the leap day is the last day of a year.
-fn date(seconds: i64) -> String {
-    let days = seconds.div_euclid(86_400) + 719_468; // since the first of March of the year 0
-    let (era, day) = (days.div_euclid(146_097), days.rem_euclid(146_097)); // in eras of 400 years
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let (year, day) = (400 * era + year + i64::from(month >= 10), day - (153 * month + 2) / 5 + 1);
-    format!("{year:04}-{:02}-{day:02}", if month < 10 { month + 3 } else { month - 9 })
+    let stamp = quorate_states_language::time::text(u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000));
+    stamp[.."2026-12-25T18:00:00".len()].replace('T', " ")
 }
 
 #[cfg(test)]

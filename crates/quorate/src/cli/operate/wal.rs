@@ -4,10 +4,11 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use quorate_runtime::wal::format::Place;
 use quorate_runtime::wal::inspect::{Row, Verdict, inspect, verify};
 use quorate_runtime::wal::{Folder, segment_name};
 
-use crate::cli::shared::{Output, say};
+use crate::cli::shared::Output;
 
 /// Looks at a write-ahead log. Nothing is changed.
 #[derive(clap::Subcommand, Debug)]
@@ -41,10 +42,7 @@ pub fn run(command: &WalCommand, output: Output) -> anyhow::Result<()> {
             })?;
             print_verdict(&verdict, output)
         }
-        WalCommand::Verify { folder } => {
-            let disk = open(folder)?;
-            print_verdict(&verify(&disk)?, output)
-        }
+        WalCommand::Verify { folder } => print_verdict(&verify(&open(folder)?)?, output),
     }
 }
 
@@ -66,47 +64,31 @@ fn print_row(row: &Row, output: Output) -> anyhow::Result<()> {
             format!("segment {file}, generation {generation}{}", if *is_base { ", compacted start" } else { "" })
         }
         Row::Batch { place, batch, record_count, body_bytes, .. } => {
-            format!(
-                "  batch {batch} at {}: {record_count} records, {body_bytes} bytes",
-                at(place.segment, place.offset)
-            )
+            format!("  batch {batch} at {}: {record_count} records, {body_bytes} bytes", at(place))
         }
         Row::Record { place, sequence, stream, payload_bytes } => {
-            format!(
-                "    record {sequence} of {stream:#x} at {}: {payload_bytes} bytes",
-                at(place.segment, place.offset)
-            )
+            format!("    record {sequence} of {stream:#x} at {}: {payload_bytes} bytes", at(place))
         }
     };
     output.say(row, line)
 }
 
-fn at(segment: u64, offset: u64) -> String {
-    format!("{}:{offset}", segment_name(segment))
+fn at(place: &Place) -> String {
+    format!("{}:{}", segment_name(place.segment), place.offset)
 }
 
 fn print_verdict(verdict: &Verdict, output: Output) -> anyhow::Result<()> {
-    if output == Output::Json {
-        say!("{}", serde_json::to_string(verdict)?);
-    } else {
-        say!(
-            "log of node {} of cluster {}: {} segments, {} batches, {} records, {} bytes",
-            verdict.node,
-            verdict.cluster,
-            verdict.segment_count,
-            verdict.batch_count,
-            verdict.record_count,
-            verdict.payload_bytes
-        );
+    output.print(verdict, || {
+        let Verdict { node, cluster, segment_count, batch_count, record_count, payload_bytes, .. } = verdict;
+        let counts = format!("{segment_count} segments, {batch_count} batches, {record_count} records");
+        let mut lines =
+            vec![format!("log of node {node} of cluster {cluster}: {counts}, {payload_bytes} bytes").into()];
         if let Some(torn) = &verdict.torn {
-            say!(
-                "torn end, never acknowledged; a node cuts it when it starts: {} bytes at {}:{}",
-                torn.bytes,
-                torn.file,
-                torn.offset
-            );
+            let end = format!("{} bytes at {}:{}", torn.bytes, torn.file, torn.offset);
+            lines.push(format!("torn end, never acknowledged; a node cuts it when it starts: {end}").into());
         }
-    }
+        lines
+    })?;
     match &verdict.damage {
         Some(damage) => bail!("{damage}"),
         None => Ok(()),

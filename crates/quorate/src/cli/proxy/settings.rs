@@ -85,9 +85,9 @@ impl Settings {
             assign(&mut fields, "health.kind", kind.into())?;
             assign(&mut fields, "health.path", path)?;
         }
-        self.group
-            .iter()
-            .try_for_each(|(name, weight)| assign(&mut fields, &format!("groups.{name}"), json!(weight)))?;
+        for (name, weight) in &self.group {
+            assign(&mut fields, &format!("groups.{name}"), json!(weight))?;
+        }
         self.set.iter().try_for_each(|(key, value)| assign(&mut fields, key, value.clone()))?;
         self.unset.iter().try_for_each(|key| assign(&mut fields, key, Value::Null))?;
         Ok(fields)

@@ -9,7 +9,7 @@ use quorate_server::{Launch, Overrides, Report, Server, Setting};
 
 use crate::cli::DIE_WITH_PARENT;
 use crate::cli::jlb::machine::NodeRole;
-use crate::cli::shared::{Output, say};
+use crate::cli::shared::{Output, Table, left};
 
 /// Runs one node.
 #[derive(clap::Args, Debug)]
@@ -90,16 +90,16 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<()> {
 
 fn print(report: &Report, output: Output) -> anyhow::Result<()> {
     ensure!(report.refusals.is_empty(), "{}", report.refusals.join("\n"));
-    if output == Output::Json {
-        say!("{}", serde_json::to_string(report)?);
-        return Ok(());
-    }
-    for Setting { name, value } in &report.settings {
-        say!("{name:<12} {value}");
-    }
-    for warning in &report.warnings {
-        say!("{:<12} {warning}", "warning");
-    }
-    say!("The configuration is valid.");
-    Ok(())
+    output.print(report, || {
+        let mut table = Table::untitled(&[left("setting").at_least(11), left("value")]);
+        for Setting { name, value } in &report.settings {
+            table.row(&[name, value]);
+        }
+        for warning in &report.warnings {
+            table.row(&[&"warning", warning]);
+        }
+        let mut lines = table.lines();
+        lines.push("The configuration is valid.".into());
+        lines
+    })
 }

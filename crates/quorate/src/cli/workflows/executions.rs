@@ -39,13 +39,12 @@ impl Start {
         self.request["stateMachineArn"].as_str().unwrap_or_default().split(':').take(7).collect()
     }
 
-    async fn kind(&self, service: &Service<'_>) -> anyhow::Result<Type> {
-        let machine =
-            service.call("DescribeStateMachine", json!({"stateMachineArn": self.machine().join(":")})).await?;
+    async fn kind(&self, service: &Service) -> anyhow::Result<Type> {
+        let machine = service.describe_machine(&self.machine().join(":")).await?;
         Ok(Type::of(machine["type"] == Type::Express.name()))
     }
 
-    async fn send(self, service: &Service<'_>, kind: Type) -> anyhow::Result<Value> {
+    async fn send(self, service: &Service, kind: Type) -> anyhow::Result<Value> {
         let call = Call::new("StartExecution", self.request.clone());
         match service.send(&if kind == Type::Express { call.at_most_once() } else { call }).await {
             Err(error) if self.has_random_name && error.is("ExecutionAlreadyExists") => {
@@ -57,42 +56,42 @@ impl Start {
     }
 }
 
-pub(super) async fn start(service: &Service<'_>, start: Start) -> anyhow::Result<()> {
+pub(super) async fn start(service: &Service, start: Start) -> anyhow::Result<()> {
     let kind = start.kind(service).await?;
     let answer = start.send(service, kind).await?;
     service.print(&answer, [short(&answer["executionArn"])])
 }
 
 /// `start --follow`.
-pub(super) async fn run(service: &Service<'_>, start: Start) -> anyhow::Result<()> {
+pub(super) async fn run(service: &Service, start: Start) -> anyhow::Result<()> {
     if start.kind(service).await? == Type::Express {
         let call = Call::new("StartSyncExecution", start.request).waiting(EXPRESS_TIME_MAX).at_most_once();
         return conclude(service, &service.send(&call).await?);
     }
     let answer = start.send(service, Type::Standard).await?;
-    if service.remote.output == Output::Text {
+    if service.output == Output::Text {
         aside(&short(&answer["executionArn"]));
     }
     watch(service, Reader::new(service, &word(&answer["executionArn"]))).await
 }
 
-pub(super) async fn redrive(service: &Service<'_>, arn: &str) -> anyhow::Result<()> {
+pub(super) async fn redrive(service: &Service, arn: &str) -> anyhow::Result<()> {
     service.print(&send_redrive(service, arn).await?, [format!("redriven {}", short(&arn.into()))])
 }
 
 /// `redrive --follow`.
-pub(super) async fn rerun(service: &Service<'_>, arn: &str) -> anyhow::Result<()> {
+pub(super) async fn rerun(service: &Service, arn: &str) -> anyhow::Result<()> {
     let mut reader = Reader::new(service, arn);
     reader.skip_past().await?;
     send_redrive(service, arn).await?;
     watch(service, reader).await
 }
 
-async fn send_redrive(service: &Service<'_>, arn: &str) -> anyhow::Result<Value> {
+async fn send_redrive(service: &Service, arn: &str) -> anyhow::Result<Value> {
     Ok(service.call("RedriveExecution", json!({"executionArn": arn, "clientToken": unique_name()})).await?)
 }
 
-async fn watch(service: &Service<'_>, mut reader: Reader<'_>) -> anyhow::Result<()> {
+async fn watch(service: &Service, mut reader: Reader<'_>) -> anyhow::Result<()> {
     let print = |line: Line| {
         aside(&line.to_string());
         Ok(())
@@ -109,18 +108,15 @@ fn conclude(service: &Service, execution: &Value) -> anyhow::Result<()> {
         bail!("the compensation of {name} is parked: {reason}\n{}", advice(&name));
     }
     if execution["status"] != "SUCCEEDED" {
-        let reason: Vec<_> = ["status", "error", "cause"]
-            .iter()
-            .map(|key| word(&execution[key]))
-            .filter(|part| !part.is_empty())
-            .collect();
+        let parts = ["status", "error", "cause"].map(|key| word(&execution[key]));
+        let reason = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty()));
         bail!("{name} ended as {}", reason.join(": "));
     }
     Ok(())
 }
 
-pub(super) async fn show(service: &Service<'_>, arn: &str) -> anyhow::Result<()> {
-    let execution = service.call("DescribeExecution", json!({"executionArn": arn})).await?;
+pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
+    let execution = service.describe_execution(arn).await?;
     let compensation = &execution["compensation"];
     let progress = |status: &str| format!("{status}, {} of {} undone", compensation["done"], compensation["total"]);
     let failing = &compensation["failing"];
@@ -146,7 +142,7 @@ pub(super) async fn show(service: &Service<'_>, arn: &str) -> anyhow::Result<()>
 }
 
 pub(super) async fn stop(
-    service: &Service<'_>,
+    service: &Service,
     arn: &str,
     error: Option<String>,
     cause: Option<String>,
@@ -155,7 +151,7 @@ pub(super) async fn stop(
     // A second skip would skip the next operation.
     let call = if error.as_deref() == Some(SKIP) { call.at_most_once() } else { call };
     let answer = service.send(&call.waiting(CHILDREN_WAIT_MAX)).await?;
-    let execution = service.call("DescribeExecution", json!({"executionArn": arn})).await?;
+    let execution = service.describe_execution(arn).await?;
     let status = match execution["status"].as_str() {
         Some("RUNNING") if is_parked(&execution) => "parked in its compensation",
         Some("RUNNING") if execution["compensation"]["childCount"].is_number() => "waiting for its children to end",
@@ -165,7 +161,7 @@ pub(super) async fn stop(
     service.print(&answer, [format!("{} is {status}", short(&arn.into()))])
 }
 
-pub(super) async fn park(service: &Service<'_>, arn: &str, reason: Option<String>) -> anyhow::Result<()> {
+pub(super) async fn park(service: &Service, arn: &str, reason: Option<String>) -> anyhow::Result<()> {
     let answer = service.call("Quorate.ParkExecution", json!({"executionArn": arn, "reason": reason})).await?;
     let name = short(&arn.into());
     service.print(&answer, [format!("{name} is parked; `quorate workflow redrive {name}` goes on")])
@@ -184,12 +180,7 @@ fn children(compensation: &Value) -> String {
     names.join(", ")
 }
 
-pub(super) async fn list(
-    service: &Service<'_>,
-    machine: &str,
-    status: Option<String>,
-    limit: usize,
-) -> anyhow::Result<()> {
+pub(super) async fn list(service: &Service, machine: &str, status: Option<String>, limit: usize) -> anyhow::Result<()> {
     let request = json!({"stateMachineArn": arn("stateMachine", machine), "statusFilter": status.map(|status| status.to_uppercase())});
     let answer = service.list("ListExecutions", request, "executions", limit).await?;
     let row = |one: &Value| {
@@ -199,13 +190,13 @@ pub(super) async fn list(
     service.print(&answer, table(&["execution", "status", "started", "stopped"], &answer["executions"], row))
 }
 
-pub(super) async fn list_parked(service: &Service<'_>, machine: Option<&str>, limit: usize) -> anyhow::Result<()> {
+pub(super) async fn list_parked(service: &Service, machine: Option<&str>, limit: usize) -> anyhow::Result<()> {
     let request = json!({"stateMachineArn": machine.map(|machine| arn("stateMachine", machine))});
     let answer = service.list("Quorate.ListParkedExecutions", request, "executions", limit).await?;
     let row =
         |one: &Value| vec![short(&one["executionArn"]), date(&one["startDate"]), word(&one["compensation"]["reason"])];
     service.print(&answer, table(&["execution", "started", "parked because"], &answer["executions"], row))?;
-    if service.remote.output == Output::Text && answer["executions"][0].is_object() {
+    if service.output == Output::Text && answer["executions"][0].is_object() {
         aside(&advice("EXECUTION"));
     }
     Ok(())
@@ -219,7 +210,7 @@ fn advice(name: &str) -> String {
     )
 }
 
-pub(super) async fn operations(service: &Service<'_>, resource: &str) -> anyhow::Result<()> {
+pub(super) async fn operations(service: &Service, resource: &str) -> anyhow::Result<()> {
     let answer = service.call("Quorate.ListOperations", json!({"resource": resource})).await?;
     let row = |one: &Value| vec![word(&one["operationId"]), word(&one["state"]), short(&one["executionArn"])];
     service.print(&answer, table(&["operation", "state", "execution"], &answer["operations"], row))

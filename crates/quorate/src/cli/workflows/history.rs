@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_states_language::Mark;
+use quorate_timing::Backoff;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -17,16 +18,16 @@ use crate::cli::shared::{Line, Output, Table, emit, left, right};
 /// What follows the name of a state in the events of its compensation.
 const COMPENSATION: &str = " (compensation)";
 const PAGE_EVENTS: usize = 200;
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The pauses between two looks at an execution without new events.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 /// How much of an event's data a line has.
 const DETAIL_CHARACTERS_MAX: usize = 120;
 
-pub(super) async fn print(service: &Service<'_>, arn: &str) -> anyhow::Result<()> {
+pub(super) async fn print(service: &Service, arn: &str) -> anyhow::Result<()> {
     Reader::new(service, arn).read(&mut |event| say_line(line(service, event))).await
 }
 
-pub(super) async fn follow(service: &Service<'_>, arn: &str) -> anyhow::Result<()> {
+pub(super) async fn follow(service: &Service, arn: &str) -> anyhow::Result<()> {
     Reader::new(service, arn).follow(say_line).await.map(drop)
 }
 
@@ -40,7 +41,7 @@ pub(super) fn is_parked(execution: &Value) -> bool {
 }
 
 pub(super) struct Reader<'a> {
-    service: &'a Service<'a>,
+    service: &'a Service,
     arn: String,
     /// Of the page that has the last event that was read.
     token: Value,
@@ -50,7 +51,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(service: &'a Service<'a>, arn: &str) -> Self {
+    pub fn new(service: &'a Service, arn: &str) -> Self {
         Self { service, arn: arn.into(), token: Value::Null, last_id: 0, is_following: false }
     }
 
@@ -62,20 +63,19 @@ impl<'a> Reader<'a> {
 
     /// Prints events until the execution has ended or is parked, and returns its description.
     pub async fn follow(&mut self, mut print: impl FnMut(Line) -> anyhow::Result<()>) -> anyhow::Result<Value> {
-        let (service, mut pause) = (self.service, PAUSE_MIN);
+        let (service, mut pauses) = (self.service, PAUSES);
         loop {
             // The status is read first, so that no event can come after the last read.
             let execution = self.call("DescribeExecution", json!({"executionArn": self.arn})).await?;
             self.is_following = true;
             if self.newest_id().await? > self.last_id {
                 self.read(&mut |event| print(line(service, event))).await?;
-                pause = PAUSE_MIN;
+                pauses.reset();
             }
             if execution["status"] != "RUNNING" || is_parked(&execution) {
                 return Ok(execution);
             }
-            sleep(pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            sleep(pauses.next_pause()).await;
         }
     }
 
@@ -115,7 +115,7 @@ fn details(event: &Value) -> &Value {
 }
 
 fn line(service: &Service, event: &Value) -> Line {
-    if service.remote.output == Output::Json {
+    if service.output == Output::Json {
         return event.to_string().into();
     }
     let (details, kind) = (details(event), word(&event["type"]));
@@ -134,7 +134,7 @@ fn line(service: &Service, event: &Value) -> Line {
 }
 
 /// What has last happened to each state of an execution.
-pub(super) async fn marks(service: &Service<'_>, arn: &str) -> anyhow::Result<BTreeMap<String, Mark>> {
+pub(super) async fn marks(service: &Service, arn: &str) -> anyhow::Result<BTreeMap<String, Mark>> {
     let (mut marks, mut failures) = (BTreeMap::new(), BTreeSet::new());
     let mut visit = |event: &Value| {
         let (kind, name) = (word(&event["type"]), details(event)["name"].as_str().unwrap_or_default());
@@ -154,9 +154,9 @@ pub(super) async fn marks(service: &Service<'_>, arn: &str) -> anyhow::Result<BT
         Ok(())
     };
     // A state that is left between these two reads is shown as active, and not as failed.
-    let before = service.call("DescribeExecution", json!({"executionArn": arn})).await?;
+    let before = service.describe_execution(arn).await?;
     Reader::new(service, arn).read(&mut visit).await?;
-    let after = service.call("DescribeExecution", json!({"executionArn": arn})).await?;
+    let after = service.describe_execution(arn).await?;
     for name in [&before, &after].into_iter().filter_map(|execution| execution["activeStates"].as_array()).flatten() {
         let name = name.as_str().unwrap_or_default();
         marks.insert(name.strip_suffix(COMPENSATION).unwrap_or(name).into(), Mark::Active);

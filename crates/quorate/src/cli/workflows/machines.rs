@@ -27,11 +27,11 @@ pub(super) fn validate(service: &Service, file: &Path, kind: Type) -> anyhow::Re
     if diagnostics.is_empty() { Ok(()) } else { Err(invalid(&file.display().to_string(), &diagnostics)) }
 }
 
-pub(super) async fn create(service: &Service<'_>, name: &str, file: &Path, kind: Type) -> anyhow::Result<()> {
+pub(super) async fn create(service: &Service, name: &str, file: &Path, kind: Type) -> anyhow::Result<()> {
     let text = read_text(file)?;
     let definition = parse(&text, kind).map_err(|flaws| invalid(&file.display().to_string(), &flaws))?;
     let machine_arn = arn("stateMachine", name);
-    let old = match service.call("DescribeStateMachine", json!({"stateMachineArn": machine_arn})).await {
+    let old = match service.describe_machine(&machine_arn).await {
         Err(error) if error.is("StateMachineDoesNotExist") || error.is("InvalidArn") => None,
         described => Some(described?),
     };
@@ -40,10 +40,8 @@ pub(super) async fn create(service: &Service<'_>, name: &str, file: &Path, kind:
     }
     let mut lines = Vec::new();
     for activity in activities(&definition) {
-        match (
-            service.call("DescribeActivity", json!({"activityArn": activity})).await,
-            activity.strip_prefix(ARN_PREFIX),
-        ) {
+        let described = service.call("DescribeActivity", json!({"activityArn": activity})).await;
+        match (described, activity.strip_prefix(ARN_PREFIX)) {
             (Ok(_), _) => {}
             (Err(error), Some(rest)) if error.is("ActivityDoesNotExist") => {
                 let name = rest.trim_start_matches("activity:");
@@ -73,12 +71,12 @@ pub(super) async fn create(service: &Service<'_>, name: &str, file: &Path, kind:
     service.print(&json!({"stateMachineArn": machine_arn, "change": change}), lines)
 }
 
-pub(super) async fn show(service: &Service<'_>, name: &str) -> anyhow::Result<()> {
-    let machine = service.call("DescribeStateMachine", json!({"stateMachineArn": arn("stateMachine", name)})).await?;
+pub(super) async fn show(service: &Service, name: &str) -> anyhow::Result<()> {
+    let machine = service.describe_machine(&arn("stateMachine", name)).await?;
     service.print(&machine, machine["definition"].as_str().map(|text| document(text.trim_end())))
 }
 
-pub(super) async fn list(service: &Service<'_>, limit: usize) -> anyhow::Result<()> {
+pub(super) async fn list(service: &Service, limit: usize) -> anyhow::Result<()> {
     let answer = service.list("ListStateMachines", json!({}), "stateMachines", limit).await?;
     let row = |machine: &Value| {
         vec![short(&machine["stateMachineArn"]), word(&machine["type"]), date(&machine["creationDate"])]
@@ -86,14 +84,14 @@ pub(super) async fn list(service: &Service<'_>, limit: usize) -> anyhow::Result<
     service.print(&answer, table(&["machine", "type", "created"], &answer["stateMachines"], row))
 }
 
-pub(super) async fn delete(service: &Service<'_>, name: &str, consent: Consent) -> anyhow::Result<()> {
+pub(super) async fn delete(service: &Service, name: &str, consent: Consent) -> anyhow::Result<()> {
     let request = json!({"stateMachineArn": arn("stateMachine", name)});
     service.call("DescribeStateMachine", request.clone()).await?; // the API deletes a mistyped name without a word
     consent.ask(&format!("Delete the state machine {name}, with its versions, aliases and schedules?"))?;
     service.print(&service.call("DeleteStateMachine", request).await?, [format!("deleted {name}")])
 }
 
-pub(super) async fn graph(service: &Service<'_>, source: &str) -> anyhow::Result<()> {
+pub(super) async fn graph(service: &Service, source: &str) -> anyhow::Result<()> {
     let file = Path::new(source);
     let is_file = source == "-" || (file.exists() && !file.is_dir()) || source.ends_with(".json");
     let (described, marks) = if is_file || (source.contains('/') && !source.contains(':')) {
@@ -103,10 +101,7 @@ pub(super) async fn graph(service: &Service<'_>, source: &str) -> anyhow::Result
         let described = service.call("DescribeStateMachineForExecution", json!({"executionArn": execution})).await?;
         (described, history::marks(service, &execution).await?)
     } else {
-        (
-            service.call("DescribeStateMachine", json!({"stateMachineArn": arn("stateMachine", source)})).await?,
-            BTreeMap::new(),
-        )
+        (service.describe_machine(&arn("stateMachine", source)).await?, BTreeMap::new())
     };
     let definition = parse(described["definition"].as_str().unwrap_or_default(), Type::Standard);
     let svg = quorate_states_language::graph(&definition.map_err(|flaws| invalid(source, &flaws))?, &marks);

@@ -166,12 +166,8 @@ pub enum WorkflowCommand {
         source: String,
     },
     /// Start executions at regular times.
-    #[command(after_help = schedules::EXAMPLES)]
-    Schedule {
-        /// What to do.
-        #[command(subcommand)]
-        command: schedules::ScheduleCommand,
-    },
+    #[command(subcommand, after_help = schedules::EXAMPLES)]
+    Schedule(schedules::ScheduleCommand),
     /// Show the unfinished operations that have a resource in their `Affects`.
     #[command(after_help = "Example:
   quorate workflow operations account/42")]
@@ -227,7 +223,7 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         }
         WorkflowCommand::Delete { machine, consent } => machines::delete(service, &machine, consent).await,
         WorkflowCommand::Graph { source } => machines::graph(service, &source).await,
-        WorkflowCommand::Schedule { command } => schedules::run(service, command).await,
+        WorkflowCommand::Schedule(command) => schedules::run(service, command).await,
         WorkflowCommand::Operations { resource } => executions::operations(service, &resource).await,
     }
 }
@@ -286,10 +282,8 @@ fn word(value: &Value) -> String {
 
 /// The API counts seconds since 1970.
 pub(super) fn date(seconds: &Value) -> String {
-    seconds
-        .as_f64()
-        .map(|seconds| quorate_states_language::time::text((seconds * 1000.0).round() as u64))
-        .unwrap_or_default()
+    let millis = seconds.as_f64().map(|seconds| (seconds * 1000.0).round() as u64);
+    millis.map(quorate_states_language::time::text).unwrap_or_default()
 }
 
 /// A name that nobody else has.
@@ -325,13 +319,6 @@ fn read_input(argument: &str) -> anyhow::Result<String> {
     match quorate_states_language::json::parse(&input) {
         Ok(_) => Ok(input.trim().into()),
         Err(reason) => bail!("the input is not JSON ({reason}). To read it from a file, say: - < FILE"),
-    }
-}
-
-impl Service<'_> {
-    /// Prints the answer as JSON, or else these lines.
-    fn print(&self, answer: &Value, lines: impl IntoIterator<Item = impl Into<Line>>) -> anyhow::Result<()> {
-        self.remote.output.print(answer, || lines.into_iter().map(Into::into).collect())
     }
 }
 

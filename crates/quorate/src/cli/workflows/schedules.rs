@@ -57,24 +57,22 @@ pub struct NewSchedule {
     input: String,
 }
 
-pub(super) async fn run(service: &Service<'_>, command: ScheduleCommand) -> anyhow::Result<()> {
+pub(super) async fn run(service: &Service, command: ScheduleCommand) -> anyhow::Result<()> {
     match command {
         ScheduleCommand::Create(schedule) | ScheduleCommand::Put(schedule) => create(service, schedule).await,
         ScheduleCommand::List { machine } => {
             let answer = list(service, &machine).await?;
             let row = |schedule: &Value| {
-                let when = schedule["everySeconds"]
-                    .as_u64()
-                    .map_or_else(|| word(&schedule["cron"]), |every| format!("every {every}s"));
+                let every = schedule["everySeconds"].as_u64().map(|every| format!("every {every}s"));
+                let when = every.unwrap_or_else(|| word(&schedule["cron"]));
                 vec![word(&schedule["name"]), when, date(&schedule["nextDate"]), word(&schedule["input"])]
             };
             service.print(&answer, table(&["schedule", "when", "next", "input"], &answer["schedules"], row))
         }
         ScheduleCommand::Delete { machine, name } => {
             // The API deletes a mistyped name without a word.
-            let exists = list(service, &machine).await?["schedules"]
-                .as_array()
-                .is_some_and(|all| all.iter().any(|one| one["name"] == name));
+            let listed = list(service, &machine).await?;
+            let exists = listed["schedules"].as_array().is_some_and(|all| all.iter().any(|one| one["name"] == name));
             ensure!(exists, "{machine} has no schedule {name}: see `quorate workflow schedule list {machine}`");
             let request = json!({"stateMachineArn": arn("stateMachine", &machine), "name": name});
             service.print(&service.call("Quorate.DeleteSchedule", request).await?, [format!("deleted {name}")])
@@ -82,7 +80,7 @@ pub(super) async fn run(service: &Service<'_>, command: ScheduleCommand) -> anyh
     }
 }
 
-async fn create(service: &Service<'_>, schedule: NewSchedule) -> anyhow::Result<()> {
+async fn create(service: &Service, schedule: NewSchedule) -> anyhow::Result<()> {
     let NewSchedule { machine, name, cron, every, input } = schedule;
     ensure!(every.is_none_or(|every| every.subsec_nanos() == 0), "--every takes whole seconds");
     let request = json!({
@@ -96,6 +94,6 @@ async fn create(service: &Service<'_>, schedule: NewSchedule) -> anyhow::Result<
     service.print(&answer, [format!("{name} starts next at {}", date(&answer["nextDate"]))])
 }
 
-async fn list(service: &Service<'_>, machine: &str) -> anyhow::Result<Value> {
+async fn list(service: &Service, machine: &str) -> anyhow::Result<Value> {
     Ok(service.call("Quorate.ListSchedules", json!({"stateMachineArn": arn("stateMachine", machine)})).await?)
 }

@@ -54,8 +54,8 @@ const SYSTEM_LEN_MAX: usize = 5;
 /// No machine has use for more threads.
 const GATEWAY_THREADS_MAX: usize = 1_024;
 
-/// The configuration of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The configuration of a node. The default has what a file may leave out; it lacks the cluster, the node, its folder and the members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
     /// The cluster's name. The cluster's id is made from it, and nodes of other clusters are refused.

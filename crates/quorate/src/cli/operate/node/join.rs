@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use http::Method;
 use quorate_gateway::v1::{NODES_PATH, Newcomer, Welcome};
 use quorate_node::bootstrap::note_new;
-use quorate_node::config::{Bounds, ClientTlsConfig, Config, MemberConfig, PeerTlsConfig};
+use quorate_node::config::{ClientTlsConfig, Config, MemberConfig, PeerTlsConfig};
 use quorate_node::folder;
 use quorate_node::peer_tls::{Admission, Secrets, Ticket};
 use quorate_tls::{Identity, Trust};
@@ -92,27 +92,15 @@ pub(super) async fn join(remote: &Remote, args: JoinArgs) -> anyhow::Result<()> 
         cluster: welcome.cluster.clone(),
         node: welcome.node,
         data: data.clone(),
-        listen_client: None,
-        listen_peer: None,
-        listen_metrics: Vec::new(),
         insecure: args.insecure,
-        hosts: Vec::new(),
         client_tls,
         zone: args.zone.clone(),
-        auto_compaction_mode: None,
-        auto_compaction_retention: None,
-        keyspaces: Default::default(),
-        backup: Default::default(),
-        workflows: Default::default(),
         gossip_keys,
         peer_tls,
-        feature_level_max: None,
-        auth: Default::default(),
-        sites: Vec::new(),
-        bounds: Bounds::default(),
         chain: Some(welcome.chain.clone()),
         system: Some(welcome.system.clone()),
         members: members.collect(),
+        ..Config::default()
     };
     if welcome.is_new {
         note_new(&data)?; // before the configuration, without which the node cannot start

@@ -3,7 +3,9 @@
 //! The command runs itself again in a namespace of its own, so it needs no root and touches no real network. That namespace is the client,
 //! the router and the cluster. Each machine gets a further one, which a waiting process holds open, and a cable to the router's bridge.
 
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -14,7 +16,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::interrupted;
+use super::launcher::print_log;
+use super::{STOP_TIMEOUT, ask_to_stop, interrupted};
 use crate::cli::shared::mention;
 
 /// Set in the namespace.
@@ -65,15 +68,13 @@ pub(super) async fn run() -> anyhow::Result<()> {
     let cluster = (!processes.is_empty()).then(|| processes.remove(0));
     drop(processes);
     if let Some(Supervised { mut child, .. }) = cluster {
-        if let Some(pid) = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) {
-            let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM); // it may have ended before
-        }
-        let _ = timeout(super::STOP_TIMEOUT, child.wait()).await; // else it is killed
+        ask_to_stop(&child);
+        let _ = timeout(STOP_TIMEOUT, child.wait()).await; // else it is killed
     }
     outcome
 }
 
-async fn fleet(program: &std::path::Path, processes: &mut Vec<Supervised>) -> anyhow::Result<()> {
+async fn fleet(program: &Path, processes: &mut Vec<Supervised>) -> anyhow::Result<()> {
     let began = Instant::now();
     let mut start = |name: &str, namespace: u32, line: &str| {
         let mut command = Command::new(program);
@@ -101,11 +102,8 @@ async fn fleet(program: &std::path::Path, processes: &mut Vec<Supervised>) -> an
     ))
     .await?;
     start("cluster", std::process::id(), "dev --ephemeral --nodes 1")?;
-    start(
-        "cluster",
-        std::process::id(),
-        &format!("proxy --protocol tcp --threads 1 --listen {ROUTER}:2379 --to 127.0.0.1:2379"),
-    )?;
+    let forwarder = format!("proxy --protocol tcp --threads 1 --listen {ROUTER}:2379 --to 127.0.0.1:2379");
+    start("cluster", std::process::id(), &forwarder)?;
     let (mut namespaces, mut lines) = (Vec::new(), Vec::new());
     for (role, last) in
         MACHINES.into_iter().flat_map(|(role, first, count)| (first..first + count).map(move |last| (role, last)))
@@ -130,29 +128,20 @@ async fn fleet(program: &std::path::Path, processes: &mut Vec<Supervised>) -> an
         }
         if !is_announced {
             let status = Command::new(program).args(["jlb", "status", "--timeout", "1s"]).output().await?.stdout;
-            let is_complete = String::from_utf8_lossy(&status).matches("  up").count() == lines.len();
+            let status = String::from_utf8_lossy(&status);
+            let is_complete = status.matches("  up").count() == lines.len();
             if is_complete && let Ok(Ok((client, greeting))) = timeout(10 * POLL, fetch()).await {
                 announce(program, &lines, client, &greeting, began.elapsed());
                 is_announced = true;
             } else if began.elapsed() > READY_TIMEOUT {
-                bail!(
-                    "the fleet does not forward after {} s:\n{}",
-                    READY_TIMEOUT.as_secs(),
-                    String::from_utf8_lossy(&status)
-                );
+                bail!("the fleet does not forward after {} s:\n{status}", READY_TIMEOUT.as_secs());
             }
         }
         sleep(POLL).await;
     }
 }
 
-fn announce(
-    program: &std::path::Path,
-    machines: &[String],
-    client: std::net::SocketAddr,
-    greeting: &str,
-    took: Duration,
-) {
+fn announce(program: &Path, machines: &[String], client: SocketAddr, greeting: &str, took: Duration) {
     let (flags, id) = (std::env::var(INSIDE).unwrap_or_default(), std::process::id());
     let folder = program.parent().unwrap_or(program).display();
     mention!(
@@ -177,11 +166,8 @@ Ctrl-C stops the fleet.",
 
 fn spawn(name: &str, command: &mut Command) -> anyhow::Result<Child> {
     let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
-    tokio::spawn(super::launcher::print_log(
-        child.stderr.take().expect("it is piped"),
-        name.to_owned(),
-        Default::default(),
-    ));
+    let log = child.stderr.take().expect("it is piped");
+    tokio::spawn(print_log(log, name.to_owned(), Default::default()));
     Ok(child)
 }
 
@@ -206,7 +192,7 @@ async fn shell(script: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn fetch() -> anyhow::Result<(std::net::SocketAddr, String)> {
+async fn fetch() -> anyhow::Result<(SocketAddr, String)> {
     let stream = TcpStream::connect((SERVICE, 80)).await?;
     let client = stream.local_addr()?;
     let mut connection = Connection::over(stream).await?;

@@ -25,8 +25,11 @@ use http::Method;
 use quorate_client::http::Connections;
 use quorate_node::config::{Bounds, Config, GossipKey, KeyspaceConfig, MemberConfig, PeerTlsConfig, WorkflowsConfig};
 use quorate_node::{bootstrap, folder};
+use quorate_server::interrupted;
+use quorate_timing::Backoff;
 use quorate_timing::duration::milliseconds;
 use quorate_workflow_host::Workflows;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -50,8 +53,8 @@ const ALL_READY_TIMEOUT: Duration = Duration::from_secs(8);
 const DEATHS_MAX: u32 = 5;
 /// A node that has run for this long has started well, and its earlier deaths do not count.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
-/// The longest pause before a node is started again.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The pauses before a node is started again.
+const RESTART_PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(30));
 /// The port that clients try first.
 const PORT: u16 = 2379;
 /// The default number of nodes.
@@ -118,38 +121,38 @@ pub async fn run(args: DevArgs) -> anyhow::Result<()> {
     check_ports(&members)?;
     let key = existing_key(&data, &members).unwrap_or_else(GossipKey::drawn);
     let tls = args.tls.then(|| DevCertificates::prepare(&data)).transpose()?;
-    let founded = data.join("founded");
+    let home = Home { founded: data.join("founded"), data, is_ephemeral: args.ephemeral, key, tls };
     let prints_all = Arc::new(AtomicBool::new(false));
     let mut nodes = Vec::new();
     for member in &members {
-        let config = write_config(&args, &data, &members, member, key, tls.as_ref())?;
-        let name = member.name();
-        let launcher = Launcher { config, founded: founded.clone(), prints_all: Arc::clone(&prints_all) };
-        let (child, log_printer) = launcher.start(&name)?;
-        let began = Instant::now();
-        nodes.push(Node {
-            member: member.clone(),
-            child,
-            log_printer: Some(log_printer),
-            launcher,
-            began,
-            deaths: 0,
-            restart_at: None,
-        });
+        let config = write_config(&args, &home, &members, member)?;
+        let launcher = Launcher { config, founded: home.founded.clone(), prints_all: Arc::clone(&prints_all) };
+        nodes.push(Node::start(member.clone(), launcher)?);
     }
     let outcome = tokio::select! {
-        outcome = watch_over(&mut nodes, &data, &founded, temporary.is_some(), tls.as_ref()) => outcome,
+        outcome = watch_over(&mut nodes, &home) => outcome,
         () = interrupted() => {
             mention!("\nstopping");
             Ok(())
         }
     };
     prints_all.store(false, Ordering::Relaxed); // it is no news that the nodes leave now
-    nodes.iter().for_each(Node::ask_to_stop);
+    // All nodes are asked first, so that they end sooner, and so that those that are left do not remove the others from the chain.
+    nodes.iter().for_each(|node| ask_to_stop(&node.child));
     for node in &mut nodes {
         node.wait_until_stopped().await;
     }
     outcome
+}
+
+/// The data folder of the cluster, and what all nodes share.
+struct Home {
+    data: PathBuf,
+    /// See [`Launcher::founded`].
+    founded: PathBuf,
+    is_ephemeral: bool,
+    key: GossipKey,
+    tls: Option<DevCertificates>,
 }
 
 /// A node and its process.
@@ -167,19 +170,16 @@ struct Node {
 }
 
 impl Node {
-    /// Asks the node to stop. `dev` asks all nodes before it waits for any of them, so that they end sooner, and so that those that are
-    /// left do not remove the others from the chain.
-    fn ask_to_stop(&self) {
-        if let Some(pid) = self.child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) {
-            // The process may have ended before, which is fine.
-            let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-        }
+    fn start(member: MemberConfig, launcher: Launcher) -> anyhow::Result<Self> {
+        let (child, log_printer) = launcher.start(&member.name())?;
+        let log_printer = Some(log_printer);
+        Ok(Self { member, launcher, child, log_printer, began: Instant::now(), deaths: 0, restart_at: None })
     }
 
     async fn wait_until_stopped(&mut self) {
         if timeout(STOP_TIMEOUT, self.child.wait()).await.is_err() {
             tracing::warn!("{} does not stop within {} s; killing it", self.member.name(), STOP_TIMEOUT.as_secs());
-            let _ = self.child.kill().await; // as above
+            let _ = self.child.kill().await; // it may have ended a moment ago
         }
         self.finish_log().await;
     }
@@ -208,8 +208,7 @@ impl Node {
         }
         // A node that is killed from outside is not at fault, so only other deaths count.
         self.deaths += u32::from(status.signal().is_none());
-        let pause = Duration::from_millis(50 << self.deaths.min(10)).min(PAUSE_MAX);
-        self.restart_at = Some(Instant::now() + pause);
+        self.restart_at = Some(Instant::now() + RESTART_PAUSES.pause_after(self.deaths));
         let name = self.member.name();
         if has_served || self.deaths == 0 {
             mention!("{name} died with {status}; starting it again");
@@ -237,14 +236,9 @@ impl Node {
     }
 }
 
-async fn watch_over(
-    nodes: &mut [Node],
-    data: &Path,
-    founded: &Path,
-    ephemeral: bool,
-    tls: Option<&DevCertificates>,
-) -> anyhow::Result<()> {
-    let credentials = tls.map(DevCertificates::client).transpose()?.unwrap_or_default();
+async fn watch_over(nodes: &mut [Node], home: &Home) -> anyhow::Result<()> {
+    let Home { data, founded, tls, .. } = home;
+    let credentials = tls.as_ref().map(DevCertificates::client).transpose()?.unwrap_or_default();
     let started = Instant::now();
     let mut first_ready = None;
     let mut announced = false;
@@ -272,7 +266,7 @@ async fn watch_over(
                 std::fs::write(founded, "").with_context(|| format!("cannot write {}", founded.display()))?;
                 nodes.iter().for_each(|node| node.launcher.prints_all.store(true, Ordering::Relaxed));
                 let places = chain::places(some, &credentials).await;
-                announce(nodes, places.as_ref(), data, ephemeral, tls, started.elapsed());
+                announce(nodes, places.as_ref(), home, started.elapsed());
             } else if started.elapsed() > READY_TIMEOUT && ready.is_empty() {
                 bail!(
                     "none of these nodes is ready after {} s; what they said is above. If nothing in {} is needed any more, delete it to \
@@ -287,15 +281,8 @@ async fn watch_over(
 }
 
 /// Prints where the cluster is and what to try. `places` is the place of each node in the chain, if the cluster tells.
-fn announce(
-    nodes: &[Node],
-    places: Option<&BTreeMap<u32, &'static str>>,
-    data: &Path,
-    ephemeral: bool,
-    tls: Option<&DevCertificates>,
-    took: Duration,
-) {
-    let (scheme, prefix, curl) = match tls {
+fn announce(nodes: &[Node], places: Option<&BTreeMap<u32, &'static str>>, home: &Home, took: Duration) {
+    let (scheme, prefix, curl) = match home.tls {
         Some(_) => {
             ("https", "https://", r#"curl --cacert "$ETCDCTL_CACERT" --cert "$ETCDCTL_CERT" --key "$ETCDCTL_KEY""#)
         }
@@ -314,13 +301,13 @@ fn announce(
         mention!("  {}  {scheme}://{}  ({place})", member.name(), member.client);
     }
     let last = nodes.last().expect("a cluster has at least one node");
-    let kept = if ephemeral { "deleted at the end" } else { "kept" };
-    mention!("\n  data: {} ({kept})", data.display());
+    let kept = if home.is_ephemeral { "deleted at the end" } else { "kept" };
+    mention!("\n  data: {} ({kept})", home.data.display());
     mention!("\nTry, in another terminal:");
     if let Some(folder) = folder_not_on_path() {
         mention!("  export PATH=$PATH:{}", folder.display());
     }
-    for export in tls.into_iter().flat_map(DevCertificates::exports) {
+    for export in home.tls.iter().flat_map(DevCertificates::exports) {
         mention!("  {export}");
     }
     mention!(
@@ -362,12 +349,10 @@ async fn is_ready(connections: &Connections, address: &str) -> bool {
     answer.is_ok_and(|answer| answer.status().is_success())
 }
 
-async fn interrupted() {
-    use tokio::signal::unix::{SignalKind, signal};
-    let Ok(mut terminate) = signal(SignalKind::terminate()) else { return };
-    tokio::select! {
-        _ = tokio::signal::ctrl_c() => {}
-        _ = terminate.recv() => {}
+/// Asks a process to stop. It may have ended before, which is fine.
+fn ask_to_stop(child: &Child) {
+    if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+        let _ = kill_process(pid, Signal::TERM);
     }
 }
 
@@ -425,15 +410,9 @@ fn workflows(args: &DevArgs) -> anyhow::Result<WorkflowsConfig> {
     })
 }
 
-fn write_config(
-    args: &DevArgs,
-    data: &Path,
-    members: &[MemberConfig],
-    member: &MemberConfig,
-    key: GossipKey,
-    tls: Option<&DevCertificates>,
-) -> anyhow::Result<PathBuf> {
-    let folder = data.join(member.name());
+fn write_config(args: &DevArgs, home: &Home, members: &[MemberConfig], me: &MemberConfig) -> anyhow::Result<PathBuf> {
+    let Home { data, key, tls, .. } = home;
+    let folder = data.join(me.name());
     folder::make_private(&folder).with_context(|| format!("cannot make the folder {}", folder.display()))?;
     let path = folder.join("quorate.toml");
     let before = Config::read(&path).ok().filter(|_| bootstrap::was_told(&folder));
@@ -447,29 +426,17 @@ fn write_config(
     }
     let config = Config {
         cluster: format!("dev-{}", members.len()),
-        node: member.id,
+        node: me.id,
         data: folder.clone(),
-        listen_client: None,
-        listen_peer: None,
-        listen_metrics: Vec::new(),
-        insecure: false,
-        hosts: Vec::new(),
-        client_tls: tls.map(DevCertificates::server).unwrap_or_default(),
-        zone: String::new(),
-        gossip_keys: vec![key],
-        peer_tls: PeerTlsConfig { secret: tls.map(|_| key.into()), ..PeerTlsConfig::default() },
+        client_tls: tls.as_ref().map(DevCertificates::server).unwrap_or_default(),
+        gossip_keys: vec![*key],
+        peer_tls: PeerTlsConfig { secret: tls.as_ref().map(|_| (*key).into()), ..PeerTlsConfig::default() },
         auto_compaction_mode: args.auto_compaction.auto_compaction_mode,
         auto_compaction_retention: args.auto_compaction.auto_compaction_retention.clone(),
-        keyspaces: Default::default(),
-        backup: Default::default(),
         workflows: workflows(args)?,
-        sites: Vec::new(),
-        chain: None,
-        system: None,
-        feature_level_max: None,
-        auth: Default::default(),
         bounds: Bounds { request_timeout_ms: args.patience_ms, ..Bounds::default() },
         members: members.to_vec(),
+        ..Config::default()
     };
     config.write(&path)?;
     Ok(path)
