@@ -9,7 +9,7 @@
 //!
 //! A call sends one HEADERS and one DATA frame, and receives HEADERS, DATA and trailers. `h2` handles the frames and `prost` the messages;
 //! this file only adds the five bytes between them. Rejected: tonic's channel, because half of its cost is in its buffer, its layers and
-//! its boxed bodies.
+//! its boxed bodies. So of `quorate-http-client`, which dials such channels, this uses only the socket with its TLS.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -85,9 +85,8 @@ impl CallError {
         match self {
             Self::Connect { .. } => "cannot connect".into(),
             Self::Broken(_) => "connection broke".into(),
-            Self::Status { code, message } => format!("status {code}: {message}"),
             Self::Malformed(_) => "malformed answer".into(),
-            Self::Late => "no answer in time".into(),
+            Self::Status { .. } | Self::Late => self.to_string(),
         }
     }
 }
@@ -340,10 +339,7 @@ impl Link {
             *self.live.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection.clone());
             connection.unary(path, request).await
         };
-        let outcome = match timeout(time_max, call).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(CallError::Late),
-        };
+        let outcome = timeout(time_max, call).await.unwrap_or(Err(CallError::Late));
         if matches!(outcome, Err(CallError::Broken(_) | CallError::Late)) {
             *self.live.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }

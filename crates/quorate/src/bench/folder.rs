@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_node::parse::prefix_end;
 
-use super::connection::{CallError, Link};
+use super::connection::CallError;
 use super::plan::{DELETE_RANGE, RANGE, RETRY_PAUSE};
 use super::{BenchArgs, BenchError};
 use crate::cli::shared::aside;
@@ -37,7 +37,7 @@ impl Folder {
         if args.keep {
             return Ok(kept);
         }
-        let link = link(args, &args.endpoints[0]);
+        let link = args.link(&args.endpoints[0]);
         link.connection().await.map_err(BenchError::Start)?;
         if args.no_fill {
             let (key, range_end) = kept.range();
@@ -75,7 +75,7 @@ impl Folder {
         let (key, range_end) = self.range();
         let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
         let delete_at = async |endpoint: &String| {
-            let link = link(args, endpoint);
+            let link = args.link(endpoint);
             link.unary::<pb::DeleteRangeResponse>(DELETE_RANGE, &request, args.request_timeout()).await.map(drop)
         };
         // Twice the patience gives a deletion that was late, as that of many keys can be, a second attempt.
@@ -90,8 +90,4 @@ impl Folder {
             }
         }
     }
-}
-
-fn link(args: &BenchArgs, endpoint: &str) -> Link {
-    Link::secured(endpoint, args.endpoints.credentials.clone())
 }

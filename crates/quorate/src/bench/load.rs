@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::{Barrier, mpsc};
+use std::sync::Barrier;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -51,29 +51,18 @@ where
         (0..threads).map(|_| Builder::new_current_thread().enable_all().build()).collect::<Result<_, _>>()?;
     let ready = Barrier::new(threads as usize + 1);
     thread::scope(|scope| {
-        let (done, finished) = mpsc::channel();
+        let (ready, work) = (&ready, &work);
+        let mut running = Vec::new();
         for (number, runtime) in (0..).zip(runtimes) {
-            let (done, ready, work) = (done.clone(), &ready, &work);
-            scope.spawn(move || {
-                let outcome = LocalSet::new().block_on(&runtime, work(number, ready));
-                drop(done.send(outcome)); // received below, before this scope ends
-            });
+            running.push(scope.spawn(move || LocalSet::new().block_on(&runtime, work(number, ready))));
         }
-        drop(done);
         ready.wait();
         let (began, cpu_began) = (Instant::now(), cpu_used());
         let mut total = Tally::new();
-        let mut first_error = None;
-        for outcome in finished {
-            match outcome {
-                Ok(tally) => total.add(&tally),
-                Err(error) => first_error = first_error.or(Some(error)),
-            }
+        for thread in running {
+            total.add(&thread.join().expect("a thread of the load returns its error and does not panic")?);
         }
-        match first_error {
-            Some(error) => Err(error),
-            None => Ok(Report::new(args, &total, began.elapsed(), cpu_used() - cpu_began)),
-        }
+        Ok(Report::new(args, &total, began.elapsed(), cpu_used() - cpu_began))
     })
 }
 
@@ -232,10 +221,7 @@ impl Client {
 
     /// Tries the same key until a write succeeds, like a client that updates a record.
     async fn compare_and_set(&mut self) -> Result<Kind, CallError> {
-        let (key, revision) = match self.seen.take() {
-            Some(seen) => seen,
-            None => (self.plan.some_key(), 0),
-        };
+        let (key, revision) = self.seen.take().unwrap_or_else(|| (self.plan.some_key(), 0));
         let request = compare_and_set(key.clone(), self.plan.some_value(), revision);
         let answer: pb::TxnResponse = self.link.unary(TXN, &request, self.args.request_timeout()).await?;
         if !answer.succeeded {

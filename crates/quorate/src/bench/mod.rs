@@ -26,7 +26,7 @@ use quorate_timing::duration::number_of_seconds;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::shared::{Endpoints, Output, aside};
-use connection::CallError;
+use connection::{CallError, Link};
 use folder::Folder;
 
 pub use report::{Latency, Report};
@@ -157,6 +157,10 @@ impl BenchArgs {
         u32::from(self.threads).min(self.connection_count())
     }
 
+    fn link(&self, endpoint: &str) -> Link {
+        Link::secured(endpoint, self.endpoints.credentials.clone())
+    }
+
     fn request_timeout(&self) -> Duration {
         Duration::from_secs_f64(self.patience_s)
     }
@@ -270,16 +274,11 @@ async fn measure(args: BenchArgs, stop: Stop) -> Result<Report, BenchError> {
     if fills && !args.no_fill {
         plan::fill(&args, &stop).await?;
     }
-    let (done, finished) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new().name("bench".into()).spawn(move || {
-        let outcome = match args.workload {
-            Workload::Watch => watch::run(&args, &stop),
-            _ => load::run(&args, &stop),
-        };
-        // Sending fails only when the caller was stopped, and then nobody wants the result.
-        drop(done.send(outcome));
-    })?;
-    finished.await.unwrap_or_else(|_| Err(BenchError::Argument("the load stopped without a result".into())))
+    let load = tokio::task::spawn_blocking(move || match args.workload {
+        Workload::Watch => watch::run(&args, &stop),
+        _ => load::run(&args, &stop),
+    });
+    load.await.unwrap_or_else(|_| Err(BenchError::Argument("the load stopped without a result".into())))
 }
 
 fn print(report: &Report, output: Output) -> anyhow::Result<()> {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::etcdserverpb::request_op::Request;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinSet;
@@ -96,6 +97,10 @@ pub(super) fn put(key: Bytes, value: Bytes) -> pb::PutRequest {
     pb::PutRequest { key, value, ..Default::default() }
 }
 
+fn put_op(key: Bytes, value: Bytes) -> pb::RequestOp {
+    pb::RequestOp { request: Some(Request::RequestPut(put(key, value))) }
+}
+
 pub(super) fn get(key: Bytes, serializable: bool) -> pb::RangeRequest {
     pb::RangeRequest { key, serializable, ..Default::default() }
 }
@@ -103,7 +108,6 @@ pub(super) fn get(key: Bytes, serializable: bool) -> pb::RangeRequest {
 /// Writes `key` if its last change was at `revision` (0: if it does not exist); otherwise reads it.
 pub(super) fn compare_and_set(key: Bytes, value: Bytes, revision: i64) -> pb::TxnRequest {
     use pb::compare::{CompareResult, CompareTarget, TargetUnion};
-    use pb::request_op::Request;
     pb::TxnRequest {
         compare: vec![pb::Compare {
             result: CompareResult::Equal.into(),
@@ -112,7 +116,7 @@ pub(super) fn compare_and_set(key: Bytes, value: Bytes, revision: i64) -> pb::Tx
             target_union: Some(TargetUnion::ModRevision(revision)),
             ..Default::default()
         }],
-        success: vec![pb::RequestOp { request: Some(Request::RequestPut(put(key.clone(), value))) }],
+        success: vec![put_op(key.clone(), value)],
         failure: vec![pb::RequestOp { request: Some(Request::RequestRange(get(key, false))) }],
     }
 }
@@ -130,27 +134,23 @@ pub(super) fn revision_after(answer: &pb::TxnResponse) -> Option<i64> {
 }
 
 /// Sends a request until it is answered, for as long as one request may take. Writing the same keys again does no harm.
-async fn write_until_answered(
-    link: &Link,
-    request: &pb::TxnRequest,
-    request_timeout: Duration,
-) -> Result<pb::TxnResponse, CallError> {
-    let until = Instant::now() + request_timeout;
+async fn write_until_answered(link: &Link, request: &pb::TxnRequest, patience: Duration) -> Result<(), CallError> {
+    let until = Instant::now() + patience;
     loop {
-        match link.unary(TXN, request, request_timeout).await {
+        match link.unary::<pb::TxnResponse>(TXN, request, patience).await {
             Err(_) if Instant::now() < until => tokio::time::sleep(RETRY_PAUSE).await,
-            answered => return answered,
+            answered => return answered.map(drop),
         }
     }
 }
 
 /// Writes every key once, in large transactions.
 pub(super) async fn fill(args: &BenchArgs, stop: &Stop) -> Result<(), BenchError> {
-    let link = Arc::new(Link::secured(&args.endpoints[0], args.endpoints.credentials.clone()));
+    let link = Arc::new(args.link(&args.endpoints[0]));
     let mut plan = Plan::new(args, u32::MAX);
     let pair_bytes = u64::from(args.key_bytes) + u64::from(args.value_bytes);
     let batch = (FILL_BATCH_BYTES / pair_bytes).clamp(1, FILL_BATCH);
-    let mut in_flight: JoinSet<Result<pb::TxnResponse, CallError>> = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     let mut next = 0;
     let mut failure = None;
     // Also after a failure or a stop, every transaction is awaited: none may land after the keys are deleted.
@@ -158,11 +158,7 @@ pub(super) async fn fill(args: &BenchArgs, stop: &Stop) -> Result<(), BenchError
         let goes_on = next < args.keys && failure.is_none() && !stop.is_requested();
         if goes_on && in_flight.len() < FILL_WIDTH {
             let until = (next + batch).min(args.keys);
-            let success = (next..until)
-                .map(|number| pb::RequestOp {
-                    request: Some(pb::request_op::Request::RequestPut(put(plan.key(number), plan.some_value()))),
-                })
-                .collect();
+            let success = (next..until).map(|number| put_op(plan.key(number), plan.some_value())).collect();
             let request = pb::TxnRequest { success, ..Default::default() };
             let (link, request_timeout) = (link.clone(), args.request_timeout());
             in_flight.spawn(async move { write_until_answered(&link, &request, request_timeout).await });

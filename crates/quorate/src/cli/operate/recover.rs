@@ -10,7 +10,7 @@ use quorate_node::recovery::{CONFIG_NAME, Draft, Holding, KeyspaceSurvey, Survey
 use quorate_runtime::clock;
 use quorate_timing::duration::approximate;
 
-use crate::cli::shared::{Output, Table, left, right, say};
+use crate::cli::shared::{Output, Table, emit, left, right, say};
 
 /// How often the progress bar moves.
 const TICK: Duration = Duration::from_millis(100);
@@ -149,7 +149,7 @@ fn show(survey: &Survey) -> anyhow::Result<()> {
         let KeyspaceSurvey { name, replication, .. } = keyspace;
         table.row(&[name, replication, &nodes, &content.revision, &content.keys, &content.index, &what]);
     }
-    table.flush()?;
+    emit(&table.lines())?;
     for keyspace in &survey.keyspaces {
         for warning in &keyspace.content.warnings {
             say!("warning: keyspace {}: {warning}", keyspace.name);

@@ -4,21 +4,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{Args, Command};
 use quorate_balance::simulation::{Plot, Row, Scenario, Setup};
 use quorate_timing::duration::seconds;
 
-use super::examples;
 use crate::cli::shared::{Output, Table, emit_paragraph, left, right, say};
 
-/// The name of the subcommand.
-pub const BALANCING: &str = "balancing";
 /// A run keeps every latency: 48 KB for each simulated second.
 const DURATION_MAX: Duration = Duration::from_secs(3600);
 
 /// Which runs, and what to draw.
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  quorate simulate balancing --plot balancing.svg
+  quorate simulate balancing --scenarios slow --balancers 1,30 --output json")]
 pub struct BalancingArgs {
     /// What happens to the first of 20 targets.
     #[arg(long, value_delimiter = ',', default_values = Scenario::ALL.map(Scenario::name), value_parser = scenario())]
@@ -35,16 +35,6 @@ pub struct BalancingArgs {
     /// Draw the results to this SVG file.
     #[arg(long)]
     plot: Option<PathBuf>,
-}
-
-impl BalancingArgs {
-    /// The subcommand.
-    pub fn command() -> Command {
-        let line = |arguments: &str| format!("quorate simulate {BALANCING} {arguments}");
-        let lines = [(line("--plot balancing.svg"), ""), (line("--scenarios slow --balancers 1,30 --output json"), "")];
-        Self::augment_args(Command::new(BALANCING).after_help(examples(&lines)))
-            .about("The policies of the load balancer; prints latency, spread and errors")
-    }
 }
 
 fn scenario() -> impl TypedValueParser<Value = Scenario> {
@@ -76,16 +66,13 @@ pub fn simulate_balancing(args: &BalancingArgs, output: Output) -> anyhow::Resul
             "requests": row.requests, "errors": row.errors, "spread": row.spread,
             "p50_ms": row.p50_ms, "p99_ms": row.p99_ms, "p999_ms": row.p999_ms,
         });
-        match output {
-            Output::Text => {
-                let (scenario, policy) = (setup.scenario.name(), setup.contender.name());
-                let [p99, p999] = [row.p99_ms, row.p999_ms].map(|ms| format!("{ms:.0}"));
-                let (p50, spread) = (format!("{:.1}", row.p50_ms), format!("{:.2}", row.spread));
-                table.row(&[&scenario, &setup.balancers, &policy, &p50, &p99, &p999, &spread, &row.errors]);
-                table.flush()?;
-            }
-            Output::Json => say!("{json}"),
-        }
+        output.print(&json, || {
+            let (scenario, policy) = (setup.scenario.name(), setup.contender.name());
+            let [p99, p999] = [row.p99_ms, row.p999_ms].map(|ms| format!("{ms:.0}"));
+            let (p50, spread) = (format!("{:.1}", row.p50_ms), format!("{:.2}", row.spread));
+            table.row(&[&scenario, &setup.balancers, &policy, &p50, &p99, &p999, &spread, &row.errors]);
+            table.take_lines()
+        })?;
         rows.push(row);
     }
     if output == Output::Text {

@@ -10,8 +10,11 @@ use quorate_checker::protocols::{Instance, PROTOCOLS, Protocol, Setting, Setting
 use quorate_timing::duration::seconds;
 use serde::Serialize;
 
-use super::{ALL, draw_to, examples, progress_bar, subcommand, threads};
+use super::{draw_to, examples, progress_bar, subcommand, threads};
 use crate::cli::shared::{Line, Output, Table, emit_paragraph, left, right, say};
+
+/// The subcommand that runs all protocols.
+const ALL: &str = "all";
 
 /// What to explore.
 #[derive(Debug)]
@@ -141,21 +144,10 @@ impl CheckReport {
         if self.costs.is_empty() {
             return lines;
         }
-        let mut table = Table::new(&[
-            left("operation"),
-            right("messages"),
-            right("delays"),
-            right("durable writes"),
-            right("writes in sequence"),
-        ]);
-        for row in &self.costs {
-            table.row(&[
-                &row.operation,
-                &row.messages_between_nodes,
-                &row.delays,
-                &row.durable_writes,
-                &row.writes_in_sequence,
-            ]);
+        let numbers = ["messages", "delays", "durable writes", "writes in sequence"].map(right);
+        let mut table = Table::new(&[&[left("operation")][..], &numbers].concat());
+        for CostRow { operation, messages_between_nodes, delays, durable_writes, writes_in_sequence } in &self.costs {
+            table.row(&[operation, messages_between_nodes, delays, durable_writes, writes_in_sequence]);
         }
         lines.push("".into());
         lines.extend(table.lines());
@@ -199,13 +191,10 @@ fn check_all(time_max: Duration, output: Output) -> anyhow::Result<()> {
         let instance = (small.build)(&Settings::new(small.settings, Setting::default));
         let run = explore(protocol.name, &*instance, time_max);
         let report = CheckReport::new(protocol.name, &*instance, &run);
-        match output {
-            Output::Json => say!("{}", serde_json::to_string(&report)?),
-            Output::Text => {
-                table.row(&[&report.protocol, &format!("{:.1}", report.seconds), &report.verdict]);
-                table.flush()?;
-            }
-        }
+        output.print(&report, || {
+            table.row(&[&report.protocol, &format!("{:.1}", report.seconds), &report.verdict]);
+            table.take_lines()
+        })?;
         if !report.holds {
             broken.push((protocol.name, run));
         }

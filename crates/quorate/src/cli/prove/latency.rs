@@ -177,7 +177,6 @@ fn connect_time(peer: &str) -> anyhow::Result<f64> {
 
 /// A file to write and read.
 struct Disk {
-    path: PathBuf,
     file: File,
 }
 
@@ -188,7 +187,8 @@ impl Disk {
         let path = dir.join(format!(".quorate-latency-{}", std::process::id()));
         let cannot = || format!("cannot write in {}: name another folder with --dir", dir.display());
         let file = OpenOptions::new().create_new(true).read(true).write(true).open(&path).with_context(cannot)?;
-        let mut disk = Self { path, file };
+        std::fs::remove_file(&path).with_context(cannot)?; // it lasts while it is open, and no interruption leaves it behind
+        let mut disk = Self { file };
         let block = vec![7; 1 << 20];
         for _ in 0..Self::BYTES >> 20 {
             disk.file.write_all(&block).with_context(cannot)?;
@@ -221,11 +221,5 @@ impl Disk {
             file.seek(SeekFrom::Start(next.next().expect("there are more blocks") * BLOCK_BYTES))?;
             file.read_exact(&mut [0; BLOCK_BYTES as usize])
         })
-    }
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.path); // the measurement is done, and nothing depends on the file
     }
 }

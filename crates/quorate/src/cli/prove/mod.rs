@@ -21,9 +21,6 @@ pub use check::{CheckCommand, check};
 pub use simulate::{SimulateCommand, simulate_command};
 pub use trace::{TraceCommand, trace};
 
-/// The subcommand that runs all protocols.
-const ALL: &str = "all";
-
 fn subcommand(protocol: &'static Protocol) -> Command {
     Command::new(protocol.name).about(protocol.about)
 }

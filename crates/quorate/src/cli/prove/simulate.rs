@@ -9,37 +9,54 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use quorate_checker::protocols::{PROTOCOLS, Protocol, Simulation};
 use quorate_checker::simulate::Report;
 use quorate_timing::duration::seconds;
-use serde::Serialize;
+use serde_json::{Value, json};
 
-use super::balancing::{BALANCING, BalancingArgs, simulate_balancing};
-use super::herd::{HERD, HerdArgs, simulate_herd};
-use super::{ALL, draw_to, examples, progress_bar, subcommand, threads};
+use super::balancing::{BalancingArgs, simulate_balancing};
+use super::herd::{HerdArgs, simulate_herd};
+use super::{draw_to, examples, progress_bar, subcommand, threads};
 use crate::cli::shared::{Output, Table, emit_paragraph, left, right, say};
 
 /// What to simulate.
-#[derive(Debug)]
+#[derive(Subcommand, Debug)]
 pub enum SimulateCommand {
-    /// One protocol.
-    One(&'static Protocol, SimulateArgs),
-    /// All protocols.
+    #[command(flatten)]
+    One(OneProtocol),
+    /// All protocols; prints a table.
     All(SeedArgs),
-    /// The policies of the load balancer.
-    Balancing(BalancingArgs),
-    /// The workflow engine.
+    /// The workflow engine: sagas with children, stops, crashes and wrong clocks.
     Herd(HerdArgs),
+    /// The policies of the load balancer; prints latency, spread and errors.
+    Balancing(BalancingArgs),
 }
+
+/// The subcommands that are named after a protocol.
+#[derive(Debug)]
+pub struct OneProtocol(&'static Protocol, SimulateArgs);
 
 /// Which histories, and what to draw.
 #[derive(Args, Debug)]
 pub struct SimulateArgs {
     #[command(flatten)]
-    seeds: SeedArgs,
-    /// Run this one seed only.
-    #[arg(long, conflicts_with_all = ["seeds", "first", "lasting"])]
-    seed: Option<u64>,
+    histories: Histories,
     /// Draw the failing history, or that of `--seed`, to this file.
     #[arg(long)]
     diagram: Option<PathBuf>,
+}
+
+/// Many histories, or one.
+#[derive(Args, Debug)]
+pub struct Histories {
+    #[command(flatten)]
+    pub seeds: SeedArgs,
+    /// Run this one seed only.
+    #[arg(long, conflicts_with_all = ["seeds", "first", "lasting"])]
+    pub seed: Option<u64>,
+}
+
+impl Histories {
+    pub fn range(&self) -> Range<u64> {
+        self.seed.map_or_else(|| self.seeds.range(), |seed| seed..seed.saturating_add(1))
+    }
 }
 
 /// Which histories.
@@ -56,7 +73,7 @@ pub struct SeedArgs {
     lasting: Option<Duration>,
 }
 
-impl Subcommand for SimulateCommand {
+impl Subcommand for OneProtocol {
     fn augment_subcommands(command: Command) -> Command {
         let one = |protocol: &'static Protocol| {
             let line = |arguments: &str| format!("quorate simulate {} {arguments}", protocol.name);
@@ -67,9 +84,7 @@ impl Subcommand for SimulateCommand {
             ];
             SimulateArgs::augment_args(subcommand(protocol).after_help(examples(&lines))).about(protocol.about)
         };
-        // The arguments bring a description of their own.
-        let all = SeedArgs::augment_args(Command::new(ALL)).about("All protocols; prints a table");
-        command.subcommands(PROTOCOLS.iter().map(one)).subcommands([all, HerdArgs::command(), BalancingArgs::command()])
+        command.subcommands(PROTOCOLS.iter().map(one))
     }
 
     fn augment_subcommands_for_update(command: Command) -> Command {
@@ -77,19 +92,15 @@ impl Subcommand for SimulateCommand {
     }
 
     fn has_subcommand(name: &str) -> bool {
-        [ALL, BALANCING, HERD].contains(&name) || Protocol::named(name).is_some()
+        Protocol::named(name).is_some()
     }
 }
 
-impl FromArgMatches for SimulateCommand {
+impl FromArgMatches for OneProtocol {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let (name, arguments) = matches.subcommand().expect("clap refuses a command without its subcommand");
-        Ok(match Protocol::named(name) {
-            Some(protocol) => Self::One(protocol, SimulateArgs::from_arg_matches(arguments)?),
-            None if name == BALANCING => Self::Balancing(BalancingArgs::from_arg_matches(arguments)?),
-            None if name == HERD => Self::Herd(HerdArgs::from_arg_matches(arguments)?),
-            None => Self::All(SeedArgs::from_arg_matches(arguments)?),
-        })
+        let protocol = Protocol::named(name).expect("clap has asked `has_subcommand`");
+        Ok(Self(protocol, SimulateArgs::from_arg_matches(arguments)?))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -112,35 +123,19 @@ impl SeedArgs {
     }
 }
 
-#[derive(Serialize)]
-struct SimulateRow {
-    protocol: &'static str,
-    machine: &'static str,
-    holds: bool,
-    runs: u64,
-    operations: u64,
-    events: u64,
-    simulated_h: f64,
-    faults: u64,
-    seconds: f64,
-    failure: Option<(u64, String)>,
-}
-
-impl SimulateRow {
-    fn new(protocol: &Protocol, simulation: &Simulation, report: &Report) -> Self {
-        Self {
-            protocol: protocol.name,
-            machine: simulation.machine,
-            holds: report.failure.is_none(),
-            runs: report.runs,
-            operations: report.operations,
-            events: report.events,
-            simulated_h: report.simulated.as_secs_f64() / 3600.0,
-            faults: report.counts.total(),
-            seconds: report.elapsed.as_secs_f64(),
-            failure: report.failure.as_ref().map(|failure| (failure.seed, failure.property.clone())),
-        }
-    }
+fn as_json(protocol: &Protocol, simulation: &Simulation, report: &Report) -> Value {
+    json!({
+        "protocol": protocol.name,
+        "machine": simulation.machine,
+        "holds": report.failure.is_none(),
+        "runs": report.runs,
+        "operations": report.operations,
+        "events": report.events,
+        "simulated_h": report.simulated.as_secs_f64() / 3600.0,
+        "faults": report.counts.total(),
+        "seconds": report.elapsed.as_secs_f64(),
+        "failure": report.failure.as_ref().map(|failure| (failure.seed, &failure.property)),
+    })
 }
 
 /// Runs `quorate simulate`.
@@ -149,7 +144,7 @@ impl SimulateRow {
 /// When a history breaks a claim; the error names the seed.
 pub fn simulate_command(command: SimulateCommand, output: Output) -> anyhow::Result<()> {
     match command {
-        SimulateCommand::One(protocol, args) => simulate_one(protocol, &args, output),
+        SimulateCommand::One(OneProtocol(protocol, args)) => simulate_one(protocol, &args, output),
         SimulateCommand::All(seeds) => simulate_all(&seeds, output),
         SimulateCommand::Balancing(args) => simulate_balancing(&args, output),
         SimulateCommand::Herd(args) => simulate_herd(&args, output),
@@ -157,13 +152,12 @@ pub fn simulate_command(command: SimulateCommand, output: Output) -> anyhow::Res
 }
 
 fn simulate_one(protocol: &Protocol, args: &SimulateArgs, output: Output) -> anyhow::Result<()> {
-    let range = args.seed.map_or_else(|| args.seeds.range(), |seed| seed..seed + 1);
-    let time_max = args.seeds.time_max(protocol.simulations.len());
+    let time_max = args.histories.seeds.time_max(protocol.simulations.len());
     for (at, simulation) in protocol.simulations.iter().enumerate() {
         let machine = simulation.machine;
-        let report = run(protocol, simulation, range.clone(), time_max);
+        let report = run(protocol, simulation, args.histories.range(), time_max);
         if output == Output::Json {
-            say!("{}", serde_json::to_string(&SimulateRow::new(protocol, simulation, &report))?);
+            say!("{}", as_json(protocol, simulation, &report));
         } else {
             let verdict = if report.holds() { "holds in " } else { "" };
             emit_paragraph(&format!("{machine}: {verdict}{report}"))?;
@@ -174,7 +168,7 @@ fn simulate_one(protocol: &Protocol, args: &SimulateArgs, output: Output) -> any
             }
             bail!("seed {} breaks a claim over {machine}: {}", failure.seed, failure.property);
         }
-        if let (0, Some(seed), Some(path)) = (at, args.seed, &args.diagram) {
+        if let (0, Some(seed), Some(path)) = (at, args.histories.seed, &args.diagram) {
             draw_to(path, &simulation.trace(seed))?;
         }
     }
@@ -195,7 +189,6 @@ fn simulate_all(seeds: &SeedArgs, output: Output) -> anyhow::Result<()> {
     for protocol in PROTOCOLS {
         for simulation in protocol.simulations {
             let report = run(protocol, simulation, seeds.range(), time_max);
-            let row = SimulateRow::new(protocol, simulation, &report);
             let machine = simulation.machine;
             let verdict = match (&report.failure, report.never_happened.first()) {
                 (Some(failure), _) => {
@@ -204,14 +197,11 @@ fn simulate_all(seeds: &SeedArgs, output: Output) -> anyhow::Result<()> {
                 (None, Some(claim)) => format!("holds over {machine}, but never happens: {claim}"),
                 (None, None) => format!("holds over {machine}"),
             };
-            match output {
-                Output::Json => say!("{}", serde_json::to_string(&row)?),
-                Output::Text => {
-                    let seconds = format!("{:.1}", row.seconds);
-                    table.row(&[&row.protocol, &row.runs, &row.operations, &row.faults, &seconds, &verdict]);
-                    table.flush()?;
-                }
-            }
+            output.print(&as_json(protocol, simulation, &report), || {
+                let (faults, seconds) = (report.counts.total(), format!("{:.1}", report.elapsed.as_secs_f64()));
+                table.row(&[&protocol.name, &report.runs, &report.operations, &faults, &seconds, &verdict]);
+                table.take_lines()
+            })?;
             if report.failure.is_some() {
                 broken.push(format!("{}: {verdict}", protocol.name));
             }
@@ -241,7 +231,7 @@ mod tests {
             let line = [protocol.name, "--seed", "4711", "--diagram", "failure.svg"];
             let matches = command().try_get_matches_from(line).expect("clap takes it");
             let parsed = SimulateCommand::from_arg_matches(&matches).expect("it has all its values");
-            assert!(matches!(parsed, SimulateCommand::One(parsed, _) if parsed.name == protocol.name));
+            assert!(matches!(parsed, SimulateCommand::One(OneProtocol(parsed, _)) if parsed.name == protocol.name));
         }
     }
 }

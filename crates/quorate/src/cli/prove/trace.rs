@@ -1,11 +1,11 @@
 //! `quorate trace`: the steps of one simulated history, and which could have caused which.
 
-use anyhow::bail;
+use anyhow::ensure;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use quorate_checker::protocols::{PROTOCOLS, Protocol};
 use quorate_model::time::{Order, happens_before, message_path};
 use quorate_model::trace::{Step, Trace, What};
-use serde::Serialize;
+use serde_json::json;
 
 use crate::cli::shared::{Output, Table, left, right, say};
 
@@ -47,20 +47,6 @@ fn protocol_parser() -> impl TypedValueParser<Value = &'static Protocol> {
     PossibleValuesParser::new(names).map(|name| Protocol::named(&name).expect("clap refuses other names"))
 }
 
-#[derive(Serialize)]
-struct StepRow {
-    number: usize,
-    process: String,
-    what: String,
-}
-
-#[derive(Serialize)]
-struct OrderRow {
-    order: &'static str,
-    /// The messages that told the later step of the earlier one: the steps that sent and received each.
-    messages: Vec<(usize, usize)>,
-}
-
 /// Runs `quorate trace`.
 ///
 /// # Errors
@@ -85,12 +71,11 @@ impl TraceArgs {
 
 fn before(trace: &Trace, (first, second): (usize, usize), output: Output) -> anyhow::Result<()> {
     for number in [first, second] {
-        if !(1..=trace.len()).contains(&number) {
-            bail!(
-                "there is no step {number}: the history has steps 1 to {}; `quorate trace show` lists them",
-                trace.len()
-            );
-        }
+        let last = trace.len();
+        ensure!(
+            (1..=last).contains(&number),
+            "there is no step {number}: the history has steps 1 to {last}; `quorate trace show` lists them"
+        );
     }
     let stamps = happens_before(trace);
     let order = stamps[first - 1].order(&stamps[second - 1]);
@@ -103,8 +88,9 @@ fn before(trace: &Trace, (first, second): (usize, usize), output: Output) -> any
             Order::Concurrent => "concurrent",
             Order::Equal => "equal",
         };
-        let messages = messages.iter().map(|(sent, received)| (sent + 1, received + 1)).collect();
-        say!("{}", serde_json::to_string(&OrderRow { order, messages })?);
+        // The steps that sent and received each message that told the later step of the earlier one.
+        let messages = Vec::from_iter(messages.iter().map(|(sent, received)| (sent + 1, received + 1)));
+        say!("{}", json!({ "order": order, "messages": messages }));
         return Ok(());
     }
     show(first - 1, &trace[first - 1], output)?;
@@ -132,10 +118,10 @@ fn before(trace: &Trace, (first, second): (usize, usize), output: Output) -> any
 }
 
 fn show(index: usize, step: &Step, output: Output) -> anyhow::Result<()> {
-    let row = StepRow { number: index + 1, process: step.at.to_string(), what: words(&step.what) };
-    output.print(&row, || {
+    let (number, process, what) = (index + 1, step.at.to_string(), words(&step.what));
+    output.print(&json!({ "number": number, "process": process, "what": what }), || {
         let mut table = Table::untitled(&[right("step").at_least(6), left("process").at_least(11), left("what")]);
-        table.row(&[&row.number, &row.process, &row.what]);
+        table.row(&[&number, &process, &what]);
         table.lines()
     })
 }

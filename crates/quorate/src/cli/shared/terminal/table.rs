@@ -1,11 +1,10 @@
 //! Tables that people can read, and `awk` and `grep` too: no borders, one line for each row, and `-` in an empty cell.
 
 use std::fmt::Display;
-use std::io;
 
 use comfy_table::{CellAlignment, ColumnConstraint, Width, presets};
 
-use super::{Line, emit, harmless};
+use super::{Line, harmless};
 
 /// The spaces between two columns.
 const GAP: u16 = 2;
@@ -79,14 +78,11 @@ impl Table {
         self.rows.push(cells);
     }
 
-    /// Prints the rows that were added since the last call.
-    ///
-    /// # Errors
-    /// When the output is closed.
-    pub fn flush(&mut self) -> io::Result<()> {
+    /// The lines of the rows that were added since the last call.
+    pub fn take_lines(&mut self) -> Vec<Line> {
         let lines = self.lines();
         self.rows.clear();
-        emit(&lines)
+        lines
     }
 
     /// One line for each row.
