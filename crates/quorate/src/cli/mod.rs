@@ -1,4 +1,6 @@
 //! The commands, in the groups of `quorate --help`. A command has its flags and what it prints; the work is done in other crates.
+//!
+//! Every command fails when no node answers, when the cluster refuses it, or when its output is closed. Its docs name only other errors.
 
 pub(crate) mod jlb;
 pub(crate) mod operate;

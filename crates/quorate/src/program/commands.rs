@@ -54,10 +54,8 @@ pub enum Command {
     #[command(hide = true)]
     JsonataWorker,
     /// Keep old versions of what changes, and details that stay with the version that they were written for.
-    #[command(after_help = version::STORY)]
     Version(WithVerb<version::VersionCommand>),
     /// Create state machines in the Amazon States Language, start them, and see what they do.
-    #[command(after_help = workflows::STORY)]
     Workflow(WithVerb<workflows::WorkflowCommand>),
     /// Run a command for each task of a workflow's activity: JSON in, JSON out.
     Worker(WithArgs<worker::WorkerArgs>),
@@ -85,7 +83,6 @@ pub enum Command {
     /// Send the replies of hosts to clients.
     Egress(Box<WithArgs<MachineArgs>>),
     /// Look at JLB, the packet balancer that survives the loss of any machine; drain its hosts.
-    #[command(after_help = jlb::STORY)]
     Jlb(WithVerb<jlb::JlbCommand>),
     /// Give keys with a prefix a keyspace of their own, on other nodes or on one alone.
     Keyspace(WithVerb<keyspace::KeyspaceCommand>),

@@ -21,7 +21,6 @@ pub const GROUPS: [(&str, &[&str]); 9] = [
 ];
 
 /// Gives `program` a help that lists its commands under the headings of [`GROUPS`].
-#[must_use]
 pub fn grouped(program: Command) -> Command {
     let (heading, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
     let width = program.get_subcommands().filter(|command| !command.is_hide_set()).map(|it| it.get_name().len()).max();

@@ -10,7 +10,6 @@ use clap::{Arg, Args, Command};
 use crate::cli::shared::Remote;
 
 /// Adds the flags that may come first to `program`, so that its help, its manual page and completion know them.
-#[must_use]
 pub fn declared(program: Command) -> Command {
     let shared = Remote::augment_args(Command::new("shared"));
     // Variables and defaults are left to the command, which may have none of these flags.
@@ -23,7 +22,6 @@ pub fn declared(program: Command) -> Command {
 
 /// Moves the flags at the start of `words` behind the names of the command and its subcommands. The first word is the program.
 /// If a flag is given in both places, the one after the command counts, so that it can override that of a shell's alias.
-#[must_use]
 pub fn moved(program: &Command, words: &[OsString]) -> Vec<OsString> {
     let Some((name, mut rest)) = words.split_first() else { return Vec::new() };
     let mut leading = Vec::new();

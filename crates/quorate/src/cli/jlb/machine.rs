@@ -141,9 +141,6 @@ pub struct NodeRole {
 
 impl NodeRole {
     /// Reads a role with its flags. Unless they say otherwise, it asks the node at `endpoint`, and waits until the cluster is there.
-    ///
-    /// # Errors
-    /// When the flags are wrong.
     pub fn read(line: &str, endpoint: &str) -> anyhow::Result<Self> {
         let mut words = shell_words::split(line).context("--jlb")?;
         for (flag, value) in [("--endpoints", endpoint), ("--timeout", "1h")] {
@@ -167,9 +164,6 @@ impl NodeRole {
 }
 
 /// Runs a machine until it is told to stop.
-///
-/// # Errors
-/// When it cannot start.
 pub async fn machine(remote: &Remote, role: Role, args: &MachineArgs) -> anyhow::Result<()> {
     let settings = args.settings(role, remote)?;
     quorate_fleet::run(&remote.cluster(), &settings, args.quic_server_id, Box::pin(interrupted())).await

@@ -13,8 +13,12 @@ use quorate_fleet::FleetStore;
 
 use crate::cli::shared::Remote;
 
-/// What `quorate jlb --help` ends with.
-pub const STORY: &str = "A fleet, with one command on each machine:
+/// Where programs are pinned, unless a flag says otherwise.
+const PINS: &str = "/sys/fs/bpf";
+
+/// What to do with a fleet.
+#[derive(clap::Subcommand, Debug)]
+#[command(after_help = "A fleet, with one command on each machine:
   quorate tracker                                  on two or three
   quorate ingress                                  where the routers send 203.0.113.1
   quorate host-agent --serve 203.0.113.1:80        beside each server
@@ -23,13 +27,7 @@ pub const STORY: &str = "A fleet, with one command on each machine:
   quorate jlb flow 198.51.100.7:51234
   quorate jlb drain 10.0.0.5
 
-`quorate dev --jlb` starts a whole fleet on this machine.";
-
-/// Where programs are pinned, unless a flag says otherwise.
-const PINS: &str = "/sys/fs/bpf";
-
-/// What to do with a fleet.
-#[derive(clap::Subcommand, Debug)]
+`quorate dev --jlb` starts a whole fleet on this machine.")]
 pub enum JlbCommand {
     /// Show each machine with its flows, its traffic and what it has dropped.
     Status,

@@ -23,9 +23,6 @@ pub enum AlarmCommand {
 }
 
 /// Runs `quorate alarm`.
-///
-/// # Errors
-/// When no node answers, or the cluster refuses.
 pub async fn alarm(remote: &Remote, command: AlarmCommand) -> anyhow::Result<()> {
     let mut alarms = send(remote, AlarmRequest::default()).await?;
     if matches!(command, AlarmCommand::Disarm) {

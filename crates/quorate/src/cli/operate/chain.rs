@@ -107,9 +107,6 @@ struct Member {
 }
 
 /// Runs `quorate chain`.
-///
-/// # Errors
-/// When no node answers, or the cluster refuses the request.
 pub async fn chain(remote: &Remote, command: ChainCommand) -> anyhow::Result<()> {
     match command {
         ChainCommand::Show => show(remote).await,

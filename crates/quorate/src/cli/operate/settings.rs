@@ -23,7 +23,6 @@ pub enum SettingsCommand {
     Show,
     /// Set a value on all nodes, whatever their files say. No node has to restart.
     Set {
-        /// The setting.
         #[command(flatten)]
         key: KeyArgs,
         /// The value, written as in the configuration file.
@@ -45,9 +44,6 @@ pub struct KeyArgs {
 }
 
 /// Runs `quorate settings`.
-///
-/// # Errors
-/// When no node answers, or the cluster refuses.
 pub async fn settings(remote: &Remote, command: SettingsCommand) -> anyhow::Result<()> {
     let (method, key, body, done) = match command {
         SettingsCommand::Show => {

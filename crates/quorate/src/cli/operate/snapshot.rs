@@ -83,7 +83,6 @@ pub enum SnapshotCommand {
         /// The name of the new cluster; needed if the configuration lists other nodes, which may come back, or schedules backups.
         #[arg(long, value_name = "NAME")]
         new_cluster: Option<String>,
-        /// What happens to revisions.
         #[command(flatten)]
         bump: Bump,
     },

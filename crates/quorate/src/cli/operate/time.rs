@@ -60,9 +60,6 @@ struct Reading {
 }
 
 /// Runs `quorate time`.
-///
-/// # Errors
-/// When no node answers.
 pub async fn time(remote: &Remote, TimeCommand::Show { over }: TimeCommand) -> anyhow::Result<()> {
     let connections = Connections::secured(remote.endpoints.credentials.security());
     let (mut first, mut why) = (Vec::new(), Vec::new());

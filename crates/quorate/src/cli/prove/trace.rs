@@ -24,7 +24,6 @@ pub enum TraceCommand {
         first: usize,
         /// The number of another.
         second: usize,
-        /// Of which history.
         #[command(flatten)]
         args: TraceArgs,
     },

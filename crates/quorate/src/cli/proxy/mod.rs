@@ -34,9 +34,6 @@ pub struct ProxyArgs {
 }
 
 /// Runs `quorate proxy` until it has drained.
-///
-/// # Errors
-/// When it cannot start.
 pub async fn proxy(remote: &Remote, args: ProxyArgs) -> anyhow::Result<()> {
     if args.options.is_standalone() {
         return Ok(quorate_proxy::run(args.options).await?);

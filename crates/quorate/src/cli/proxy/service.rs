@@ -31,7 +31,6 @@ pub enum ServiceCommand {
         /// Its name: small letters, digits and hyphens.
         #[arg(value_parser = name)]
         name: String,
-        /// Its settings.
         #[command(flatten)]
         settings: Settings,
     },
@@ -45,7 +44,6 @@ pub enum ServiceCommand {
         /// Its name.
         #[arg(value_parser = name)]
         name: String,
-        /// What changes.
         #[command(flatten)]
         settings: Settings,
         /// Only if the settings are still at this revision, which `quorate service list` shows.
@@ -66,16 +64,12 @@ pub enum ServiceCommand {
         /// Its name.
         #[arg(value_parser = name)]
         name: String,
-        /// Whether to ask first.
         #[command(flatten)]
         consent: Consent,
     },
 }
 
 /// Runs `quorate service`.
-///
-/// # Errors
-/// When no node answers, or the change is refused.
 pub async fn service(remote: &Remote, command: ServiceCommand) -> anyhow::Result<()> {
     match command {
         ServiceCommand::Create { name, settings } => {

@@ -28,10 +28,8 @@ pub enum TargetCommand {
   quorate target add web 10.0.0.5:80 --weight 3
   quorate target add web 10.0.0.9:80 --group canary")]
     Add {
-        /// Which target.
         #[command(flatten)]
         name: TargetName,
-        /// Its settings.
         #[command(flatten)]
         settings: TargetSettings,
     },
@@ -115,9 +113,6 @@ impl TargetSettings {
 }
 
 /// Runs `quorate target`.
-///
-/// # Errors
-/// When no node answers, or the change is refused.
 pub async fn target(remote: &Remote, command: TargetCommand) -> anyhow::Result<()> {
     let (name, method, query, fields, done) = match command {
         TargetCommand::List { service } => return list(remote, service.as_deref()).await,

@@ -25,9 +25,6 @@ pub fn end_like(status: ExitStatus) -> anyhow::Result<()> {
 }
 
 /// Executes a command in place of this program, and has it killed when the process that started it dies.
-///
-/// # Errors
-/// When it cannot be run.
 pub fn guarded(run: &[OsString]) -> anyhow::Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL)).context("cannot ask to die with the parent")?;
     let (program, args) = run.split_first().context("there is no command")?;

@@ -18,7 +18,6 @@ use super::{Endpoints, Output};
 /// Which nodes to ask, and how to print their answers.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Remote {
-    /// Which nodes to ask.
     #[command(flatten)]
     pub endpoints: Endpoints,
     /// How to print.
@@ -31,7 +30,6 @@ pub struct Remote {
 
 impl Remote {
     /// A client of these nodes.
-    #[must_use]
     pub fn cluster(&self) -> Cluster {
         Cluster::new(&self.endpoints, &self.endpoints.credentials, self.timeout)
     }

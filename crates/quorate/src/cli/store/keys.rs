@@ -72,9 +72,6 @@ pub struct GetArgs {
 }
 
 /// Runs `quorate get`.
-///
-/// # Errors
-/// When no node answers or the request is refused.
 pub async fn get(remote: &Remote, args: GetArgs) -> anyhow::Result<()> {
     let (key, range_end) = args.keys.range();
     let request = pb::RangeRequest {
@@ -145,9 +142,6 @@ pub struct PutArgs {
 }
 
 /// Runs `quorate put`.
-///
-/// # Errors
-/// When no node answers or the request is refused.
 pub async fn put(remote: &Remote, args: PutArgs) -> anyhow::Result<()> {
     let value = value(args.value)?;
     let put = Put { lease: args.lease, prev_kv: args.prev_kv, ..Put::new(args.key, value) };
@@ -232,9 +226,6 @@ pub struct DelArgs {
 }
 
 /// Runs `quorate del`.
-///
-/// # Errors
-/// When no node answers or the request is refused.
 pub async fn del(remote: &Remote, args: DelArgs) -> anyhow::Result<()> {
     let (key, range_end) = args.keys.range();
     let delete = Delete { span: Span::of(key.clone(), range_end), prev_kv: args.prev_kv };
@@ -264,9 +255,6 @@ pub struct CompactArgs {
 }
 
 /// Runs `quorate compact`.
-///
-/// # Errors
-/// When no node answers or the request is refused.
 pub async fn compact(remote: &Remote, args: CompactArgs) -> anyhow::Result<()> {
     let request = pb::CompactionRequest { revision: args.revision, physical: false };
     let answer = remote.call(async |node| KvClient::new(node).compact(remote.request(request)).await).await?;

@@ -124,9 +124,6 @@ pub struct CreateArgs {
 }
 
 /// Runs `quorate keyspace`.
-///
-/// # Errors
-/// When no node answers, or the cluster refuses the request.
 pub async fn keyspace(remote: &Remote, command: KeyspaceCommand) -> anyhow::Result<()> {
     match command {
         KeyspaceCommand::Create(args) => create(remote, &args).await,

@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use super::keys::value;
 use crate::cli::shared::{Line, Output, Remote, emit};
 
-/// An example that explains versions.
-pub const STORY: &str = "Example: prices change, but who has ordered pays what he saw.
+/// Writes and reads bases and details.
+#[derive(clap::Subcommand, Debug)]
+#[command(after_help = "Example: prices change, but who has ordered pays what he saw.
   quorate version put-base prices 'tea 3.00'                      prices is at version 1
   quorate version put-detail prices order-17 '2 tea' --base 1
   quorate version put-base prices 'tea 3.50'                      prices is at version 2
@@ -22,10 +23,7 @@ pub const STORY: &str = "Example: prices change, but who has ordered pays what h
   quorate version get prices --base 1                             tea 3.00, for ever
   quorate version forget prices --before 2                        or until you say so
 
-It all stands in plain keys, which `quorate get --prefix prices/` shows.";
-
-/// Writes and reads bases and details.
-#[derive(clap::Subcommand, Debug)]
+It all stands in plain keys, which `quorate get --prefix prices/` shows.")]
 pub enum VersionCommand {
     /// Change a base: its next version is made, and the older ones stay as they are.
     PutBase {
@@ -92,9 +90,6 @@ struct Page {
 }
 
 /// Runs `quorate version`.
-///
-/// # Errors
-/// When no node answers, or the cluster refuses the request.
 pub async fn version(remote: &Remote, command: VersionCommand) -> anyhow::Result<()> {
     match command {
         VersionCommand::PutBase { name, value: given, version } => {

@@ -116,9 +116,6 @@ pub struct NewUser {
 }
 
 /// Runs `quorate auth`.
-///
-/// # Errors
-/// When no node answers, or the cluster refuses.
 pub async fn auth(remote: &Remote, command: AuthCommand) -> anyhow::Result<()> {
     let (call, context) = match command {
         AuthCommand::Enable => ("enable", "cannot enable authentication (`quorate auth --help` has the steps)"),
@@ -131,9 +128,6 @@ pub async fn auth(remote: &Remote, command: AuthCommand) -> anyhow::Result<()> {
 }
 
 /// Runs `quorate user`.
-///
-/// # Errors
-/// When no node answers, or the cluster refuses.
 pub async fn user(remote: &Remote, command: UserCommand) -> anyhow::Result<()> {
     let keys = |name: &str| format!("/v1/users/{}/access-keys", encoded(name));
     let (call, request, done) = match command {

@@ -40,7 +40,6 @@ pub enum RoleCommand {
         /// What it may do.
         #[arg(value_parser = ACCESS)]
         access: String,
-        /// With which keys.
         #[command(flatten)]
         keys: PermittedKeys,
     },
@@ -48,7 +47,6 @@ pub enum RoleCommand {
     RevokePermission {
         /// The role.
         role: String,
-        /// The keys of the permission.
         #[command(flatten)]
         keys: PermittedKeys,
     },
@@ -98,9 +96,6 @@ pub struct GrantArgs {
 }
 
 /// Runs `quorate role`.
-///
-/// # Errors
-/// When no node answers, or the cluster refuses.
 pub async fn role(remote: &Remote, command: RoleCommand) -> anyhow::Result<()> {
     let (call, request, done) = match command {
         RoleCommand::Create(RoleName { role }) | RoleCommand::Add(RoleName { role }) => {

@@ -52,9 +52,6 @@ Examples:
 }
 
 /// Runs `quorate commit`.
-///
-/// # Errors
-/// When no node answers, or the cluster refuses.
 pub async fn commit(remote: &Remote, command: CommitCommand) -> anyhow::Result<()> {
     match command {
         CommitCommand::List => {

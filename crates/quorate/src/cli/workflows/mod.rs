@@ -24,16 +24,14 @@ use service::Service;
 /// How the ARNs begin that a request without a signature creates.
 const ARN_PREFIX: &str = "arn:aws:states:us-east-1:000000000000:";
 
-/// The examples of `quorate workflow --help`.
-pub const STORY: &str = r#"Example:
+/// What to do with workflows.
+#[derive(clap::Subcommand, Debug)]
+#[command(after_help = r#"Example:
   quorate workflow create order order.json
   quorate worker reserve -- ./reserve.sh              in another terminal, for each activity
   quorate workflow start order '{"sku": 7}' --name first --follow
   quorate workflow history order:first
-  quorate workflow graph order:first > order.svg"#;
-
-/// What to do with workflows.
-#[derive(clap::Subcommand, Debug)]
+  quorate workflow graph order:first > order.svg"#)]
 pub enum WorkflowCommand {
     /// Create a state machine and the activities that it names, or give it a new definition.
     #[command(after_help = "Example:
@@ -152,7 +150,6 @@ pub enum WorkflowCommand {
     Delete {
         /// The state machine.
         machine: String,
-        /// Whether to ask first.
         #[command(flatten)]
         consent: Consent,
     },

@@ -81,7 +81,6 @@ With as many nodes as a chain wants members nobody can take its place: add a nod
 of another kind would keep it this is refused, and says which. A node that is down leaves chains by itself, and others go on without it;
 but what only it has, as the last writes of a keyspace by `gossip`, is waited for until it is back or --lost.")]
     Remove {
-        /// Which node.
         #[command(flatten)]
         node: NodeNumber,
         /// The node is gone for good: do not wait for data that only it had.
@@ -100,9 +99,6 @@ pub struct NodeNumber {
 }
 
 /// Runs `quorate node`.
-///
-/// # Errors
-/// When no node answers, or the cluster refuses the request.
 pub async fn node(remote: &Remote, command: NodeCommand) -> anyhow::Result<()> {
     match command {
         NodeCommand::List => {

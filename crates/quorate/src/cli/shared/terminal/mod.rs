@@ -24,7 +24,6 @@ pub use table::{Table, facts, left, right};
 /// Writes control characters, line breaks and the marks that reverse the direction of text as escapes, such as `\n` and `\u001b`.
 ///
 /// The escapes are those of JSON, so a line of JSON keeps its meaning.
-#[must_use]
 pub fn harmless(text: &str) -> Cow<'_, str> {
     if !text.contains(steers_a_terminal) {
         return Cow::Borrowed(text);
@@ -53,7 +52,6 @@ fn steers_a_terminal(character: char) -> bool {
 }
 
 /// Makes each line of a text harmless, and keeps its line breaks and tabs.
-#[must_use]
 pub fn harmless_lines(text: &str) -> String {
     let line = |line: &str| Vec::from_iter(line.split('\t').map(harmless)).join("\t");
     Vec::from_iter(text.split('\n').map(line)).join("\n")
@@ -80,7 +78,6 @@ pub enum Line {
 
 impl Line {
     /// A key, or another name that need not be UTF-8.
-    #[must_use]
     pub fn key(key: &[u8]) -> Self {
         Self::Text(decoded(key))
     }
@@ -124,17 +121,11 @@ pub fn emit(lines: &[Line]) -> io::Result<()> {
 }
 
 /// Writes a text of our own that has several lines.
-///
-/// # Errors
-/// When the output is closed.
 pub fn emit_paragraph(text: &str) -> io::Result<()> {
     emit(&Vec::from_iter(text.split('\n').map(Line::from)))
 }
 
 /// Clears the terminal for the next state of something that is watched. A pipe gets an empty line.
-///
-/// # Errors
-/// When the output is closed.
 pub fn next_screen() -> io::Result<()> {
     const HOME_AND_CLEAR: &[u8] = b"\x1b[H\x1b[2J";
     let mut out = io::stdout();
@@ -175,9 +166,6 @@ pub enum Output {
 
 impl Output {
     /// Prints an answer: as JSON, or as the lines that `text` makes.
-    ///
-    /// # Errors
-    /// When the output is closed.
     pub fn print(self, answer: &impl Serialize, text: impl FnOnce() -> Vec<Line>) -> anyhow::Result<()> {
         let lines = match self {
             Self::Json => vec![serde_json::to_string(answer)?.into()],
@@ -187,9 +175,6 @@ impl Output {
     }
 
     /// Prints an answer: as JSON, or as one line.
-    ///
-    /// # Errors
-    /// When the output is closed.
     pub fn say(self, answer: &impl Serialize, line: impl Into<Line>) -> anyhow::Result<()> {
         self.print(answer, || vec![line.into()])
     }
@@ -205,18 +190,12 @@ pub struct Consent {
 
 impl Consent {
     /// Asks the person at the terminal, if there is one and `--yes` was not given.
-    ///
-    /// # Errors
-    /// When the answer is not yes.
     pub fn ask(self, question: &str) -> anyhow::Result<()> {
         if self.yes || !io::stdin().is_terminal() { Ok(()) } else { confirm(question) }
     }
 }
 
 /// Asks a question on standard error, and reads the answer from standard input.
-///
-/// # Errors
-/// When the answer is not yes.
 pub fn confirm(question: &str) -> anyhow::Result<()> {
     let _ = write!(io::stderr(), "{} [y/N] ", harmless(question)); // a closed output must not look like success
     let mut answer = String::new();

@@ -20,20 +20,17 @@ pub struct Column {
 }
 
 /// A column of text.
-#[must_use]
 pub const fn left(title: &'static str) -> Column {
     Column { title, alignment: CellAlignment::Left, width_min: 0 }
 }
 
 /// A column of numbers.
-#[must_use]
 pub const fn right(title: &'static str) -> Column {
     Column { title, alignment: CellAlignment::Right, width_min: 0 }
 }
 
 impl Column {
     /// Reserves a width, for a table whose first rows are printed before the others are known.
-    #[must_use]
     pub const fn at_least(self, width_min: u16) -> Self {
         Self { width_min, ..self }
     }
@@ -48,14 +45,12 @@ pub struct Table {
 
 impl Table {
     /// A table whose first line has the titles of its columns.
-    #[must_use]
     pub fn new(columns: &[Column]) -> Self {
         let titles = columns.iter().map(|column| column.title.to_owned()).collect();
         Self { columns: columns.to_vec(), rows: vec![titles] }
     }
 
     /// A table without that line.
-    #[must_use]
     pub fn untitled(columns: &[Column]) -> Self {
         Self { columns: columns.to_vec(), rows: Vec::new() }
     }
@@ -86,7 +81,6 @@ impl Table {
     }
 
     /// One line for each row.
-    #[must_use]
     pub fn lines(&self) -> Vec<Line> {
         // Text at the end of a line needs no padding, and may be longer than the 65,535 characters at which the library wraps.
         let ends_with_text = self.columns.last().is_some_and(|last| last.alignment == CellAlignment::Left);
@@ -117,7 +111,6 @@ fn cut(cell: &str) -> String {
 }
 
 /// The facts about one thing, each on a line after its name. Empty ones are left out.
-#[must_use]
 pub fn facts(facts: &[(&str, String)]) -> Vec<Line> {
     // The longest name counts even if its fact is left out, so that all things of a kind look alike.
     let longest = facts.iter().map(|(name, _)| name.len() as u16).max().unwrap_or(0);
