@@ -1,7 +1,9 @@
 //! All tests are one program, so that they are linked once. `cargo test -p quorate kernel_` runs the tests that start nodes.
 
+mod client_failures;
 mod client_keys;
 mod client_library;
+mod client_manual;
 mod cluster;
 mod command_line;
 mod etcd_calls;
