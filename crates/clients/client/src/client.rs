@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode};
 use quorate_http_client::Body;
 use serde_json::Value;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 use crate::api::NO_LEADER;
 use crate::endpoint::{self, DEFAULT_ENDPOINTS, ENDPOINTS_VARIABLE};
@@ -71,9 +71,13 @@ impl Client {
         let _ = self.idle.acquire_many(LOCKS_MAX).await; // the semaphore is never closed
     }
 
-    /// A permit to keep while the cluster still has to learn something.
-    pub(crate) fn busy(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.idle).try_acquire_owned().ok()
+    /// Runs a task that [`Client::settled`] waits for, since the cluster still has to learn something from it.
+    pub(crate) fn in_background(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let busy = Arc::clone(&self.idle).try_acquire_owned();
+        tokio::spawn(async move {
+            task.await;
+            drop(busy);
+        });
     }
 
     /// Sends a write with an operation id, so that it is done once even if a second node has to be asked. If its keyspace takes no ids,

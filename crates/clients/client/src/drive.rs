@@ -245,17 +245,16 @@ impl Driver {
 
     /// Sends a request in the background. Its result comes as a reply.
     fn request(&self, request: impl Future<Output = Reply> + Send + 'static) {
-        let (replies, place, busy) = (self.reply_sender.clone(), self.place.clone(), self.place.client.busy());
-        tokio::spawn(async move {
+        let (replies, place) = (self.reply_sender.clone(), self.place.clone());
+        self.place.client.in_background(async move {
             let reply = tokio::select! {
                 reply = request => reply,
-                () = replies.closed() => return drop(busy), // closes the connection, so that the node stops waiting
+                () = replies.closed() => return, // closes the connection, so that the node stops waiting
             };
             // The node may have granted the lock after it was released.
             if let Err(mpsc::error::SendError(Reply::Held(..))) = replies.send(reply) {
                 place.release().await;
             }
-            drop(busy);
         });
     }
 
@@ -290,11 +289,8 @@ impl Driver {
     fn give_up(&mut self, why: Error) {
         self.is_over = true;
         if self.was_asked {
-            let (place, busy) = (self.place.clone(), self.place.client.busy());
-            tokio::spawn(async move {
-                place.release().await;
-                drop(busy);
-            });
+            let place = self.place.clone();
+            self.place.client.in_background(async move { place.release().await });
         }
         if let Some(granted) = self.granted.take() {
             let _ = granted.send(Err(why)); // nobody may be waiting any more

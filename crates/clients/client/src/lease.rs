@@ -48,11 +48,7 @@ impl Client {
         let granted = renewer.refreshed(asked).await?;
         let (report, loss) = watch::channel(None);
         let (end, ended) = oneshot::channel();
-        let busy = self.busy();
-        tokio::spawn(async move {
-            renewer.run(granted, report, ended).await;
-            drop(busy);
-        });
+        self.in_background(renewer.run(granted, report, ended));
         Ok(Lease { client: self.clone(), id, loss, end })
     }
 }

@@ -108,12 +108,8 @@ impl LockOptions {
         let (orders, ordered) = mpsc::channel(1);
         let (granted, grant) = oneshot::channel();
         let place = Place { client, name, lease, wish };
-        let busy = place.client.busy();
         let driver = Driver::new(place.clone(), Arc::clone(&shared), ordered, granted);
-        tokio::spawn(async move {
-            driver.run().await;
-            drop(busy);
-        });
+        place.client.in_background(driver.run());
         let (fence, key) = grant.await.unwrap_or_else(|_| Err(Error::Unreachable("the program ends".to_owned())))?;
         let fenced = place.client.fenced(token_of(fence, &key));
         Ok(Lock { place, key, fenced, orders, shared })
