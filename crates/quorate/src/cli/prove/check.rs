@@ -10,7 +10,7 @@ use quorate_checker::protocols::{Instance, PROTOCOLS, Protocol, Setting, Setting
 use quorate_timing::duration::seconds;
 use serde::Serialize;
 
-use super::{draw_to, examples, progress_bar, subcommand, threads};
+use super::{draw_to, examples, progress_bar, threads};
 use crate::cli::shared::{Line, Output, Table, emit_paragraph, left, right, say};
 
 /// The subcommand that runs all protocols.
@@ -50,7 +50,7 @@ impl Subcommand for CheckCommand {
             let line = |arguments: &str| format!("quorate check {} {arguments}", protocol.name);
             let mut lines: Vec<_> = small.examples.iter().map(|(arguments, note)| (line(arguments), *note)).collect();
             lines.push((line(&format!("--diagram {}.svg", protocol.name)), "draws one run of it"));
-            let command = subcommand(protocol).after_help(examples(&lines));
+            let command = Command::new(protocol.name).after_help(examples(&lines));
             CheckArgs::augment_args(command.args(small.settings.iter().map(flag))).about(protocol.about)
         };
         // The arguments bring a description of their own.

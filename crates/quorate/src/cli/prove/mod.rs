@@ -12,18 +12,12 @@ mod trace;
 use std::path::Path;
 
 use anyhow::Context;
-use clap::Command;
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate_checker::protocols::Protocol;
 use quorate_model::trace::Trace;
 
 pub use check::{CheckCommand, check};
 pub use simulate::{SimulateCommand, simulate_command};
 pub use trace::{TraceCommand, trace};
-
-fn subcommand(protocol: &'static Protocol) -> Command {
-    Command::new(protocol.name).about(protocol.about)
-}
 
 /// Command lines, each with what to expect of it.
 fn examples(lines: &[(String, &str)]) -> String {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::balancing::{BalancingArgs, simulate_balancing};
 use super::herd::{HerdArgs, simulate_herd};
-use super::{draw_to, examples, progress_bar, subcommand, threads};
+use super::{draw_to, examples, progress_bar, threads};
 use crate::cli::shared::{Output, Table, emit_paragraph, left, right, say};
 
 /// What to simulate.
@@ -82,7 +82,7 @@ impl Subcommand for OneProtocol {
                 (line("--for 60s"), ""),
                 (line("--seed 4711 --diagram failure.svg"), "one history again"),
             ];
-            SimulateArgs::augment_args(subcommand(protocol).after_help(examples(&lines))).about(protocol.about)
+            SimulateArgs::augment_args(Command::new(protocol.name).after_help(examples(&lines))).about(protocol.about)
         };
         command.subcommands(PROTOCOLS.iter().map(one))
     }

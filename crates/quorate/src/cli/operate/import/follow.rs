@@ -17,8 +17,7 @@ use crate::cli::shared::{Output, mention};
 /// Follows until a cutover succeeds.
 pub async fn run(cluster: NewCluster, source: Source, output: Output) -> anyhow::Result<Restored> {
     let mut cutover = signal(SignalKind::user_defined1())?;
-    let printer = Printer { output };
-    let import = Import::load(cluster, source, &printer).await?;
+    let import = Import::load(cluster, source, &output).await?;
     let _ = timeout(Duration::from_millis(1), cutover.recv()).await; // a signal from before the copy was loaded does not count
     if std::io::stdin().is_terminal() {
         std::thread::spawn(|| {
@@ -29,11 +28,7 @@ pub async fn run(cluster: NewCluster, source: Source, output: Output) -> anyhow:
     import.follow(cutover).await
 }
 
-struct Printer {
-    output: Output,
-}
-
-impl Observer for Printer {
+impl Observer for Output {
     fn download(&self) -> Box<dyn Fn(u64, u64)> {
         Box::new(download_counter())
     }
@@ -44,7 +39,7 @@ impl Observer for Printer {
 
     fn on_event(&self, revision: Revision, event: Event) {
         let (name, text) = describe(event);
-        match self.output {
+        match self {
             Output::Text => mention!("revision {}: {text}", revision.0),
             Output::Json => mention!("{}", json!({ "event": name, "revision": revision.0, "message": text })),
         }

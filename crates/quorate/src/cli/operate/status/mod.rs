@@ -109,15 +109,8 @@ fn lines(rows: &[Row]) -> Vec<Line> {
         let member = format!("{:x}", header.member_id);
         let place = place.unwrap_or("?");
         let problems = Vec::from_iter(status.errors.iter().map(|error| error.trim_end())).join("  ");
-        table.row(&[
-            endpoint,
-            &member,
-            &place,
-            &header.revision,
-            &status.raft_applied_index,
-            &status.db_size,
-            &problems,
-        ]);
+        let pb::StatusResponse { raft_applied_index: applied, db_size: bytes, .. } = status;
+        table.row(&[endpoint, &member, &place, &header.revision, applied, bytes, &problems]);
     }
     let warnings: BTreeSet<_> = rows.iter().flat_map(|row| &row.warnings).collect();
     let mut lines = table.lines();
