@@ -122,3 +122,37 @@ impl Wire for PeerMessage {
         17 => Recalled { revision, after, flows, next },
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use quorate_model::NodeId;
+    use quorate_model::codec::assert_bytes;
+
+    use super::*;
+
+    fn flow(client: &str, ip: &str) -> Flow {
+        let service = ServiceAddress { ip: ip.parse().expect("an address"), port: 443, transport: Transport::Tcp };
+        Flow { client: client.parse().expect("an address"), client_port: 258, service }
+    }
+
+    #[test]
+    fn flows_and_fleets_have_the_bytes_that_other_releases_hash_and_store() {
+        let flow_4 = flow("10.0.0.1", "10.0.0.2");
+        assert_bytes(&flow_4, "040a0000010201040a000002bb0106");
+        assert_bytes(
+            &flow("2001:db8::1", "2001:db8::2"),
+            "0620010db800000000000000000000000102010620010db8000000000000000000000002bb0106",
+        );
+        let services = vec![flow_4.service];
+        let machine = FleetMachine { epoch: 300, roles: Roles::EGRESS, services, is_draining: true };
+        assert_bytes(&Fleet::new(7, [(NodeId(2), machine)].into()), "070102ac02800101040a000002bb010601");
+    }
+
+    #[test]
+    fn a_flow_between_two_address_families_is_refused() {
+        let mixed = flow("10.0.0.1", "2001:db8::2");
+        assert_eq!(Flow::from_bytes(mixed.to_bytes()), Err(DecodeError::Malformed("flow")));
+    }
+}
