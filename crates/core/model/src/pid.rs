@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use crate::{Wire, wire_enum, wire_struct};
+use crate::{wire_enum, wire_struct};
 
 /// A node: one running `quorate serve`. Its number is configured, and unique in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -164,31 +164,25 @@ impl fmt::Display for Pid {
     }
 }
 
-impl Wire for NodeId {
-    wire_struct!(0);
+wire_struct!(NodeId { 0 });
+
+wire_enum! { Service, "service",
+    1 => Chain,
+    2 => Client,
+    3 => Outside,
+    4 => Gossip,
+    5 => Acceptor,
+    6 => Proposer,
+    7 => Learner,
+    8 => Consensus,
+    9 => Swami,
+    10 => Storage,
+    11 => Coordinator,
+    12 => Participant,
+    13 => Ingress,
+    14 => Tracker,
+    15 => HostAgent,
+    16 => Egress,
 }
 
-impl Wire for Service {
-    wire_enum! { "service",
-        1 => Chain,
-        2 => Client,
-        3 => Outside,
-        4 => Gossip,
-        5 => Acceptor,
-        6 => Proposer,
-        7 => Learner,
-        8 => Consensus,
-        9 => Swami,
-        10 => Storage,
-        11 => Coordinator,
-        12 => Participant,
-        13 => Ingress,
-        14 => Tracker,
-        15 => HostAgent,
-        16 => Egress,
-    }
-}
-
-impl Wire for Pid {
-    wire_struct!(node, service, shard);
-}
+wire_struct!(Pid { node, service, shard });

@@ -39,7 +39,7 @@ pub use syncs::slow_sync_limit;
 
 use core::fmt;
 
-use quorate_model::{NodeId, Wire, wire_struct};
+use quorate_model::{NodeId, wire_struct};
 
 /// The id of an operation: the client's session, and a number in that session. An operation is applied at most once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -83,10 +83,5 @@ impl<C: fmt::Debug> fmt::Debug for Entry<C> {
     }
 }
 
-impl Wire for OperationId {
-    wire_struct!(owner, epoch, number);
-}
-
-impl<C: Wire> Wire for Entry<C> {
-    wire_struct!(operation, done_below, command);
-}
+wire_struct!(OperationId { owner, epoch, number });
+wire_struct!(Entry<C> { operation, done_below, command });

@@ -220,40 +220,30 @@ impl State {
     }
 }
 
-impl Wire for Setting {
-    wire_enum! { "setting",
-        1 => Quota,
-        2 => AutoCompaction,
-        3 => IdempotencyTtl,
-        4 => Compare,
-        5 => ReadRounds,
-        6 => FailoverMin,
-        7 => WorkflowRetention,
-    }
+wire_enum! { Setting, "setting",
+    1 => Quota,
+    2 => AutoCompaction,
+    3 => IdempotencyTtl,
+    4 => Compare,
+    5 => ReadRounds,
+    6 => FailoverMin,
+    7 => WorkflowRetention,
 }
 
-impl Wire for Key {
-    wire_struct!(keyspace, setting);
+wire_struct!(Key { keyspace, setting });
+
+wire_enum! { Value, "value of a setting",
+    1 => Bytes(bytes),
+    2 => Time(time),
+    3 => Revisions(count),
+    4 => Switch(is_on),
 }
 
-impl Wire for Value {
-    wire_enum! { "value of a setting",
-        1 => Bytes(bytes),
-        2 => Time(time),
-        3 => Revisions(count),
-        4 => Switch(is_on),
-    }
-}
+wire_struct!(Settings { commanded, adopted, files });
 
-impl Wire for Settings {
-    wire_struct!(commanded, adopted, files);
-}
-
-impl Wire for Change {
-    wire_enum! { "change of settings",
-        1 => Set(key, value),
-        2 => Report(node, values),
-    }
+wire_enum! { Change, "change of settings",
+    1 => Set(key, value),
+    2 => Report(node, values),
 }
 
 #[cfg(test)]

@@ -27,140 +27,99 @@ fn decode_inner<T: Wire>(input: &mut Reader) -> Result<T, DecodeError> {
     input.nested(TXN_DEPTH_MAX - 1)
 }
 
-impl Wire for Revision {
-    wire_struct!(0);
+wire_struct!(Revision { 0 });
+wire_struct!(LeaseId { 0 });
+wire_struct!(Query { 0 });
+
+wire_enum! { Span, "span",
+    1 => Key(key),
+    2 => Range(start, end),
+    3 => From(start),
 }
 
-impl Wire for LeaseId {
-    wire_struct!(0);
+wire_struct!(KeyValue { key, create_revision, mod_revision, version, value, lease });
+wire_struct!(Put { key, value, lease, prev_kv, ignore_value, ignore_lease });
+wire_struct!(Delete { span, prev_kv });
+wire_struct!(Range {
+    span,
+    revision,
+    limit,
+    sort_order,
+    sort_target,
+    keys_only,
+    count_only,
+    min_mod_revision,
+    max_mod_revision,
+    min_create_revision,
+    max_create_revision
+});
+
+wire_enum! { SortTarget, "sort target",
+    0 => Key,
+    1 => Version,
+    2 => Create,
+    3 => Mod,
+    4 => Value,
 }
 
-impl Wire for Query {
-    wire_struct!(0);
+wire_enum! { SortOrder, "sort order",
+    0 => None,
+    1 => Ascend,
+    2 => Descend,
 }
 
-impl Wire for Span {
-    wire_enum! { "span",
-        1 => Key(key),
-        2 => Range(start, end),
-        3 => From(start),
-    }
+wire_struct!(Compare { span, result, operand });
+
+wire_enum! { Comparison, "comparison",
+    0 => Equal,
+    1 => Greater,
+    2 => Less,
+    3 => NotEqual,
 }
 
-impl Wire for KeyValue {
-    wire_struct!(key, create_revision, mod_revision, version, value, lease);
+wire_enum! { Operand, "operand",
+    1 => Version(operand),
+    2 => Create(operand),
+    3 => Mod(operand),
+    4 => Value(operand),
+    5 => Lease(operand),
 }
 
-impl Wire for Put {
-    wire_struct!(key, value, lease, prev_kv, ignore_value, ignore_lease);
+wire_struct!(Txn { compare, success, failure });
+
+wire_enum! { Op, "operation",
+    1 => Range(range),
+    2 => Put(put),
+    3 => Delete(delete),
+    4 => Txn(txn: decode_inner),
 }
 
-impl Wire for Delete {
-    wire_struct!(span, prev_kv);
+wire_struct!(Alarm { member, kind });
+
+wire_enum! { AlarmKind, "alarm",
+    1 => NoSpace,
+    2 => Corrupt,
 }
 
-impl Wire for Range {
-    wire_struct!(
-        span,
-        revision,
-        limit,
-        sort_order,
-        sort_target,
-        keys_only,
-        count_only,
-        min_mod_revision,
-        max_mod_revision,
-        min_create_revision,
-        max_create_revision
-    );
-}
-
-impl Wire for SortTarget {
-    wire_enum! { "sort target",
-        0 => Key,
-        1 => Version,
-        2 => Create,
-        3 => Mod,
-        4 => Value,
-    }
-}
-
-impl Wire for SortOrder {
-    wire_enum! { "sort order",
-        0 => None,
-        1 => Ascend,
-        2 => Descend,
-    }
-}
-
-impl Wire for Compare {
-    wire_struct!(span, result, operand);
-}
-
-impl Wire for Comparison {
-    wire_enum! { "comparison",
-        0 => Equal,
-        1 => Greater,
-        2 => Less,
-        3 => NotEqual,
-    }
-}
-
-impl Wire for Operand {
-    wire_enum! { "operand",
-        1 => Version(operand),
-        2 => Create(operand),
-        3 => Mod(operand),
-        4 => Value(operand),
-        5 => Lease(operand),
-    }
-}
-
-impl Wire for Txn {
-    wire_struct!(compare, success, failure);
-}
-
-impl Wire for Op {
-    wire_enum! { "operation",
-        1 => Range(range),
-        2 => Put(put),
-        3 => Delete(delete),
-        4 => Txn(txn: decode_inner),
-    }
-}
-
-impl Wire for Alarm {
-    wire_struct!(member, kind);
-}
-
-impl Wire for AlarmKind {
-    wire_enum! { "alarm",
-        1 => NoSpace,
-        2 => Corrupt,
-    }
-}
-
-impl Wire for Command {
-    wire_enum! { "command",
-        1 => Put(put),
-        2 => Delete(delete),
-        3 => Txn(txn),
-        4 => Compact(revision),
-        5 => LeaseGrant { id, term_ms },
-        6 => LeaseRevoke(id),
-        7 => AlarmRaise(alarm),
-        8 => AlarmLower(alarm),
-        9 => Mount { prefix, keyspace },
-        10 => Unmount { prefix, keyspace },
-        11 => Once { id, command: decode_write },
-        12 => Forget(up_to),
-        13 => Reshard { claim, step },
-        14 => LeaseProlong { id, term_ms },
-        15 => Level(level),
-        16 => Compare,
-        17 => Prepare(branch),
-        18 => Finish { run, commit },
-    }
+wire_enum! { Command, "command",
+    1 => Put(put),
+    2 => Delete(delete),
+    3 => Txn(txn),
+    4 => Compact(revision),
+    5 => LeaseGrant { id, term_ms },
+    6 => LeaseRevoke(id),
+    7 => AlarmRaise(alarm),
+    8 => AlarmLower(alarm),
+    9 => Mount { prefix, keyspace },
+    10 => Unmount { prefix, keyspace },
+    11 => Once { id, command: decode_write },
+    12 => Forget(up_to),
+    13 => Reshard { claim, step },
+    14 => LeaseProlong { id, term_ms },
+    15 => Level(level),
+    16 => Compare,
+    17 => Prepare(branch),
+    18 => Finish { run, commit },
 }
 
 /// Only a put, a deletion and a transaction have an id. The tag of any other command is refused before its content is read: commands
@@ -172,87 +131,70 @@ fn decode_write(input: &mut Reader) -> Result<Box<Command>, DecodeError> {
     }
 }
 
-impl Wire for Share {
-    wire_enum! { "share",
-        0 => Nothing,
-        1 => Shard(shard),
-        2 => Ceding(shard, count),
-    }
+wire_enum! { Share, "share",
+    0 => Nothing,
+    1 => Shard(shard),
+    2 => Ceding(shard, count),
 }
 
-impl Wire for Reshard {
-    wire_enum! { "order of a shard",
-        1 => Own(share),
-        2 => Take { after, held, gone, ids },
-        3 => Sweep,
-    }
+wire_enum! { Reshard, "order of a shard",
+    1 => Own(share),
+    2 => Take { after, held, gone, ids },
+    3 => Sweep,
 }
 
-impl Wire for Found {
-    wire_struct!(kvs, more, count);
+wire_struct!(Found { kvs, more, count });
+wire_struct!(TxnDone { succeeded, answers });
+
+wire_enum! { OpDone, "operation's answer",
+    1 => Range(found),
+    2 => Put(previous),
+    3 => Delete(count, kvs),
+    4 => Txn(done: decode_inner),
 }
 
-impl Wire for TxnDone {
-    wire_struct!(succeeded, answers);
+wire_enum! { Done, "command's answer",
+    1 => Put(previous),
+    2 => Delete(count, kvs),
+    3 => Txn(done),
+    4 => Compacted,
+    5 => LeaseGranted(granted_ms),
+    6 => LeaseRevoked,
+    7 => Alarms(alarms),
+    8 => Mounted,
+    9 => Forgotten,
+    10 => Resharded { is_swept },
+    11 => Levelled,
+    12 => ViewStored,
+    13 => Prepared(holds),
+    14 => Finished,
 }
 
-impl Wire for OpDone {
-    wire_enum! { "operation's answer",
-        1 => Range(found),
-        2 => Put(previous),
-        3 => Delete(count, kvs),
-        4 => Txn(done: decode_inner),
-    }
+wire_enum! { Refused, "refusal",
+    1 => EmptyKey,
+    2 => KeyNotFound,
+    3 => ValueProvided,
+    4 => LeaseProvided,
+    5 => TooManyOps,
+    6 => DuplicateKey,
+    7 => Compacted,
+    8 => FutureRevision,
+    9 => LeaseNotFound,
+    10 => LeaseExists,
+    11 => NoSpace,
+    12 => Corrupt,
+    13 => Elsewhere,
+    14 => WrongId,
+    15 => OtherCommand,
+    16 => TooManyIds,
+    17 => LongAnswer,
+    18 => Superseded,
+    19 => ReadsTooMuch,
+    20 => Prepared,
+    21 => Early,
 }
 
-impl Wire for Done {
-    wire_enum! { "command's answer",
-        1 => Put(previous),
-        2 => Delete(count, kvs),
-        3 => Txn(done),
-        4 => Compacted,
-        5 => LeaseGranted(granted_ms),
-        6 => LeaseRevoked,
-        7 => Alarms(alarms),
-        8 => Mounted,
-        9 => Forgotten,
-        10 => Resharded { is_swept },
-        11 => Levelled,
-        12 => ViewStored,
-        13 => Prepared(holds),
-        14 => Finished,
-    }
-}
-
-impl Wire for Refused {
-    wire_enum! { "refusal",
-        1 => EmptyKey,
-        2 => KeyNotFound,
-        3 => ValueProvided,
-        4 => LeaseProvided,
-        5 => TooManyOps,
-        6 => DuplicateKey,
-        7 => Compacted,
-        8 => FutureRevision,
-        9 => LeaseNotFound,
-        10 => LeaseExists,
-        11 => NoSpace,
-        12 => Corrupt,
-        13 => Elsewhere,
-        14 => WrongId,
-        15 => OtherCommand,
-        16 => TooManyIds,
-        17 => LongAnswer,
-        18 => Superseded,
-        19 => ReadsTooMuch,
-        20 => Prepared,
-        21 => Early,
-    }
-}
-
-impl Wire for Answer {
-    wire_struct!(revision, outcome);
-}
+wire_struct!(Answer { revision, outcome });
 
 /// Only answers to commands are kept, so only they have bytes.
 impl<T: Table> Wire for Reply<T> {
@@ -268,53 +210,18 @@ impl<T: Table> Wire for Reply<T> {
     }
 }
 
-impl Wire for Memory {
-    wire_struct!(number, command, key, answer);
-}
-
-impl Wire for SharedId {
-    wire_struct!(id, command, key);
-}
-
-impl Wire for Branch {
-    wire_struct!(run, compare, ops, id);
-}
-
-impl Wire for Commit {
-    wire_struct!(chosen, answer);
-}
-
-impl Wire for KnownId {
-    wire_struct!(to, id, memory);
-}
-
-impl Wire for Owned {
-    wire_struct!(claim, share, has_taken, swept);
-}
-
-impl Wire for Leaving {
-    wire_struct!(from, count);
-}
-
-impl Wire for Copied {
-    wire_struct!(key, change, id);
-}
-
-impl Wire for Page {
-    wire_struct!(revision, held, gone, ids, copied, is_last);
-}
-
-impl Wire for Chunk {
-    wire_struct!(entries, last);
-}
-
-impl Wire for Place {
-    wire_struct!(revision, index);
-}
-
-impl Wire for Meta {
-    wire_struct!(revision, compacted, swept, keys, leases, alarms, bytes, digest);
-}
+wire_struct!(Memory { number, command, key, answer });
+wire_struct!(SharedId { id, command, key });
+wire_struct!(Branch { run, compare, ops, id });
+wire_struct!(Commit { chosen, answer });
+wire_struct!(KnownId { to, id, memory });
+wire_struct!(Owned { claim, share, has_taken, swept });
+wire_struct!(Leaving { from, count });
+wire_struct!(Copied { key, change, id });
+wire_struct!(Page { revision, held, gone, ids, copied, is_last });
+wire_struct!(Chunk { entries, last });
+wire_struct!(Place { revision, index });
+wire_struct!(Meta { revision, compacted, swept, keys, leases, alarms, bytes, digest });
 
 /// The whole store, where it has no storage of its own: the counters, then every entry of the table in order.
 impl<T: Table> Wire for View<T> {

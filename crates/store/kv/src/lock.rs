@@ -25,7 +25,7 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use quorate_model::{Wire, wire_enum, wire_struct};
+use quorate_model::{wire_enum, wire_struct};
 
 use super::command::{
     Compare, Comparison, Delete, KeyValue, LeaseId, Op, OpDone, Operand, Put, Range, Revision, SortOrder, SortTarget,
@@ -72,13 +72,9 @@ pub struct Place {
     pub lease: LeaseId,
 }
 
-impl Wire for Mode {
-    wire_enum! { "mode of a lock", 0 => Exclusive, 1 => Shared, }
-}
+wire_enum! { Mode, "mode of a lock", 0 => Exclusive, 1 => Shared, }
 
-impl Wire for Place {
-    wire_struct!(queue, key, created, lease);
-}
+wire_struct!(Place { queue, key, created, lease });
 
 impl QueueRequest {
     /// A request for a lock. `value` says for people who wants it.

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 use bytes::Bytes;
-use quorate_model::{Wire, wire_enum, wire_struct};
+use quorate_model::{wire_enum, wire_struct};
 
 use super::command::{KeyValue, Refused, Revision};
 use super::layout::Place;
@@ -36,13 +36,9 @@ pub struct Event {
     pub prev_kv: Option<KeyValue>,
 }
 
-impl Wire for EventKind {
-    wire_enum! { "kind of event", 0 => Put, 1 => Delete, }
-}
+wire_enum! { EventKind, "kind of event", 0 => Put, 1 => Delete, }
 
-impl Wire for Event {
-    wire_struct!(kind, kv, prev_kv);
-}
+wire_struct!(Event { kind, kv, prev_kv });
 
 /// The changes of one revision. There are no events if all changed keys are in another shard.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -1,25 +1,30 @@
-//! The macros that write [`Wire`](super::Wire) for structs and enums. They write the two methods, and the `impl` around them stays
-//! plain Rust, so a type may have any parameters, bounds and further methods.
+//! The macros that implement [`Wire`](super::Wire) for structs and enums.
+//!
+//! Each parameter of the type must be `Wire` itself. A type that needs other bounds, or further methods, has an `impl` in plain Rust. Inside
+//! it, the macro is called without the type, and writes only `encode` and `decode`.
 
-/// Writes `encode` and `decode` for a struct: the bytes of its fields, in the order in which they are listed here.
+/// Implements `Wire` for a struct: the bytes of its fields, in the order in which they are listed here.
 ///
 /// A field that needs more than its type's own `decode` names a function that reads it, as `counter` does here.
 ///
 /// ```
-/// # use quorate_model::{NodeId, Wire, decode_count, wire_struct};
+/// # use quorate_model::{NodeId, decode_count, wire_struct};
 /// struct Version {
 ///     counter: u64,
 ///     node: NodeId,
 /// }
 ///
-/// impl Wire for Version {
-///     wire_struct!(counter: decode_count, node);
-/// }
+/// wire_struct!(Version { counter: decode_count, node });
 /// ```
 ///
-/// The field of a tuple struct is its number: `wire_struct!(0);`.
+/// The field of a tuple struct is its number: `wire_struct!(NodeId { 0 });`.
 #[macro_export]
 macro_rules! wire_struct {
+    ($type:ident $(<$($parameter:ident),+>)? { $($fields:tt)+ }) => {
+        impl $(<$($parameter: $crate::Wire),+>)? $crate::Wire for $type $(<$($parameter),+>)? {
+            $crate::wire_struct!($($fields)+);
+        }
+    };
     ($($field:tt $(: $decode:path)?),+ $(,)?) => {
         fn encode(&self, out: &mut $crate::codec::Vec<u8>) {
             $($crate::Wire::encode(&self.$field, out);)+
@@ -31,26 +36,23 @@ macro_rules! wire_struct {
     };
 }
 
-/// Writes `encode` and `decode` for an enum: the variant's tag as one byte, then the bytes of its fields, in the order in which they are
-/// listed here.
+/// Implements `Wire` for an enum: the variant's tag as one byte, then the bytes of its fields, in the order in which they are listed here.
 ///
 /// The text names the enum in the error that refuses an unknown tag. Tags are on disks and on the wire, so no tag is ever used again for
 /// something else.
 ///
 /// ```
-/// # use quorate_model::{NodeId, Wire, decode_count, wire_enum};
+/// # use quorate_model::{NodeId, decode_count, wire_enum};
 /// enum Message {
 ///     Query { round: u64, key: String },
 ///     Moved(NodeId),
 ///     Stop,
 /// }
 ///
-/// impl Wire for Message {
-///     wire_enum! { "message",
-///         1 => Query { round: decode_count, key },
-///         2 => Moved(to),
-///         3 => Stop,
-///     }
+/// wire_enum! { Message, "message",
+///     1 => Query { round: decode_count, key },
+///     2 => Moved(to),
+///     3 => Stop,
 /// }
 /// ```
 ///
@@ -58,18 +60,21 @@ macro_rules! wire_struct {
 ///
 /// ```compile_fail
 /// #![deny(unreachable_patterns)]
-/// # use quorate_model::{Wire, wire_enum};
+/// # use quorate_model::wire_enum;
 /// enum Answer {
 ///     Yes,
 ///     No,
 /// }
 ///
-/// impl Wire for Answer {
-///     wire_enum! { "answer", 1 => Yes, 1 => No, }
-/// }
+/// wire_enum! { Answer, "answer", 1 => Yes, 1 => No, }
 /// ```
 #[macro_export]
 macro_rules! wire_enum {
+    ($type:ident $(<$($parameter:ident),+>)?, $($variants:tt)+) => {
+        impl $(<$($parameter: $crate::Wire),+>)? $crate::Wire for $type $(<$($parameter),+>)? {
+            $crate::wire_enum! { $($variants)+ }
+        }
+    };
     (
         $what:literal,
         $($tag:literal => $variant:ident

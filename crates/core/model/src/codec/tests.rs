@@ -77,12 +77,10 @@ enum Message {
     Stop,
 }
 
-impl Wire for Message {
-    wire_enum! { "message",
-        1 => Query { round: decode_count, key },
-        3 => Moved(to, after),
-        9 => Stop,
-    }
+wire_enum! { Message, "message",
+    1 => Query { round: decode_count, key },
+    3 => Moved(to, after),
+    9 => Stop,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -91,9 +89,7 @@ struct Envelope<M> {
     number: u64,
 }
 
-impl<M: Wire> Wire for Envelope<M> {
-    wire_struct!(number: decode_count, message);
-}
+wire_struct!(Envelope<M> { number: decode_count, message });
 
 #[test]
 fn a_macro_writes_fields_as_listed_and_an_enums_tag_before_them() {

@@ -110,9 +110,7 @@ impl Wire for () {
     }
 }
 
-impl Wire for Instant {
-    crate::wire_struct!(0);
-}
+crate::wire_struct!(Instant { 0 });
 
 /// A duration of more than 584 years becomes one of 584 years.
 impl Wire for Duration {
@@ -166,11 +164,9 @@ impl<T: Wire> Wire for Option<T> {
     }
 }
 
-impl<T: Wire, E: Wire> Wire for Result<T, E> {
-    crate::wire_enum! { "outcome",
-        1 => Ok(value),
-        2 => Err(error),
-    }
+crate::wire_enum! { Result<T, E>, "outcome",
+    1 => Ok(value),
+    2 => Err(error),
 }
 
 impl<T: Wire> Wire for Box<T> {

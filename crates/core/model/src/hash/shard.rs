@@ -62,9 +62,7 @@ impl KeyHash {
     }
 }
 
-impl Wire for KeyHash {
-    wire_struct!(0);
-}
+wire_struct!(KeyHash { 0 });
 
 /// The shard of a key. Imagine that shards are added one by one: the key stays where it is, or jumps to the new shard. Where it jumps next
 /// follows from the hash alone, so it does not depend on how many shards there will be.

@@ -4,7 +4,7 @@
 //! the wall time in it.
 //! Source: Kulkarni et al., "Logical Physical Clocks", OPODIS 2014, figure 5.
 
-use crate::{Wire, wire_struct};
+use crate::wire_struct;
 
 /// A hybrid timestamp: milliseconds of wall time, then a counter.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -46,9 +46,7 @@ impl HybridClock {
     }
 }
 
-impl Wire for HybridTime {
-    wire_struct!(wall_ms, counter);
-}
+wire_struct!(HybridTime { wall_ms, counter });
 
 #[cfg(test)]
 mod tests {

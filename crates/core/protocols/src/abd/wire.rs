@@ -6,30 +6,16 @@ use alloc::vec::Vec;
 
 use quorate_model::{DecodeError, Reader, Wire, decode_count, wire_enum, wire_struct};
 
+use super::Quorums;
 use super::configuration::{Configuration, Disk};
 use super::message::{PeerMessage, Record, Round, Version, Versioned};
 use super::page::Page;
-use super::{Datum, Quorums};
 
-impl Wire for Version {
-    wire_struct!(counter: decode_count, write);
-}
-
-impl Wire for Round {
-    wire_struct!(epoch, number);
-}
-
-impl<V: Wire> Wire for Versioned<V> {
-    wire_struct!(version, value);
-}
-
-impl<K: Wire, V: Wire> Wire for Page<K, V> {
-    wire_struct!(registers, next);
-}
-
-impl Wire for Disk {
-    wire_struct!(name, since);
-}
+wire_struct!(Version { counter: decode_count, write });
+wire_struct!(Round { epoch, number });
+wire_struct!(Versioned<V> { version, value });
+wire_struct!(Page<K, V> { registers, next });
+wire_struct!(Disk { name, since });
 
 impl Wire for Configuration {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -58,28 +44,24 @@ impl Wire for Quorums {
     }
 }
 
-impl<K: Datum + Wire, V: Datum + Wire> Wire for PeerMessage<K, V> {
-    wire_enum! { "register message",
-        1 => Query { configuration, round, key },
-        2 => QueryReply { round, held, is_confirmed },
-        3 => Store { configuration, round, registers },
-        4 => Stored { round, is_confirmed },
-        5 => List { configuration, round, from, until, count_max },
-        6 => ListReply { round, page, is_confirmed },
-        7 => Configured(configuration),
-        8 => Copy { configuration, since, at },
-        9 => CopyReply { since, at, page },
-        10 => Confirmed { configuration, versions },
-    }
+wire_enum! { PeerMessage<K, V>, "register message",
+    1 => Query { configuration, round, key },
+    2 => QueryReply { round, held, is_confirmed },
+    3 => Store { configuration, round, registers },
+    4 => Stored { round, is_confirmed },
+    5 => List { configuration, round, from, until, count_max },
+    6 => ListReply { round, page, is_confirmed },
+    7 => Configured(configuration),
+    8 => Copy { configuration, since, at },
+    9 => CopyReply { since, at, page },
+    10 => Confirmed { configuration, versions },
 }
 
-impl<K: Datum + Wire, V: Datum + Wire> Wire for Record<K, V> {
-    wire_enum! { "register record",
-        1 => Epoch(epoch),
-        2 => Holds { key, held },
-        3 => Configured(configuration),
-        4 => Copied { since },
-    }
+wire_enum! { Record<K, V>, "register record",
+    1 => Epoch(epoch),
+    2 => Holds { key, held },
+    3 => Configured(configuration),
+    4 => Copied { since },
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 
 use core::fmt;
 
-use quorate_model::{Instant, Wire, decode_count, wire_struct};
+use quorate_model::{Instant, decode_count, wire_struct};
 
 /// Which configuration and which epochs a message belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -60,6 +60,4 @@ pub(super) struct Successor {
     pub makes_way_since: Option<Instant>,
 }
 
-impl Wire for Stamp {
-    wire_struct!(configuration: decode_count, epoch: decode_count, peer_epoch: decode_count);
-}
+wire_struct!(Stamp { configuration: decode_count, epoch: decode_count, peer_epoch: decode_count });

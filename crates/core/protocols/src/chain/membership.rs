@@ -37,7 +37,7 @@
 
 use core::time::Duration;
 
-use quorate_model::{Instant, Wire, wire_enum, wire_struct};
+use quorate_model::{Instant, wire_enum, wire_struct};
 
 use super::configuration::Configuration;
 
@@ -145,25 +145,18 @@ pub enum Message {
     },
 }
 
-impl Wire for Message {
-    wire_enum! { "membership message",
-        1 => Configure(configuration),
-        2 => ActsOn { prefix_len, heard_len, caught_up },
-        3 => Renew { asked, prefix_len, is_answered },
-        4 => Granted { asked, term },
-        5 => Retire { revision },
-        6 => Retired { revision },
-        7 => RenewAt { asked, prefix_len, is_answered, pace, makes_way },
-        8 => Invite { prefix_len },
-        9 => Empty { prefix_len },
-        10 => Offer { configuration, epoch },
-    }
+wire_enum! { Message, "membership message",
+    1 => Configure(configuration),
+    2 => ActsOn { prefix_len, heard_len, caught_up },
+    3 => Renew { asked, prefix_len, is_answered },
+    4 => Granted { asked, term },
+    5 => Retire { revision },
+    6 => Retired { revision },
+    7 => RenewAt { asked, prefix_len, is_answered, pace, makes_way },
+    8 => Invite { prefix_len },
+    9 => Empty { prefix_len },
+    10 => Offer { configuration, epoch },
 }
 
-impl Wire for Pace {
-    wire_struct!(round_trip, sync, sync_sustained);
-}
-
-impl Wire for Asked {
-    wire_struct!(epoch, at);
-}
+wire_struct!(Pace { round_trip, sync, sync_sustained });
+wire_struct!(Asked { epoch, at });

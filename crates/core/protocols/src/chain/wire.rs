@@ -32,16 +32,12 @@ impl<M: Machine<Command: Wire>> Wire for PeerMessage<M> {
     }
 }
 
-impl Wire for Cursor {
-    wire_enum! { "place in a log or a snapshot",
-        1 => Log(index: decode_count),
-        2 => Snapshot { index: decode_count, at },
-    }
+wire_enum! { Cursor, "place in a log or a snapshot",
+    1 => Log(index: decode_count),
+    2 => Snapshot { index: decode_count, at },
 }
 
-impl Wire for Mark {
-    wire_struct!(index: decode_count, operation);
-}
+wire_struct!(Mark { index: decode_count, operation });
 
 impl<M: Machine<Command: Wire, Snapshot: Wire>> Wire for Record<M> {
     wire_enum! { "chain record",
@@ -56,23 +52,19 @@ impl<M: Machine<Command: Wire, Snapshot: Wire>> Wire for Record<M> {
     }
 }
 
-impl Wire for Change {
-    wire_enum! { "change of a chain",
-        1 => Join(node),
-        2 => Admit(node),
-        3 => Leave(node),
-        4 => Lead(node),
-        5 => Vacate(node),
-        6 => Reopen,
-    }
+wire_enum! { Change, "change of a chain",
+    1 => Join(node),
+    2 => Admit(node),
+    3 => Leave(node),
+    4 => Lead(node),
+    5 => Vacate(node),
+    6 => Reopen,
 }
 
-impl Wire for ChangeError {
-    wire_enum! { "error of a change",
-        1 => Present(node),
-        2 => Joining(node),
-        3 => Absent(node),
-        4 => OnlyMember(node),
-        5 => Leads(node),
-    }
+wire_enum! { ChangeError, "error of a change",
+    1 => Present(node),
+    2 => Joining(node),
+    3 => Absent(node),
+    4 => OnlyMember(node),
+    5 => Leads(node),
 }

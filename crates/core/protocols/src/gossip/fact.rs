@@ -126,9 +126,7 @@ fn mix(number: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-impl Wire for Incarnation {
-    wire_struct!(epoch: decode_raisable, count: decode_raisable);
-}
+wire_struct!(Incarnation { epoch: decode_raisable, count: decode_raisable });
 
 /// Reads a number that the member can still raise.
 fn decode_raisable(input: &mut Reader) -> Result<u64, DecodeError> {
@@ -136,15 +134,11 @@ fn decode_raisable(input: &mut Reader) -> Result<u64, DecodeError> {
     if number < COUNTED_MAX { Ok(number) } else { Err(DecodeError::Malformed("incarnation")) }
 }
 
-impl Wire for Standing {
-    wire_enum! { "standing",
-        1 => Alive(profile),
-        2 => Suspected { profile, by },
-        3 => Dead,
-        4 => Left,
-    }
+wire_enum! { Standing, "standing",
+    1 => Alive(profile),
+    2 => Suspected { profile, by },
+    3 => Dead,
+    4 => Left,
 }
 
-impl Wire for Fact {
-    wire_struct!(node, incarnation, standing);
-}
+wire_struct!(Fact { node, incarnation, standing });

@@ -35,22 +35,18 @@ fn decode_parts(input: &mut Reader) -> Result<Vec<Part>, DecodeError> {
     Ok(parts)
 }
 
-impl Wire for PeerMessage {
-    wire_enum! { "gossip message",
-        1 => Ping { asked, news },
-        2 => Ack { target, asked, news },
-        3 => PingRequest { target, asked, news },
-        4 => Nack { target, asked },
-        5 => Compare(parts: decode_parts),
-        6 => Offer { first, last, facts },
-        7 => Give(facts),
-    }
+wire_enum! { PeerMessage, "gossip message",
+    1 => Ping { asked, news },
+    2 => Ack { target, asked, news },
+    3 => PingRequest { target, asked, news },
+    4 => Nack { target, asked },
+    5 => Compare(parts: decode_parts),
+    6 => Offer { first, last, facts },
+    7 => Give(facts),
 }
 
-impl Wire for Record {
-    wire_enum! { "gossip record",
-        1 => Epoch(epoch),
-    }
+wire_enum! { Record, "gossip record",
+    1 => Epoch(epoch),
 }
 
 #[cfg(test)]

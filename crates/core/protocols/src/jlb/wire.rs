@@ -81,46 +81,32 @@ impl Wire for Fleet {
     }
 }
 
-impl Wire for Transport {
-    wire_enum! { "transport", 6 => Tcp, 17 => Udp, }
-}
+wire_enum! { Transport, "transport", 6 => Tcp, 17 => Udp, }
 
-impl Wire for Stage {
-    wire_enum! { "stage of a flow", 1 => Opens, 2 => Migrates(host), 3 => Continues, 4 => Ends, }
-}
+wire_enum! { Stage, "stage of a flow", 1 => Opens, 2 => Migrates(host), 3 => Continues, 4 => Ends, }
 
-impl Wire for Packet {
-    wire_struct!(flow, stage, returns, bytes);
-}
+wire_struct!(Packet { flow, stage, returns, bytes });
+wire_struct!(Ballot { revision, sequence });
+wire_struct!(Placement { host, ballot });
 
-impl Wire for Ballot {
-    wire_struct!(revision, sequence);
-}
-
-impl Wire for Placement {
-    wire_struct!(host, ballot);
-}
-
-impl Wire for PeerMessage {
-    wire_enum! { "message of JLB",
-        1 => Forward(packet),
-        2 => Reply(packet),
-        3 => Find(flow, stage),
-        4 => Found { flow, host, ballot, is_new },
-        5 => NotFound(flow),
-        6 => Refused(flow),
-        7 => Place { revision, flow, stage, ingress, is_informed },
-        8 => Placed { revision, flow, placement, ingress },
-        9 => Offer { flow, ballot, is_last },
-        10 => Accepted(flow, ballot),
-        11 => Rejected { flow, ballot, load },
-        12 => Deliver(packet, ballot),
-        13 => Returned(packet),
-        14 => Audit(flows),
-        15 => Closed(flows),
-        16 => Recall { revision, trackers, after },
-        17 => Recalled { revision, after, flows, next },
-    }
+wire_enum! { PeerMessage, "message of JLB",
+    1 => Forward(packet),
+    2 => Reply(packet),
+    3 => Find(flow, stage),
+    4 => Found { flow, host, ballot, is_new },
+    5 => NotFound(flow),
+    6 => Refused(flow),
+    7 => Place { revision, flow, stage, ingress, is_informed },
+    8 => Placed { revision, flow, placement, ingress },
+    9 => Offer { flow, ballot, is_last },
+    10 => Accepted(flow, ballot),
+    11 => Rejected { flow, ballot, load },
+    12 => Deliver(packet, ballot),
+    13 => Returned(packet),
+    14 => Audit(flows),
+    15 => Closed(flows),
+    16 => Recall { revision, trackers, after },
+    17 => Recalled { revision, after, flows, next },
 }
 
 #[cfg(test)]

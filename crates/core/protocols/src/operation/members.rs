@@ -61,9 +61,7 @@ pub fn check_members(nodes: &[NodeId]) -> Result<(), MembersError> {
     twice.map_or(Ok(()), |(_, node)| Err(MembersError::Twice(*node)))
 }
 
-impl Wire for NextMembers {
-    wire_struct!(nodes: decode_members, instead_of);
-}
+wire_struct!(NextMembers { nodes: decode_members, instead_of });
 
 /// Reads a valid set of members.
 pub(crate) fn decode_members(input: &mut Reader) -> Result<Vec<NodeId>, DecodeError> {

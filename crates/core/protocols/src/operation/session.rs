@@ -9,7 +9,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{NodeId, Wire, wire_struct};
+use quorate_model::{NodeId, wire_struct};
 
 use super::{AnswerCache, OperationId};
 
@@ -134,17 +134,14 @@ impl<A> Sessions<A> {
     }
 }
 
-impl<A: Wire> Wire for Sessions<A> {
-    wire_struct!(me, by_owner, answers);
-}
-
-impl Wire for Session {
-    wire_struct!(epoch, done_below, applied);
-}
+wire_struct!(Sessions<A> { me, by_owner, answers });
+wire_struct!(Session { epoch, done_below, applied });
 
 #[cfg(test)]
 mod tests {
     use alloc::vec::Vec;
+
+    use quorate_model::Wire;
 
     use super::*;
 

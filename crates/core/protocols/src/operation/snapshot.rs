@@ -103,9 +103,7 @@ impl<M: Machine, E: Wire> SnapshotIn<M, E> {
     }
 }
 
-impl<E: Wire> Wire for Next<E> {
-    wire_enum! { "what follows a page",
-        1 => Page(at),
-        2 => End(end),
-    }
+wire_enum! { Next<E>, "what follows a page",
+    1 => Page(at),
+    2 => End(end),
 }

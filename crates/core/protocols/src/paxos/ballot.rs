@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use quorate_model::{NodeId, Wire, decode_count, wire_struct};
+use quorate_model::{NodeId, decode_count, wire_struct};
 
 /// An attempt to decide. Ballots are ordered by counter, then by node. The default is below every ballot that a node begins.
 ///
@@ -30,6 +30,4 @@ impl fmt::Debug for Ballot {
     }
 }
 
-impl Wire for Ballot {
-    wire_struct!(counter: decode_count, node);
-}
+wire_struct!(Ballot { counter: decode_count, node });

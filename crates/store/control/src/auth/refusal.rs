@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use quorate_model::{Wire, wire_enum};
+use quorate_model::wire_enum;
 
 /// Why nothing changed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -66,23 +66,21 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl Wire for Refusal {
-    wire_enum! { "refusal of a change of users",
-        1 => NoRootUser,
-        2 => NoRootRole,
-        3 => UserEmpty,
-        4 => UserExists,
-        5 => UserNotFound,
-        6 => RoleEmpty,
-        7 => RoleExists,
-        8 => RoleNotFound,
-        9 => RoleNotGranted,
-        10 => PermissionNotGranted,
-        11 => InvalidManagement,
-        12 => AccessKeyNotFound,
-        13 => NameTooLong,
-        14 => Full,
-        15 => NotPrepared,
-        16 => Level,
-    }
+wire_enum! { Refusal, "refusal of a change of users",
+    1 => NoRootUser,
+    2 => NoRootRole,
+    3 => UserEmpty,
+    4 => UserExists,
+    5 => UserNotFound,
+    6 => RoleEmpty,
+    7 => RoleExists,
+    8 => RoleNotFound,
+    9 => RoleNotGranted,
+    10 => PermissionNotGranted,
+    11 => InvalidManagement,
+    12 => AccessKeyNotFound,
+    13 => NameTooLong,
+    14 => Full,
+    15 => NotPrepared,
+    16 => Level,
 }

@@ -22,7 +22,7 @@ use core::num::NonZeroU32;
 
 use bytes::Bytes;
 use quorate_model::hash::Shard;
-use quorate_model::{NodeId, Wire, wire_enum, wire_struct};
+use quorate_model::{NodeId, wire_enum, wire_struct};
 
 use super::refusal::Refusal;
 use super::system::{Answer, CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, Chain, State};
@@ -311,20 +311,13 @@ fn check(wish: &NewKeyspace, level: u32) -> Result<(), Refusal> {
 /// The name of the keyspace that has all keys outside other keyspaces.
 pub const DEFAULT: &str = "default";
 
-impl Wire for Replication {
-    wire_enum! { "replication",
-        1 => Local,
-        2 => Chain,
-        3 => Consensus,
-        4 => Quorum,
-        5 => Gossip,
-    }
+wire_enum! { Replication, "replication",
+    1 => Local,
+    2 => Chain,
+    3 => Consensus,
+    4 => Quorum,
+    5 => Gossip,
 }
 
-impl Wire for NewKeyspace {
-    wire_struct!(name, prefix, replication, node_count, nodes, shard_count, quorums);
-}
-
-impl Wire for Keyspace {
-    wire_struct!(name, prefix, replication, founders, begun, is_open, registers, shard, quorums);
-}
+wire_struct!(NewKeyspace { name, prefix, replication, node_count, nodes, shard_count, quorums });
+wire_struct!(Keyspace { name, prefix, replication, founders, begun, is_open, registers, shard, quorums });

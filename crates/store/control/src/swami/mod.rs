@@ -85,7 +85,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use quorate_model::time::DRIFT_PER_MILLION;
-use quorate_model::{Context, DecodeError, Event, NodeId, Process, Reader, Wire};
+use quorate_model::{Context, DecodeError, Event, NodeId, Process, Reader, Wire, wire_struct};
 
 use quorate_protocols::chain::membership;
 use quorate_protocols::operation::{AskAgain, EpochBegan, Local};
@@ -204,15 +204,7 @@ impl From<EpochBegan> for Record {
     }
 }
 
-impl Wire for Record {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        log::Record::decode(input).map(Self)
-    }
-}
+wire_struct!(Record { 0 });
 
 /// A process of the `_system` keyspace: one type for all roles, so that one host can run them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

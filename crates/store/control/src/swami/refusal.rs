@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use quorate_model::{NodeId, Wire, wire_enum};
+use quorate_model::{NodeId, wire_enum};
 
 use super::keyspaces::{NAME_BYTES_MAX, PREFIX_BYTES_MAX};
 use super::system::{ADDRESS_BYTES_MAX, Addresses, CHAIN_LENGTH_MAX, Chain};
@@ -169,36 +169,34 @@ impl fmt::Display for Refusal {
 
 impl core::error::Error for Refusal {}
 
-impl Wire for Refusal {
-    wire_enum! { "refusal",
-        1 => Founded,
-        2 => Unfounded,
-        3 => UnknownNode(node),
-        4 => UnknownChain(chain),
-        5 => Leaving(node),
-        6 => Taken(node),
-        7 => Address,
-        8 => Full,
-        9 => Length,
-        10 => Moved(chain),
-        11 => Unfit(error),
-        12 => Name,
-        13 => Mounted(name),
-        14 => UnknownKeyspace(name),
-        15 => Begun,
-        16 => OutOfService(node),
-        17 => Within(name),
-        18 => Unhashed(name),
-        19 => Resharding(name),
-        20 => Superseded,
-        21 => Irreplaceable(node, names),
-        22 => Unready(name),
-        23 => Places(count),
-        24 => Late,
-        25 => Quorums,
-        26 => Single(name),
-        27 => Copies(wanted),
-        50 => Trust(refusal),
-        60 => Level(level),
-    }
+wire_enum! { Refusal, "refusal",
+    1 => Founded,
+    2 => Unfounded,
+    3 => UnknownNode(node),
+    4 => UnknownChain(chain),
+    5 => Leaving(node),
+    6 => Taken(node),
+    7 => Address,
+    8 => Full,
+    9 => Length,
+    10 => Moved(chain),
+    11 => Unfit(error),
+    12 => Name,
+    13 => Mounted(name),
+    14 => UnknownKeyspace(name),
+    15 => Begun,
+    16 => OutOfService(node),
+    17 => Within(name),
+    18 => Unhashed(name),
+    19 => Resharding(name),
+    20 => Superseded,
+    21 => Irreplaceable(node, names),
+    22 => Unready(name),
+    23 => Places(count),
+    24 => Late,
+    25 => Quorums,
+    26 => Single(name),
+    27 => Copies(wanted),
+    50 => Trust(refusal),
+    60 => Level(level),
 }

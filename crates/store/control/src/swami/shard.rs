@@ -169,9 +169,7 @@ impl Wire for ReshardStep {
     }
 }
 
-impl Wire for Resharding {
-    wire_struct!(from, to, claim, is_decided);
-}
+wire_struct!(Resharding { from, to, claim, is_decided });
 
 #[cfg(test)]
 mod tests {

@@ -252,41 +252,30 @@ impl fmt::Display for TrustRefusal {
     }
 }
 
-impl Wire for Trust {
-    wire_struct!(tickets, ca);
+wire_struct!(Trust { tickets, ca });
+wire_struct!(Ca { step, issuing, stage, confirmed, is_change_requested, holders });
+
+wire_enum! { Stage, "stage of a CA",
+    1 => Settled,
+    2 => Trusting(next),
+    3 => Issuing(previous),
 }
 
-impl Wire for Ca {
-    wire_struct!(step, issuing, stage, confirmed, is_change_requested, holders);
+wire_enum! { TrustCommand, "trust command",
+    1 => AddTicket { digest, now_ms, expires_ms },
+    2 => Redeem { digest, now_ms, addresses },
+    3 => Adopt(first),
+    4 => RequestChange,
+    5 => Change { step, next, now_ms },
+    6 => Confirm(step, node),
 }
 
-impl Wire for Stage {
-    wire_enum! { "stage of a CA",
-        1 => Settled,
-        2 => Trusting(next),
-        3 => Issuing(previous),
-    }
-}
-
-impl Wire for TrustCommand {
-    wire_enum! { "trust command",
-        1 => AddTicket { digest, now_ms, expires_ms },
-        2 => Redeem { digest, now_ms, addresses },
-        3 => Adopt(first),
-        4 => RequestChange,
-        5 => Change { step, next, now_ms },
-        6 => Confirm(step, node),
-    }
-}
-
-impl Wire for TrustRefusal {
-    wire_enum! { "trust refusal",
-        1 => UnknownTicket,
-        2 => UsedTicket,
-        3 => ExpiredTicket,
-        4 => TooManyTickets,
-        5 => NoCa,
-    }
+wire_enum! { TrustRefusal, "trust refusal",
+    1 => UnknownTicket,
+    2 => UsedTicket,
+    3 => ExpiredTicket,
+    4 => TooManyTickets,
+    5 => NoCa,
 }
 
 #[cfg(test)]

@@ -11,29 +11,17 @@ use super::trust::{self, Trust};
 use crate::{auth, settings};
 use quorate_protocols::chain::membership;
 
-impl Wire for Addresses {
-    wire_struct!(peer, client);
+wire_struct!(Addresses { peer, client });
+
+wire_enum! { Wanted, "wish for a node",
+    1 => InService,
+    2 => Draining,
+    3 => Leaving,
 }
 
-impl Wire for Wanted {
-    wire_enum! { "wish for a node",
-        1 => InService,
-        2 => Draining,
-        3 => Leaving,
-    }
-}
-
-impl Wire for Registered {
-    wire_struct!(addresses, added, wanted);
-}
-
-impl Wire for Chain {
-    wire_struct!(revision, wanted_len, configuration, changes);
-}
-
-impl Wire for Founded {
-    wire_struct!(wanted_len, members);
-}
+wire_struct!(Registered { addresses, added, wanted });
+wire_struct!(Chain { revision, wanted_len, configuration, changes });
+wire_struct!(Founded { wanted_len, members });
 
 /// Marks a state that has a feature level. No revision is this high, and releases without levels never receive such a state.
 const WITH_LEVEL: u64 = u64::MAX;
@@ -93,48 +81,44 @@ impl Wire for State {
     }
 }
 
-impl Wire for Command {
-    wire_enum! { "system command",
-        1 => Found { nodes, chains },
-        2 => Register(addresses),
-        3 => Update(node, addresses),
-        4 => Restore(node),
-        5 => Drain(node),
-        6 => Remove(node),
-        7 => SetLength { chain, len },
-        8 => TakeOver,
-        9 => Change { chain, change, expected },
-        10 => Lead { chain, node },
-        11 => Create(wish),
-        12 => Delete(name),
-        13 => Begin { keyspace, node, nonce },
-        14 => Open(number),
-        15 => Replace { keyspace, node, nonce },
-        16 => Reshard(name, step),
-        17 => Move { name, to },
-        18 => Moved { keyspace, at, step },
-        19 => Lose(node),
-        20 => Level(level),
-        21 => Rest { node, keyspaces },
-        22 => Wake(keyspaces),
-        23 => SetLeastCopies { chain, copies },
-        40 => Auth(change),
-        50 => Trust(command),
-        60 => Settings(change),
-    }
+wire_enum! { Command, "system command",
+    1 => Found { nodes, chains },
+    2 => Register(addresses),
+    3 => Update(node, addresses),
+    4 => Restore(node),
+    5 => Drain(node),
+    6 => Remove(node),
+    7 => SetLength { chain, len },
+    8 => TakeOver,
+    9 => Change { chain, change, expected },
+    10 => Lead { chain, node },
+    11 => Create(wish),
+    12 => Delete(name),
+    13 => Begin { keyspace, node, nonce },
+    14 => Open(number),
+    15 => Replace { keyspace, node, nonce },
+    16 => Reshard(name, step),
+    17 => Move { name, to },
+    18 => Moved { keyspace, at, step },
+    19 => Lose(node),
+    20 => Level(level),
+    21 => Rest { node, keyspaces },
+    22 => Wake(keyspaces),
+    23 => SetLeastCopies { chain, copies },
+    40 => Auth(change),
+    50 => Trust(command),
+    60 => Settings(change),
 }
 
-impl Wire for Answer {
-    wire_enum! { "system answer",
-        1 => Registered(node),
-        2 => Done { revision },
-        3 => Changed(chain),
-        4 => Everything(state),
-        5 => Unchanged,
-        6 => Refused(refusal),
-        7 => Created { keyspace },
-        40 => AuthRefused(refusal),
-    }
+wire_enum! { Answer, "system answer",
+    1 => Registered(node),
+    2 => Done { revision },
+    3 => Changed(chain),
+    4 => Everything(state),
+    5 => Unchanged,
+    6 => Refused(refusal),
+    7 => Created { keyspace },
+    40 => AuthRefused(refusal),
 }
 
 #[cfg(test)]

@@ -6,21 +6,16 @@ use alloc::vec::Vec;
 use quorate_model::time::HybridTime;
 use quorate_model::{DecodeError, Reader, Wire, decode_count, wire_enum, wire_struct};
 
+use super::Stamp;
 use super::message::{Entry, Offer, PeerMessage, Progress, Received, Record, Round, Sum};
-use super::{Datum, Stamp};
 
 /// Reads a time that leaves room for later ones.
 fn decode_time(input: &mut Reader) -> Result<HybridTime, DecodeError> {
     Ok(HybridTime { wall_ms: decode_count(input)?, counter: u32::decode(input)? })
 }
 
-impl Wire for Stamp {
-    wire_struct!(time: decode_time, node);
-}
-
-impl<K: Wire, V: Wire> Wire for Entry<K, V> {
-    wire_struct!(key, value, stamp);
-}
+wire_struct!(Stamp { time: decode_time, node });
+wire_struct!(Entry<K, V> { key, value, stamp });
 
 /// Always 8 bytes: all numbers are equally likely.
 impl Wire for Sum {
@@ -34,38 +29,23 @@ impl Wire for Sum {
     }
 }
 
-impl Wire for Progress {
-    wire_struct!(epoch: decode_count, accepted: decode_count, clock: decode_time, horizon: decode_time);
+wire_struct!(Progress { epoch: decode_count, accepted: decode_count, clock: decode_time, horizon: decode_time });
+wire_struct!(Received { epoch, accepted });
+wire_struct!(Offer { progress, sum, received });
+wire_struct!(Round { epoch, number });
+
+wire_enum! { PeerMessage<K, V>, "message of a replica",
+    1 => Push { entries },
+    2 => Offer(offer),
+    3 => Compare { round, sums },
+    4 => Differ { round, epoch, sums },
+    5 => Want { round, from, ranges },
+    6 => Give { round, epoch, entries, up_to },
 }
 
-impl Wire for Received {
-    wire_struct!(epoch, accepted);
-}
-
-impl Wire for Offer {
-    wire_struct!(progress, sum, received);
-}
-
-impl Wire for Round {
-    wire_struct!(epoch, number);
-}
-
-impl<K: Datum + Wire, V: Datum + Wire> Wire for PeerMessage<K, V> {
-    wire_enum! { "message of a replica",
-        1 => Push { entries },
-        2 => Offer(offer),
-        3 => Compare { round, sums },
-        4 => Differ { round, epoch, sums },
-        5 => Want { round, from, ranges },
-        6 => Give { round, epoch, entries, up_to },
-    }
-}
-
-impl<K: Datum + Wire, V: Datum + Wire> Wire for Record<K, V> {
-    wire_enum! { "record of a replica",
-        1 => Progress(progress),
-        2 => Accepted { number, clock: decode_time, entry },
-    }
+wire_enum! { Record<K, V>, "record of a replica",
+    1 => Progress(progress),
+    2 => Accepted { number, clock: decode_time, entry },
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@
 use alloc::vec::Vec;
 
 use quorate_model::quorum::majority;
-use quorate_model::{NodeId, Wire, wire_struct};
+use quorate_model::{NodeId, wire_struct};
 
 use crate::operation::{MembersError, NextMembers, check_members, decode_members};
 
@@ -69,9 +69,7 @@ impl Members {
     }
 }
 
-impl Wire for Members {
-    wire_struct!(since, nodes: decode_members);
-}
+wire_struct!(Members { since, nodes: decode_members });
 
 #[cfg(test)]
 mod tests {

@@ -1,64 +1,30 @@
 //! The bytes of messages between nodes and of records. Tags are on disks and on the wire, so no tag is ever used again for something else.
 
-use alloc::vec::Vec;
-
 use quorate_model::{DecodeError, Machine, Reader, Wire, decode_count, wire_enum, wire_struct};
 
 use super::message::{Base, Item, Order, Outcome, PeerMessage, Record, ReplicaMeta, Vote};
-use crate::operation::Entry;
 
-impl<C: Wire> Wire for Order<C> {
-    wire_enum! { "order",
-        1 => Command(command),
-        2 => Members(next),
-    }
+wire_enum! { Order<C>, "order",
+    1 => Command(command),
+    2 => Members(next),
 }
 
-/// An item has the bytes of an optional entry.
-impl<C: Wire> Wire for Item<C> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Nothing => false.encode(out),
-            Self::Entry(entry) => {
-                true.encode(out);
-                entry.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(if bool::decode(input)? { Self::Entry(Entry::decode(input)?) } else { Self::Nothing })
-    }
+// An item has the bytes of an optional entry.
+wire_enum! { Item<C>, "boolean",
+    0 => Nothing,
+    1 => Entry(entry),
 }
 
-impl<C: Wire> Wire for Vote<C> {
-    wire_struct!(ballot, item);
+wire_struct!(Vote<C> { ballot, item });
+
+// An outcome has the bytes of an optional answer.
+wire_enum! { Outcome<A>, "boolean",
+    0 => Changed,
+    1 => Answer(answer),
 }
 
-/// An outcome has the bytes of an optional answer.
-impl<A: Wire> Wire for Outcome<A> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Changed => false.encode(out),
-            Self::Answer(answer) => {
-                true.encode(out);
-                answer.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(if bool::decode(input)? { Self::Answer(A::decode(input)?) } else { Self::Changed })
-    }
-}
-
-impl<A: Wire, S: Wire> Wire for Base<A, S> {
-    wire_struct!(index: decode_count, members, ballot, state);
-}
-
-impl<A: Wire> Wire for ReplicaMeta<A> {
-    wire_struct!(members, ballot, sessions);
-}
+wire_struct!(Base<A, S> { index: decode_count, members, ballot, state });
+wire_struct!(ReplicaMeta<A> { members, ballot, sessions });
 
 fn decode_slot(input: &mut Reader) -> Result<u64, DecodeError> {
     match decode_count(input)? {
