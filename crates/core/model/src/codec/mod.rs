@@ -163,6 +163,16 @@ impl Reader {
         Ok(self.bytes.split_to(length))
     }
 
+    /// Takes `LENGTH` bytes.
+    ///
+    /// # Errors
+    /// When fewer are left.
+    pub fn array<const LENGTH: usize>(&mut self) -> Result<[u8; LENGTH], DecodeError> {
+        let bytes = *self.bytes.first_chunk().ok_or(DecodeError::Short)?;
+        self.bytes.advance(LENGTH);
+        Ok(bytes)
+    }
+
     /// Takes an unsigned number of up to ten bytes, seven bits each (LEB128).
     ///
     /// # Errors

@@ -12,12 +12,14 @@
 //! | pair | its values |
 //! | `Box`, `Arc` | what it points to |
 //! | [`Instant`], [`Duration`] | its nanoseconds |
+//! | [`SocketAddr`] | 4 or 6, the bytes of the IP address, and the port as two bytes, the lower first |
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::net::{IpAddr, SocketAddr};
 use core::num::NonZeroU32;
 use core::time::Duration;
 
@@ -120,6 +122,26 @@ impl Wire for Duration {
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         u64::decode(input).map(Self::from_nanos)
+    }
+}
+
+/// The flow label and the scope of an IPv6 address are left out.
+impl Wire for SocketAddr {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self.ip() {
+            IpAddr::V4(ip) => out.extend([4].into_iter().chain(ip.octets())),
+            IpAddr::V6(ip) => out.extend([6].into_iter().chain(ip.octets())),
+        }
+        out.extend(self.port().to_le_bytes());
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let ip = match input.byte()? {
+            4 => IpAddr::from(input.array::<4>()?),
+            6 => IpAddr::from(input.array::<16>()?),
+            other => return Err(DecodeError::Unknown { what: "address family", value: other.into() }),
+        };
+        Ok(Self::new(ip, u16::from_le_bytes(input.array()?)))
     }
 }
 

@@ -3,10 +3,10 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
-use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use core::net::SocketAddr;
 
 use bytes::Bytes;
-use quorate_model::{DecodeError, Reader, Wire};
+use quorate_model::{DecodeError, Reader, Wire, wire_struct};
 
 /// The longest name of a zone, in bytes.
 pub const ZONE_BYTES_MAX: usize = 32;
@@ -143,12 +143,13 @@ impl Profile {
     }
 }
 
+wire_struct!(Roles { 0 });
+wire_struct!(Addresses { client, peer, gossip });
+
 impl Wire for Profile {
     fn encode(&self, out: &mut Vec<u8>) {
-        put_address(self.addresses.client, out);
-        put_address(self.addresses.peer, out);
-        put_address(self.addresses.gossip, out);
-        self.roles.0.encode(out);
+        self.addresses.encode(out);
+        self.roles.encode(out);
         u32::from(self.load_per_mille).encode(out);
         self.zone.encode(out);
         self.version.encode(out);
@@ -157,12 +158,8 @@ impl Wire for Profile {
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let profile = Self {
-            addresses: Addresses {
-                client: take_address(input)?,
-                peer: take_address(input)?,
-                gossip: take_address(input)?,
-            },
-            roles: Roles(u32::decode(input)?),
+            addresses: Addresses::decode(input)?,
+            roles: Roles::decode(input)?,
             load_per_mille: u16::try_from(u32::decode(input)?).map_err(|_| DecodeError::Malformed("load"))?,
             zone: String::decode(input)?,
             version: String::decode(input)?,
@@ -176,38 +173,6 @@ impl Wire for Profile {
         Ok(profile)
     }
 }
-
-const IPV4: u8 = 4;
-const IPV6: u8 = 6;
-
-fn put_address(address: SocketAddr, out: &mut Vec<u8>) {
-    match address.ip() {
-        IpAddr::V4(ip) => {
-            out.push(IPV4);
-            out.extend_from_slice(&ip.octets());
-        }
-        IpAddr::V6(ip) => {
-            out.push(IPV6);
-            out.extend_from_slice(&ip.octets());
-        }
-    }
-    out.extend_from_slice(&address.port().to_le_bytes());
-}
-
-fn take_address(input: &mut Reader) -> Result<SocketAddr, DecodeError> {
-    let ip = match input.byte()? {
-        IPV4 => IpAddr::V4(Ipv4Addr::from(take_octets::<4>(input)?)),
-        IPV6 => IpAddr::V6(Ipv6Addr::from(take_octets::<16>(input)?)),
-        other => return Err(DecodeError::Unknown { what: "address family", value: other.into() }),
-    };
-    Ok(SocketAddr::new(ip, u16::from_le_bytes(take_octets(input)?)))
-}
-
-fn take_octets<const COUNT: usize>(input: &mut Reader) -> Result<[u8; COUNT], DecodeError> {
-    let bytes = input.take(COUNT)?;
-    <[u8; COUNT]>::try_from(&bytes[..]).map_err(|_| DecodeError::Short)
-}
-
 #[cfg(test)]
 mod tests {
     use alloc::string::ToString;

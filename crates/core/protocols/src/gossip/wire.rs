@@ -21,8 +21,7 @@ impl Wire for Part {
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (first, last) = (NodeId::decode(input)?, NodeId::decode(input)?);
         let len = u32::decode(input)?;
-        let digest = input.take(8)?;
-        let digest = u64::from_le_bytes(<[u8; 8]>::try_from(&digest[..]).map_err(|_| DecodeError::Short)?);
+        let digest = u64::from_le_bytes(input.array()?);
         Ok(Self { first, last, len, digest })
     }
 }

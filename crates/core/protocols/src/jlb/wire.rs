@@ -1,74 +1,41 @@
 //! The messages of JLB as bytes.
 
 use alloc::vec::Vec;
-use core::net::IpAddr;
+use core::net::SocketAddr;
 
 use quorate_model::{DecodeError, Reader, Wire, decode_count, wire_enum, wire_struct};
 
 use super::{Ballot, Fleet, FleetMachine, Flow, Packet, PeerMessage, Placement, ServiceAddress, Stage, Transport};
-use crate::gossip::Roles;
 
 impl Wire for ServiceAddress {
     fn encode(&self, out: &mut Vec<u8>) {
-        put_address(self.ip, self.port, out);
+        SocketAddr::new(self.ip, self.port).encode(out);
         self.transport.encode(out);
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (ip, port) = take_address(input)?;
-        Ok(Self { ip, port, transport: Transport::decode(input)? })
+        let address = SocketAddr::decode(input)?;
+        Ok(Self { ip: address.ip(), port: address.port(), transport: Transport::decode(input)? })
     }
 }
 
 impl Wire for Flow {
     fn encode(&self, out: &mut Vec<u8>) {
-        put_address(self.client, self.client_port, out);
+        SocketAddr::new(self.client, self.client_port).encode(out);
         self.service.encode(out);
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (client, client_port) = take_address(input)?;
+        let client = SocketAddr::decode(input)?;
         let service = ServiceAddress::decode(input)?;
         if client.is_ipv4() != service.ip.is_ipv4() {
             return Err(DecodeError::Malformed("flow"));
         }
-        Ok(Self { client, client_port, service })
+        Ok(Self { client: client.ip(), client_port: client.port(), service })
     }
 }
 
-fn put_address(ip: IpAddr, port: u16, out: &mut Vec<u8>) {
-    match ip {
-        IpAddr::V4(ip) => out.extend([4].into_iter().chain(ip.octets())),
-        IpAddr::V6(ip) => out.extend([6].into_iter().chain(ip.octets())),
-    }
-    out.extend(port.to_le_bytes());
-}
-
-fn take_address(input: &mut Reader) -> Result<(IpAddr, u16), DecodeError> {
-    let ip = match input.byte()? {
-        4 => IpAddr::from(take::<4>(input)?),
-        6 => IpAddr::from(take::<16>(input)?),
-        other => return Err(DecodeError::Unknown { what: "address family", value: other.into() }),
-    };
-    Ok((ip, u16::from_le_bytes(take(input)?)))
-}
-
-fn take<const COUNT: usize>(input: &mut Reader) -> Result<[u8; COUNT], DecodeError> {
-    input.take(COUNT)?[..].try_into().map_err(|_| DecodeError::Short)
-}
-
-impl Wire for FleetMachine {
-    fn encode(&self, out: &mut Vec<u8>) {
-        (self.epoch, self.roles.0).encode(out);
-        self.services.encode(out);
-        self.is_draining.encode(out);
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (epoch, roles) = Wire::decode(input)?;
-        Ok(Self { epoch, roles: Roles(roles), services: Wire::decode(input)?, is_draining: Wire::decode(input)? })
-    }
-}
+wire_struct!(FleetMachine { epoch, roles, services, is_draining });
 
 impl Wire for Fleet {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -117,6 +84,7 @@ mod tests {
     use quorate_model::codec::assert_bytes;
 
     use super::*;
+    use crate::gossip::Roles;
 
     fn flow(client: &str, ip: &str) -> Flow {
         let service = ServiceAddress { ip: ip.parse().expect("an address"), port: 443, transport: Transport::Tcp };

@@ -24,8 +24,7 @@ impl Wire for Sum {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let bytes = input.take(8)?;
-        Ok(Self(u64::from_le_bytes(*bytes.first_chunk().ok_or(DecodeError::Short)?)))
+        Ok(Self(u64::from_le_bytes(input.array()?)))
     }
 }
 
