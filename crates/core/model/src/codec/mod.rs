@@ -24,23 +24,28 @@ pub use frame::{FRAME_BYTES_MAX, HEADER_BYTES, Header, WIRE_VERSION, checksum, p
 pub use values::{COUNT_MAX, decode_count, put_varint};
 
 /// Why bytes were refused. They changed nothing.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes end early. On a stream, more may follow; in a file, this is the torn end.
+    #[error("the bytes end early")]
     Short,
     /// Bytes follow where the value should have ended.
+    #[error("{count} bytes follow where the value should end")]
     Trailing {
         /// How many.
         count: usize,
     },
     /// The frame does not begin as ours do: another protocol speaks.
+    #[error("not a Quorate frame: another protocol speaks on this port or file")]
     NotOurs,
     /// The frame has another version than this build speaks.
+    #[error("wire version {found}, but this build speaks version {WIRE_VERSION}: upgrade the older side")]
     Version {
         /// The version found.
         found: u8,
     },
     /// This build does not know the value of the enum `what`.
+    #[error("unknown {what} {value}: it was written by a newer build")]
     Unknown {
         /// Which enum.
         what: &'static str,
@@ -48,8 +53,10 @@ pub enum DecodeError {
         value: u64,
     },
     /// The checksum does not match: the bytes were damaged.
+    #[error("the checksum does not fit: the bytes were damaged")]
     Checksum,
     /// A length is beyond its bound.
+    #[error("length {length} is beyond the bound of {bound}")]
     TooLong {
         /// The length found.
         length: u64,
@@ -57,27 +64,9 @@ pub enum DecodeError {
         bound: u64,
     },
     /// A text is not UTF-8, or a number does not fit its type.
+    #[error("malformed {0}")]
     Malformed(&'static str),
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Short => write!(f, "the bytes end early"),
-            Self::Trailing { count } => write!(f, "{count} bytes follow where the value should end"),
-            Self::NotOurs => write!(f, "not a Quorate frame: another protocol speaks on this port or file"),
-            Self::Version { found } => {
-                write!(f, "wire version {found}, but this build speaks version {WIRE_VERSION}: upgrade the older side")
-            }
-            Self::Unknown { what, value } => write!(f, "unknown {what} {value}: it was written by a newer build"),
-            Self::Checksum => write!(f, "the checksum does not fit: the bytes were damaged"),
-            Self::TooLong { length, bound } => write!(f, "length {length} is beyond the bound of {bound}"),
-            Self::Malformed(what) => write!(f, "malformed {what}"),
-        }
-    }
-}
-
-impl core::error::Error for DecodeError {}
 
 /// A value that has one encoding. Decoding what was encoded gives the same value back.
 pub trait Wire: Sized {

@@ -1,7 +1,5 @@
 //! Quorums: how many storages a read and a write need.
 
-use core::fmt;
-
 use quorate_model::quorum::majority;
 
 /// The sizes of read and write quorums. Any read quorum and any write quorum share a storage.
@@ -12,35 +10,24 @@ pub struct Quorums {
 }
 
 /// Why these are no sizes of quorums.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, thiserror::Error)]
 pub enum QuorumsError {
     /// A read could miss a write: both quorums together must have more members than there are storages.
+    #[error(
+        "a read could miss what was written: on {storage_count} storages a read and a write quorum need {} storages together",
+        .storage_count + 1
+    )]
     Apart {
         /// How many storages there are.
         storage_count: usize,
     },
     /// One of them is 0, or more than there are storages.
+    #[error("a quorum has 1 to {storage_count} storages here")]
     Size {
         /// How many storages there are.
         storage_count: usize,
     },
 }
-
-impl fmt::Display for QuorumsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Apart { storage_count } => write!(
-                f,
-                "a read could miss what was written: on {storage_count} storages a read and a write quorum need {} storages \
-                 together",
-                storage_count + 1
-            ),
-            Self::Size { storage_count } => write!(f, "a quorum has 1 to {storage_count} storages here"),
-        }
-    }
-}
-
-impl core::error::Error for QuorumsError {}
 
 impl Quorums {
     /// Majorities for both.

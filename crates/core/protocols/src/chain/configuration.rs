@@ -46,33 +46,24 @@ impl Change {
 }
 
 /// Why a change is not allowed. The configuration is unchanged.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, thiserror::Error)]
 pub enum ChangeError {
     /// The node that should join is a member or the joiner already.
+    #[error("node {} is in the chain already", .0.0)]
     Present(NodeId),
     /// Another node joins: admit it or let it leave first.
+    #[error("node {} is joining: admit it or let it leave first", .0.0)]
     Joining(NodeId),
     /// The node is not in the chain, or it should be admitted but is not the joiner.
+    #[error("node {} is not there to be admitted or to leave", .0.0)]
     Absent(NodeId),
     /// The node is the only member: without it the chain has no data.
+    #[error("node {} is the only member, so it cannot leave", .0.0)]
     OnlyMember(NodeId),
     /// The node is the head already.
+    #[error("node {} is the head already", .0.0)]
     Leads(NodeId),
 }
-
-impl fmt::Display for ChangeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Present(node) => write!(f, "node {} is in the chain already", node.0),
-            Self::Joining(node) => write!(f, "node {} is joining: admit it or let it leave first", node.0),
-            Self::Absent(node) => write!(f, "node {} is not there to be admitted or to leave", node.0),
-            Self::OnlyMember(node) => write!(f, "node {} is the only member, so it cannot leave", node.0),
-            Self::Leads(node) => write!(f, "node {} is the head already", node.0),
-        }
-    }
-}
-
-impl core::error::Error for ChangeError {}
 
 /// A node that stands behind the tail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -2,7 +2,6 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 use core::net::SocketAddr;
 
 use bytes::Bytes;
@@ -95,9 +94,10 @@ pub struct Profile {
 }
 
 /// Why a profile was refused. The member keeps its old one.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProfileError {
     /// A part is longer than its bound. Shorten it.
+    #[error("the {part} of a member is {length} bytes long, but at most {bound} fit a datagram: shorten it")]
     TooLong {
         /// Which part.
         part: &'static str,
@@ -107,15 +107,6 @@ pub enum ProfileError {
         bound: usize,
     },
 }
-
-impl fmt::Display for ProfileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self::TooLong { part, length, bound } = self;
-        write!(f, "the {part} of a member is {length} bytes long, but at most {bound} fit a datagram: shorten it")
-    }
-}
-
-impl core::error::Error for ProfileError {}
 
 impl Profile {
     /// A profile that has only addresses.

@@ -30,24 +30,15 @@ impl From<Vec<NodeId>> for NextMembers {
 }
 
 /// Why a set of members is invalid. Nothing was changed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, thiserror::Error)]
 pub enum MembersError {
     /// It is empty, so no node could ever change it again.
+    #[error("a log needs at least one member")]
     Nobody,
     /// This node is in it twice.
+    #[error("node {} is named twice", .0.0)]
     Twice(NodeId),
 }
-
-impl fmt::Display for MembersError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Nobody => write!(f, "a log needs at least one member"),
-            Self::Twice(node) => write!(f, "node {} is named twice", node.0),
-        }
-    }
-}
-
-impl core::error::Error for MembersError {}
 
 /// Checks whether `nodes` could be members.
 ///

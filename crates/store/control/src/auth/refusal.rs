@@ -1,69 +1,58 @@
 //! Why a change of users or roles is refused. Where etcd has the same reason, the text is etcd's, because clients match it.
 
-use core::fmt;
-
 use quorate_model::wire_enum;
 
 /// Why nothing changed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, thiserror::Error)]
 pub enum Refusal {
     /// Enabling needs the user `root`.
+    #[error("root user does not exist")]
     NoRootUser,
     /// Enabling needs the role `root` for the user `root`.
+    #[error("root user does not have root role")]
     NoRootRole,
     /// A new user has no name.
+    #[error("user name is empty")]
     UserEmpty,
     /// Another user has the name.
+    #[error("user name already exists")]
     UserExists,
     /// No such user.
+    #[error("user name not found")]
     UserNotFound,
     /// A new role has no name.
+    #[error("role name is empty")]
     RoleEmpty,
     /// Another role has the name.
+    #[error("role name already exists")]
     RoleExists,
     /// No such role.
+    #[error("role name not found")]
     RoleNotFound,
     /// The user does not have the role.
+    #[error("role is not granted to the user")]
     RoleNotGranted,
     /// The role has no permission on exactly this.
+    #[error("permission is not granted to the role")]
     PermissionNotGranted,
     /// The change would lock `root` out, or a permission covers nothing.
+    #[error("invalid auth management")]
     InvalidManagement,
     /// The user has no access key with this id.
+    #[error("the user has no such access key: `quorate user show` lists them")]
     AccessKeyNotFound,
     /// A name is longer than [`NAME_BYTES_MAX`](super::NAME_BYTES_MAX).
+    #[error("the name of a user or a role may have 256 bytes")]
     NameTooLong,
     /// The table would be larger than [`TABLE_BYTES_MAX`](super::TABLE_BYTES_MAX).
+    #[error("users and roles may take 1 MiB together: delete some, or grant prefixes instead of single keys")]
     Full,
     /// The attempt to enable was given up meanwhile.
+    #[error("another request interrupted enabling authentication: try again")]
     NotPrepared,
     /// The cluster is below [`LEVEL`](super::LEVEL).
+    #[error("users need feature level 3: upgrade and start all nodes, and remove `feature_level_max`")]
     Level,
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NoRootUser => "root user does not exist",
-            Self::NoRootRole => "root user does not have root role",
-            Self::UserEmpty => "user name is empty",
-            Self::UserExists => "user name already exists",
-            Self::UserNotFound => "user name not found",
-            Self::RoleEmpty => "role name is empty",
-            Self::RoleExists => "role name already exists",
-            Self::RoleNotFound => "role name not found",
-            Self::RoleNotGranted => "role is not granted to the user",
-            Self::PermissionNotGranted => "permission is not granted to the role",
-            Self::InvalidManagement => "invalid auth management",
-            Self::AccessKeyNotFound => "the user has no such access key: `quorate user show` lists them",
-            Self::NameTooLong => "the name of a user or a role may have 256 bytes",
-            Self::Full => {
-                "users and roles may take 1 MiB together: delete some, or grant prefixes instead of single keys"
-            }
-            Self::NotPrepared => "another request interrupted enabling authentication: try again",
-            Self::Level => "users need feature level 3: upgrade and start all nodes, and remove `feature_level_max`",
-        })
-    }
 }
 
 wire_enum! { Refusal, "refusal of a change of users",

@@ -13,9 +13,8 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
-use core::fmt;
 
-use quorate_model::{NodeId, Wire, wire_enum, wire_struct};
+use quorate_model::{NodeId, wire_enum, wire_struct};
 
 use super::{Addresses, Answer, Refusal, State};
 
@@ -100,17 +99,22 @@ pub enum TrustCommand {
 }
 
 /// Why a [`TrustCommand`] was refused. Nothing changed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, thiserror::Error)]
 pub enum TrustRefusal {
     /// There is no such ticket.
+    #[error("this cluster does not know the ticket: get a new one with `quorate node ticket`")]
     UnknownTicket,
     /// The ticket has admitted a node.
+    #[error("the ticket has admitted a node already: get a new one with `quorate node ticket`")]
     UsedTicket,
     /// The ticket is too old.
+    #[error("the ticket has expired: get a new one with `quorate node ticket`")]
     ExpiredTicket,
     /// [`TICKET_COUNT_MAX`] tickets are open.
+    #[error("too many tickets are open: use some, or wait until they expire")]
     TooManyTickets,
     /// The cluster has no CA of its own.
+    #[error("the cluster has no CA of its own: to change the CA, replace the files that [peer_tls] names")]
     NoCa,
 }
 
@@ -240,18 +244,6 @@ impl State {
     }
 }
 
-impl fmt::Display for TrustRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::UnknownTicket => "this cluster does not know the ticket: get a new one with `quorate node ticket`",
-            Self::UsedTicket => "the ticket has admitted a node already: get a new one with `quorate node ticket`",
-            Self::ExpiredTicket => "the ticket has expired: get a new one with `quorate node ticket`",
-            Self::TooManyTickets => "too many tickets are open: use some, or wait until they expire",
-            Self::NoCa => "the cluster has no CA of its own: to change the CA, replace the files that [peer_tls] names",
-        })
-    }
-}
-
 wire_struct!(Trust { tickets, ca });
 wire_struct!(Ca { step, issuing, stage, confirmed, is_change_requested, holders });
 
@@ -282,6 +274,8 @@ wire_enum! { TrustRefusal, "trust refusal",
 mod tests {
     use alloc::string::ToString;
     use alloc::vec::Vec;
+
+    use quorate_model::Wire;
 
     use super::TrustCommand::*;
     use super::*;
