@@ -32,3 +32,21 @@ where
         cx.part(|cx| part.on(event, cx));
     }
 }
+
+/// Implements `From` and [`Contains`] for an enum with a variant that holds the type of a part: `contains!(Timer, Log(log::Timer));`.
+#[macro_export]
+macro_rules! contains {
+    ($whole:ident $(<$parameter:ident: $bound:ident>)?, $variant:ident($part:ty)) => {
+        impl $(<$parameter: $bound>)? From<$part> for $whole $(<$parameter>)? {
+            fn from(part: $part) -> Self {
+                Self::$variant(part)
+            }
+        }
+
+        impl $(<$parameter: $bound>)? $crate::part::Contains<$part> for $whole $(<$parameter>)? {
+            fn part(self) -> Option<$part> {
+                if let Self::$variant(part) = self { Some(part) } else { None }
+            }
+        }
+    };
+}

@@ -15,15 +15,14 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use bytes::Bytes;
-use quorate_model::{Context, DecodeError, Event, Machine, Process, Reader, Wire};
+use quorate_model::{Context, DecodeError, Event, Machine, Process, Reader, Wire, wire_enum};
 
 use crate::swami;
-use quorate_protocols::abd;
-use quorate_protocols::chain;
 use quorate_protocols::gossip::push_pull;
 use quorate_protocols::operation::Local;
 use quorate_protocols::part::{self, Contains};
 use quorate_protocols::paxos::log;
+use quorate_protocols::{abd, chain, contains};
 
 /// The keyspace number of the `_system` log. It is the highest number, so that no chain has it.
 pub const SYSTEM_KEYSPACE: u32 = u32::MAX;
@@ -86,25 +85,8 @@ macro_rules! kinds {
         #[allow(clippy::large_enum_variant, reason = "each is encoded as soon as it is made, and gone")]
         pub enum Record<M: Machine> { $($(#[$doc])* $kind($record),)* }
 
-        $(
-            impl From<$timer> for Timer {
-                fn from(timer: $timer) -> Self {
-                    Self::$kind(timer)
-                }
-            }
-
-            impl Contains<$timer> for Timer {
-                fn part(self) -> Option<$timer> {
-                    if let Self::$kind(timer) = self { Some(timer) } else { None }
-                }
-            }
-
-            impl<M: Machine> From<$record> for Record<M> {
-                fn from(record: $record) -> Self {
-                    Self::$kind(record)
-                }
-            }
-        )*
+        $(contains!(Timer, $kind($timer));)*
+        $(contains!(Record<M: Machine>, $kind($record));)*
 
         impl<M: Machine> Hash for Role<M>
         where
@@ -151,18 +133,7 @@ macro_rules! kinds {
         }
 
         impl<M: Machine<Command: Wire, Snapshot: Wire>> Wire for Record<M> {
-            fn encode(&self, out: &mut Vec<u8>) {
-                match self {
-                    $(Self::$kind(record) => put($number, record, out),)*
-                }
-            }
-
-            fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-                Ok(match input.byte()? {
-                    $($number => Self::$kind(Wire::decode(input)?),)*
-                    other => return Err(DecodeError::Unknown { what: "record", value: other.into() }),
-                })
-            }
+            wire_enum! { "record", $($number => $kind(record),)* }
         }
     };
 }
@@ -270,29 +241,9 @@ impl<M: Machine> Contains<log::Message<M>> for Message<M> {
     }
 }
 
-macro_rules! contains {
-    ($($kind:ident($message:ty);)*) => {
-        $(
-            impl<M: Machine> From<$message> for Message<M> {
-                fn from(message: $message) -> Self {
-                    Self::$kind(message)
-                }
-            }
-
-            impl<M: Machine> Contains<$message> for Message<M> {
-                fn part(self) -> Option<$message> {
-                    if let Self::$kind(message) = self { Some(message) } else { None }
-                }
-            }
-        )*
-    };
-}
-
-contains! {
-    System(swami::Message);
-    Registers(abd::Message<Bytes, Bytes>);
-    Gossip(push_pull::Message<Bytes, Bytes>);
-}
+contains!(Message<M: Machine>, System(swami::Message));
+contains!(Message<M: Machine>, Registers(abd::Message<Bytes, Bytes>));
+contains!(Message<M: Machine>, Gossip(push_pull::Message<Bytes, Bytes>));
 
 impl<M: Machine<Command: Wire, Snapshot: Wire>> Wire for Message<M> {
     fn encode(&self, out: &mut Vec<u8>) {

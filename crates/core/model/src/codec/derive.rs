@@ -77,7 +77,7 @@ macro_rules! wire_enum {
     };
     (
         $what:literal,
-        $($tag:literal => $variant:ident
+        $($tag:tt => $variant:ident
             $({ $($field:ident $(: $decode:path)?),+ $(,)? })?
             $(( $($item:ident $(: $decode_item:path)?),+ ))?
         ,)+

@@ -88,6 +88,7 @@ use quorate_model::time::DRIFT_PER_MILLION;
 use quorate_model::{Context, DecodeError, Event, NodeId, Process, Reader, Wire, wire_struct};
 
 use quorate_protocols::chain::membership;
+use quorate_protocols::contains;
 use quorate_protocols::operation::{AskAgain, EpochBegan, Local};
 use quorate_protocols::part::{self, Contains};
 use quorate_protocols::paxos::log::{self, Lease};
@@ -119,33 +120,13 @@ pub enum Gossip {
     Suspected(NodeId),
 }
 
-impl From<log::Message<System>> for Message {
-    fn from(message: log::Message<System>) -> Self {
-        Self::Log(message)
-    }
-}
+contains!(Message, Log(log::Message<System>));
+contains!(Message, Membership(membership::Message));
+contains!(Message, Gossip(Gossip));
 
 impl From<Local<System>> for Message {
     fn from(message: Local<System>) -> Self {
         Self::Log(message.into())
-    }
-}
-
-impl From<membership::Message> for Message {
-    fn from(message: membership::Message) -> Self {
-        Self::Membership(message)
-    }
-}
-
-impl From<Gossip> for Message {
-    fn from(message: Gossip) -> Self {
-        Self::Gossip(message)
-    }
-}
-
-impl Contains<log::Message<System>> for Message {
-    fn part(self) -> Option<log::Message<System>> {
-        if let Self::Log(message) = self { Some(message) } else { None }
     }
 }
 
@@ -164,17 +145,7 @@ pub enum Timer {
     Look,
 }
 
-impl From<log::Timer> for Timer {
-    fn from(timer: log::Timer) -> Self {
-        Self::Log(timer)
-    }
-}
-
-impl Contains<log::Timer> for Timer {
-    fn part(self) -> Option<log::Timer> {
-        if let Self::Log(timer) = self { Some(timer) } else { None }
-    }
-}
+contains!(Timer, Log(log::Timer));
 
 impl From<AskAgain> for Timer {
     fn from(timer: AskAgain) -> Self {
