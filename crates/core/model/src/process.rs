@@ -14,7 +14,7 @@ use core::ops::Range;
 use core::time::Duration;
 
 use crate::outbox::{AlarmChange, Outbox};
-use crate::pid::Pid;
+use crate::pid::{NodeId, Pid, Service};
 use crate::time::Instant;
 
 /// A deterministic state machine that receives events and responds with effects.
@@ -135,6 +135,18 @@ impl<'a, P: Process> Context<'a, P> {
     {
         let mut orders = Within { whole: &mut *self.orders };
         step(&mut Context { me: self.me, now: self.now, orders: &mut orders, chance: &mut *self.chance })
+    }
+
+    /// The address of the same process on `node`.
+    #[must_use]
+    pub fn peer(&self, node: NodeId) -> Pid {
+        Pid { node, ..self.me }
+    }
+
+    /// The address of the client that belongs to this process, on the same node.
+    #[must_use]
+    pub fn own_client(&self) -> Pid {
+        Pid { service: Service::Client, ..self.me }
     }
 
     /// Sends `message` to `to` once every record appended before this call is durable.

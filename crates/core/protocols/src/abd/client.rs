@@ -157,7 +157,7 @@ impl<K: Datum, V: Datum> Client<K, V> {
         waiting.asked = first.into_iter().collect();
         waiting.sent = self.pace.is_some().then_some(Sent { first: cx.now, last: cx.now });
         if let (Phase::Storing { registers, .. }, true) =
-            (&waiting.phase, super::breaks(self.mutant, Mutant::ConfirmsTooEarly))
+            (&waiting.phase, self.mutant == Some(Mutant::ConfirmsTooEarly))
         {
             self.send_confirmed(registers, cx);
         }
@@ -273,7 +273,7 @@ impl<K: Datum, V: Datum> Client<K, V> {
         (mut page, is_confirmed): (Page<K, V>, bool),
         cx: &mut Context<'_, Self>,
     ) {
-        if super::breaks(self.mutant, Mutant::ListsBeyondEnds) {
+        if self.mutant == Some(Mutant::ListsBeyondEnds) {
             page.next = None;
         }
         let answer_count = self.count(from, round, |phase| {
@@ -309,7 +309,7 @@ impl<K: Datum, V: Datum> Client<K, V> {
             Phase::Storing { .. } => return,
         };
         let is_written = matches!(answer, Answer::Written(_));
-        if unconfirmed.is_empty() || (!is_written && super::breaks(self.mutant, Mutant::OmitsWriteBack)) {
+        if unconfirmed.is_empty() || (!is_written && self.mutant == Some(Mutant::OmitsWriteBack)) {
             cx.send(waiting.asker, LocalMessage::Answered { token: waiting.token, answer }.into());
             return self.stop_if_idle(cx);
         }
@@ -320,7 +320,7 @@ impl<K: Datum, V: Datum> Client<K, V> {
 
     /// The name of the write that follows this round. No other write has it.
     fn name(&self, round: Round, cx: &Context<'_, Self>) -> OperationId {
-        if super::breaks(self.mutant, Mutant::WritesWithoutName) {
+        if self.mutant == Some(Mutant::WritesWithoutName) {
             return Version::NONE.write;
         }
         OperationId { owner: cx.me.node, epoch: round.epoch, number: round.number }
@@ -362,7 +362,7 @@ impl<K: Datum, V: Datum> Client<K, V> {
             Ordering::Equal => return,
             Ordering::Less => return cx.send(from, PeerMessage::Configured(self.configuration.clone()).into()),
         }
-        if super::breaks(self.mutant, Mutant::KeepsRounds) {
+        if self.mutant == Some(Mutant::KeepsRounds) {
             return;
         }
         self.weight = 0;
@@ -436,7 +436,7 @@ impl<K: Datum, V: Datum> Process for Client<K, V> {
             pace.note_answered(from.node, *round, cx.now);
         }
         match event {
-            Event::Start if super::breaks(self.mutant, Mutant::ForgetsEpoch) => {}
+            Event::Start if self.mutant == Some(Mutant::ForgetsEpoch) => {}
             Event::Start => {
                 let epoch = self.epoch + 1;
                 cx.append(self, Record::Epoch(epoch)); // no write uses an epoch that is not on disk

@@ -91,7 +91,7 @@ impl<K: Datum, V: Datum> Storage<K, V> {
             self.store(key, held, cx);
         }
         self.copying.next = self.copying.next.take().into_iter().chain(page.next).min();
-        let from_few = super::breaks(self.mutant, Mutant::CopiesFromFew);
+        let from_few = self.mutant == Some(Mutant::CopiesFromFew);
         if self.copying.answered.len() < self.configuration.source_count() && !from_few {
             return;
         }

@@ -149,10 +149,6 @@ impl<K: Datum, V: Datum> Role<K, V> {
     }
 }
 
-fn breaks(broken: Option<Mutant>, mutant: Mutant) -> bool {
-    broken == Some(mutant)
-}
-
 impl<K: Datum, V: Datum> Process for Role<K, V> {
     type Message = Message<K, V>;
     type Timer = Timer;

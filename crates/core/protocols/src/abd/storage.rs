@@ -105,11 +105,11 @@ impl<K: Datum, V: Datum> Storage<K, V> {
     /// Whether it answers a request under this configuration. If one side knows an older configuration than the other, it gets the newer
     /// one.
     fn answers(&self, from: Pid, number: u64, cx: &mut Context<'_, Self>) -> bool {
-        if number != self.configuration.number && !super::breaks(self.mutant, Mutant::AcceptsOldConfigurations) {
+        if number != self.configuration.number && self.mutant != Some(Mutant::AcceptsOldConfigurations) {
             cx.send(from, PeerMessage::Configured(self.configuration.clone()).into());
             return false;
         }
-        self.is_complete() || super::breaks(self.mutant, Mutant::AnswersBeforeCopy)
+        self.is_complete() || self.mutant == Some(Mutant::AnswersBeforeCopy)
     }
 
     fn on_configured(&mut self, from: Pid, configuration: Configuration, cx: &mut Context<'_, Self>) {
@@ -137,14 +137,13 @@ impl<K: Datum, V: Datum> Storage<K, V> {
         let from = from.map_or(Bound::Unbounded, Bound::Included);
         let registers = self.registers.range((from, Bound::Unbounded));
         let wanted = registers.take_while(|(key, _)| until.is_none_or(|until| *key < until));
-        let shown =
-            wanted.filter(|(_, held)| held.value.is_some() || !super::breaks(self.mutant, Mutant::HidesDeleted));
+        let shown = wanted.filter(|(_, held)| held.value.is_some() || self.mutant != Some(Mutant::HidesDeleted));
         Page::of(shown.map(|(key, held)| (key.clone(), held.clone())), count_max)
     }
 
     pub(super) fn store(&mut self, key: K, held: Versioned<V>, cx: &mut Context<'_, Self>) {
         let old = self.registers.get(&key).map(|old| old.version);
-        let is_newer = old.is_none_or(|old| old < held.version) || super::breaks(self.mutant, Mutant::GoesBack);
+        let is_newer = old.is_none_or(|old| old < held.version) || self.mutant == Some(Mutant::GoesBack);
         if is_newer {
             cx.append(self, Record::Holds { key, held });
         }

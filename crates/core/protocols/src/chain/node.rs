@@ -52,7 +52,7 @@ pub use status::{NodeStatus, Place};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use quorate_model::{Context, Event, Machine, NodeId, Pid, Process, Service};
+use quorate_model::{Context, Event, Machine, NodeId, Pid, Process};
 
 use confirm::Unconfirmed;
 use copy::stored_in;
@@ -224,23 +224,14 @@ impl<M: Machine> Node<M> {
         Stamp { configuration, epoch: self.epoch, peer_epoch: peer_epoch.unwrap_or(0) }
     }
 
-    /// The chain's process on `node`.
-    fn peer(node: NodeId, cx: &Context<'_, Self>) -> Pid {
-        Pid { node, ..cx.me }
-    }
-
     /// The node that we pass entries to: our successor, or the joiner.
     fn receiver(&self, cx: &Context<'_, Self>) -> Option<Pid> {
-        self.configuration.successor(self.me).map(|node| Self::peer(node, cx))
+        self.configuration.successor(self.me).map(|node| cx.peer(node))
     }
 
     /// The node that we get entries from.
     fn predecessor(&self, cx: &Context<'_, Self>) -> Option<Pid> {
-        self.configuration.predecessor(self.me).map(|node| Self::peer(node, cx))
-    }
-
-    fn own_client(cx: &Context<'_, Self>) -> Pid {
-        Pid { service: Service::Client, ..cx.me }
+        self.configuration.predecessor(self.me).map(|node| cx.peer(node))
     }
 
     /// Handles a message of another node, if it was sent under our configuration or does not depend on one.
@@ -332,7 +323,7 @@ impl<M: Machine> Node<M> {
             }
             // The members of a chain are decided by a swami.
             LocalMessage::OrderMembers(entry) => {
-                cx.send(Self::own_client(cx), LocalMessage::Refused(entry.operation).into());
+                cx.send(cx.own_client(), LocalMessage::Refused(entry.operation).into());
             }
             _ => {} // for a client or a user
         }

@@ -253,10 +253,6 @@ impl Member {
         self.mutant == Some(mutant)
     }
 
-    fn pid(node: NodeId, cx: &Context<'_, Self>) -> Pid {
-        Pid { node, ..cx.me }
-    }
-
     /// How often the number of live members can be halved.
     fn doublings(&self) -> u32 {
         usize::BITS - self.roster.up_len().leading_zeros()

@@ -15,7 +15,7 @@ impl<M: Machine> Node<M> {
     /// Our own client wants to read.
     pub(super) fn on_read(&mut self, read: Read<M::Query>, cx: &mut Context<'_, Self>) {
         if !self.is_member() {
-            return cx.send(Self::own_client(cx), LocalMessage::Refused(read.operation).into());
+            return cx.send(cx.own_client(), LocalMessage::Refused(read.operation).into());
         }
         let is_tail = self.is_tail();
         if if is_tail { self.knows_commits() } else { !self.is_dirty(&read.query) } {
@@ -56,7 +56,7 @@ impl<M: Machine> Node<M> {
     pub(super) fn answer_read(&self, read: Read<M::Query>, cx: &mut Context<'_, Self>) {
         let answer = self.machine.read(&read.query);
         let message = LocalMessage::ReadDone { operation: read.operation, answer };
-        cx.send_without(self.records_beyond(self.applied), Self::own_client(cx), message.into());
+        cx.send_without(self.records_beyond(self.applied), cx.own_client(), message.into());
     }
 
     /// Asks the tail for its commit index on behalf of all waiting reads, unless an earlier request is still open.
@@ -70,7 +70,7 @@ impl<M: Machine> Node<M> {
     }
 
     fn send_read_index(&self, nonce: u64, cx: &mut Context<'_, Self>) {
-        let tail = Self::peer(self.configuration.tail(), cx);
+        let tail = cx.peer(self.configuration.tail());
         let message = PeerMessage::ReadIndex { stamp: self.stamp(None), nonce };
         cx.send_without(self.recent_records.len(), tail, message.into());
     }

@@ -161,7 +161,7 @@ impl<M: Machine> Node<M> {
         self.ask_tail_again(cx);
         self.answer_waiting(cx);
         self.renew_lease(cx);
-        cx.send(Self::own_client(cx), LocalMessage::Moved.into());
+        cx.send(cx.own_client(), LocalMessage::Moved.into());
     }
 
     /// A message with a longer prefix arrived.

@@ -80,7 +80,7 @@ impl<M: Machine> Node<M> {
     pub(super) fn ask_to_confirm(&self, cx: &mut Context<'_, Self>) {
         for node in &self.unconfirmed.awaited {
             let message = PeerMessage::Confirm { nonce: self.unconfirmed.nonce, stamp: self.stamp(None) };
-            cx.send_without(self.syncs.records_after_epoch(), Self::peer(*node, cx), message.into());
+            cx.send_without(self.syncs.records_after_epoch(), cx.peer(*node), message.into());
         }
     }
 

@@ -54,7 +54,7 @@ impl<M: Machine> Node<M> {
             if is_member {
                 self.in_flight.accepted = self.in_flight.accepted.max(operation);
             } else {
-                cx.send(Self::own_client(cx), LocalMessage::Refused(operation).into());
+                cx.send(cx.own_client(), LocalMessage::Refused(operation).into());
             }
             return !is_member;
         }
@@ -74,7 +74,7 @@ impl<M: Machine> Node<M> {
             None if was_refused => {}
             None => refused.push((*accepted, operation)),
         }
-        cx.send(Self::own_client(cx), LocalMessage::Refused(operation).into());
+        cx.send(cx.own_client(), LocalMessage::Refused(operation).into());
         true
     }
 

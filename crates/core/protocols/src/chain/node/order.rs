@@ -69,7 +69,7 @@ impl<M: Machine> Node<M> {
         match self.sessions.known(operation) {
             OperationState::Applied(Some(answer)) => {
                 let answers = alloc::vec![(operation, Some(answer.clone()))];
-                return cx.send(Self::own_client(cx), LocalMessage::Applied(answers).into());
+                return cx.send(cx.own_client(), LocalMessage::Applied(answers).into());
             }
             OperationState::Applied(None) if !self.breaks(Mutant::ForgetsSessions) => {
                 // Our own client's operation was applied while we were not a member. Other members may have kept the answer.
@@ -85,7 +85,7 @@ impl<M: Machine> Node<M> {
             return; // it will be proposed again
         }
         if !self.is_head() {
-            let head = Self::peer(self.configuration.head(), cx);
+            let head = cx.peer(self.configuration.head());
             let configuration = self.configuration.prefix_len();
             return cx.send(head, PeerMessage::Propose { configuration, entry, needs_answer }.into());
         }

@@ -272,10 +272,10 @@ impl<M: Machine> Node<M> {
         }
         let without = self.records_beyond(index);
         if !answers.is_empty() {
-            cx.send_without(without, Self::own_client(cx), LocalMessage::Applied(answers).into());
+            cx.send_without(without, cx.own_client(), LocalMessage::Applied(answers).into());
         }
         for operation in unanswered {
-            cx.send_without(without, Self::own_client(cx), LocalMessage::Applied(vec![(operation, None)]).into());
+            cx.send_without(without, cx.own_client(), LocalMessage::Applied(vec![(operation, None)]).into());
         }
     }
 

@@ -22,7 +22,7 @@
 //!
 //! Rejected: keeping only the last checkpoint, which needs no marks. The tail would send tens of megabytes for one missed write.
 
-use quorate_model::{Context, Machine, Pid};
+use quorate_model::{Context, Machine};
 
 use super::super::configuration::Configuration;
 use super::super::log::Log;
@@ -173,7 +173,7 @@ impl<M: Machine> Node<M> {
         if let Some(joiner) = self.own_joiner().filter(|_| self.fault.is_none()) {
             let message =
                 PeerMessage::Identified { index, operation: self.operation_at(index), stamp: self.stamp(None) };
-            cx.send(Pid { node: joiner, ..cx.me }, message.into());
+            cx.send(cx.peer(joiner), message.into());
         }
     }
 

@@ -75,7 +75,7 @@ impl Member {
     pub(super) fn compare_with(&mut self, partner: NodeId, cx: &mut Context<'_, Self>) {
         if !self.breaks(Mutant::NeverCompares) {
             let all = self.roster.part(ALL.0, ALL.1);
-            cx.send(Self::pid(partner, cx), PeerMessage::Compare(Vec::from([all])).into());
+            cx.send(cx.peer(partner), PeerMessage::Compare(Vec::from([all])).into());
         }
     }
 

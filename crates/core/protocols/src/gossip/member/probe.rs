@@ -62,7 +62,7 @@ impl Member {
 
     pub(super) fn ping(&mut self, target: NodeId, asked: Instant, cx: &mut Context<'_, Self>) {
         let news = self.news_for(target);
-        cx.send(Self::pid(target, cx), PeerMessage::Ping { asked, news }.into());
+        cx.send(cx.peer(target), PeerMessage::Ping { asked, news }.into());
     }
 
     /// There is a new connection to `node`, perhaps after a while. If we hold it suspect or dead, the ping tells it so at once, and it can
@@ -155,7 +155,7 @@ impl Member {
         for (asker, asked) in askers {
             self.pings_for_others.remove(&asker);
             cx.stop(Timer::PingRequest(asker));
-            self.acknowledge(Self::pid(asker, cx), target, asked, cx);
+            self.acknowledge(cx.peer(asker), target, asked, cx);
         }
     }
 
@@ -176,7 +176,7 @@ impl Member {
         self.ping(target, asked, cx);
         for &helper in &silent {
             let news = self.news_for(helper);
-            cx.send(Self::pid(helper, cx), PeerMessage::PingRequest { target, asked, news }.into());
+            cx.send(cx.peer(helper), PeerMessage::PingRequest { target, asked, news }.into());
         }
         self.probe = Some(Probe::Helped { target, asked, helped: cx.now, helper_count: silent.len(), silent });
     }
@@ -207,7 +207,7 @@ impl Member {
 
     pub(super) fn give_up_ping_for(&mut self, asker: NodeId, cx: &mut Context<'_, Self>) {
         if let Some(help) = self.pings_for_others.remove(&asker) {
-            cx.send(Self::pid(asker, cx), PeerMessage::Nack { target: help.target, asked: help.asked }.into());
+            cx.send(cx.peer(asker), PeerMessage::Nack { target: help.target, asked: help.asked }.into());
         }
     }
 

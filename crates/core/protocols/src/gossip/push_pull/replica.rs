@@ -309,13 +309,9 @@ impl<K: Datum, V: Datum> Replica<K, V> {
             left.retain(|node| *node != to);
             let entries: Vec<_> = news.iter().filter(|(from, _)| *from != to).map(|(_, entry)| entry.clone()).collect();
             if !entries.is_empty() {
-                cx.send(self.at(to, cx), PeerMessage::Push { entries }.into());
+                cx.send(cx.peer(to), PeerMessage::Push { entries }.into());
             }
         }
-    }
-
-    fn at(&self, node: NodeId, cx: &Context<'_, Self>) -> Pid {
-        Pid { node, ..cx.me }
     }
 
     fn on_local_message(&mut self, from: Pid, message: LocalMessage<K, V>, cx: &mut Context<'_, Self>) {

@@ -26,7 +26,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-use quorate_model::{Context, Event, Machine, NodeId, Pid, Process, Service, Wire};
+use quorate_model::{Context, Event, Machine, NodeId, Pid, Process, Wire};
 
 use super::super::ballot::Ballot;
 use super::acceptor::Acceptor;
@@ -186,14 +186,6 @@ impl<M: Machine> Node<M> {
         self.replica.members.contains(self.me) && self.may_decide()
     }
 
-    fn member(node: NodeId, cx: &Context<'_, Self>) -> Pid {
-        Pid { node, ..cx.me }
-    }
-
-    fn own_client(cx: &Context<'_, Self>) -> Pid {
-        Pid { service: Service::Client, ..cx.me }
-    }
-
     fn weight(item: &Item<M::Command>) -> usize {
         match item {
             Item::Entry(Entry { command: Order::Command(command), .. }) => M::weight(command),
@@ -221,7 +213,7 @@ impl<M: Machine> Node<M> {
 
     fn send_guide(&self, message: PeerMessage<M>, cx: &mut Context<'_, Self>) {
         if let Some(guide) = self.guide() {
-            cx.send_without(self.newer_than(0), Self::member(guide, cx), message.into());
+            cx.send_without(self.newer_than(0), cx.peer(guide), message.into());
         }
     }
 

@@ -40,7 +40,7 @@ impl<V: Clone + Debug> Acceptor<V> {
             return cx.send(from, PeerMessage::Refused { promised: self.promised }.into());
         }
         let vote = self.vote.clone();
-        if ballot > self.promised && !super::breaks(self.mutant, Mutant::ForgetsPromise) {
+        if ballot > self.promised && self.mutant != Some(Mutant::ForgetsPromise) {
             cx.append(self, Record::Promised(ballot)); // the reply waits until this is on disk (output commit)
         }
         cx.send(from, PeerMessage::Promise { ballot, vote }.into());
@@ -81,7 +81,7 @@ impl<V: Clone + Debug> Process for Acceptor<V> {
             Record::Promised(ballot) => self.promised = self.promised.max(ballot),
             Record::Voted(vote) => {
                 self.promised = self.promised.max(vote.ballot); // a vote implies a promise
-                if !super::breaks(self.mutant, Mutant::ForgetsVote) {
+                if self.mutant != Some(Mutant::ForgetsVote) {
                     self.vote = Some(vote);
                 }
             }

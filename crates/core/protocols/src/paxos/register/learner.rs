@@ -38,7 +38,7 @@ impl<V: Clone + Debug> Learner<V> {
     }
 
     fn quorum(&self) -> usize {
-        if super::breaks(self.mutant, Mutant::DecidesAlone) { 1 } else { majority(self.acceptors.len()) }
+        if self.mutant == Some(Mutant::DecidesAlone) { 1 } else { majority(self.acceptors.len()) }
     }
 
     fn on_voted(&mut self, acceptor: NodeId, vote: Vote<V>, cx: &mut Context<'_, Self>) {

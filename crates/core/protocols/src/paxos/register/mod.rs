@@ -83,10 +83,6 @@ impl<V> Role<V> {
     }
 }
 
-fn breaks(broken: Option<Mutant>, mutant: Mutant) -> bool {
-    broken == Some(mutant)
-}
-
 impl<V: Clone + Debug> Process for Role<V> {
     type Message = Message<V>;
     type Timer = Timer;

@@ -45,7 +45,7 @@ impl<V: Clone + Debug> Proposer<V> {
     }
 
     fn quorum(&self) -> usize {
-        if super::breaks(self.mutant, Mutant::DecidesAlone) { 1 } else { majority(self.acceptors.len()) }
+        if self.mutant == Some(Mutant::DecidesAlone) { 1 } else { majority(self.acceptors.len()) }
     }
 
     fn tell_acceptors(&self, message: &Message<V>, cx: &mut Context<'_, Self>) {
@@ -57,7 +57,7 @@ impl<V: Clone + Debug> Proposer<V> {
     /// Begins phase 1 in a new ballot.
     fn on_propose(&mut self, value: V, cx: &mut Context<'_, Self>) {
         let ballot = self.ballot.max(self.seen).next_of(self.me);
-        if super::breaks(self.mutant, Mutant::ForgetsBallot) {
+        if self.mutant == Some(Mutant::ForgetsBallot) {
             self.ballot = ballot;
         } else {
             cx.append(self, Record::Began(ballot)); // 1. no ballot is begun twice, not even after a restart
@@ -81,7 +81,7 @@ impl<V: Clone + Debug> Proposer<V> {
         //    not to vote below this ballot again.
         let newest = promises.into_values().flatten().max_by_key(|vote| vote.ballot);
         let value = match newest {
-            Some(vote) if !super::breaks(self.mutant, Mutant::IgnoresVotes) => vote.value,
+            Some(vote) if self.mutant != Some(Mutant::IgnoresVotes) => vote.value,
             _ => value,
         };
         self.tell_acceptors(&Message::Peer(PeerMessage::Accept { vote: Vote { ballot, value } }), cx);

@@ -60,7 +60,7 @@ impl<K: Datum, V: Datum> Replica<K, V> {
             let to = *cx.choose(&self.others);
             let received = self.peers.get(&to).map(|peer| peer.received).unwrap_or_default();
             let offer = Offer { progress: self.progress, sum: self.entries.sum(), received };
-            cx.send(self.at(to, cx), PeerMessage::Offer(offer).into());
+            cx.send(cx.peer(to), PeerMessage::Offer(offer).into());
         }
         self.compare_later(cx);
     }

@@ -116,7 +116,7 @@ impl<M: Machine> Node<M> {
             } else {
                 PeerMessage::Confirm { ballot: leading.ballot, round: round.number }
             };
-            cx.send_without(self.newer_than(0), Self::member(node, cx), message.into());
+            cx.send_without(self.newer_than(0), cx.peer(node), message.into());
         }
     }
 
@@ -203,6 +203,6 @@ impl<M: Machine> Node<M> {
     pub(super) fn answer_read(&self, read: Read<M::Query>, cx: &mut Context<'_, Self>) {
         let answer = self.replica.machine.read(&read.query);
         let message = LocalMessage::ReadDone { operation: read.operation, answer };
-        cx.send_without(self.newer_than(self.replica.applied), Self::own_client(cx), message.into());
+        cx.send_without(self.newer_than(self.replica.applied), cx.own_client(), message.into());
     }
 }

@@ -76,12 +76,12 @@ impl<M: Machine> Node<M> {
         }
         if !answers.is_empty() {
             self.asked = false;
-            cx.send_without(self.newer_than(index), Self::own_client(cx), LocalMessage::Applied(answers).into());
+            cx.send_without(self.newer_than(index), cx.own_client(), LocalMessage::Applied(answers).into());
         }
         for operation in unanswered {
             cx.send_without(
                 self.newer_than(index),
-                Self::own_client(cx),
+                cx.own_client(),
                 LocalMessage::Applied(vec![(operation, None)]).into(),
             );
         }

@@ -32,7 +32,7 @@ impl<M: Machine> Node<M> {
             let members = leading.peers.iter().filter(|(node, _)| self.replica.members.contains(**node));
             if let Some((next, _)) = members.max_by_key(|(_, peer)| peer.voted) {
                 let message = PeerMessage::Nudge { applied: self.replica.applied };
-                cx.send_without(self.newer_than(0), Self::member(*next, cx), message.into());
+                cx.send_without(self.newer_than(0), cx.peer(*next), message.into());
             }
         }
         if !matches!(self.phase, Phase::Following) {

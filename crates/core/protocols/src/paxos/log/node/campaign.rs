@@ -27,7 +27,7 @@ impl<M: Machine> Node<M> {
             OperationState::Applied(Some(outcome)) if !is_forwarded => {
                 let answers = vec![(entry.operation, outcome.clone().answer())];
                 let without = self.newer_than(self.replica.applied);
-                return cx.send_without(without, Self::own_client(cx), LocalMessage::Applied(answers).into());
+                return cx.send_without(without, cx.own_client(), LocalMessage::Applied(answers).into());
             }
             OperationState::Applied(_) | OperationState::Over
                 if is_forwarded && !self.breaks(Mutant::ForgetsSessions) =>
@@ -39,7 +39,7 @@ impl<M: Machine> Node<M> {
                 let (without, operation) = (self.newer_than(self.replica.applied), entry.operation);
                 return cx.send_without(
                     without,
-                    Self::own_client(cx),
+                    cx.own_client(),
                     LocalMessage::Applied(vec![(operation, None)]).into(),
                 );
             }
@@ -154,7 +154,7 @@ impl<M: Machine> Node<M> {
         let message = PeerMessage::Prepare { ballot: preparing.ballot, applied: self.replica.applied };
         for &node in self.replica.members.nodes().iter().filter(|_| self.is_member()) {
             if !preparing.promises.contains_key(&node) || (self.pace.is_some() && node != self.me) {
-                cx.send(Self::member(node, cx), message.clone().into());
+                cx.send(cx.peer(node), message.clone().into());
             }
         }
         self.lead_if_promised(cx);

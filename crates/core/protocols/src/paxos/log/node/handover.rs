@@ -90,7 +90,7 @@ impl<M: Machine> Node<M> {
         match (&self.phase, heir) {
             (Phase::Leading(_), Some(heir)) => {
                 let message = PeerMessage::Nudge { applied: self.replica.applied };
-                cx.send_without(self.newer_than(0), Self::member(heir, cx), message.into());
+                cx.send_without(self.newer_than(0), cx.peer(heir), message.into());
                 self.stand_aside(cx.now);
             }
             (Phase::Following, _) if !self.is_alone() => self.stand_aside(cx.now),

@@ -167,7 +167,7 @@ impl<M: Machine> Node<M> {
         peer.sent = Some(last);
         peer.in_flight.push_back(last);
         let message = PeerMessage::Accept { ballot: leading.ballot, first, items: items.clone() };
-        cx.send_without(without, Self::member(node, cx), message.into());
+        cx.send_without(without, cx.peer(node), message.into());
     }
 
     /// Sends a member the slots that we have not sent yet, until its window is full.
@@ -179,7 +179,7 @@ impl<M: Machine> Node<M> {
         let Some(sent) = &mut peer.sent else { return }; // we wait for its report
         if *sent < base {
             peer.sent = None; // we ask again at the alarm, or when it reports that it has the snapshot
-            return self.offer(Self::member(node, cx), cx);
+            return self.offer(cx.peer(node), cx);
         }
         let (mut batches, mut weight) = (Vec::new(), 0);
         while *sent < last && peer.in_flight.len() < self.options.window_len_max {
@@ -192,7 +192,7 @@ impl<M: Machine> Node<M> {
             batches.push(PeerMessage::Accept { ballot, first, items });
         }
         self.note_backlog(node, weight, cx.now);
-        let (to, without) = (Self::member(node, cx), self.newer_than(0));
+        let (to, without) = (cx.peer(node), self.newer_than(0));
         for message in batches {
             cx.send_without(without, to, message.into());
         }
@@ -291,7 +291,7 @@ impl<M: Machine> Node<M> {
         let Some(sent) = peer.sent.filter(|sent| *sent.min(&index) > peer.told) else { return };
         peer.told = sent.min(index);
         let message = PeerMessage::Chosen { ballot: leading.ballot, index: peer.told };
-        cx.send_without(self.newer_than(index), Self::member(node, cx), message.into());
+        cx.send_without(self.newer_than(index), cx.peer(node), message.into());
     }
 
     /// Sends `Chosen` to a node, so that it reports which slots it has.
@@ -302,7 +302,7 @@ impl<M: Machine> Node<M> {
         peer.sent = None;
         peer.in_flight.clear();
         let message = PeerMessage::Chosen { ballot: leading.ballot, index };
-        cx.send_without(self.newer_than(index), Self::member(node, cx), message.into());
+        cx.send_without(self.newer_than(index), cx.peer(node), message.into());
     }
 
     fn probe_unknown(&mut self, cx: &mut Context<'_, Self>) {
@@ -330,7 +330,7 @@ impl<M: Machine> Node<M> {
             } else if peer.sent.is_some() && peer.held >= leading.last {
                 // Only its report is missing. New slots do not wait for that.
                 let message = PeerMessage::Chosen { ballot: leading.ballot, index: applied };
-                cx.send_without(without, Self::member(node, cx), message.into());
+                cx.send_without(without, cx.peer(node), message.into());
             }
         }
         self.probe_unknown(cx);

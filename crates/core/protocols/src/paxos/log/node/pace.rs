@@ -127,7 +127,7 @@ impl<M: Machine> Node<M> {
         }
         if leader > pace.announced {
             pace.announced = leader;
-            cx.send_without(pace.loose_count, Self::own_client(cx), LocalMessage::Moved.into());
+            cx.send_without(pace.loose_count, cx.own_client(), LocalMessage::Moved.into());
         }
     }
 

@@ -112,7 +112,7 @@ impl<M: Machine> Node<M> {
     /// Sends `Recall` to the members that have not answered.
     pub(super) fn ask_to_recall(&mut self, cx: &mut Context<'_, Self>) {
         for node in self.others().filter(|node| !self.recall.heard.contains_key(node)) {
-            cx.send(Self::member(node, cx), self.recall_request().into());
+            cx.send(cx.peer(node), self.recall_request().into());
         }
         self.finish_recall(cx);
     }
