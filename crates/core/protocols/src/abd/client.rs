@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::time::Duration;
 
-use quorate_model::{Context, Event, NodeId, Pid, Process, Service};
+use quorate_model::{Context, Event, Instant, NodeId, Pid, Process, Service};
 
 pub use options::ClientOptions;
 use pace::{Pace, Sent};
@@ -19,7 +19,7 @@ use pace::{Pace, Sent};
 use super::message::{
     Answer, LocalMessage, Message, PeerMessage, Record, Registers, Request, Round, Timer, Version, Versioned,
 };
-use super::page::{self, Found, Highest, Page};
+use super::page::{self, Found, Highest};
 use super::{Configuration, Datum, Mutant};
 use crate::operation::OperationId;
 
@@ -239,7 +239,16 @@ impl<K: Datum, V: Datum> Client<K, V> {
 
     /// Counts an answer of the storage `from`, if the round is open and the storage has not answered in it. `add` adds the answer to the
     /// phase, and returns whether it belongs there. Returns how many storages have answered.
-    fn count(&mut self, from: Pid, round: Round, add: impl FnOnce(&mut Phase<K, V>) -> bool) -> Option<usize> {
+    fn count(
+        &mut self,
+        from: Pid,
+        round: Round,
+        now: Instant,
+        add: impl FnOnce(&mut Phase<K, V>) -> bool,
+    ) -> Option<usize> {
+        if let Some(pace) = &mut self.pace {
+            pace.note_answered(from.node, round, now);
+        }
         self.slow.remove(&from.node);
         let waiting = self.waiting.get_mut(&round)?;
         if waiting.answered.contains(&from.node) {
@@ -251,37 +260,31 @@ impl<K: Datum, V: Datum> Client<K, V> {
         (is_answer && waiting.answered.insert(from.node)).then_some(waiting.answered.len())
     }
 
-    fn on_query_reply(
-        &mut self,
-        from: Pid,
-        round: Round,
-        (held, is_confirmed): (Versioned<V>, bool),
-        cx: &mut Context<'_, Self>,
-    ) {
-        let answer_count = self.count(from, round, |phase| {
-            let Phase::Querying { highest, .. } = phase else { return false };
-            highest.add(held, is_confirmed);
-            true
-        });
-        self.read_if_answered(round, answer_count, cx);
-    }
-
-    fn on_list_reply(
-        &mut self,
-        from: Pid,
-        round: Round,
-        (mut page, is_confirmed): (Page<K, V>, bool),
-        cx: &mut Context<'_, Self>,
-    ) {
-        if self.mutant == Some(Mutant::ListsBeyondEnds) {
-            page.next = None;
+    fn on_peer_message(&mut self, from: Pid, message: PeerMessage<K, V>, cx: &mut Context<'_, Self>) {
+        match message {
+            PeerMessage::QueryReply { round, held, is_confirmed } => {
+                let answer_count = self.count(from, round, cx.now, |phase| {
+                    let Phase::Querying { highest, .. } = phase else { return false };
+                    highest.add(held, is_confirmed);
+                    true
+                });
+                self.read_if_answered(round, answer_count, cx);
+            }
+            PeerMessage::ListReply { round, mut page, is_confirmed } => {
+                if self.mutant == Some(Mutant::ListsBeyondEnds) {
+                    page.next = None;
+                }
+                let answer_count = self.count(from, round, cx.now, |phase| {
+                    let Phase::Listing { found, .. } = phase else { return false };
+                    found.add(page, is_confirmed);
+                    true
+                });
+                self.read_if_answered(round, answer_count, cx);
+            }
+            PeerMessage::Stored { round, is_confirmed } => self.on_stored(from, round, is_confirmed, cx),
+            PeerMessage::Configured(configuration) => self.on_configured(from, configuration, cx),
+            _ => {} // for a storage
         }
-        let answer_count = self.count(from, round, |phase| {
-            let Phase::Listing { found, .. } = phase else { return false };
-            found.add(page, is_confirmed);
-            true
-        });
-        self.read_if_answered(round, answer_count, cx);
     }
 
     /// Continues when a read quorum has answered.
@@ -327,7 +330,7 @@ impl<K: Datum, V: Datum> Client<K, V> {
     }
 
     fn on_stored(&mut self, from: Pid, round: Round, is_confirmed: bool, cx: &mut Context<'_, Self>) {
-        let answer_count = self.count(from, round, |phase| matches!(phase, Phase::Storing { .. }));
+        let answer_count = self.count(from, round, cx.now, |phase| matches!(phase, Phase::Storing { .. }));
         if answer_count.is_none_or(|count| count < self.configuration.quorums.write() && !is_confirmed) {
             return;
         }
@@ -347,11 +350,9 @@ impl<K: Datum, V: Datum> Client<K, V> {
         }
         let versions: Vec<_> = registers.iter().map(|(key, held)| (key.clone(), held.version)).collect();
         for node in self.storages() {
-            let message = Message::Peer(PeerMessage::Confirmed {
-                configuration: self.configuration.number,
-                versions: versions.clone(),
-            });
-            cx.send(Pid { node, service: Service::Storage, ..cx.me }, message);
+            let message =
+                PeerMessage::Confirmed { configuration: self.configuration.number, versions: versions.clone() };
+            cx.send(Pid { node, service: Service::Storage, ..cx.me }, message.into());
         }
     }
 
@@ -406,18 +407,16 @@ impl<K: Datum, V: Datum> Client<K, V> {
                 pace.note_asked(*node, round, cx.now);
             }
             let message = match &waiting.phase {
-                Phase::Querying { key, .. } => {
-                    Message::Peer(PeerMessage::Query { configuration, round, key: key.clone() })
-                }
+                Phase::Querying { key, .. } => PeerMessage::Query { configuration, round, key: key.clone() },
                 Phase::Listing { from, until, count_max, .. } => {
                     let (from, until, count_max) = (from.clone(), until.clone(), *count_max);
-                    Message::Peer(PeerMessage::List { configuration, round, from, until, count_max })
+                    PeerMessage::List { configuration, round, from, until, count_max }
                 }
                 Phase::Storing { registers, .. } => {
-                    Message::Peer(PeerMessage::Store { configuration, round, registers: registers.clone() })
+                    PeerMessage::Store { configuration, round, registers: registers.clone() }
                 }
             };
-            cx.send(Pid { node: *node, service: Service::Storage, ..cx.me }, message);
+            cx.send(Pid { node: *node, service: Service::Storage, ..cx.me }, message.into());
         }
     }
 }
@@ -428,40 +427,20 @@ impl<K: Datum, V: Datum> Process for Client<K, V> {
     type Record = Record<K, V>;
 
     fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
-        if let (Some(pace), Event::Message { from, message: Message::Peer(message) }) = (&mut self.pace, &event)
-            && let PeerMessage::QueryReply { round, .. }
-            | PeerMessage::ListReply { round, .. }
-            | PeerMessage::Stored { round, .. } = message
-        {
-            pace.note_answered(from.node, *round, cx.now);
-        }
         match event {
             Event::Start if self.mutant == Some(Mutant::ForgetsEpoch) => {}
             Event::Start => {
                 let epoch = self.epoch + 1;
                 cx.append(self, Record::Epoch(epoch)); // no write uses an epoch that is not on disk
             }
-            Event::Message { from, message: Message::Local(LocalMessage::Ask { token, request }) } => {
-                self.on_ask(from, token, request, cx)
-            }
-            Event::Message { from, message: Message::Peer(PeerMessage::QueryReply { round, held, is_confirmed }) } => {
-                self.on_query_reply(from, round, (held, is_confirmed), cx)
-            }
-            Event::Message { from, message: Message::Peer(PeerMessage::ListReply { round, page, is_confirmed }) } => {
-                self.on_list_reply(from, round, (page, is_confirmed), cx)
-            }
-            Event::Message { from, message: Message::Peer(PeerMessage::Stored { round, is_confirmed }) } => {
-                self.on_stored(from, round, is_confirmed, cx);
-            }
-            Event::Message { message: Message::Local(LocalMessage::Forget { below }), .. } => self.on_forget(below, cx),
-            Event::Message { message: Message::Local(LocalMessage::Disconnected(node)), .. } => {
-                self.on_disconnected(node, cx)
-            }
-            Event::Message { from, message: Message::Peer(PeerMessage::Configured(configuration)) } => {
-                self.on_configured(from, configuration, cx);
-            }
+            Event::Message { from, message: Message::Peer(message) } => self.on_peer_message(from, message, cx),
+            Event::Message { from, message: Message::Local(message) } => match message {
+                LocalMessage::Ask { token, request } => self.on_ask(from, token, request, cx),
+                LocalMessage::Forget { below } => self.on_forget(below, cx),
+                LocalMessage::Disconnected(node) => self.on_disconnected(node, cx),
+                _ => {} // for a storage, or for the outside
+            },
             Event::Alarm(Timer::Retry) => self.on_retry(cx),
-            Event::Message { .. } => {} // for a storage
         }
     }
 

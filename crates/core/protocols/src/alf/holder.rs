@@ -59,29 +59,27 @@ impl Holder {
     /// The age of the newest proof that the holder has the lock; `None` while it does not.
     #[must_use]
     pub fn staleness(&self, now: Instant) -> Option<Duration> {
-        match self.phase {
-            Phase::Holding { proof, .. } => Some(proof.age(now)),
-            Phase::Idle | Phase::Waiting => None,
-        }
+        self.proof().map(|proof| proof.age(now))
     }
 
     /// How long the lock may be used without another proof. Ask before each use, since the machine may have been suspended.
     #[must_use]
     pub fn remaining(&self, now: Instant) -> Duration {
-        match self.phase {
-            Phase::Holding { proof, .. } => proof.remaining(self.usable(), now),
-            Phase::Idle | Phase::Waiting => Duration::ZERO,
-        }
+        self.proof().map_or(Duration::ZERO, |proof| proof.remaining(self.usable(), now))
     }
 
     /// How long it is at least until somebody else can have the lock. After [`Holder::remaining`], use the rest to finish work in progress.
     #[must_use]
     pub fn until_others(&self, now: Instant) -> Duration {
-        let proof = match self.phase {
-            Phase::Holding { proof, .. } => Some(proof),
-            Phase::Idle | Phase::Waiting => self.ended,
-        };
+        let proof = self.proof().or(self.ended);
         proof.map_or(Duration::ZERO, |proof| proof.remaining(self.terms.duration, now))
+    }
+
+    fn proof(&self) -> Option<Staleness> {
+        match self.phase {
+            Phase::Holding { proof, .. } => Some(proof),
+            Phase::Idle | Phase::Waiting => None,
+        }
     }
 
     fn usable(&self) -> Duration {
@@ -125,10 +123,7 @@ impl Holder {
     fn lose(&mut self, loss: Loss, cx: &mut Context<'_, Self>) {
         cx.stop(Timer::End);
         cx.stop(Timer::Ask);
-        self.ended = match self.phase {
-            Phase::Holding { proof, .. } if loss == Loss::Unreachable => Some(proof),
-            _ => None,
-        };
+        self.ended = self.proof().filter(|_| loss == Loss::Unreachable);
         self.phase = Phase::Idle;
         cx.send(self.person, Message::Lost(loss));
     }

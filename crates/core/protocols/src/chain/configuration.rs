@@ -17,6 +17,8 @@ use core::fmt;
 
 use quorate_model::{DecodeError, NodeId, Reader, Wire};
 
+use crate::operation::check_members;
+
 /// One event of the configuration log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Change {
@@ -104,7 +106,7 @@ impl Configuration {
     #[must_use]
     pub fn new(prefix_len: u64, members: Vec<NodeId>) -> Self {
         assert!(!members.is_empty(), "a chain has at least one member");
-        assert!(all_differ(&members), "a node is a member of a chain once");
+        assert!(check_members(&members).is_ok(), "a node is a member of a chain once");
         Self { prefix_len, members, joiner: None, is_held: false }
     }
 
@@ -235,10 +237,6 @@ impl Configuration {
     }
 }
 
-fn all_differ(nodes: &[NodeId]) -> bool {
-    nodes.iter().enumerate().all(|(at, node)| !nodes[..at].contains(node))
-}
-
 /// Marks a held configuration. No prefix is this long, and releases that cannot hold a chain never receive the mark.
 const HELD: u64 = u64::MAX;
 
@@ -260,7 +258,7 @@ impl Wire for Configuration {
         let joiner = Option::<(NodeId, u64)>::decode(input)?.map(|(node, since)| Joiner { node, since });
         let configuration = Self { prefix_len, members, joiner, is_held };
         let replicas: Vec<_> = configuration.replicas().collect();
-        if configuration.members.is_empty() || !all_differ(&replicas) {
+        if configuration.members.is_empty() || check_members(&replicas).is_err() {
             return Err(DecodeError::Malformed("chain configuration: its members"));
         }
         Ok(configuration)

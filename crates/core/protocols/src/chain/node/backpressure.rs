@@ -26,7 +26,7 @@ impl<M: Machine> Node<M> {
     pub(super) fn on_no_space(&mut self) {
         self.full_at = self.full_at.or(Some(self.log.last()));
         if let Some(member) = self.position.member_mut() {
-            member.proposals.clear(); // their clients propose them again
+            member.proposals.waiting.clear(); // their clients propose them again
         }
         self.end_backpressure(); // perhaps nothing is left that could be committed
         self.weigh_uncommitted();
@@ -62,8 +62,8 @@ impl<M: Machine> Node<M> {
             return false;
         };
         let ordered = usize::try_from(self.log.last() - self.committed).unwrap_or(usize::MAX);
-        let uncommitted = ordered.saturating_add(member.proposals.waiting_len());
-        let uncommitted_weight = member.proposals.uncommitted_weight();
+        let uncommitted = ordered.saturating_add(member.proposals.waiting.len());
+        let uncommitted_weight = member.proposals.uncommitted_weight;
         uncommitted >= self.options.uncommitted_len_max
             || (uncommitted > 0 && uncommitted_weight + weight > self.options.uncommitted_weight_max)
     }
@@ -79,9 +79,9 @@ impl<M: Machine> Node<M> {
     pub(super) fn weigh_uncommitted(&mut self) {
         let is_head = self.is_head();
         let Some(member) = self.position.member_mut() else { return };
-        let ordered = self.log.after(self.committed).map(|entry| M::weight(&entry.command));
-        let weight = if is_head { ordered.chain(member.proposals.waiting().map(M::weight)).sum() } else { 0 };
-        member.proposals.set_uncommitted_weight(weight);
+        let uncommitted = self.log.after(self.committed).chain(member.proposals.waiting.values());
+        let weight = if is_head { uncommitted.map(|entry| M::weight(&entry.command)).sum() } else { 0 };
+        member.proposals.uncommitted_weight = weight;
     }
 
     /// Starts to write the applied state to the machine's own storage, and forgets some entries that the previous checkpoint covers. The

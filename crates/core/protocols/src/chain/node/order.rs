@@ -15,39 +15,14 @@ use crate::operation::{LocalMessage, OperationState};
 /// The commands that a member accepted for ordering, as the head or before it became the head.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Proposals<C> {
-    waiting: BTreeMap<OperationId, Entry<C>>,
+    pub waiting: BTreeMap<OperationId, Entry<C>>,
     /// The weight of the commands that the head took and that are not committed, whether they wait or are ordered.
-    uncommitted_weight: usize,
+    pub uncommitted_weight: usize,
 }
 
 impl<C> Proposals<C> {
     pub fn new() -> Self {
         Self { waiting: BTreeMap::new(), uncommitted_weight: 0 }
-    }
-
-    /// Drops all that wait.
-    pub fn clear(&mut self) {
-        self.waiting.clear();
-    }
-
-    /// How many wait to be ordered.
-    pub fn waiting_len(&self) -> usize {
-        self.waiting.len()
-    }
-
-    /// The commands that wait to be ordered.
-    pub fn waiting(&self) -> impl Iterator<Item = &C> {
-        self.waiting.values().map(|entry| &entry.command)
-    }
-
-    /// The weight of all uncommitted commands.
-    pub fn uncommitted_weight(&self) -> usize {
-        self.uncommitted_weight
-    }
-
-    /// Sets the weight of all uncommitted commands.
-    pub fn set_uncommitted_weight(&mut self, weight: usize) {
-        self.uncommitted_weight = weight;
     }
 
     fn add(&mut self, entry: Entry<C>, weight: usize) {

@@ -230,7 +230,7 @@ impl<M: Machine> Node<M> {
         }
         let weight = self.log.weight_between(self.committed, self.committed + len);
         if is_head {
-            member.proposals.set_uncommitted_weight(member.proposals.uncommitted_weight() - weight);
+            member.proposals.uncommitted_weight -= weight;
         }
         if let Some(joiner) = joiner {
             joiner.kept_weight += weight;

@@ -216,7 +216,7 @@ impl<M: Machine> Node<M> {
             let upstream = if self.me == self.configuration.head() {
                 Upstream::Head { backpressure: false }
             } else {
-                proposals.clear(); // their clients propose them again, to the present head
+                proposals.waiting.clear(); // their clients propose them again, to the present head
                 Upstream::Predecessor(Predecessor::default())
             };
             let downstream = if self.me == self.configuration.tail() {

@@ -8,7 +8,7 @@ use quorate_model::{Context, Machine};
 use super::super::leader::Phase;
 use super::super::message::{Outcome, Vote};
 use super::{Mutant, Node};
-use crate::operation::{ANSWER_BYTES_MAX, LocalMessage};
+use crate::operation::{ANSWER_BYTES_MAX, LocalMessage, OperationId};
 
 impl<M: Machine> Node<M> {
     /// Everything up to `index` is chosen, and our votes hold it.
@@ -76,15 +76,17 @@ impl<M: Machine> Node<M> {
         }
         if !answers.is_empty() {
             self.asked = false;
-            cx.send_without(self.newer_than(index), cx.own_client(), LocalMessage::Applied(answers).into());
+            self.send_applied(answers, cx);
         }
         for operation in unanswered {
-            cx.send_without(
-                self.newer_than(index),
-                cx.own_client(),
-                LocalMessage::Applied(vec![(operation, None)]).into(),
-            );
+            self.send_applied(vec![(operation, None)], cx);
         }
+    }
+
+    /// Tells our own client that these operations are applied.
+    pub(super) fn send_applied(&self, answers: Vec<(OperationId, Option<M::Answer>)>, cx: &mut Context<'_, Self>) {
+        let without = self.newer_than(self.replica.applied);
+        cx.send_without(without, cx.own_client(), LocalMessage::Applied(answers).into());
     }
 
     /// Forgets the oldest applied items while they exceed their bound, unless a restart or an absent member needs them.

@@ -14,7 +14,7 @@ use super::super::super::ballot::Ballot;
 use super::super::leader::{Phase, Preparing, Proposals};
 use super::super::message::{Order, PeerMessage, Votes};
 use super::{Mutant, Node};
-use crate::operation::{Entry, LocalMessage, OperationState};
+use crate::operation::{Entry, OperationState};
 
 impl<M: Machine> Node<M> {
     /// Handles a request to order `entry`.
@@ -25,9 +25,7 @@ impl<M: Machine> Node<M> {
         }
         match self.replica.sessions.known(entry.operation) {
             OperationState::Applied(Some(outcome)) if !is_forwarded => {
-                let answers = vec![(entry.operation, outcome.clone().answer())];
-                let without = self.newer_than(self.replica.applied);
-                return cx.send_without(without, cx.own_client(), LocalMessage::Applied(answers).into());
+                return self.send_applied(vec![(entry.operation, outcome.clone().answer())], cx);
             }
             OperationState::Applied(_) | OperationState::Over
                 if is_forwarded && !self.breaks(Mutant::ForgetsSessions) =>
@@ -36,12 +34,7 @@ impl<M: Machine> Node<M> {
             }
             OperationState::Applied(None) if !self.breaks(Mutant::ForgetsSessions) => {
                 // The operation was applied in a snapshot, whose sender had not kept the answer.
-                let (without, operation) = (self.newer_than(self.replica.applied), entry.operation);
-                return cx.send_without(
-                    without,
-                    cx.own_client(),
-                    LocalMessage::Applied(vec![(operation, None)]).into(),
-                );
+                return self.send_applied(vec![(entry.operation, None)], cx);
             }
             OperationState::Over if !self.breaks(Mutant::ForgetsSessions) => return, // it was answered
             _ => {}

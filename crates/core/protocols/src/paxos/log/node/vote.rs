@@ -107,15 +107,12 @@ impl<M: Machine> Node<M> {
 
     fn send_voted(&mut self, to: Pid, ballot: Ballot, cx: &mut Context<'_, Self>) {
         let (index, applied) = (self.end_in(ballot), self.replica.applied);
-        cx.send(
-            to,
-            if self.may_decide() {
-                PeerMessage::Voted { ballot, index, applied }
-            } else {
-                PeerMessage::Held { ballot, index, applied }
-            }
-            .into(),
-        );
+        let message = if self.may_decide() {
+            PeerMessage::Voted { ballot, index, applied }
+        } else {
+            PeerMessage::Held { ballot, index, applied }
+        };
+        cx.send(to, message.into());
     }
 
     /// The leader says that everything up to `index` is chosen. In the slots where we voted in its ballot, that is what
