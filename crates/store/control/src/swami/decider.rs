@@ -156,10 +156,9 @@ impl Swami {
     /// Steps down if the lead has ended. Runs before every event, so the swami acts only while it leads.
     fn check_lead(&mut self, cx: &mut Context<'_, Self>) {
         let is_over = |until: Instant| until <= cx.now && !self.breaks(Mutant::OutlivesItsRight);
-        match &self.phase {
-            Phase::TakingOver { until, .. } if is_over(*until) => self.step_down(cx),
-            Phase::Deciding(deciding) if is_over(deciding.until) => self.step_down(cx),
-            _ => {} // the lead is still valid, or there is none
+        if self.leads_until().is_some_and(is_over) {
+            self.phase = Phase::Idle;
+            cx.stop(Timer::Look);
         }
     }
 
@@ -174,11 +173,6 @@ impl Swami {
         {
             deciding.monitors.values_mut().for_each(|monitor| monitor.restart_timeouts(cx.now));
         }
-    }
-
-    fn step_down(&mut self, cx: &mut Context<'_, Self>) {
-        self.phase = Phase::Idle;
-        cx.stop(Timer::Look);
     }
 
     /// The log member of this node reports that it leads until `until`.

@@ -144,12 +144,6 @@ impl State {
         (1..=self.last_keyspace_number).contains(&number) && !self.keyspaces.contains_key(&number)
     }
 
-    /// How many keyspaces the node holds, not counting chains.
-    pub(super) fn non_chain_count(&self, node: NodeId) -> usize {
-        let settled = self.keyspaces.values().filter(|keyspace| keyspace.replication != Replication::Chain);
-        settled.flat_map(|keyspace| &keyspace.founders).filter(|founder| **founder == node).count()
-    }
-
     pub(super) fn create(&mut self, wish: &NewKeyspace) -> Result<Answer, Refusal> {
         check(wish, self.level)?;
         for (number, keyspace) in &self.keyspaces {

@@ -36,6 +36,7 @@ use super::refusal::Refusal;
 use super::system::{Answer, CHAIN_LENGTH_MAX, State};
 pub use duty::Pass;
 use quorate_protocols::chain::{Change, Configuration};
+use quorate_protocols::operation::check_members;
 
 /// A move of a keyspace to other nodes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -96,8 +97,7 @@ impl State {
         if numbers.is_empty() {
             return Err(Refusal::UnknownKeyspace(name.into()));
         }
-        let is_twice = (1..to.len()).any(|at| to[..at].contains(&to[at]));
-        if to.is_empty() || to.len() > CHAIN_LENGTH_MAX as usize || is_twice {
+        if check_members(to).is_err() || to.len() > CHAIN_LENGTH_MAX as usize {
             return Err(Refusal::Length);
         }
         for node in to {

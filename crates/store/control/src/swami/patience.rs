@@ -34,7 +34,7 @@ const MISTAKE_REMEMBERED_FOR: Duration = Duration::from_secs(300);
 const MISTAKE_FACTOR: u32 = 3;
 
 /// The timeouts of all nodes in all chains.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Patience {
     /// The shortest timeout that the operator allows.
     min: Duration,
@@ -71,18 +71,7 @@ struct Renewals {
 impl Patience {
     /// Timeouts of at most `max`, for a swami that normally takes a step at least every `pause_max`.
     pub fn new(max: Duration, pause_max: Duration) -> Self {
-        let (renewals, running_since) = (BTreeMap::new(), Instant::default());
-        Self {
-            min: Duration::ZERO,
-            own_min: Duration::ZERO,
-            max,
-            paces: Paces::default(),
-            raised_min: None,
-            renewals,
-            pause_max,
-            last_step: None,
-            running_since,
-        }
+        Self { max, pause_max, ..Self::default() }
     }
 
     /// Sets the shortest timeout of the node's own file.

@@ -34,7 +34,7 @@ use bytes::Bytes;
 use quorate_model::{DecodeError, Machine, NodeId, Wire};
 
 pub use super::command::{Answer, Command, Query};
-use super::keyspaces::Keyspace;
+use super::keyspaces::{Keyspace, Replication};
 use super::moves::Move;
 use super::refusal::{Refusal, check, check_len};
 use super::shard::Resharding;
@@ -42,6 +42,7 @@ use super::trust::Trust;
 use crate::auth;
 use crate::settings::Settings;
 use quorate_protocols::chain::{Change, Configuration};
+use quorate_protocols::operation::check_members;
 
 /// The most nodes that can be registered.
 pub const NODE_COUNT_MAX: usize = 1024;
@@ -176,8 +177,9 @@ impl State {
     /// Whether the node is a member or the joiner of a chain, or holds a keyspace of another kind.
     #[must_use]
     pub fn is_placed(&self, node: NodeId) -> bool {
+        let mut settled = self.keyspaces.values().filter(|keyspace| keyspace.replication != Replication::Chain);
         self.chains.values().any(|chain| chain.configuration.replicas().any(|other| other == node))
-            || self.non_chain_count(node) > 0
+            || settled.any(|keyspace| keyspace.founders.contains(&node))
     }
 
     fn found(
@@ -202,8 +204,7 @@ impl State {
         for (keyspace, founded) in chains {
             check_len(founded.wanted_len)?;
             let members = &founded.members;
-            let is_known = |(at, node)| next.nodes.contains_key(node) && !members[..at].contains(node);
-            if members.is_empty() || !members.iter().enumerate().all(is_known) {
+            if check_members(members).is_err() || !members.iter().all(|node| next.nodes.contains_key(node)) {
                 return Err(Refusal::Unfounded);
             }
             let (configuration, changes) = (Configuration::new(1, members.clone()), VecDeque::new());
