@@ -95,10 +95,7 @@ pub(crate) fn with_joined<R>(head: &[u8], key: &[u8], use_it: impl FnOnce(&[u8])
 
 /// `head` and `key`, joined.
 pub(crate) fn concat(head: &[u8], key: &[u8]) -> Bytes {
-    let mut buffer = Vec::with_capacity(head.len() + key.len());
-    buffer.extend_from_slice(head);
-    buffer.extend_from_slice(key);
-    Bytes::from(buffer)
+    [head, key].concat().into()
 }
 
 pub(crate) fn change_head(place: Place) -> [u8; CHANGE_HEAD_BYTES] {
@@ -134,12 +131,8 @@ pub(crate) fn place_of(key: &[u8]) -> Place {
 
 /// The key of a milestone. The length comes first, so that the milestones of one key are never between those of another.
 pub(crate) fn milestone(key: &[u8], revision: Revision) -> Bytes {
-    let mut buffer = Vec::with_capacity(MILESTONE_BYTES_MIN + key.len());
-    buffer.push(MILESTONE);
-    buffer.extend_from_slice(&(key.len() as u32).to_be_bytes());
-    buffer.extend_from_slice(key);
-    buffer.extend_from_slice(&revision.0.to_be_bytes());
-    Bytes::from(buffer)
+    let length = (key.len() as u32).to_be_bytes();
+    [&[MILESTONE][..], &length, key, &revision.0.to_be_bytes()].concat().into()
 }
 
 /// The id of a lease as bytes that have the order of ids.
@@ -215,19 +208,9 @@ impl Bounds {
     }
 
     pub fn of(head: u8, span: &Span) -> Self {
-        let under = |key: &[u8]| {
-            let mut bytes = Vec::with_capacity(1 + key.len());
-            bytes.push(head);
-            bytes.extend_from_slice(key);
-            bytes
-        };
+        let under = |key: &[u8]| [&[head], key].concat();
         match span {
-            Span::Key(key) => {
-                let from = under(key);
-                let mut end = from.clone();
-                end.push(0);
-                Self { from, end }
-            }
+            Span::Key(key) => Self { from: under(key), end: [&[head], &key[..], b"\0"].concat() },
             // A range whose end is not after its start is empty, and no error: etcd's clients expect that.
             Span::Range(start, end) => Self { from: under(start), end: under(end.max(start)) },
             Span::From(start) => Self { from: under(start), end: alloc::vec![head + 1] },

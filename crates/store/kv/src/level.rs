@@ -6,15 +6,12 @@
 use quorate_model::Wire as _;
 
 use super::layout;
-use super::table::Table;
+use super::table::{Table, decoded};
 use super::view::View;
 
 /// The level in the table.
 pub(crate) fn read<T: Table>(table: &T) -> u32 {
-    let bytes = table.get(layout::LEVEL);
-    bytes.map_or(0, |bytes| {
-        u32::from_bytes(bytes).expect("entries of the table are valid, and those from a disk were verified")
-    })
+    table.get(layout::LEVEL).map_or(0, decoded)
 }
 
 impl<T: Table> View<T> {

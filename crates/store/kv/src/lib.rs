@@ -288,24 +288,9 @@ impl<T: Table> Kv<T> {
             Ok((_, changes)) => *changes,
             Err(_) => 0,
         };
-        let unversioned = matches!(
-            command,
-            Command::Compact(_)
-                | Command::LeaseGrant { .. }
-                | Command::LeaseProlong { .. }
-                | Command::LeaseRevoke(_)
-                | Command::AlarmRaise(_)
-                | Command::AlarmLower(_)
-                | Command::Mount { .. }
-                | Command::Unmount { .. }
-                | Command::Forget(_)
-                | Command::Level(_)
-                | Command::Compare
-                | Command::Reshard { .. }
-                | Command::Prepare(_)
-                | Command::Finish { .. }
-        );
-        if outcome.is_ok() && unversioned {
+        // The versions that a write makes are in the digest already.
+        let is_write = matches!(command, Command::Put(_) | Command::Delete(_) | Command::Txn(_) | Command::Once { .. });
+        if outcome.is_ok() && !is_write {
             self.view.meta.digest = hash::fold_bytes(self.view.meta.digest, &command.to_bytes());
         }
         let written = changes.saturating_add(budget::pages(weight::weight(command)));

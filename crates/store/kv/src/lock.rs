@@ -92,12 +92,9 @@ impl QueueRequest {
     /// The key of the claim. It follows from the lease, so joining twice has the effect of joining once.
     #[must_use]
     pub fn key(&self) -> Bytes {
-        let mut key = self.queue.to_vec();
-        key.extend_from_slice(format!("{:x}", self.lease.0).as_bytes());
-        if self.mode == Mode::Shared {
-            key.extend_from_slice(SHARED);
-        }
-        Bytes::from(key)
+        let lease = format!("{:x}", self.lease.0);
+        let mode = if self.mode == Mode::Shared { SHARED } else { b"" };
+        [&self.queue[..], lease.as_bytes(), mode].concat().into()
     }
 
     /// The transaction that joins the queue.
@@ -307,9 +304,7 @@ fn all_ahead<T: Table>(view: &View<T>, place: &Place) -> Vec<Place> {
 /// The prefix of all keys of a lock or an election.
 #[must_use]
 pub fn queue_of(name: &[u8]) -> Bytes {
-    let mut queue = name.to_vec();
-    queue.push(b'/');
-    Bytes::from(queue)
+    [name, b"/"].concat().into()
 }
 
 /// The condition that `key` was created at `revision`; at 0, that the key does not exist.

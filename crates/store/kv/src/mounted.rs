@@ -9,9 +9,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use quorate_model::Wire as _;
 
-use super::command::{Command, Op, Span, Txn};
+use super::command::{Command, Span};
 use super::layout;
-use super::table::Table;
+use super::table::{Table, decoded};
 use super::view::View;
 
 /// Each prefix, and the number of the keyspace that has it.
@@ -20,9 +20,8 @@ pub(crate) type Mounted = Arc<Vec<(Bytes, u32)>>;
 /// The prefixes in the table.
 pub(crate) fn read<T: Table>(table: &T) -> Mounted {
     let entries = table.range(&[layout::MOUNTED], Some(&[layout::MOUNTED + 1]));
-    let number =
-        |bytes| u32::from_bytes(bytes).expect("entries of the table are valid, and those from a disk were verified");
-    Arc::new(entries.map(|(key, bytes)| (key.slice(1..), number(bytes))).collect())
+
+    Arc::new(entries.map(|(key, bytes)| (key.slice(1..), decoded(bytes))).collect())
 }
 
 impl<T: Table> View<T> {
@@ -50,21 +49,10 @@ impl<T: Table> View<T> {
             && match command {
                 Command::Put(put) => self.is_elsewhere(&Span::Key(put.key.clone())),
                 Command::Delete(delete) => self.is_elsewhere(&delete.span),
-                Command::Txn(txn) => self.txn_touches_others(txn),
+                Command::Txn(txn) => txn.any_span(&|span, _| self.is_elsewhere(span)),
                 Command::Prepare(branch) => branch.spans().any(|(span, _)| self.is_elsewhere(&span)),
                 _ => false,
             }
-    }
-
-    fn txn_touches_others(&self, txn: &Txn) -> bool {
-        let mut ops = txn.success.iter().chain(&txn.failure);
-        txn.compare.iter().any(|compare| self.is_elsewhere(&compare.span))
-            || ops.any(|op| match op {
-                Op::Range(range) => self.is_elsewhere(&range.span),
-                Op::Put(put) => self.is_elsewhere(&Span::Key(put.key.clone())),
-                Op::Delete(delete) => self.is_elsewhere(&delete.span),
-                Op::Txn(txn) => self.txn_touches_others(txn),
-            })
     }
 
     /// From here on `keyspace` has the keys with this prefix. Numbers of keyspaces grow, so a command about an earlier keyspace comes late.

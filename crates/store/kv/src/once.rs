@@ -26,9 +26,9 @@ use quorate_model::hash::KeyHash;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::budget::{APPLIED_COST_MAX, Budget, Limit};
-use super::command::{Answer, Command, Done, Op, Refused, Revision, Span, Txn, TxnDone};
+use super::command::{Answer, Command, Done, Op, Refused, Revision, Txn, TxnDone};
 use super::share::{KnownId, Leaving};
-use super::table::Table;
+use super::table::{Table, decoded};
 use super::view::View;
 use super::{Kv, hash, layout};
 
@@ -64,12 +64,6 @@ pub(crate) struct Memory {
     /// The hash of one of its keys. If the keyspace is hashed, all keys of a command are in one shard.
     pub key: KeyHash,
     pub answer: Answer,
-}
-
-impl Memory {
-    fn of(bytes: Bytes) -> Self {
-        Self::from_bytes(bytes).expect("entries of the table are valid, and those from a disk were verified")
-    }
 }
 
 /// The id that a node gives to a command that it forwards. It also says which earlier commands are finished. Their ids are forgotten at
@@ -148,28 +142,22 @@ pub fn home_key(txn: &Txn) -> &[u8] {
 fn a_key(command: &Command) -> &[u8] {
     match command {
         Command::Put(put) => &put.key,
-        Command::Delete(delete) => beginning(&delete.span),
+        Command::Delete(delete) => delete.span.start(),
         Command::Txn(txn) => home_key(txn),
         _ => &[], // such commands have no id
     }
 }
 
 fn a_key_of(txn: &Txn) -> Option<&[u8]> {
-    let compared = txn.compare.first().map(|compare| beginning(&compare.span));
+    let compared = txn.compare.first().map(|compare| &compare.span.start()[..]);
     compared.or_else(|| {
         txn.success.iter().chain(&txn.failure).find_map(|op| match op {
-            Op::Range(range) => Some(beginning(&range.span)),
+            Op::Range(range) => Some(&range.span.start()[..]),
             Op::Put(put) => Some(&put.key[..]),
-            Op::Delete(delete) => Some(beginning(&delete.span)),
+            Op::Delete(delete) => Some(&delete.span.start()[..]),
             Op::Txn(txn) => a_key_of(txn),
         })
     })
-}
-
-fn beginning(span: &Span) -> &[u8] {
-    match span {
-        Span::Key(key) | Span::From(key) | Span::Range(key, _) => key,
-    }
 }
 
 /// Counts the ids in the table.
@@ -251,7 +239,7 @@ impl<T: Table> View<T> {
     /// The first answer to the command with this id; `None` if the id is new and can be remembered.
     pub(super) fn recall(&self, id: &Bytes, hash: u64) -> Result<Option<Answer>, Refused> {
         check_id(id)?;
-        match layout::with_joined(&[layout::MEMORY], id, |at| self.table.get(at)).map(Memory::of) {
+        match layout::with_joined(&[layout::MEMORY], id, |at| self.table.get(at)).map(decoded::<Memory>) {
             Some(memory) if memory.command == hash => Ok(Some(memory.answer)),
             Some(_) => Err(Refused::OtherCommand),
             None if self.remembered.bytes >= MEMORY_BYTES_MAX => Err(Refused::TooManyIds),
@@ -280,7 +268,7 @@ impl<T: Table> View<T> {
         self.remembered.bytes -= ID_WEIGHT_BYTES + bytes;
         self.meta.bytes -= bytes;
         self.table.remove(at);
-        self.table.remove(&layout::concat(&layout::numbered_head(Memory::of(memory).number), &at[1..]));
+        self.table.remove(&layout::concat(&layout::numbered_head(decoded::<Memory>(memory).number), &at[1..]));
     }
 
     /// About `bytes_max` bytes of ids whose keys leave a shard, from this number on, and the number at which to continue.
@@ -295,7 +283,7 @@ impl<T: Table> View<T> {
             let memory = layout::with_joined(&[layout::MEMORY], &id, |at| self.table.get(at));
             let memory = memory.expect("what has a number is remembered");
             looked += id.len() + memory.len();
-            if let Some(to) = leaving.hash_to(Memory::of(memory.clone()).key) {
+            if let Some(to) = leaving.hash_to(decoded::<Memory>(memory.clone()).key) {
                 ids.push(KnownId { to, id, memory });
             }
         }

@@ -26,7 +26,7 @@ use super::budget::{APPLIED_COST_MAX, Budget};
 use super::command::{Command, Compare, Done, LeaseId, Op, Refused, Span, Txn, TxnDone};
 use super::once::SharedId;
 use super::span_set::SpanSet;
-use super::table::Table;
+use super::table::{Table, decoded};
 use super::view::View;
 use super::{check, layout};
 
@@ -88,6 +88,17 @@ impl Branch {
     }
 }
 
+impl Txn {
+    /// Whether `test` holds for the keys of some condition or operation, including those of inner transactions.
+    pub(crate) fn any_span(&self, test: &impl Fn(&Span, Access) -> bool) -> bool {
+        self.compare.iter().any(|compare| test(&compare.span, Access::Read))
+            || self.success.iter().chain(&self.failure).any(|op| match op {
+                Op::Txn(txn) => txn.any_span(test),
+                op => span_of(op).is_some_and(|(span, access)| test(&span, access)),
+            })
+    }
+}
+
 fn span_of(op: &Op) -> Option<(Span, Access)> {
     match op {
         Op::Range(range) => Some((range.span.clone(), Access::Read)),
@@ -122,8 +133,7 @@ pub(crate) type Prepared = Option<Arc<Vec<Arc<Locked>>>>;
 pub(crate) fn read<T: Table>(table: &T) -> Prepared {
     let all = table.range(&[layout::PREPARED], Some(&[layout::PREPARED + 1])).map(|(at, value)| {
         let bytes = at.len() + value.len();
-        let branch = Branch::from_bytes(value);
-        Locked::new(branch.expect("entries of the table are valid, and those from a disk were verified"), bytes)
+        Locked::new(decoded(value), bytes)
     });
     shared(all.collect())
 }
@@ -162,7 +172,7 @@ impl<T: Table> View<T> {
             && match command {
                 Command::Put(put) => self.conflicts(&Span::Key(put.key.clone()), Access::Write),
                 Command::Delete(delete) => self.conflicts(&delete.span, Access::Write),
-                Command::Txn(txn) => self.holds_up_txn(txn),
+                Command::Txn(txn) => txn.any_span(&|span, access| self.conflicts(span, access)),
                 Command::Once { id, command } => self.has_prepared_id(id) || self.holds_up(command),
                 Command::Prepare(branch) => self.holds_up_branch(branch),
                 Command::LeaseRevoke(lease) => self.lease(*lease).is_some() && self.needs(*lease),
@@ -184,14 +194,6 @@ impl<T: Table> View<T> {
             Access::Read => locked.written.meets(span),
             Access::Write => locked.all.meets(span),
         })
-    }
-
-    fn holds_up_txn(&self, txn: &Txn) -> bool {
-        txn.compare.iter().any(|compare| self.is_in_doubt(&compare.span))
-            || txn.success.iter().chain(&txn.failure).any(|op| match op {
-                Op::Txn(txn) => self.holds_up_txn(txn),
-                op => span_of(op).is_some_and(|(span, access)| self.conflicts(&span, access)),
-            })
     }
 
     fn holds_up_branch(&self, branch: &Branch) -> bool {

@@ -77,16 +77,14 @@ impl<T: Table> View<T> {
         (kinds.contains(&AlarmKind::NoSpace) && adds_data(command)).then_some(Refused::NoSpace)
     }
 
-    /// Raises an alarm. Returns whether it was not raised before.
-    pub(crate) fn raise(&mut self, alarm: Alarm) -> bool {
+    /// Raises an alarm, unless it is raised.
+    pub(crate) fn raise(&mut self, alarm: Alarm) {
         let at = layout::alarm(alarm);
-        let fresh = self.table.get(&at).is_none();
-        if fresh {
+        if self.table.get(&at).is_none() {
             self.table.insert_at(&at, Bytes::new());
             self.meta.alarms += 1;
             self.meta.bytes += at.len() as u64;
         }
-        fresh
     }
 
     /// Lowers an alarm. Returns whether it was raised.

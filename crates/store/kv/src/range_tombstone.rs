@@ -36,7 +36,7 @@ use super::command::{LeaseId, Revision, Span};
 use super::layout::{self, Bounds, CURRENT_HEAD_BYTES, LEASED_HEAD_BYTES, Place};
 use super::present::{Gaps, Present};
 use super::record::Record;
-use super::table::Table;
+use super::table::{Table, decoded};
 use super::view::View;
 
 /// Fewer keys are buried at once. Tests use a small number, so that they have range tombstones.
@@ -119,14 +119,11 @@ pub(crate) struct RangeTombstones {
 impl RangeTombstones {
     /// The range tombstones in the table.
     pub fn read<T: Table>(table: &T) -> Self {
-        const VALID: &str = "entries of the table are valid, and those from a disk were verified";
         let entries = table.range(&[layout::RANGE_TOMBSTONE], Some(&[layout::LEASE_TOMBSTONE + 1]));
         let mut all: Vec<_> = entries
             .map(|(at, value)| match at[0] {
-                layout::RANGE_TOMBSTONE => {
-                    RangeTombstone::of_span(layout::place_of(&at), &Span::from_bytes(value).expect(VALID))
-                }
-                _ => RangeTombstone::of_lease(layout::place_of(&at), LeaseId(i64::from_bytes(value).expect(VALID))),
+                layout::RANGE_TOMBSTONE => RangeTombstone::of_span(layout::place_of(&at), &decoded(value)),
+                _ => RangeTombstone::of_lease(layout::place_of(&at), decoded(value)),
             })
             .collect();
         all.sort_by_key(|tombstone| tombstone.place);

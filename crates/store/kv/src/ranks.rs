@@ -66,10 +66,7 @@ impl Ranks {
     }
 
     fn has(&self, key: &[u8]) -> bool {
-        match &self.reach {
-            Reach::Before(end) => key < &end[..],
-            Reach::All => true,
-        }
+        self.uncounted().is_none_or(|end| key < &end[..])
     }
 
     /// The first key that is in no block, if there is one.

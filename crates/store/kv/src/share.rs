@@ -29,7 +29,7 @@ use super::layout::{self, CURRENT_HEAD_BYTES, Place};
 use super::lease::KEYS_AT_ONCE;
 use super::mvcc::Step;
 use super::record::Record;
-use super::table::Table;
+use super::table::{Table, decoded};
 use super::view::View;
 
 /// How many keys one sweep looks at.
@@ -104,10 +104,7 @@ pub(crate) struct Owned {
 
 /// The entry in the table.
 pub(crate) fn read<T: Table>(table: &T) -> Option<Arc<Owned>> {
-    let owned = |bytes| {
-        Arc::new(Owned::from_bytes(bytes).expect("entries of the table are valid, and those from a disk were verified"))
-    };
-    table.get(&[layout::SHARE]).map(owned)
+    table.get(&[layout::SHARE]).map(decoded)
 }
 
 impl<T: Table> View<T> {
@@ -226,15 +223,10 @@ impl<T: Table> View<T> {
             step.delete(&Span::Key(key.clone()), |_, _| {});
         }
         let changes = step.finish();
-        let swept = keys.last().filter(|_| keys.len() == SWEPT_AT_ONCE).map(after);
+        let swept = keys.last().filter(|_| keys.len() == SWEPT_AT_ONCE).map(|last| layout::concat(last, b"\0"));
         self.own(Owned { swept, ..owned });
         changes
     }
-}
-
-/// The first key after `key`.
-fn after(key: &Bytes) -> Bytes {
-    [&key[..], b"\0"].concat().into()
 }
 
 /// Which keys leave a shard: those that it owns, and that another one will own when there are `count` shards.

@@ -66,11 +66,7 @@ impl<T: Table> View<T> {
     /// The entries after the key `after`, or from the first one on: at least one, and as many as fit `bytes_max`.
     #[must_use]
     pub fn chunk(&self, after: Option<&[u8]>, bytes_max: usize) -> Chunk {
-        let from = after.map_or_else(Vec::new, |key| {
-            let mut from = key.to_vec();
-            from.push(0);
-            from
-        });
+        let from = after.map_or_else(Vec::new, |key| [key, b"\0"].concat());
         let mut bytes = 0;
         let mut entries = Vec::new();
         for (key, value) in self.table.range(&from, None) {

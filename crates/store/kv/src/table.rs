@@ -6,6 +6,7 @@
 use core::fmt::Debug;
 
 use bytes::Bytes;
+use quorate_model::Wire;
 
 /// An ordered map from bytes to bytes. A clone is a snapshot: it is cheap, and later writes do not change it.
 pub trait Table: Clone + Debug + Send + Sync + 'static {
@@ -65,4 +66,9 @@ pub trait Table: Clone + Debug + Send + Sync + 'static {
     fn checkpoint(&mut self, index: u64, log_state: Bytes) {
         let _ = (index, log_state);
     }
+}
+
+/// The value of an entry of our own table.
+pub(crate) fn decoded<V: Wire>(bytes: Bytes) -> V {
+    V::from_bytes(bytes).expect("entries of the table are valid, and those from a disk were verified")
 }

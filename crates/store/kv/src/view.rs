@@ -26,7 +26,7 @@ use super::range_tombstone::RangeTombstones;
 use super::ranks::{COUNTED_AT_REST, Ranks};
 use super::record::Record;
 use super::share::{self, Owned};
-use super::table::Table;
+use super::table::{Table, decoded};
 
 /// The counters beside the table. They are part of the state, so they are equal on all replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -157,7 +157,7 @@ impl<T: Table> View<T> {
     pub fn leases_from(&self, first: LeaseId, len_max: usize) -> Vec<(LeaseId, i64)> {
         let (from, end) = (layout::lease(first), [layout::LEASE + 1]);
         let entries = self.table.range(&from, Some(&end)).take(len_max);
-        entries.map(|(key, term)| (layout::split_lease(&key), term_of(term))).collect()
+        entries.map(|(key, term)| (layout::split_lease(&key), decoded(term))).collect()
     }
 
     /// How many leases there are.
@@ -169,7 +169,7 @@ impl<T: Table> View<T> {
     /// The term of a lease in milliseconds; `None` when there is no such lease.
     #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<i64> {
-        self.table.get(&layout::lease(id)).map(term_of)
+        self.table.get(&layout::lease(id)).map(decoded)
     }
 
     /// The raised alarms, by kind and member.
@@ -264,9 +264,4 @@ impl<T: Table> View<T> {
         // The version of an unburied key may be missing among the changes, since a sweep removed it as the present one.
         written.or_else(|| self.held(key).filter(|version| version.place == place))
     }
-}
-
-/// The term in milliseconds, as the table has it.
-fn term_of(bytes: Bytes) -> i64 {
-    i64::from_bytes(bytes).expect("entries of the table are valid, and those from a disk were verified")
 }

@@ -43,20 +43,17 @@ impl Iterator for Entries<'_> {
         if self.from == self.end {
             return None;
         }
-        if self.front.as_ref().is_none_or(|front| front.index == front.leaf.values.len()) {
-            let (leaf, index) = self.tree.leaf_of(self.from);
-            let first = self.front.is_none();
+        let Some(front) = &mut self.front else {
             // The caller may leave a leaf after its first key, so the keys are unpacked only for a second one.
-            let unpacked = if first { None } else { Some(unpack(leaf, index)) };
-            self.front = Some(Front { leaf, index, unpacked });
-            if first {
-                let entry = (Bytes::from(leaf.keys.get(index)), leaf.values[index].clone());
-                self.from += 1;
-                self.front = Some(Front { leaf, index: index + 1, unpacked: None });
-                return Some(entry);
-            }
+            let (leaf, index) = self.tree.leaf_of(self.from);
+            self.from += 1;
+            self.front = Some(Front { leaf, index: index + 1, unpacked: None });
+            return Some((Bytes::from(leaf.keys.get(index)), leaf.values[index].clone()));
+        };
+        if front.index == front.leaf.values.len() {
+            let (leaf, index) = self.tree.leaf_of(self.from);
+            *front = Front { leaf, index, unpacked: None };
         }
-        let front = self.front.as_mut().expect("it was just put in");
         let (buffer, ends, base) = front.unpacked.get_or_insert_with(|| unpack(front.leaf, front.index));
         let at = front.index - *base;
         let start = if at == 0 { 0 } else { ends[at - 1] as usize };
