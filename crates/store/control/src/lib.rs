@@ -3,10 +3,9 @@
 //! The layers of rooms, highest first:
 //!
 //! ```text
-//! cluster     # all processes of one node as a single type, so that one host can run them
-//! (swami      # the state of the `_system` log, and the process that decides which nodes join and leave each chain
-//!  settings)  # the settings of keyspaces and of the cluster: part of that state, and checked against it
-//! auth        # users and roles, which are part of it, too
+//! cluster        # all processes of one node as a single type, so that one host can run them
+//! swami          # the state of the `_system` log, and the process that decides which nodes join and leave each chain
+//! auth settings  # parts of that state: users and roles, and the settings of keyspaces and of the cluster
 //! ```
 //!
 //! This crate is `no_std`, so that the compiler rejects clocks, sockets, files and threads.

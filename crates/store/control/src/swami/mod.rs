@@ -62,6 +62,7 @@ mod paces;
 mod patience;
 mod refusal;
 mod rest;
+mod settings;
 mod shard;
 mod system;
 pub mod trust;

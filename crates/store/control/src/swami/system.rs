@@ -170,7 +170,7 @@ impl State {
         self.revision
     }
 
-    pub(crate) fn done(&mut self) -> Answer {
+    pub(super) fn done(&mut self) -> Answer {
         Answer::Done { revision: self.next_revision() }
     }
 
