@@ -25,6 +25,7 @@ pub enum AlarmChange<T> {
 }
 
 /// What a process has ordered and the host has still to do.
+#[derive(Clone)]
 pub struct Outbox<P: Process> {
     /// The records that are not durable yet, oldest first.
     records: VecDeque<P::Record>,
@@ -138,19 +139,6 @@ impl<P: Process> Orders<P::Message, P::Timer, P::Record> for Outbox<P> {
 impl<P: Process> Default for Outbox<P> {
     fn default() -> Self {
         Self::new()
-    }
-}
-
-impl<P: Process> Clone for Outbox<P> {
-    fn clone(&self) -> Self {
-        Self {
-            records: self.records.clone(),
-            taken_count: self.taken_count,
-            synced_count: self.synced_count,
-            ready: self.ready.clone(),
-            held: self.held.clone(),
-            alarms: self.alarms.clone(),
-        }
     }
 }
 

@@ -11,11 +11,7 @@
 mod hashed_prefix;
 mod shard;
 
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64 as hash;
 
 pub use hashed_prefix::{DIGITS_MAX, hashed, plain};
 pub use shard::{KeyHash, Shard, shard};
-
-fn hash(key: &[u8]) -> u64 {
-    xxh3_64(key)
-}
