@@ -179,6 +179,23 @@ impl<P: Process> Cast<P> {
         self.says(Asker { pid: outside, to, asks: asks.into_iter().collect(), waits: true })
     }
 
+    /// Adds an asker for each of `people`, a node and its wishes. The askers are numbered on from those that ask already. `to` gives the
+    /// process that is asked on a node. `ask` makes the request for a wish, with a token that counts from 1.
+    #[must_use]
+    pub fn people<W>(
+        mut self,
+        people: &[(u32, Vec<W>)],
+        to: impl Fn(u32) -> Pid,
+        ask: impl Fn(u64, &W) -> P::Message,
+    ) -> Self {
+        let first = self.askers.iter().filter(|asker| asker.waits).count() as u32;
+        for (number, (node, wishes)) in (first..).zip(people) {
+            let asks = (1..).zip(wishes).map(|(token, wish)| ask(token, wish));
+            self = self.asks(Pid::outside(*node, number), to(*node), asks);
+        }
+        self
+    }
+
     /// Adds an asker that sends these messages to `to` in order, at any time, and expects no answers. Their outcome counts as unknown.
     ///
     /// # Panics

@@ -1,5 +1,6 @@
 //! Instances of atomic registers: storages, clients on nodes of their own or beside a storage, and askers that read and write.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,6 +10,8 @@ use quorate_protocols::abd::{
     Storage, Version,
 };
 
+use super::EPOCHS_PER_DISK_MAX;
+use super::requests::drawn_people;
 use crate::cast::{Call, Cast, Status, View};
 use crate::linearizable::{RegisterMap, RegisterOp, RegisterRet};
 use crate::simulate::{Bounds, Draw, Severity};
@@ -84,35 +87,26 @@ const FIRST_DISK: u64 = 0;
 /// The number of the outside pid that announces configurations.
 const DECIDER: u32 = 1_000;
 
-/// A client uses fewer epochs than this on one disk.
-const EPOCHS_PER_DISK_MAX: u64 = 1_000_000;
-
 /// A random instance: one to five storages, quorums of any sizes that meet, up to five askers.
 #[must_use]
 pub fn drawn(draw: &mut Draw) -> Shape {
-    let storage_count = draw.below(5) as u32 + 1;
+    let storage_count = draw.up_to(5);
     let count = storage_count as usize;
     let write = count / 2 + 1 + draw.below((count - count / 2) as u64) as usize;
     let quorums = Quorums::new(count + 1 - write, write, count).expect("they are one more than there are storages");
-    let mut value = 0;
-    let people = (0..=draw.below(5)).map(|_| {
-        let node = draw.below(u64::from(storage_count) + 1) as u32 + 1;
-        let wishes = (0..=draw.below(12)).map(|_| {
-            value += 1;
-            let key = draw.below(KEYS.into()) as u32;
-            match draw.below(12) {
-                0..4 => Request::Write(key, Some(value)),
-                4 => Request::Write(key, None),
-                5..10 => Request::Read(key),
-                _ => {
-                    let until = draw.per_mille(300).then(|| draw.below(u64::from(KEYS) + 1) as u32);
-                    Request::List { from: key, until, count_max: draw.below(4) }
-                }
+    let people = drawn_people(storage_count + 1, 12, draw, |draw, value| {
+        let key = draw.below(KEYS.into()) as u32;
+        match draw.below(12) {
+            0..4 => Request::Write(key, Some(value.into())),
+            4 => Request::Write(key, None),
+            5..10 => Request::Read(key),
+            _ => {
+                let until = draw.per_mille(300).then(|| draw.below(u64::from(KEYS) + 1) as u32);
+                Request::List { from: key, until, count_max: draw.below(4) }
             }
-        });
-        (node, wishes.collect())
+        }
     });
-    let shape = Shape::new(storage_count, people.collect());
+    let shape = Shape::new(storage_count, people);
     if draw.per_mille(500) { shape.with(quorums) } else { shape }
 }
 
@@ -178,19 +172,12 @@ pub fn cast(shape: &Shape) -> Cast<AbdRole> {
         cast =
             cast.tells(Pid::outside(to, DECIDER), Pid::storage(to, 0), [Message::Peer(PeerMessage::Configured(next))]);
     }
-    let mut nodes: Vec<_> = shape.people.iter().map(|(node, _)| *node).collect();
-    nodes.sort_unstable();
-    nodes.dedup();
-    for node in nodes {
+    for node in shape.people.iter().map(|(node, _)| *node).collect::<BTreeSet<_>>() {
         let pid = Pid::client(node, 0);
         cast = cast.process(pid, opened(shape, pid, FIRST_DISK, shape.configuration()));
     }
-    for (at, (node, wishes)) in (0..).zip(&shape.people) {
-        let asks = (1..)
-            .zip(wishes)
-            .map(|(token, request)| Message::Local(LocalMessage::Ask { token, request: request.clone() }));
-        cast = cast.asks(Pid::outside(*node, at), Pid::client(*node, 0), asks.collect::<Vec<_>>());
-    }
+    let ask = |token, request: &Request<_, _>| Message::Local(LocalMessage::Ask { token, request: request.clone() });
+    let cast = cast.people(&shape.people, |node| Pid::client(node, 0), ask);
     let cast = claims(cast.answers(answers), shape);
     if shape.losing { losing(cast, shape) } else { cast }
 }

@@ -8,9 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_kv::lock::{Mode, Place, QueueRequest, queue, queue_of};
 use quorate_kv::{Command, Expiry, Kv, LeaseId, MemoryTable, Op, Put, Revision, Txn, View};
-use quorate_model::{Context, DecodeError, Event, Instant, Machine as _, Pid, Process, Reader, Wire};
+use quorate_model::{Context, Event, Instant, Machine as _, Pid, Process, Wire, wire_enum};
 use quorate_protocols::alf::{Holder, Message, Terms, Timer};
+use quorate_protocols::part::{self, Contains};
 
+use super::SIMULATED_DRIFT_PER_MILLION;
 use crate::cast::{Cast, View as CastView};
 use crate::simulate::Draw;
 
@@ -128,7 +130,7 @@ fn lease_of(holder: Pid, claim: u64) -> LeaseId {
 
 impl Process for Grantor {
     type Message = Message;
-    type Timer = Expire;
+    type Timer = AlfTimer;
     type Record = AlfRecord;
 
     fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
@@ -139,7 +141,7 @@ impl Process for Grantor {
                     self.expiry.granted(lease, term_ms, cx.now);
                 }
             }
-            Event::Alarm(Expire) => {
+            Event::Alarm(_) => {
                 for lease in self.expiry.due(cx.now, usize::MAX) {
                     self.end(lease, cx);
                 }
@@ -167,8 +169,8 @@ impl Process for Grantor {
         }
         self.wake(cx);
         match self.expiry.next() {
-            Some(next) => cx.set(Expire, next - cx.now..next - cx.now),
-            None => cx.stop(Expire),
+            Some(next) => cx.set(AlfTimer::Grantor(Expire), next - cx.now..next - cx.now),
+            None => cx.stop(AlfTimer::Grantor(Expire)),
         }
     }
 
@@ -221,9 +223,9 @@ impl From<Timer> for AlfTimer {
     }
 }
 
-impl From<Expire> for AlfTimer {
-    fn from(timer: Expire) -> Self {
-        Self::Grantor(timer)
+impl Contains<Timer> for AlfTimer {
+    fn part(self) -> Option<Timer> {
+        if let Self::Holder(timer) = self { Some(timer) } else { None }
     }
 }
 
@@ -234,26 +236,7 @@ impl From<Infallible> for AlfRecord {
 }
 
 impl Wire for AlfRecord {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Command(command) => {
-                out.push(1);
-                command.encode(out);
-            }
-            Self::Base(store) => {
-                out.push(2);
-                store.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        match input.byte()? {
-            1 => Command::decode(input).map(Self::Command),
-            2 => View::decode(input).map(Self::Base),
-            other => Err(DecodeError::Unknown { what: "record", value: other.into() }),
-        }
-    }
+    wire_enum! { "record", 1 => Command(command), 2 => Base(store), }
 }
 
 impl Process for AlfRole {
@@ -262,16 +245,9 @@ impl Process for AlfRole {
     type Record = AlfRecord;
 
     fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
-        match (self, event) {
-            (Self::Holder(holder), Event::Alarm(AlfTimer::Holder(timer))) => {
-                cx.part(|cx| holder.on(Event::Alarm(timer), cx));
-            }
-            (Self::Grantor(grantor), Event::Alarm(AlfTimer::Grantor(timer))) => {
-                cx.part(|cx| grantor.on(Event::Alarm(timer), cx));
-            }
-            (_, Event::Alarm(_)) => {} // a timer of another role
-            (Self::Holder(holder), event) => cx.part(|cx| holder.on(convert_event(event), cx)),
-            (Self::Grantor(grantor), event) => cx.part(|cx| grantor.on(convert_event(event), cx)),
+        match self {
+            Self::Holder(holder) => part::step(holder, event, cx),
+            Self::Grantor(grantor) => grantor.on(event.role(), &mut cx.role()),
         }
     }
 
@@ -287,27 +263,13 @@ impl Process for AlfRole {
     }
 }
 
-/// Converts an event other than an alarm for either role.
-fn convert_event<Q: Process<Message = Message>>(event: Event<AlfRole>) -> Event<Q> {
-    match event {
-        Event::Message { from, message } => Event::Message { from, message },
-        Event::Start | Event::Alarm(_) => Event::Start,
-    }
-}
-
 impl AlfRole {
     fn holder(&self) -> Option<&Holder> {
-        match self {
-            Self::Holder(holder) => Some(holder),
-            Self::Grantor(_) => None,
-        }
+        if let Self::Holder(holder) = self { Some(holder) } else { None }
     }
 
     fn grantor(&self) -> Option<&Grantor> {
-        match self {
-            Self::Grantor(grantor) => Some(grantor),
-            Self::Holder(_) => None,
-        }
+        if let Self::Grantor(grantor) = self { Some(grantor) } else { None }
     }
 }
 
@@ -327,9 +289,6 @@ pub struct Shape {
     /// Changes each holder before it starts.
     pub alter: fn(Holder) -> Holder,
 }
-
-/// By how much the clocks of a simulated run differ at most, with a little to spare.
-const SIMULATED_DRIFT_PER_MILLION: u32 = 25_000;
 
 /// A random instance: two to five askers that want the lock up to six times.
 #[must_use]

@@ -8,8 +8,9 @@ use quorate_protocols::chain::{
 };
 use quorate_protocols::operation::Local;
 
-use super::{Append, ListSpec, Lists, Read};
-use crate::cast::{Call, Cast, Status, View};
+use super::requests::{Carries, by_key, chain_answers, drawn_full, drawn_people, sees_an_append, with_client};
+use super::{Append, Lists, Read};
+use crate::cast::{Cast, View};
 use crate::simulate::Draw;
 
 /// A chain's process over lists.
@@ -18,18 +19,12 @@ pub type ListRole = Role<Lists>;
 pub type CastMessage = Message<Lists>;
 
 /// Gives properties access to a process that may be a member of a chain over lists.
-pub trait Seat: Process {
-    /// The chain's local message, if `message` is one.
-    fn of_chain(message: &Self::Message) -> Option<&Local<Lists>>;
+pub trait Seat: Process<Message: Carries<Local<Lists>>> {
     /// The chain member, if this process is one.
     fn member(&self) -> Option<&Node<Lists>>;
 }
 
 impl Seat for ListRole {
-    fn of_chain(message: &CastMessage) -> Option<&Local<Lists>> {
-        if let Message::Local(message) = message { Some(message) } else { None }
-    }
-
     fn member(&self) -> Option<&Node<Lists>> {
         self.node()
     }
@@ -115,58 +110,42 @@ impl Shape {
 /// accepts few uncommitted commands.
 #[must_use]
 pub fn drawn(draw: &mut Draw) -> Shape {
-    let node_count = draw.below(5) as u32 + 1;
-    let mut item = 0;
-    let people = (0..=draw.below(5)).map(|_| {
-        let node = draw.below(node_count.into()) as u32 + 1;
-        let wishes = (0..=draw.below(12)).map(|_| {
-            item += 1;
-            let key = draw.below(2) as u32;
-            if draw.per_mille(600) { ListRequest::Append(key, item) } else { ListRequest::Read(key) }
-        });
-        (node, wishes.collect())
-    });
-    let people = people.collect();
+    let node_count = draw.up_to(5);
+    let people = drawn_people(node_count, 12, draw, drawn_wish);
     let shape = Shape {
         batching: draw.per_mille(500),
         retry_after_max: NodeOptions::default().retry_after_max,
         ..Shape::new(node_count, people)
     };
     let shape = if draw.per_mille(300) { shape.uncommitted_len_max(draw.below(4) as usize + 1) } else { shape };
-    (1..=node_count).fold(shape, |shape, node| match draw.below(10) {
-        0 | 1 => shape.full(node, 1),
-        2 => shape.full(node, 3),
-        _ => shape,
-    })
+    Shape { full: drawn_full(node_count, draw), ..shape }
+}
+
+/// An append of `item` to one of two lists, or a read.
+pub(super) fn drawn_wish(draw: &mut Draw, item: u32) -> ListRequest {
+    let key = draw.below(2) as u32;
+    if draw.per_mille(600) { ListRequest::Append(key, item) } else { ListRequest::Read(key) }
 }
 
 /// The cast of an instance.
 #[must_use]
 pub fn cast(shape: &Shape) -> Cast<ListRole> {
     let members: Vec<_> = (1..=shape.node_count).map(NodeId).collect();
+    let usual = ClientBounds::default();
+    let bounds = ClientBounds { retry_after_max: shape.retry_after_max.max(usual.retry_after), ..usual };
+    let client = Role::Client(Client::new(bounds));
     let mut cast = Cast::new();
     for &node in &members {
         cast = cast.process(Pid::chain(node.0, 0), Role::Node(Box::new(member(shape, node, &members))));
-        let pid = Pid::client(node.0, 0);
-        cast = if shape.people.iter().any(|(at, _)| *at == node.0) {
-            let first = ClientBounds::default();
-            let bounds = ClientBounds { retry_after_max: shape.retry_after_max.max(first.retry_after), ..first };
-            cast.process(pid, Role::Client(Client::new(bounds)))
-        } else {
-            cast.absent(pid)
-        };
+        cast = with_client(cast, node.0, &shape.people, client.clone());
     }
-    for (at, (node, wishes)) in (0..).zip(&shape.people) {
-        let asks =
-            (1..).zip(wishes).map(|(token, wish)| Message::Local(LocalMessage::Ask { token, request: request(*wish) }));
-        cast = cast.asks(Pid::outside(*node, at), Pid::client(*node, 0), asks.collect::<Vec<_>>());
-    }
+    cast = cast.people(&shape.people, |node| Pid::client(node, 0), |token, wish| Message::Local(ask(token, wish)));
     for (node, times) in &shape.full {
         let tells = (0..*times).flat_map(|_| [LocalMessage::NoSpace.into(), LocalMessage::SpaceAgain.into()]);
         cast = cast.tells(Pid::outside(*node, HOST), Pid::chain(*node, 0), tells);
     }
     let deaf: Vec<_> = members.into_iter().filter(|node| shape.people.iter().all(|(at, _)| *at != node.0)).collect();
-    let cast = claims(cast.answers(answers::<ListRole>), shape.node_count);
+    let cast = claims(cast.answers(chain_answers), shape.node_count);
     let cast = bounds_claims(cast, shape.node_count, shape.uncommitted_len_max);
     cast.always("answers are kept for the own client only", move |view| {
         let at = |node: &NodeId| view.process(Pid::chain(node.0, 0)).and_then(Role::node);
@@ -185,26 +164,12 @@ fn member(shape: &Shape, node: NodeId, members: &[NodeId]) -> Node<Lists> {
     (shape.alter)(Node::new(node, Configuration::new(1, members.to_vec()), options, Lists::default()))
 }
 
-pub(super) fn request(wish: ListRequest) -> Request<Append, Read> {
-    match wish {
+pub(super) fn ask(token: u64, wish: &ListRequest) -> Local<Lists> {
+    let request = match *wish {
         ListRequest::Append(key, item) => Request::Command(Append { key, item }),
         ListRequest::Read(key) => Request::Query(Read { key }),
-    }
-}
-
-pub(super) fn answers<P: Seat>(ask: &P::Message, said: &P::Message) -> bool {
-    match (P::of_chain(ask), P::of_chain(said)) {
-        (
-            Some(LocalMessage::Ask { token, .. }),
-            Some(
-                LocalMessage::Answered { token: answered, .. }
-                | LocalMessage::Busy { token: answered }
-                | LocalMessage::NotMember { token: answered }
-                | LocalMessage::Executed { token: answered },
-            ),
-        ) => token == answered,
-        _ => false,
-    }
+    };
+    LocalMessage::Ask { token, request }
 }
 
 fn bounds_claims(cast: Cast<ListRole>, node_count: u32, uncommitted_len_max: usize) -> Cast<ListRole> {
@@ -232,33 +197,6 @@ fn claims(cast: Cast<ListRole>, node_count: u32) -> Cast<ListRole> {
         .sometimes("everything is answered", |view| view.all_answered())
         .sometimes("a read sees an append", sees_an_append);
     by_key(cast)
-}
-
-/// Whether some read returned a list that is not empty.
-pub(super) fn sees_an_append<P: Seat>(view: &View<'_, P>) -> bool {
-    view.asked().any(|asked| match (P::of_chain(asked.ask), asked.status) {
-        (Some(LocalMessage::Ask { request: Request::Query(_), .. }), Status::Answered(said)) => {
-            matches!(P::of_chain(said), Some(LocalMessage::Answered { answer, .. }) if !answer.is_empty())
-        }
-        _ => false,
-    })
-}
-
-/// Claims that the history of requests and answers is linearizable.
-pub(super) fn by_key<P: Seat>(cast: Cast<P>) -> Cast<P> {
-    cast.linearizable_by_key("the lists are linearizable", ListSpec, |ask, answer| {
-        let Some(LocalMessage::Ask { request, .. }) = P::of_chain(ask) else { return None };
-        let op = match request {
-            Request::Command(append) => (append.key, Some(append.item)),
-            Request::Query(read) | Request::Peek(read) => (read.key, None),
-            Request::Members(_) => return None,
-        };
-        match (answer.and_then(P::of_chain), op) {
-            (Some(LocalMessage::Busy { .. } | LocalMessage::NotMember { .. }), _) => None,
-            (Some(LocalMessage::Answered { answer, .. }), op) => Some(Call { op, ret: Some(answer.clone()) }),
-            (_, op) => Some(Call { op, ret: None }), // it may have happened, or happen yet
-        }
-    })
 }
 
 /// All members hold the same entry at each index, in memory and on disk. A node outside the `newest` configuration need only agree on the

@@ -8,14 +8,11 @@ use quorate_protocols::chain::{
     Change, Client, ClientBounds, Configuration, LocalMessage, Message, Node, NodeOptions, PeerMessage, Record, Role,
     Timer,
 };
-use quorate_protocols::operation::Local;
 
 use super::Lists;
-use super::chain::{
-    CastMessage, HOST, ListRequest, ListRole, Seat, answers, by_key, logs_agree, replicas_agree, request,
-    sees_an_append,
-};
+use super::chain::{CastMessage, HOST, ListRequest, ListRole, Seat, ask, drawn_wish, logs_agree, replicas_agree};
 pub use super::chain_decider::{Decider, Lease};
+use super::requests::{by_key, chain_answers, drawn_people, sees_an_append, with_client};
 use super::with_storage::WithStorage;
 use crate::cast::{Cast, Status, View};
 use crate::simulate::{Bounds, Draw};
@@ -48,9 +45,9 @@ impl Process for Part {
 
     fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
         match self {
-            Self::Chain(role) => role.on(for_part(event), &mut cx.role()),
-            Self::WithStorage(with_storage) => with_storage.on(for_part(event), &mut cx.role()),
-            Self::Decider(decider) => decider.on(for_part(event), &mut cx.role()),
+            Self::Chain(role) => role.on(event.role(), &mut cx.role()),
+            Self::WithStorage(with_storage) => with_storage.on(event.role(), &mut cx.role()),
+            Self::Decider(decider) => decider.on(event.role(), &mut cx.role()),
         }
     }
 
@@ -72,23 +69,7 @@ impl Process for Part {
     }
 }
 
-fn for_part<P, Q>(event: Event<P>) -> Event<Q>
-where
-    P: Process<Message = CastMessage, Timer = Timer>,
-    Q: Process<Message = CastMessage, Timer = Timer>,
-{
-    match event {
-        Event::Start => Event::Start,
-        Event::Message { from, message } => Event::Message { from, message },
-        Event::Alarm(timer) => Event::Alarm(timer),
-    }
-}
-
 impl Seat for Part {
-    fn of_chain(message: &CastMessage) -> Option<&Local<Lists>> {
-        ListRole::of_chain(message)
-    }
-
     fn member(&self) -> Option<&Node<Lists>> {
         match self {
             Self::Chain(role) => role.node(),
@@ -180,7 +161,7 @@ impl Moves {
 /// A random instance: one to four first members, and up to nine changes that can follow each other.
 #[must_use]
 pub fn drawn(draw: &mut Draw) -> Moves {
-    let founder_count = draw.below(4) as u32 + 1;
+    let founder_count = draw.up_to(4);
     let founders: Vec<u32> = (1..=founder_count).collect();
     let mut newest = Configuration::new(1, founders.iter().copied().map(NodeId).collect());
     let (mut plan, mut node_count) = (Vec::new(), founder_count);
@@ -204,17 +185,8 @@ pub fn drawn(draw: &mut Draw) -> Moves {
             plan.push(change);
         }
     }
-    let mut item = 0;
-    let people = (0..=draw.below(5)).map(|_| {
-        let node = draw.below(node_count.into()) as u32 + 1;
-        let wishes = (0..=draw.below(12)).map(|_| {
-            item += 1;
-            let key = draw.below(2) as u32;
-            if draw.per_mille(600) { ListRequest::Append(key, item) } else { ListRequest::Read(key) }
-        });
-        (node, wishes.collect())
-    });
-    let moves = Moves { node_count, ..Moves::new(founders, plan, people.collect()) };
+    let people = drawn_people(node_count, 12, draw, drawn_wish);
+    let moves = Moves { node_count, ..Moves::new(founders, plan, people) };
     let options = NodeOptions {
         batching: draw.per_mille(500),
         batch_weight_max: *draw.pick(&[16, 1 << 20]),
@@ -265,11 +237,8 @@ fn with_storage(cast: Cast<Part>, moves: &Moves, times: &[usize]) -> Cast<Part> 
         Part::Chain(_) | Part::Decider(_) => begun.clone(),
     });
     moves.nodes().zip(times).filter(|(_, times)| **times > 0).fold(cast, |cast, (node, times)| {
-        cast.tells(
-            Pid::outside(node, HOST),
-            Pid::chain(node, 0),
-            (0..*times).map(|_| Message::Local(LocalMessage::Checkpoint)),
-        )
+        let tells = (0..*times).map(|_| Message::Local(LocalMessage::Checkpoint));
+        cast.tells(Pid::outside(node, HOST), Pid::chain(node, 0), tells)
     })
 }
 
@@ -287,25 +256,17 @@ pub fn cast(moves: &Moves) -> Cast<Part> {
             None => Part::Chain(Role::Node(Box::new(node(moves, number, Lists::default())))),
         };
         cast = cast.process(Pid::chain(number, 0), part);
-        let pid = Pid::client(number, 0);
-        cast = if moves.people.iter().any(|(at, _)| *at == number) {
-            cast.process(pid, Part::Chain(Role::Client(Client::new(ClientBounds::default()))))
-        } else {
-            cast.absent(pid)
-        };
+        let client = Part::Chain(Role::Client(Client::new(ClientBounds::default())));
+        cast = with_client(cast, number, &moves.people, client);
     }
     cast = cast.process(DECIDER, Part::Decider(decider(moves)));
     if let Some(times) = &moves.stores {
         cast = with_storage(cast, moves, times);
     }
-    for (at, (node, wishes)) in (0..).zip(&moves.people) {
-        let asks =
-            (1..).zip(wishes).map(|(token, wish)| Message::Local(LocalMessage::Ask { token, request: request(*wish) }));
-        cast = cast.asks(Pid::outside(*node, at), Pid::client(*node, 0), asks.collect::<Vec<_>>());
-    }
+    cast = cast.people(&moves.people, |node| Pid::client(node, 0), |token, wish| Message::Local(ask(token, wish)));
     let paces = moves.plan.iter().filter(|change| !matches!(change, Change::Admit(_)));
     cast = cast.tells(PACEMAKER, DECIDER, paces.map(|_| Message::Peer(PeerMessage::Relay(Bytes::new()))));
-    claims(cast.answers(answers::<Part>), moves)
+    claims(cast.answers(chain_answers), moves)
 }
 
 fn claims(cast: Cast<Part>, moves: &Moves) -> Cast<Part> {

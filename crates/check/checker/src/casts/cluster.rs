@@ -9,24 +9,25 @@
 //!
 //! This cast replaces only the store, with lists. Its properties are in `cluster_claims`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_control::cluster::{Message, Record, Role, SYSTEM_KEYSPACE};
-use quorate_control::swami::{self, Addresses, Command, Founded, PATIENCE_MAX, Query, Swami, System};
+use quorate_control::swami::{self, Command, PATIENCE_MAX, Query, Swami, System};
 use quorate_model::{LEVEL_MAX, Machine, NodeId, Pid, Process as _, Service};
 use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, Node, NodeOptions, SILENCE_MAX};
 use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{self, Lease, Members, Request};
 
-use super::Lists;
-use super::chain::{HOST, ListRequest, answers as answers_of_chain, request};
+use super::chain::{HOST, ListRequest, ask};
 use super::cluster_claims::{always, claims, lasting_claims, may_lose_disk};
 pub use super::cluster_drawn::{
     bounds, drawn, drawn_moving, drawn_production, production_severity, severity, with_users,
 };
 use super::cluster_part::Part;
+use super::requests::{chain_answers, paxos_answers};
+use super::swami::founded;
 use super::with_storage::WithStorage;
+use super::{EPOCHS_PER_DISK_MAX, Lists};
 use crate::cast::Cast;
 
 /// The number of the chain's keyspace.
@@ -129,8 +130,6 @@ impl Default for Alter {
 
 /// The shard number reserved for the outside pid that plays gossip.
 const GOSSIP: u32 = HOST + 1;
-/// A process uses fewer epochs than this on one disk.
-pub(super) const EPOCHS_PER_DISK_MAX: u64 = 1_000_000;
 
 /// A tiny instance, to be explored: a cluster of `node_count` nodes, and a client of the first one that appends to a list and reads it.
 #[must_use]
@@ -182,20 +181,10 @@ fn cast_without_claims(shape: &Shape) -> Cast<Part> {
             cast = cast.process(pid, first(shape, pid));
         }
     }
-    for (at, (node, wishes)) in (0..).zip(&shape.people) {
-        let asks = (1..).zip(wishes).map(|(token, wish)| {
-            let request = request(*wish);
-            Message::Local(LocalMessage::Ask { token, request })
-        });
-        cast = cast.asks(Pid::outside(*node, at), Pid::client(*node, CHAIN), asks.collect::<Vec<_>>());
-    }
-    for (at, (node, requests)) in (shape.people.len() as u32..).zip(&shape.keepers) {
-        let asks = (1..).zip(requests).map(|(token, request)| {
-            let request = request.clone();
-            Message::System(LocalMessage::Ask { token, request }.into())
-        });
-        cast = cast.asks(Pid::outside(*node, at), Pid::client(*node, SYSTEM_KEYSPACE), asks.collect::<Vec<_>>());
-    }
+    cast = cast.people(&shape.people, |node| Pid::client(node, CHAIN), |token, wish| Message::Local(ask(token, wish)));
+    let order =
+        |token, request: &Request<_, _>| Message::System(LocalMessage::Ask { token, request: request.clone() }.into());
+    cast = cast.people(&shape.keepers, |node| Pid::client(node, SYSTEM_KEYSPACE), order);
     for (node, tells) in (1..).zip(&shape.hosts) {
         let tells = tells.iter().cloned().map(Message::Local);
         cast = cast.tells(Pid::outside(node, HOST), Pid::chain(node, CHAIN), tells);
@@ -295,18 +284,14 @@ fn client_or_swami(shape: &Shape, pid: Pid) -> Part {
 
 /// The initial state of the `_system` log.
 fn system(shape: &Shape) -> System {
-    let addresses = |node| Addresses { peer: format!("n{node}:1"), client: format!("n{node}:2") };
-    let founded = Founded { wanted_len: shape.wanted_len, members: shape.founders.clone() };
-    let nodes = (1..=shape.node_count).map(|node| (NodeId(node), addresses(node))).collect();
-    let mut system = System::default();
-    system.apply(0, &Command::Found { nodes, chains: BTreeMap::from([(CHAIN, founded)]) });
+    let mut system = founded(System::default(), shape.node_count, shape.wanted_len, shape.founders.clone());
     system.apply(0, &Command::Level(shape.level));
     system
 }
 
 fn answers(ask: &Message<Lists>, said: &Message<Lists>) -> bool {
     match (ask, said) {
-        (Message::System(ask), Message::System(said)) => super::swami::answers(ask, said),
-        _ => answers_of_chain::<Part>(ask, said),
+        (Message::System(ask), Message::System(said)) => paxos_answers(ask, said),
+        _ => chain_answers(ask, said),
     }
 }

@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use quorate_control::auth;
 use quorate_control::cluster::{Message, SYSTEM_KEYSPACE};
-use quorate_control::swami::{self, Answer, Chain, Command, State, Swami};
+use quorate_control::swami::{self, Answer, Chain, Command, State};
 use quorate_model::{Machine as _, NodeId, Pid};
 use quorate_protocols::chain::{Change, Configuration, LocalMessage, Node, Place, Request, membership};
 use quorate_protocols::paxos::log;
 
-use super::chain::{Seat, by_key, logs_agree, replicas_agree, sees_an_append};
-use super::cluster::{CHAIN, EPOCHS_PER_DISK_MAX, Shape};
+use super::chain::{Seat, logs_agree, replicas_agree};
+use super::cluster::{CHAIN, Shape};
 use super::cluster_part::Part;
-use super::swami::is_as_wanted;
-use super::{Lists, Read};
+use super::requests::{Carries, answered, by_key, sees_an_append};
+use super::swami::{has_admitted, is_as_wanted};
+use super::{Append, EPOCHS_PER_DISK_MAX, Lists, Read, at_most_one_leads};
 use crate::cast::{Cast, Status, View};
 
 /// Adds the invariants, which hold in every state.
@@ -36,13 +37,7 @@ pub(super) fn always(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
             let newest = newest(view, node_count);
             members(view).all(|(node, _)| !serves(view, node) || newest.is_none_or(|newest| newest.is_member(node)))
         })
-        .always("no two lead at once", |view| {
-            let leads = |(pid, part): &(Pid, &Part)| {
-                let swami = part.system().and_then(swami::Role::swami);
-                swami.and_then(Swami::leads_until).is_some_and(|until| view.now(*pid) < until)
-            };
-            view.processes().filter(leads).count() <= 1
-        })
+        .always("no two lead at once", |view| at_most_one_leads(view, |part| part.system()?.swami()?.leads_until()))
         .sometimes("everything is answered", |view| view.all_answered())
         .sometimes("a read sees an append", sees_an_append);
     by_key(cast)
@@ -69,17 +64,10 @@ pub(super) fn claims(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
         .sometimes("a dead member is put out", |view| {
             let Some(state) = state(view) else { return false };
             let Chain { configuration, changes, .. } = &state.chains[&CHAIN];
-            changes.back().is_some_and(|(_, change)| match change {
-                Change::Leave(node) => {
-                    !configuration.is_member(*node) && view.process(Pid::chain(node.0, CHAIN)).is_none()
-                }
-                Change::Join(_) | Change::Admit(_) | Change::Lead(_) | Change::Vacate(_) | Change::Reopen => false,
-            })
+            let Some((_, Change::Leave(node))) = changes.back() else { return false };
+            !configuration.is_member(*node) && view.process(Pid::chain(node.0, CHAIN)).is_none()
         })
-        .sometimes("a joiner is admitted", |view| {
-            let is_admission = |(_, change): &(u64, Change)| matches!(change, Change::Admit(_));
-            state(view).is_some_and(|state| state.chains[&CHAIN].changes.iter().any(is_admission))
-        })
+        .sometimes("a joiner is admitted", |view| state(view).is_some_and(has_admitted))
 }
 
 /// Adds the properties of runs in which nodes stay far away, slow or dead: the members are up, and commit all that they have.
@@ -107,10 +95,8 @@ pub(super) fn keeps_users(cast: Cast<Part>) -> Cast<Part> {
 
 /// The name in each answered request to add a user, with the answer.
 fn added_users<'a>(view: &View<'a, Part>) -> impl Iterator<Item = (&'a String, &'a Answer)> {
-    let local = |message: &'a Message<Lists>| match message {
-        Message::System(swami::Message::Log(log::Message::Local(local))) => Some(local),
-        _ => None,
-    };
+    let local =
+        |message: &'a Message<Lists>| if let Message::System(message) = message { message.local() } else { None };
     view.asked().filter_map(move |asked| {
         let Status::Answered(said) = asked.status else { return None };
         let LocalMessage::Ask { request: Request::Command(Command::Auth(change)), .. } = local(asked.ask)? else {
@@ -213,14 +199,8 @@ fn a_member_has_everything(view: &View<'_, Part>, node_count: u32) -> bool {
 }
 
 /// The writes that were acknowledged.
-fn acknowledged<'a>(view: &View<'a, Part>) -> impl Iterator<Item = &'a super::Append> {
-    let is_answered = |said| matches!(Part::of_chain(said), Some(LocalMessage::Answered { .. }));
-    view.asked().filter_map(move |asked| match (Part::of_chain(asked.ask), asked.status) {
-        (Some(LocalMessage::Ask { request: Request::Command(append), .. }), Status::Answered(said)) => {
-            is_answered(said).then_some(append)
-        }
-        _ => None,
-    })
+fn acknowledged<'a>(view: &View<'a, Part>) -> impl Iterator<Item = &'a Append> {
+    answered(view).filter_map(|(request, _)| if let Request::Command(append) = request { Some(append) } else { None })
 }
 
 /// Everything that was acknowledged is in the lists of every member.
@@ -228,7 +208,7 @@ fn keeps_what_was_acknowledged(view: &View<'_, Part>, node_count: u32) -> bool {
     let Some(newest) = newest(view, node_count) else { return false };
     let acknowledged: Vec<_> = acknowledged(view).collect();
     members(view).filter(|(node, _)| newest.is_member(*node)).all(|(_, member)| {
-        let has = |append: &&super::Append| member.machine().read(&Read { key: append.key }).contains(&append.item);
+        let has = |append: &&Append| member.machine().read(&Read { key: append.key }).contains(&append.item);
         acknowledged.iter().all(has)
     })
 }

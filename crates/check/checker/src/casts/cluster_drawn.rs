@@ -10,11 +10,12 @@ use quorate_protocols::chain::{NodeOptions, SILENCE_MAX, membership};
 use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{Lease, Request};
 
-use super::Lists;
-use super::chain::ListRequest;
+use super::chain::{ListRequest, drawn_wish};
 use super::cluster::{Alter, CHAIN, Shape, cast};
 use super::cluster_claims::keeps_users;
 use super::cluster_part::Part;
+use super::requests::drawn_people;
+use super::{Lists, ring};
 use crate::cast::Cast;
 use crate::simulate::{Bounds, Draw, Drift, Severity};
 
@@ -58,7 +59,7 @@ pub fn drawn(draw: &mut Draw) -> Shape {
     let loses = draw.per_mille(500);
     let len_min = if loses { 2 } else { 1 };
     let (first, member_count) = (draw.below(node_count.into()) as u32, drawn_len(len_min, draw).min(node_count));
-    let founders = (first..first + member_count).map(|at| NodeId(at % node_count + 1)).collect();
+    let founders = ring(first, member_count, node_count);
     let wanted_len = if draw.per_mille(700) { member_count } else { drawn_len(len_min, draw) };
     let term = draw.between(&(Duration::from_millis(100)..Duration::from_millis(400)));
     let options = NodeOptions {
@@ -83,7 +84,7 @@ pub fn drawn(draw: &mut Draw) -> Shape {
         lease: Lease { term, drift_per_million: DRIFT_PER_MILLION },
         patience_max: if draw.per_mille(700) { PATIENCE_MAX } else { Duration::ZERO },
         options,
-        people: drawn_askers(node_count, draw),
+        people: drawn_people(node_count, 16, draw, drawn_wish),
         keepers: (0..draw.below(3)).map(|_| drawn_operator(node_count, len_min, draw)).collect(),
         stores,
         loses,
@@ -119,8 +120,7 @@ pub fn drawn_moving(draw: &mut Draw) -> Shape {
     let drawn = drawn(draw);
     let mut to = |_| {
         let (first, len) = (draw.below(drawn.node_count.into()) as u32, draw.below(2) as u32 + 2);
-        let to = (first..first + len).map(|at| NodeId(at % drawn.node_count + 1)).collect();
-        Request::Command(Command::Move { name: swami::DEFAULT.to_owned(), to })
+        Request::Command(Command::Move { name: swami::DEFAULT.to_owned(), to: ring(first, len, drawn.node_count) })
     };
     let keepers = (1..=drawn.node_count).map(|node| (node, (0..3).map(&mut to).collect())).collect();
     Shape { keepers, ..drawn }
@@ -142,28 +142,14 @@ fn drawn_len(len_min: u32, draw: &mut Draw) -> u32 {
     len_min + draw.below(u64::from(LEN_MAX - len_min) + 1) as u32
 }
 
-fn drawn_askers(node_count: u32, draw: &mut Draw) -> Vec<(u32, Vec<ListRequest>)> {
-    let mut item = 0;
-    let people = (0..=draw.below(5)).map(|_| {
-        let node = draw.below(node_count.into()) as u32 + 1;
-        let wishes = (0..=draw.below(16)).map(|_| {
-            item += 1;
-            let key = draw.below(2) as u32;
-            if draw.per_mille(600) { ListRequest::Append(key, item) } else { ListRequest::Read(key) }
-        });
-        (node, wishes.collect())
-    });
-    people.collect()
-}
-
 fn drawn_operator(node_count: u32, len_min: u32, draw: &mut Draw) -> (u32, Vec<Request<Command, Query>>) {
-    let at = draw.below(node_count.into()) as u32 + 1;
+    let at = draw.up_to(node_count);
     let elects = draw.per_mille(300);
     let requests = (0..=draw.below(5)).map(|_| {
         if elects && draw.per_mille(500) {
             return Request::Members(drawn_members(node_count, draw).into());
         }
-        let node = NodeId(draw.below(node_count.into()) as u32 + 1);
+        let node = NodeId(draw.up_to(node_count));
         Request::Command(match draw.below(13) {
             0..3 => Command::SetLength { chain: CHAIN, len: drawn_len(len_min, draw) },
             3..6 => Command::Drain(node),
@@ -188,7 +174,7 @@ fn failover_min(time: Duration) -> Command {
 fn drawn_members(node_count: u32, draw: &mut Draw) -> Vec<NodeId> {
     let first = draw.below(node_count.into()) as u32;
     let len = if node_count == 5 && draw.per_mille(300) { 5 } else { 3 };
-    (first..first + len).map(|at| NodeId(at % node_count + 1)).collect()
+    ring(first, len, node_count)
 }
 
 /// Draws a host's messages to its member: checkpoints, and sometimes a full disk.

@@ -3,7 +3,6 @@
 use quorate_control::cluster::{Message, Record, Role, Timer};
 use quorate_model::{Choose, Context, Event, Process};
 use quorate_protocols::chain::{Node, Record as ChainRecord};
-use quorate_protocols::operation::Local;
 use quorate_protocols::part;
 
 use super::Lists;
@@ -49,10 +48,6 @@ impl Part {
 }
 
 impl Seat for Part {
-    fn of_chain(message: &Message<Lists>) -> Option<&Local<Lists>> {
-        if let Message::Local(message) = message { Some(message) } else { None }
-    }
-
     fn member(&self) -> Option<&Node<Lists>> {
         match self {
             Self::Role(role) => role.chain(),

@@ -50,12 +50,7 @@ impl Process for Mortal {
             }
         }
         let (Self::Lives(member) | Self::MayDie(member)) = self else { return };
-        let event = match event {
-            Event::Start => Event::Start,
-            Event::Message { from, message } => Event::Message { from, message },
-            Event::Alarm(timer) => Event::Alarm(timer),
-        };
-        member.on(event, &mut cx.role());
+        member.on(event.role(), &mut cx.role());
     }
 
     fn replay(&mut self, record: Record) {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_model::{DecodeError, Machine, Reader, Wire};
+use quorate_model::{DecodeError, Machine, Wire, wire_struct};
 
 use super::stub_storage::{ByKey, StubStorage};
 use crate::linearizable::{Keyed, Spec};
@@ -126,14 +126,7 @@ impl Machine for Lists {
 }
 
 impl Wire for Append {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.key.encode(out);
-        self.item.encode(out);
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { key: u32::decode(input)?, item: u32::decode(input)? })
-    }
+    wire_struct!(key, item);
 }
 
 /// The sequential specification of lists.

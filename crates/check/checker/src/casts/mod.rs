@@ -1,5 +1,8 @@
 //! The casts of our protocols: instances that the tests, `quorate check` and `quorate simulate` share.
 
+use quorate_model::{Instant, NodeId, Pid, Process};
+
+use crate::cast::View;
 use crate::{explorable, simulated};
 
 pub mod abd;
@@ -20,6 +23,7 @@ pub mod paxos_log;
 pub mod paxos_register;
 pub mod paxos_store;
 pub mod push_pull;
+mod requests;
 pub mod store;
 mod stub_storage;
 pub mod stub_system_log;
@@ -62,3 +66,19 @@ simulated!(
     swami_role::SwamiRole,
     two_phase_commit::CommitRole,
 );
+
+/// A process uses fewer epochs than this on one disk.
+const EPOCHS_PER_DISK_MAX: u64 = 1_000_000;
+/// How far the clocks of a simulated run differ at most, with a little to spare.
+const SIMULATED_DRIFT_PER_MILLION: u32 = 25_000;
+
+/// `len` of `node_count` nodes in a ring, from the one after `first` on.
+fn ring(first: u32, len: u32, node_count: u32) -> Vec<NodeId> {
+    (first..first + len).map(|at| NodeId(at % node_count + 1)).collect()
+}
+
+/// Whether at most one process leads, by its own clock.
+fn at_most_one_leads<P: Process>(view: &View<'_, P>, leads_until: impl Fn(&P) -> Option<Instant>) -> bool {
+    let leads = |(pid, process): &(Pid, &P)| leads_until(process).is_some_and(|until| view.now(*pid) < until);
+    view.processes().filter(leads).count() <= 1
+}

@@ -2,16 +2,15 @@
 
 use quorate_model::quorum::majority;
 use quorate_model::{NodeId, Pid, Process};
-use quorate_protocols::paxos::log::{Item, LocalMessage, Message, Node, Request};
+use quorate_protocols::paxos::log::{Item, Message, Node};
 
 use super::paxos_log::{LogRequest, LogRole, RoleWithStorage, Shape};
-use super::{Append, ListSpec, Lists};
-use crate::cast::{Call, Cast, Status, View};
-
-type CastMessage = Message<Lists>;
+use super::requests::{by_key, paxos_answers, sees_an_append};
+use super::{Append, Lists, at_most_one_leads};
+use crate::cast::{Cast, View};
 
 /// Gives properties access to a process that may be a member of a log over lists.
-pub(super) trait Seat: Process<Message = CastMessage> + 'static {
+pub(super) trait Seat: Process<Message = Message<Lists>> + 'static {
     fn member(&self) -> Option<&Node<Lists>>;
 }
 
@@ -31,12 +30,10 @@ impl Seat for RoleWithStorage {
 pub(super) fn claims<P: Seat>(cast: Cast<P>, shape: &Shape) -> Cast<P> {
     let (node_count, member_count) = (shape.node_count, shape.member_count);
     let waiting_len_max = shape.options.waiting_len_max;
-    let mut cast = always(cast.answers(answers), node_count);
+    let mut cast = by_key(always(cast.answers(paxos_answers), node_count));
     if shape.is_paced {
-        cast = cast.always("no two lead at once", move |view| {
-            let leads = |(pid, role): &(Pid, &P)| role.member().is_some_and(|it| view.now(*pid) < it.leads_until());
-            view.processes().filter(leads).count() <= 1
-        });
+        cast = cast
+            .always("no two lead at once", |view| at_most_one_leads(view, |role| Some(role.member()?.leads_until())));
     }
     if !shape.full.is_empty() {
         cast = cast.always("a member without room takes nothing", move |view| {
@@ -52,27 +49,12 @@ pub(super) fn claims<P: Seat>(cast: Cast<P>, shape: &Shape) -> Cast<P> {
     if wishes().any(|wish| matches!(wish, LogRequest::Read(_)))
         && wishes().any(|wish| matches!(wish, LogRequest::Append(..)))
     {
-        cast = cast.sometimes("a read sees an append", a_read_sees_an_append);
+        cast = cast.sometimes("a read sees an append", sees_an_append);
     }
     if wishes().any(|wish| matches!(wish, LogRequest::Members(_))) {
         return cast;
     }
     cast.always("what is chosen is on the disks of a quorum", move |view| chosen_is_durable(view, member_count))
-}
-
-fn answers(ask: &CastMessage, said: &CastMessage) -> bool {
-    match (ask, said) {
-        (
-            Message::Local(LocalMessage::Ask { token, .. }),
-            Message::Local(
-                LocalMessage::Answered { token: answered, .. }
-                | LocalMessage::MembersChanged { token: answered }
-                | LocalMessage::Busy { token: answered }
-                | LocalMessage::Executed { token: answered },
-            ),
-        ) => token == answered,
-        _ => false,
-    }
 }
 
 fn always<P: Seat>(cast: Cast<P>, node_count: u32) -> Cast<P> {
@@ -96,32 +78,6 @@ fn always<P: Seat>(cast: Cast<P>, node_count: u32) -> Cast<P> {
             let has = |id: &NodeId| view.process(Pid::consensus(id.0, 0)).and_then(Seat::member).map(applied);
             most.members().nodes().iter().all(|id| has(id).is_none_or(|has| has == applied(most)))
         })
-        .linearizable_by_key("the lists are linearizable", ListSpec, |ask, answer| {
-            let Message::Local(LocalMessage::Ask { request, .. }) = ask else { return None };
-            let op = match request {
-                Request::Command(append) => (append.key, Some(append.item)),
-                Request::Query(read) | Request::Peek(read) => (read.key, None),
-                Request::Members(_) => return None,
-            };
-            match answer {
-                Some(Message::Local(LocalMessage::Busy { .. })) => None,
-                Some(Message::Local(LocalMessage::Answered { answer: list, .. })) => {
-                    Some(Call { op, ret: Some(list.clone()) })
-                }
-                _ => Some(Call { op, ret: None }),
-            }
-        })
-}
-
-fn a_read_sees_an_append<P: Seat>(view: &View<'_, P>) -> bool {
-    view.asked().any(|asked| {
-        let read = matches!(asked.ask, Message::Local(LocalMessage::Ask { request: Request::Query(_), .. }));
-        let answered = matches!(
-            asked.status,
-            Status::Answered(Message::Local(LocalMessage::Answered { answer: list, .. })) if !list.is_empty()
-        );
-        read && answered
-    })
 }
 
 /// All members agree on the chosen item of each slot.

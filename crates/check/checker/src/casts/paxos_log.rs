@@ -12,8 +12,9 @@ use quorate_protocols::paxos::log::{
 
 use super::chain::HOST;
 use super::paxos_claims::{claims, members};
+use super::requests::{drawn_full, drawn_people, with_client};
 use super::with_storage::WithStorage;
-use super::{Append, Lists, Read};
+use super::{Append, EPOCHS_PER_DISK_MAX, Lists, Read, SIMULATED_DRIFT_PER_MILLION};
 use crate::cast::Cast;
 use crate::simulate::{Bounds, Draw, Severity};
 
@@ -150,33 +151,21 @@ impl Shape {
 /// The number of the observers among the outsiders of a node.
 const OBSERVER: u32 = HOST + 2;
 
-/// A client uses fewer epochs than this on one disk.
-const EPOCHS_PER_DISK_MAX: u64 = 1_000_000;
-/// How far the clocks of a simulated run differ at most, with a little to spare.
-const SIMULATED_DRIFT_PER_MILLION: u32 = 25_000;
-
 /// A random instance: one to five nodes, up to five askers that append, read and change the members, small or
 /// large windows, batches and memories, with leases or without.
 #[must_use]
 pub fn drawn(draw: &mut Draw) -> Shape {
-    let node_count = draw.below(5) as u32 + 1;
-    let member_count = if draw.per_mille(700) { node_count } else { draw.below(node_count.into()) as u32 + 1 };
+    let node_count = draw.up_to(5);
+    let member_count = if draw.per_mille(700) { node_count } else { draw.up_to(node_count) };
     let changes = draw.per_mille(300);
-    let mut item = 0;
-    let people = (0..=draw.below(5)).map(|_| {
-        let node = draw.below(node_count.into()) as u32 + 1;
-        let wishes = (0..=draw.below(12)).map(|_| {
-            item += 1;
-            let key = draw.below(2) as u32;
-            match draw.below(1_000) {
-                0..100 if changes => LogRequest::Members(drawn_members(node_count, draw)),
-                0..600 => LogRequest::Append(key, item),
-                _ => LogRequest::Read(key),
-            }
-        });
-        (node, wishes.collect())
+    let people = drawn_people(node_count, 12, draw, |draw, item| {
+        let key = draw.below(2) as u32;
+        match draw.below(1_000) {
+            0..100 if changes => LogRequest::Members(drawn_members(node_count, draw)),
+            0..600 => LogRequest::Append(key, item),
+            _ => LogRequest::Read(key),
+        }
     });
-    let people = people.collect();
     let lease = Lease {
         term: draw.between(&(Duration::from_millis(50)..Duration::from_secs(2))),
         drift_per_million: SIMULATED_DRIFT_PER_MILLION,
@@ -199,13 +188,7 @@ pub fn drawn_narrow(draw: &mut Draw) -> Shape {
     shape.options.waiting_len_max = draw.below(4) as usize + 1;
     shape.options.told_weight_max = *draw.pick(&[0, 2, 1_000]);
     shape.options.copied_weight_max = *draw.pick(&[0, 2, 1_000]);
-    for node in 1..=shape.node_count {
-        match draw.below(10) {
-            0 | 1 => shape.full.push((node, 1)),
-            2 => shape.full.push((node, 3)),
-            _ => {}
-        }
-    }
+    shape.full = drawn_full(shape.node_count, draw);
     shape
 }
 
@@ -244,7 +227,7 @@ pub fn losing_severity() -> Severity {
 fn drawn_members(node_count: u32, draw: &mut Draw) -> Vec<u32> {
     let mut nodes: Vec<_> = (1..=node_count).filter(|_| draw.per_mille(700)).collect();
     if nodes.is_empty() {
-        nodes.push(draw.below(node_count.into()) as u32 + 1);
+        nodes.push(draw.up_to(node_count));
     }
     nodes
 }
@@ -299,18 +282,10 @@ where
         if shape.is_paced {
             cast = cast.absent(Pid::outside(node, OBSERVER));
         }
-        let pid = Pid::client(node, 0);
-        cast = if shape.people.iter().any(|(at, _)| *at == node) {
-            cast.process(pid, operation::Role::Client(client(shape)))
-        } else {
-            cast.absent(pid)
-        };
+        cast = with_client(cast, node, &shape.people, operation::Role::Client(client(shape)));
     }
-    for (at, (node, wishes)) in (0..).zip(&shape.people) {
-        let asks =
-            (1..).zip(wishes).map(|(token, wish)| Message::Local(LocalMessage::Ask { token, request: request(wish) }));
-        cast = cast.asks(Pid::outside(*node, at), Pid::client(*node, 0), asks.collect::<Vec<_>>());
-    }
+    let ask = |token, wish: &LogRequest| Message::Local(LocalMessage::Ask { token, request: request(wish) });
+    cast = cast.people(&shape.people, |node| Pid::client(node, 0), ask);
     for (node, times) in &shape.full {
         let tells = (0..*times).flat_map(|_| [LocalMessage::NoSpace.into(), LocalMessage::SpaceAgain.into()]);
         cast = cast.tells(Pid::outside(*node, HOST), Pid::consensus(*node, 0), tells);

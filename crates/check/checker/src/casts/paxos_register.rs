@@ -44,7 +44,7 @@ impl Shape {
 /// A random instance: one to five acceptors, up to five proposers.
 #[must_use]
 pub fn drawn(draw: &mut Draw) -> Shape {
-    let acceptor_count = draw.below(5) as u32 + 1;
+    let acceptor_count = draw.up_to(5);
     let mut value = 0;
     let writes = (0..=draw.below(4)).map(|_| {
         let count = draw.below(4) + 1;
@@ -53,7 +53,7 @@ pub fn drawn(draw: &mut Draw) -> Shape {
         values.collect()
     });
     let shape = Shape::new(acceptor_count, writes.collect());
-    Shape { learner_count: draw.below(3) as u32 + 1, ..shape }
+    Shape { learner_count: draw.up_to(3), ..shape }
 }
 
 /// The cast of an instance.

@@ -9,6 +9,7 @@ use quorate_protocols::gossip::push_pull::{
     Entry, Held, LocalMessage, Message, Progress, Record, Replica, ReplicaOptions, Request, Stamp, Timer,
 };
 
+use super::requests::drawn_people;
 use crate::cast::{Cast, Status, View};
 use crate::simulate::{Bounds, Draw, Severity};
 
@@ -38,22 +39,14 @@ impl Process for Hosted {
     type Timer = Timer;
     type Record = Record<u32, u64>;
 
-    fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
+    fn on(&mut self, mut event: Event<Self>, cx: &mut Context<'_, Self>) {
         let now_ms = wall_ms(cx.now);
-        let event = match event {
-            Event::Message { from, message: Message::Local(LocalMessage::Ask { token, wall_ms, request }) } => {
-                let message = Message::Local(LocalMessage::Ask { token, wall_ms: wall_ms + now_ms, request });
-                Event::Message { from, message }
-            }
-            other => other,
-        };
-        let write = match &event {
-            Event::Message {
-                message: Message::Local(LocalMessage::Ask { request: Request::Write(key, value), .. }),
-                ..
-            } => Some((*key, *value)),
-            _ => None,
-        };
+        let mut write = None;
+        if let Event::Message { message: Message::Local(LocalMessage::Ask { wall_ms, request, .. }), .. } = &mut event {
+            *wall_ms += now_ms;
+            let Request::Write(key, value) = *request;
+            write = Some((key, value));
+        }
         let is_start = matches!(event, Event::Start);
         if is_start && self.replica.progress() == Progress::default() {
             for (number, entry) in (1..).zip(self.initial.clone()) {
@@ -120,18 +113,12 @@ impl Shape {
 /// A random instance: one to six replicas, of which each tells all others or some, and up to five askers.
 #[must_use]
 pub fn drawn(draw: &mut Draw) -> Shape {
-    let replica_count = draw.below(6) as u32 + 1;
-    let mut value = 0;
-    let people = (0..=draw.below(5)).map(|_| {
-        let node = draw.below(replica_count.into()) as u32 + 1;
-        let wishes = (0..=draw.below(12)).map(|_| {
-            value += 1;
-            let written = draw.per_mille(600).then_some(value);
-            (draw.below(3), Request::Write(draw.below(4) as u32, written))
-        });
-        (node, wishes.collect())
+    let replica_count = draw.up_to(6);
+    let people = drawn_people(replica_count, 12, draw, |draw, value| {
+        let written = draw.per_mille(600).then_some(value.into());
+        (draw.below(3), Request::Write(draw.below(4) as u32, written))
     });
-    let shape = Shape::new(replica_count, people.collect());
+    let shape = Shape::new(replica_count, people);
     let options = ReplicaOptions {
         push_len: *draw.pick(&[0, 1, 2, 5]),
         tombstones_for: Duration::from_secs(draw.below(10)),
@@ -180,13 +167,10 @@ pub fn cast(shape: &Shape) -> Cast<Hosted> {
     for node in &shape.options.replicas {
         cast = cast.process(Pid::storage(node.0, 0), replica(shape, node.0, 1));
     }
-    for (at, (node, wishes)) in (0..).zip(&shape.people) {
-        let ask = |(token, (wall_ms, request)): (u64, &TimedRequest)| {
-            Message::Local(LocalMessage::Ask { token, wall_ms: *wall_ms, request: request.clone() })
-        };
-        let asks: Vec<_> = (1..).zip(wishes).map(ask).collect();
-        cast = cast.asks(Pid::outside(*node, at), Pid::storage(*node, 0), asks);
-    }
+    let ask = |token, (wall_ms, request): &TimedRequest| {
+        Message::Local(LocalMessage::Ask { token, wall_ms: *wall_ms, request: request.clone() })
+    };
+    cast = cast.people(&shape.people, |node| Pid::storage(node, 0), ask);
     if shape.losable {
         let shape = shape.clone();
         let begins = move |pid: Pid, loss: u64| replica(&shape, pid.node.0, 1000 * (loss + 1));

@@ -3,33 +3,33 @@
 
 use bytes::Bytes;
 use quorate_kv::{
-    Command, Compare, Comparison, Done, Found, Kv, LeaseId, MemoryTable, Op, OpDone, Operand, Put, Query, Range, Reply,
-    Revision, SortOrder, SortTarget, Span, Txn,
+    Command, Compare, Comparison, Done, Kv, MemoryTable, Op, OpDone, Operand, Put, Query, Range, Reply, Span, Txn,
 };
-use quorate_model::{NodeId, Pid};
+use quorate_model::{NodeId, Pid, Process};
 use quorate_protocols::chain::{
     Client, ClientBounds, Configuration, LocalMessage, Message, Node, NodeOptions, Request, Role,
 };
+use quorate_protocols::operation::Local;
 
-use crate::cast::{Call, Cast, Status};
+use super::requests::{Carries, answered, call, chain_answers, drawn_people};
+use crate::cast::Cast;
 use crate::linearizable::{Condition, Store, StoreOp, StoreRet, Write};
 use crate::simulate::Draw;
 
 pub(super) type MemoryKv = Kv<MemoryTable>;
 /// A chain's process over the store.
 pub type StoreRole = Role<MemoryKv>;
-pub(super) type StoreRequest = StoreOp<u8, u64>;
+type StoreRequest = StoreOp<u8, u64>;
 
 /// The limits of random instances.
-const NODE_COUNT_MAX: u64 = 5;
-const ASKER_COUNT_MAX: u64 = 5;
+pub(super) const NODE_COUNT_MAX: u32 = 5;
 const REQUEST_COUNT_MAX: u64 = 12;
 const KEY_COUNT: u64 = 3;
 
 /// A random instance: one to five members, askers that read, write and compare a few keys.
 #[must_use]
 pub fn drawn(draw: &mut Draw) -> Cast<StoreRole> {
-    let members: Vec<_> = (1..=draw.below(NODE_COUNT_MAX) + 1).map(|node| NodeId(node as u32)).collect();
+    let members: Vec<_> = (1..=draw.up_to(NODE_COUNT_MAX)).map(NodeId).collect();
     let batching = draw.per_mille(700);
     let mut cast = Cast::new();
     for &node in &members {
@@ -39,33 +39,52 @@ pub fn drawn(draw: &mut Draw) -> Cast<StoreRole> {
             .process(Pid::chain(node.0, 0), Role::Node(Box::new(member)))
             .process(Pid::client(node.0, 0), Role::Client(Client::new(ClientBounds::default())));
     }
-    let mut value = 0;
-    for asker in 0..=draw.below(ASKER_COUNT_MAX) {
-        let node = draw.pick(&members).0;
-        let count = draw.below(REQUEST_COUNT_MAX) + 1;
-        let asks: Vec<_> = (1..=count)
-            .map(|token| Message::Local(LocalMessage::Ask { token, request: request(&wish(draw, &mut value)) }))
-            .collect();
-        cast = cast.asks(Pid::outside(node, asker as u32), Pid::client(node, 0), asks);
-    }
-    claims(cast)
+    // The members never change, so every command gets its own answer.
+    let cast = cast.answers(|ask, said| {
+        chain_answers(ask, said)
+            && matches!(said, Message::Local(LocalMessage::Answered { .. } | LocalMessage::Busy { .. }))
+    });
+    let cast = cast.finally("all replicas are equal", |view| {
+        let members: Vec<_> = view.processes().filter_map(|(_, role)| role.node()).collect();
+        members.windows(2).all(|pair| {
+            let [one, other] = pair else { return false };
+            one.status().committed == other.status().committed
+                && one.machine().view().digest() == other.machine().view().digest()
+                && one.sessions().know_the_same(other.sessions())
+        })
+    });
+    with_drawn_askers(cast, members.len() as u32, draw)
+}
+
+/// Adds random askers at the clients of a chain or a Paxos log, and the claims about their answers.
+pub(super) fn with_drawn_askers<P, M>(cast: Cast<P>, node_count: u32, draw: &mut Draw) -> Cast<P>
+where
+    P: Process<Message = quorate_protocols::Message<Local<MemoryKv>, M>>,
+{
+    let ask = |token, wish: &_| quorate_protocols::Message::Local(LocalMessage::Ask { token, request: request(wish) });
+    cast.people(&drawn_people(node_count, REQUEST_COUNT_MAX, draw, wish), |node| Pid::client(node, 0), ask)
+        .sometimes("a write is answered", |view| answered(view).any(|(_, answer)| matches!(answer, Reply::Done(_))))
+        .linearizable("the store is linearizable", Store::<u8, u64>::new(), |ask, said| {
+            let LocalMessage::Ask { request, .. } = ask.local()? else { return None };
+            call(op_of(request), said.and_then(Carries::local), ret_of)
+        })
 }
 
 /// A random operation; every value is written once, so that each read names its writer.
-pub(super) fn wish(draw: &mut Draw, value: &mut u64) -> StoreRequest {
+fn wish(draw: &mut Draw, number: u32) -> StoreRequest {
     let mut key = || draw.below(KEY_COUNT) as u8;
     let (first, second) = (key(), key());
-    *value += 1;
+    let value = u64::from(number);
     match draw.below(10) {
         0..4 => StoreOp::get([first, second]),
-        4..7 => StoreOp { looks: vec![first], ..StoreOp::put(first, *value) },
+        4..7 => StoreOp { looks: vec![first], ..StoreOp::put(first, value) },
         7 => StoreOp { looks: vec![first], ..StoreOp::delete(first) },
         _ => StoreOp {
             conditions: vec![Condition {
                 key: first,
-                holds: (*value > 4 && draw.per_mille(800)).then(|| *value - 1 - draw.below(3)),
+                holds: (value > 4 && draw.per_mille(800)).then(|| value - 1 - draw.below(3)),
             }],
-            then: vec![Write { key: second, value: Some(*value) }],
+            then: vec![Write { key: second, value: Some(value) }],
             otherwise: Vec::new(),
             looks: vec![first, second],
         },
@@ -80,11 +99,11 @@ fn value_of(value: u64) -> Bytes {
     Bytes::from(value.to_string())
 }
 
-pub(super) fn request(wish: &StoreRequest) -> Request<Command, Query> {
+fn request(wish: &StoreRequest) -> Request<Command, Query> {
     if wish.conditions.is_empty() && wish.then.is_empty() {
         return Request::Query(Query(wish.looks.iter().map(|key| Span::Key(key_of(*key))).collect()));
     }
-    let looks = wish.looks.iter().map(|key| Op::Range(look(*key)));
+    let looks = wish.looks.iter().map(|key| Op::Range(Range::of(Span::Key(key_of(*key)))));
     let branch = |writes: &[Write<u8, u64>]| looks.clone().chain(writes.iter().map(write)).collect();
     Request::Command(Command::Txn(Txn {
         compare: wish.conditions.iter().map(compare).collect(),
@@ -104,136 +123,61 @@ fn compare(condition: &Condition<u8, u64>) -> Compare {
 fn write(write: &Write<u8, u64>) -> Op {
     let key = key_of(write.key);
     match write.value {
-        Some(value) => Op::Put(Put { key, value: value_of(value), lease: LeaseId(0), ..Put::default() }),
+        Some(value) => Op::Put(Put::new(key, value_of(value))),
         None => Op::Delete(quorate_kv::Delete { span: Span::Key(key), prev_kv: false }),
     }
 }
 
-fn look(key: u8) -> Range {
-    Range {
-        span: Span::Key(key_of(key)),
-        revision: Revision(0),
-        limit: 0,
-        sort_order: SortOrder::None,
-        sort_target: SortTarget::Key,
-        keys_only: false,
-        count_only: false,
-        min_mod_revision: Revision(0),
-        max_mod_revision: Revision(0),
-        min_create_revision: Revision(0),
-        max_create_revision: Revision(0),
-    }
-}
-
-fn claims(cast: Cast<StoreRole>) -> Cast<StoreRole> {
-    cast.answers(|ask, said| match (ask, said) {
-        (
-            Message::Local(LocalMessage::Ask { token, .. }),
-            Message::Local(LocalMessage::Answered { token: answered, .. } | LocalMessage::Busy { token: answered }),
-        ) => token == answered,
-        _ => false,
-    })
-    .finally("all replicas are equal", |view| {
-        let members: Vec<_> = view.processes().filter_map(|(_, role)| role.node()).collect();
-        members.windows(2).all(|pair| {
-            let [one, other] = pair else { return false };
-            one.status().committed == other.status().committed
-                && one.machine().view().digest() == other.machine().view().digest()
-                && one.sessions().know_the_same(other.sessions())
-        })
-    })
-    .sometimes("a write is answered", |view| {
-        view.asked().any(|asked| {
-            matches!(
-                asked.status,
-                Status::Answered(Message::Local(LocalMessage::Answered { answer: Reply::Done(_), .. }))
-            )
-        })
-    })
-    .linearizable("the store is linearizable", Store::<u8, u64>::new(), |ask, answer| {
-        let Message::Local(LocalMessage::Ask { request, .. }) = ask else { return None };
-        let op = op_of(request);
-        match answer {
-            Some(Message::Local(LocalMessage::Busy { .. })) => None,
-            Some(Message::Local(LocalMessage::Answered { answer, .. })) => {
-                let ret = Some(ret_of(&op, answer));
-                Some(Call { op, ret })
-            }
-            _ => Some(Call { op, ret: None }),
-        }
-    })
-}
-
 /// Converts a request back to its operation: the inverse of [`request`].
-pub(super) fn op_of(request: &Request<Command, Query>) -> StoreRequest {
-    let key = |span: &Span| match span {
-        Span::Key(key) => key[1],
-        _ => panic!("the cast asks for single keys"),
-    };
-    match request {
-        Request::Query(Query(spans)) | Request::Peek(Query(spans)) => StoreOp::get(spans.iter().map(key)),
-        Request::Command(Command::Txn(txn)) => StoreOp {
-            conditions: txn
-                .compare
-                .iter()
-                .map(|compare| Condition {
-                    key: key(&compare.span),
-                    holds: match &compare.operand {
-                        Operand::Value(value) => Some(number(value)),
-                        _ => None,
-                    },
-                })
-                .collect(),
-            then: writes(&txn.success, key),
-            otherwise: writes(&txn.failure, key),
-            looks: txn
-                .success
-                .iter()
-                .filter_map(|op| match op {
-                    Op::Range(range) => Some(key(&range.span)),
-                    _ => None,
-                })
-                .collect(),
-        },
+fn op_of(request: &Request<Command, Query>) -> StoreRequest {
+    let txn = match request {
+        Request::Query(Query(spans)) | Request::Peek(Query(spans)) => return StoreOp::get(spans.iter().map(key_in)),
+        Request::Command(Command::Txn(txn)) => txn,
         Request::Command(_) | Request::Members(_) => panic!("the cast asks for transactions only"),
+    };
+    let condition = |compare: &Compare| Condition {
+        key: key_in(&compare.span),
+        holds: if let Operand::Value(value) = &compare.operand { Some(number(value)) } else { None },
+    };
+    let look = |op: &Op| if let Op::Range(range) = op { Some(key_in(&range.span)) } else { None };
+    StoreOp {
+        conditions: txn.compare.iter().map(condition).collect(),
+        then: txn.success.iter().filter_map(write_of).collect(),
+        otherwise: txn.failure.iter().filter_map(write_of).collect(),
+        looks: txn.success.iter().filter_map(look).collect(),
     }
 }
 
-fn writes(ops: &[Op], key: impl Fn(&Span) -> u8) -> Vec<Write<u8, u64>> {
-    ops.iter()
-        .filter_map(|op| match op {
-            Op::Put(put) => Some(Write { key: put.key[1], value: Some(number(&put.value)) }),
-            Op::Delete(delete) => Some(Write { key: key(&delete.span), value: None }),
-            _ => None,
-        })
-        .collect()
+fn write_of(op: &Op) -> Option<Write<u8, u64>> {
+    match op {
+        Op::Put(put) => Some(Write { key: put.key[1], value: Some(number(&put.value)) }),
+        Op::Delete(delete) => Some(Write { key: key_in(&delete.span), value: None }),
+        _ => None,
+    }
 }
 
-pub(super) fn ret_of(op: &StoreRequest, answer: &Reply<MemoryTable>) -> StoreRet<u64> {
+fn key_in(span: &Span) -> u8 {
+    let Span::Key(key) = span else { panic!("the cast asks for single keys") };
+    key[1]
+}
+
+fn ret_of(op: &StoreRequest, answer: &Reply<MemoryTable>) -> StoreRet<u64> {
+    let seen = |answer: &OpDone| match answer {
+        OpDone::Range(found) => Some(found.kvs.first().map(|kv| number(&kv.value))),
+        _ => None,
+    };
     match answer {
         Reply::View(view) => {
             let seen = op.looks.iter().map(|key| view.get(&key_of(*key)).map(|kv| number(&kv.value))).collect();
             StoreRet { held: true, seen }
         }
         Reply::Done(answer) => match &answer.outcome {
-            Ok(Done::Txn(done)) => StoreRet {
-                held: done.succeeded,
-                seen: done
-                    .answers
-                    .iter()
-                    .filter_map(|answer| match answer {
-                        OpDone::Range(found) => Some(seen(found)),
-                        _ => None,
-                    })
-                    .collect(),
-            },
+            Ok(Done::Txn(done)) => {
+                StoreRet { held: done.succeeded, seen: done.answers.iter().filter_map(seen).collect() }
+            }
             other => panic!("a transaction is answered as one, not with {other:?}"),
         },
     }
-}
-
-fn seen(found: &Found) -> Option<u64> {
-    found.kvs.first().map(|kv| number(&kv.value))
 }
 
 fn number(bytes: &Bytes) -> u64 {

@@ -4,9 +4,11 @@
 use std::time::Duration;
 
 use quorate_control::swami::{Message, System};
-use quorate_model::{Context, Event, Instant, Machine, Pid, Process};
+use quorate_model::{Context, Event, Instant, Machine, Pid};
 use quorate_protocols::operation::{LocalMessage, Request};
 use quorate_protocols::paxos::log;
+
+use super::swami_role::{SwamiRole, SwamiTimer};
 
 /// The whole `_system` log as one process.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -41,25 +43,19 @@ impl StubSystemLog {
         self.led_until
     }
 
-    fn turn(&mut self, cx: &mut Context<'_, Self>) {
+    fn turn(&mut self, cx: &mut Context<'_, SwamiRole>) {
         let Some((swami, term)) = self.leads.get(self.next).copied() else { return };
         self.next += 1;
         self.led_until = cx.now + term;
         cx.send(swami, LocalMessage::Leads { until: self.led_until }.into());
         if self.next < self.leads.len() {
-            cx.set(Turn, term..term);
+            cx.set(SwamiTimer::StubSystemLog(Turn), term..term);
         }
     }
-}
 
-impl Process for StubSystemLog {
-    type Message = Message;
-    type Timer = Turn;
-    type Record = ();
-
-    fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
+    pub(super) fn on(&mut self, event: Event<SwamiRole>, cx: &mut Context<'_, SwamiRole>) {
         match event {
-            Event::Start | Event::Alarm(Turn) => self.turn(cx),
+            Event::Start | Event::Alarm(_) => self.turn(cx),
             Event::Message {
                 from,
                 message: Message::Log(log::Message::Local(LocalMessage::Ask { token, request })),
@@ -73,11 +69,5 @@ impl Process for StubSystemLog {
             }
             Event::Message { .. } => {} // meant for others
         }
-    }
-
-    fn replay(&mut self, (): ()) {}
-
-    fn compact(&self) -> impl Iterator<Item = ()> {
-        std::iter::empty()
     }
 }

@@ -4,15 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_control::swami::{self, Addresses, Chain, Command, Founded, Message, Query, State, Swami, System, Wanted};
+use quorate_control::swami::{self, Addresses, Chain, Command, Founded, Query, State, Swami, System, Wanted};
 use quorate_model::{Machine, NodeId, Pid, Process as _};
 use quorate_protocols::chain::{Change, Configuration};
 use quorate_protocols::operation::LocalMessage;
-use quorate_protocols::paxos::log::{self, Client, ClientBounds, Lease, Members, Node, NodeOptions, Request};
+use quorate_protocols::paxos::log::{Client, ClientBounds, Lease, Members, Node, NodeOptions, Request};
 
+use super::requests::paxos_answers;
 use super::stub_system_log::StubSystemLog;
 use super::swami_node::ChainNode;
 use super::swami_role::SwamiRole;
+use super::{SIMULATED_DRIFT_PER_MILLION, at_most_one_leads, ring};
 use crate::cast::{Cast, View};
 use crate::simulate::{Bounds, Draw, Severity};
 
@@ -62,18 +64,15 @@ impl Default for Alter {
     }
 }
 
-/// How far the clocks of a simulated run differ at most, with a little to spare.
-const SIMULATED_DRIFT_PER_MILLION: u32 = 25_000;
-
 /// A random instance.
 #[must_use]
 pub fn drawn(draw: &mut Draw) -> Shape {
     let node_count = draw.below(4) as u32 + 2;
     let system_count = if node_count > 2 && draw.per_mille(800) { 3 } else { 1 };
-    let member_count = draw.below(node_count.min(3).into()) as u32 + 1;
+    let member_count = draw.up_to(node_count.min(3));
     let term = draw.between(&(Duration::from_millis(100)..Duration::from_millis(400)));
     let lease = Lease { term, drift_per_million: SIMULATED_DRIFT_PER_MILLION };
-    let wanted_len = if draw.per_mille(700) { member_count } else { draw.below(3) as u32 + 1 };
+    let wanted_len = if draw.per_mille(700) { member_count } else { draw.up_to(3) };
     let people = if draw.per_mille(500) { Vec::new() } else { vec![drawn_operator(node_count, system_count, draw)] };
     let (patience_max, alter) = (None, Alter::default());
     Shape { node_count, system_count, member_count, wanted_len, lease, patience_max, people, alter }
@@ -87,19 +86,19 @@ pub fn drawn_electing(draw: &mut Draw) -> Shape {
     let elections = (0..=draw.below(6)).map(|_| {
         let first = draw.below(node_count.into()) as u32;
         let len = if node_count > 2 && draw.per_mille(700) { 3 } else { 1 };
-        Request::Members((first..first + len).map(|at| NodeId(at % node_count + 1)).collect::<Vec<_>>().into())
+        Request::Members(ring(first, len, node_count).into())
     });
     let elections = elections.collect();
-    shape.people.push((draw.below(node_count.into()) as u32 + 1, elections));
+    shape.people.push((draw.up_to(node_count), elections));
     shape
 }
 
 fn drawn_operator(node_count: u32, system_count: u32, draw: &mut Draw) -> (u32, Vec<Asked>) {
-    let at = draw.below(system_count.into()) as u32 + 1;
+    let at = draw.up_to(system_count);
     let commands = (0..=draw.below(5)).map(|_| {
-        let node = NodeId(draw.below(node_count.into()) as u32 + 1);
+        let node = NodeId(draw.up_to(node_count));
         Request::Command(match draw.below(10) {
-            0..3 => Command::SetLength { chain: CHAIN, len: draw.below(3) as u32 + 1 },
+            0..3 => Command::SetLength { chain: CHAIN, len: draw.up_to(3) },
             3..6 => Command::Drain(node),
             6..9 => Command::Restore(node),
             _ => Command::Remove(node),
@@ -131,29 +130,19 @@ pub fn cast(shape: &Shape) -> Cast<SwamiRole> {
     for node in 1..=shape.node_count {
         if node <= log_count {
             let client = Client::new(ClientBounds { retry_after: shape.lease.term, ..ClientBounds::default() });
+            let log = swami::Role::Log(Box::new(member(shape, node)));
             cast = cast
-                .process(
-                    Pid::consensus(node, CHAIN),
-                    SwamiRole::System(swami::Role::Log(Box::new(member(shape, node)))),
-                )
+                .process(Pid::consensus(node, CHAIN), SwamiRole::System(log))
                 .process(Pid::client(node, CHAIN), SwamiRole::System(swami::Role::Client(client)))
-                .process(
-                    Pid::swami(node, CHAIN),
-                    SwamiRole::System(swami::Role::Swami(Box::new(decider(shape, node)))),
-                );
+                .process(Pid::swami(node, CHAIN), decider(shape, Pid::client(node, CHAIN)));
         }
         let first = members.contains(&NodeId(node)).then(|| Configuration::new(1, members.clone()));
         let stand_in = (shape.alter.node)(ChainNode::new(swamis.clone(), first, shape.lease.term / 3));
         cast = cast.process(Pid::chain(node, CHAIN), SwamiRole::Node(Box::new(stand_in)));
     }
-    for (at, (node, asks)) in (0..).zip(&shape.people) {
-        let asks = (1..).zip(asks).map(|(token, request)| {
-            let request = request.clone();
-            LocalMessage::Ask { token, request }.into()
-        });
-        cast = cast.asks(Pid::outside(*node, at), Pid::client(*node, CHAIN), asks.collect::<Vec<_>>());
-    }
-    claims(cast.answers(answers), shape)
+    let ask = |token, request: &Asked| LocalMessage::Ask { token, request: request.clone() }.into();
+    let cast = cast.people(&shape.people, |node| Pid::client(node, CHAIN), ask);
+    claims(cast.answers(paxos_answers), shape)
 }
 
 /// A tiny instance: a stub log, a swami that leads for two ticks, and a chain of one member, which is granted `lease`.
@@ -215,10 +204,9 @@ fn tiny(member_count: u32, lease: Lease, alter: Alter) -> Shape {
 }
 
 fn tiny_system(shape: &Shape, leads: Vec<(Pid, Duration)>) -> Cast<SwamiRole> {
-    let decider = (shape.alter.swami)(Swami::new(TINY_LOG, shape.lease));
     Cast::new()
         .process(TINY_LOG, SwamiRole::StubSystemLog(Box::new(StubSystemLog::new(system(shape), leads))))
-        .process(TINY_SWAMI, SwamiRole::System(swami::Role::Swami(Box::new(decider))))
+        .process(TINY_SWAMI, decider(shape, TINY_LOG))
 }
 
 fn tiny_member(shape: &Shape, swamis: Vec<Pid>) -> SwamiRole {
@@ -246,32 +234,22 @@ fn member(shape: &Shape, node: u32) -> Node<System> {
     (shape.alter.log)(member)
 }
 
-fn decider(shape: &Shape, node: u32) -> Swami {
-    (shape.alter.swami)(Swami::new(Pid::client(node, CHAIN), shape.lease))
+/// A swami that asks the log through `client`.
+fn decider(shape: &Shape, client: Pid) -> SwamiRole {
+    let swami = (shape.alter.swami)(Swami::new(client, shape.lease));
+    SwamiRole::System(swami::Role::Swami(Box::new(swami)))
 }
 
 fn system(shape: &Shape) -> System {
-    let addresses = |node| Addresses { peer: format!("n{node}:1"), client: format!("n{node}:2") };
-    let founded = Founded { wanted_len: shape.wanted_len, members: members(shape).collect() };
-    let mut system = (shape.alter.system)(System::default());
-    let nodes = (1..=shape.node_count).map(|node| (NodeId(node), addresses(node))).collect();
-    system.apply(0, &Command::Found { nodes, chains: BTreeMap::from([(CHAIN, founded)]) });
-    system
+    founded((shape.alter.system)(System::default()), shape.node_count, shape.wanted_len, members(shape).collect())
 }
 
-pub(super) fn answers(ask: &Message, said: &Message) -> bool {
-    match (ask, said) {
-        (
-            Message::Log(log::Message::Local(LocalMessage::Ask { token, .. })),
-            Message::Log(log::Message::Local(
-                LocalMessage::Answered { token: answered, .. }
-                | LocalMessage::MembersChanged { token: answered }
-                | LocalMessage::Busy { token: answered }
-                | LocalMessage::Executed { token: answered },
-            )),
-        ) => token == answered,
-        _ => false,
-    }
+/// An empty `system` after it has founded a cluster with one chain.
+pub(super) fn founded(mut system: System, node_count: u32, wanted_len: u32, members: Vec<NodeId>) -> System {
+    let addresses = |node| Addresses { peer: format!("n{node}:1"), client: format!("n{node}:2") };
+    let nodes = (1..=node_count).map(|node| (NodeId(node), addresses(node))).collect();
+    system.apply(0, &Command::Found { nodes, chains: BTreeMap::from([(CHAIN, Founded { wanted_len, members })]) });
+    system
 }
 
 fn claims(cast: Cast<SwamiRole>, shape: &Shape) -> Cast<SwamiRole> {
@@ -289,30 +267,16 @@ fn claims(cast: Cast<SwamiRole>, shape: &Shape) -> Cast<SwamiRole> {
                 })
             })
         })
-        .always("no two lead at once", |view| {
-            let leads = |(pid, role): &(Pid, &SwamiRole)| match role {
-                SwamiRole::System(role) => {
-                    role.swami().and_then(Swami::leads_until).is_some_and(|it| view.now(*pid) < it)
-                }
-                SwamiRole::Node(_) | SwamiRole::StubSystemLog(_) => false,
-            };
-            view.processes().filter(leads).count() <= 1
-        })
+        .always("no two lead at once", |view| at_most_one_leads(view, |role| role.swami()?.leads_until()))
         .finally("one decides", |view| {
-            let decide =
-                |role: &SwamiRole| matches!(role, SwamiRole::System(role) if role.swami().is_some_and(Swami::decides));
-            view.processes().filter(|(_, role)| decide(role)).count() == 1
+            view.processes().filter(|(_, role)| role.swami().is_some_and(Swami::decides)).count() == 1
         })
         .sometimes("a dead member is put out", move |view| {
             let Some(state) = newest(view) else { return false };
             let is_down = |node: &NodeId| view.process(Pid::chain(node.0, CHAIN)).is_none();
             first.iter().any(|node| is_down(node) && !state.chains[&CHAIN].configuration.is_member(*node))
         })
-        .sometimes("a joiner is admitted", |view| {
-            let changes =
-                |state: &State| state.chains[&CHAIN].changes.iter().any(|(_, it)| matches!(it, Change::Admit(_)));
-            newest(view).is_some_and(changes)
-        })
+        .sometimes("a joiner is admitted", |view| newest(view).is_some_and(has_admitted))
         .compaction_is_faithful()
 }
 
@@ -359,6 +323,10 @@ fn admitted_were_caught_up(view: &View<'_, SwamiRole>, node_count: u32) -> bool 
             node.is_some_and(|node| node.caught_up().contains(&prefix_len))
         })
     })
+}
+
+pub(super) fn has_admitted(state: &State) -> bool {
+    state.chains[&CHAIN].changes.iter().any(|(_, change)| matches!(change, Change::Admit(_)))
 }
 
 /// Whether the chain has as many members in service as are wanted and available, and no move is in progress.

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_control::swami::Message;
-use quorate_model::{Context, DecodeError, Event, Instant, NodeId, Pid, Process, Reader, Wire};
+use quorate_model::{Context, Event, Instant, NodeId, Pid, Process, Wire, wire_enum};
 use quorate_protocols::chain::Configuration;
 use quorate_protocols::chain::membership;
+
+use super::swami_role::SwamiTimer;
 
 /// A rule of the node that a test breaks on purpose.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -106,10 +108,7 @@ impl ChainNode {
         self.configuration.as_ref().is_some_and(|it| it.is_member(me) || it.joiner() == Some(me))
     }
 
-    fn tell<P>(&self, message: &membership::Message, cx: &mut Context<'_, P>)
-    where
-        P: Process<Message = Message>,
-    {
+    fn tell(&self, message: &membership::Message, cx: &mut Context<'_, Self>) {
         for swami in &self.swamis {
             cx.send(*swami, Message::Membership(message.clone()));
         }
@@ -126,14 +125,14 @@ impl ChainNode {
         let asked = membership::Asked { epoch: 0, at: cx.now };
         let (prefix_len, is_answered) = (self.prefix_len(), true);
         self.tell(&membership::Message::Renew { asked, prefix_len, is_answered }, cx);
-        cx.set(NodeTimer::Renew, self.renew_every..self.renew_every);
+        cx.set(SwamiTimer::Node(NodeTimer::Renew), self.renew_every..self.renew_every);
     }
 
     fn start_copy(&self, cx: &mut Context<'_, Self>) {
         let Some(configuration) = &self.configuration else { return };
         let is_tail = configuration.tail() == cx.me.node;
         if is_tail && configuration.joiner().is_some() && !self.caught_up.contains(&self.prefix_len()) {
-            cx.set(NodeTimer::Copied, self.copy_takes..self.copy_takes * 4);
+            cx.set(SwamiTimer::Node(NodeTimer::Copied), self.copy_takes..self.copy_takes * 4);
         }
     }
 
@@ -171,7 +170,7 @@ impl ChainNode {
 
 impl Process for ChainNode {
     type Message = Message;
-    type Timer = NodeTimer;
+    type Timer = SwamiTimer;
     type Record = NodeRecord;
 
     fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
@@ -179,12 +178,11 @@ impl Process for ChainNode {
             Event::Start => {
                 self.not_before = Some(cx.now);
                 self.start_copy(cx);
-                cx.set(NodeTimer::Renew, Duration::from_nanos(1)..self.renew_every);
+                cx.set(SwamiTimer::Node(NodeTimer::Renew), Duration::from_nanos(1)..self.renew_every);
             }
             Event::Message { from, message: Message::Membership(message) } => self.on_membership(from, message, cx),
-            Event::Message { .. } => {} // meant for others
-            Event::Alarm(NodeTimer::Renew) => self.renew(cx),
-            Event::Alarm(NodeTimer::Copied) => {
+            Event::Alarm(SwamiTimer::Node(NodeTimer::Renew)) => self.renew(cx),
+            Event::Alarm(SwamiTimer::Node(NodeTimer::Copied)) => {
                 let configuration = self.configuration.as_ref();
                 if configuration.is_some_and(|it| it.tail() == cx.me.node && it.joiner().is_some()) {
                     let prefix_len = self.prefix_len();
@@ -192,6 +190,7 @@ impl Process for ChainNode {
                     self.send_acts_on(cx);
                 }
             }
+            Event::Message { .. } | Event::Alarm(_) => {} // meant for others
         }
     }
 
@@ -211,24 +210,5 @@ impl Process for ChainNode {
 }
 
 impl Wire for NodeRecord {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Configured(configuration) => {
-                out.push(1);
-                configuration.encode(out);
-            }
-            Self::CaughtUp(prefix_len) => {
-                out.push(2);
-                prefix_len.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(match input.byte()? {
-            1 => Self::Configured(Configuration::decode(input)?),
-            2 => Self::CaughtUp(u64::decode(input)?),
-            other => return Err(DecodeError::Unknown { what: "stand-in's record", value: other.into() }),
-        })
-    }
+    wire_enum! { "stand-in's record", 1 => Configured(configuration), 2 => CaughtUp(prefix_len), }
 }

@@ -1,7 +1,8 @@
 //! The processes of the swami's casts, as one type.
 
-use quorate_control::swami::{self, Message, State};
-use quorate_model::{Context, DecodeError, Event, Process, Reader, Wire};
+use quorate_control::swami::{self, Message, State, Swami};
+use quorate_model::{Context, Event, Process, Wire, wire_enum};
+use quorate_protocols::part::{self, Contains};
 
 use super::stub_system_log::{StubSystemLog, Turn};
 use super::swami_node::{ChainNode, NodeRecord, NodeTimer};
@@ -43,21 +44,9 @@ impl From<swami::Timer> for SwamiTimer {
     }
 }
 
-impl From<NodeTimer> for SwamiTimer {
-    fn from(timer: NodeTimer) -> Self {
-        Self::Node(timer)
-    }
-}
-
-impl From<Turn> for SwamiTimer {
-    fn from(timer: Turn) -> Self {
-        Self::StubSystemLog(timer)
-    }
-}
-
-impl From<()> for SwamiRecord {
-    fn from((): ()) -> Self {
-        panic!("the log in one writes nothing down")
+impl Contains<swami::Timer> for SwamiTimer {
+    fn part(self) -> Option<swami::Timer> {
+        if let Self::System(timer) = self { Some(timer) } else { None }
     }
 }
 
@@ -74,26 +63,7 @@ impl From<NodeRecord> for SwamiRecord {
 }
 
 impl Wire for SwamiRecord {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::System(record) => {
-                out.push(1);
-                record.encode(out);
-            }
-            Self::Node(record) => {
-                out.push(2);
-                record.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(match input.byte()? {
-            1 => Self::System(Wire::decode(input)?),
-            2 => Self::Node(Wire::decode(input)?),
-            other => return Err(DecodeError::Unknown { what: "record", value: other.into() }),
-        })
-    }
+    wire_enum! { "record", 1 => System(record), 2 => Node(record), }
 }
 
 impl Process for SwamiRole {
@@ -102,18 +72,10 @@ impl Process for SwamiRole {
     type Record = SwamiRecord;
 
     fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
-        match (self, event) {
-            (Self::System(role), Event::Alarm(SwamiTimer::System(timer))) => {
-                cx.part(|cx| role.on(Event::Alarm(timer), cx))
-            }
-            (Self::Node(node), Event::Alarm(SwamiTimer::Node(timer))) => cx.part(|cx| node.on(Event::Alarm(timer), cx)),
-            (Self::StubSystemLog(stub), Event::Alarm(SwamiTimer::StubSystemLog(timer))) => {
-                cx.part(|cx| stub.on(Event::Alarm(timer), cx))
-            }
-            (_, Event::Alarm(_)) => {} // a timer of another role
-            (Self::System(role), event) => cx.part(|cx| role.on(convert_event(event), cx)),
-            (Self::Node(node), event) => cx.part(|cx| node.on(convert_event(event), cx)),
-            (Self::StubSystemLog(stub), event) => cx.part(|cx| stub.on(convert_event(event), cx)),
+        match self {
+            Self::System(role) => part::step(role, event, cx),
+            Self::Node(node) => part::step(&mut **node, event, cx),
+            Self::StubSystemLog(stub) => stub.on(event, cx),
         }
     }
 
@@ -139,10 +101,13 @@ impl SwamiRole {
     /// The chain node, if this process is one.
     #[must_use]
     pub fn node(&self) -> Option<&ChainNode> {
-        match self {
-            Self::Node(node) => Some(node),
-            Self::System(_) | Self::StubSystemLog(_) => None,
-        }
+        if let Self::Node(node) = self { Some(node) } else { None }
+    }
+
+    /// The swami, if this process is one.
+    #[must_use]
+    pub fn swami(&self) -> Option<&Swami> {
+        if let Self::System(role) = self { role.swami() } else { None }
     }
 
     /// The state of the `_system` log, if this process holds it.
@@ -153,13 +118,5 @@ impl SwamiRole {
             Self::StubSystemLog(stub) => Some(stub.system().state()),
             Self::Node(_) => None,
         }
-    }
-}
-
-/// Converts an event other than an alarm for any role.
-fn convert_event<Q: Process<Message = Message>>(event: Event<SwamiRole>) -> Event<Q> {
-    match event {
-        Event::Message { from, message } => Event::Message { from, message },
-        Event::Start | Event::Alarm(_) => Event::Start,
     }
 }

@@ -59,11 +59,11 @@ impl Shape {
 #[must_use]
 pub fn drawn(draw: &mut Draw) -> Shape {
     let form = if draw.below(2) == 0 { Form::Textbook } else { Form::Register };
-    let shape = Shape::new(form, draw.below(5) as u32 + 1);
+    let shape = Shape::new(form, draw.up_to(5));
     let shape = if draw.below(4) == 0 { shape } else { Shape { votes: &[Vote::Yes], ..shape } };
     match form {
         Form::Textbook => shape,
-        Form::Register => Shape { run_count: draw.below(3) as u32 + 1, is_mortal: draw.below(2) == 0, ..shape },
+        Form::Register => Shape { run_count: draw.up_to(3), is_mortal: draw.below(2) == 0, ..shape },
     }
 }
 

@@ -25,6 +25,11 @@ impl Draw {
         ((u128::from(self.0.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
+    /// A number from 1 to `most`.
+    pub fn up_to(&mut self, most: u32) -> u32 {
+        self.below(most.into()) as u32 + 1
+    }
+
     /// True this many times in a thousand.
     pub fn per_mille(&mut self, per_mille: u32) -> bool {
         per_mille > 0 && self.below(1000) < u64::from(per_mille)

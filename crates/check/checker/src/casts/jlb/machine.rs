@@ -166,7 +166,7 @@ impl CastMachine {
                     }
                     _ => {}
                 }
-                self.step(Input::Message(from, jlb::Message::Peer(message)), cx);
+                self.step(Input::Message { from, message: jlb::Message::Peer(message) }, cx);
             }
             Event::Message { message: Message::Request(packet), .. } => self.tell(LocalMessage::Request(packet), cx),
             Event::Message { message: Message::Fleet(fleet), .. } => self.on_fleet(fleet, cx),
@@ -240,7 +240,7 @@ impl CastMachine {
     }
 
     fn tell(&mut self, message: LocalMessage, cx: &mut Context<'_, JlbRole>) {
-        self.step(Input::Message(cx.me, message.into()), cx);
+        self.step(Input::Message { from: cx.me, message: message.into() }, cx);
     }
 
     fn step(&mut self, input: Input, cx: &mut Context<'_, JlbRole>) {
@@ -267,24 +267,16 @@ fn adopt<P: Process>(mut new: P, old: Option<&P>) -> P {
     new
 }
 
-enum Input {
-    Start,
-    Message(Pid, jlb::Message),
-    Alarm(jlb::Timer),
-}
+/// An event for any role: all have the same messages and alarms.
+type Input = Event<Ingress>;
 
 /// Lets a role take a step, and returns what it says to its own machine. Its records are in the kernel at once.
 fn run<P>(role: &mut P, input: Input, cx: &mut Context<'_, JlbRole>) -> Vec<LocalMessage>
 where
     P: Process<Message = jlb::Message, Timer = jlb::Timer>,
 {
-    let event = match input {
-        Input::Start => Event::Start,
-        Input::Message(from, message) => Event::Message { from, message },
-        Input::Alarm(timer) => Event::Alarm(timer),
-    };
     let (mut outbox, mut outputs) = (Outbox::new(), Vec::new());
-    role.on(event, &mut Context::new(cx.me, cx.now, &mut outbox, &mut Chance(cx)));
+    role.on(input.role(), &mut Context::new(cx.me, cx.now, &mut outbox, &mut Chance(cx)));
     while outbox.take_record().is_some() {
         outbox.synced(1);
     }
