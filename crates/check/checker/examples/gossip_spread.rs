@@ -2,14 +2,18 @@
 //!
 //! `cargo run --release -p quorate-checker --example gossip_spread -- bench/gossip [largest crowd]`
 
+#[path = "../tests/support/gossip_crowd.rs"]
+#[allow(dead_code, reason = "the tests do more with a crowd")]
+mod gossip_crowd;
+
 use std::error::Error;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
+use gossip_crowd::{CrowdShape, Spread, spread};
 use plotters::prelude::*;
-use quorate_checker::casts::gossip_crowd::{CrowdShape, Spread, spread};
 
 /// How many members, and how many seeds of each.
 const SIZES: [(u32, u64); 4] = [(10, 21), (100, 21), (1_000, 11), (10_000, 3)];

@@ -6,11 +6,10 @@
 //! | *explorer* | does it hold in every interleaving of a small instance? | [`mod@explore`] |
 //! | *simulator* | does it hold, and recover, over long runs with every kind of fault? | [`mod@simulate`] |
 //! | *history check* | could one copy, asked one at a time, have given these answers? | [`linearizable`] |
-//! | *scenario* | what exactly happens in this one run? | [`scenario`] |
-//! | *shrinking* | which faults and requests does a failing run take? | [`mod@shrink`] |
 //! | *space-time diagram* | what does a trace look like? | [`space_time_diagram`] |
 //!
-//! All of them take a [`Cast`]: a set of processes, the requests that askers send them, and what must be true.
+//! All of them take a [`Cast`]: a set of processes, the requests that askers send them, and what must be true. Two more tools serve only
+//! tests, and are in `tests/support`: `scenario` plays one run that is written as text, and `shrink` cuts a failing run down.
 //!
 //! Several roles of one protocol are one type (`enum Role { Node(..), Client(..) }`) that is hosted at several pids.
 //! Pids of [`Service::Outside`](quorate_model::Service::Outside) are *askers*. Each sends the requests of its script, one
@@ -49,28 +48,24 @@
 //!
 //! ```text
 //! protocols
-//! casts shrink
-//! explore scenario simulate
+//! casts
+//! explore simulate
 //! cast
 //! linearizable
-//! fingerprint history space_time_diagram
+//! fingerprint space_time_diagram
 //! ```
 
 pub mod cast;
 #[cfg(not(test))]
 pub mod casts;
 pub mod explore;
-pub mod fingerprint;
-pub mod history;
+mod fingerprint;
 pub mod linearizable;
 #[cfg(not(test))]
 pub mod protocols;
-pub mod scenario;
-pub mod shrink;
 pub mod simulate;
 pub mod space_time_diagram;
 
-pub use cast::{Call, Cast, Status, View};
+pub use cast::{Call, Cast, Castable, Status, View};
 pub use explore::{Alarms, Clocks, Explorable, Exploration, Explorer, Faults, cost, explore};
-pub use history::{History, Operation};
 pub use simulate::{Draw, Seeds, simulate};

@@ -15,8 +15,9 @@ use quorate_checker::casts::chain::{ListRequest, Shape, cast};
 use quorate_checker::casts::{Append, Lists, Read};
 use quorate_checker::cost;
 use quorate_checker::explore::Cost;
-use quorate_checker::scenario::play;
 use quorate_protocols::chain::{LocalMessage, Message, Request};
+
+use crate::support::scenario::play;
 
 /// The lengths that are tried.
 const LENGTHS: [u32; 4] = [1, 2, 3, 5];

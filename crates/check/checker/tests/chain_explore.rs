@@ -5,7 +5,7 @@ use quorate_checker::cast::Status;
 use quorate_checker::casts::Lists;
 use quorate_checker::casts::chain::{HOST, ListRequest, ListRole, Shape, cast};
 use quorate_checker::{Cast, Explorer, Faults};
-use quorate_model::{Outbox, Pid};
+use quorate_model::Pid;
 use quorate_protocols::chain::{LocalMessage, Message, Mutant, Node, Request};
 
 use crate::support::explored::{self, faults, judged};
@@ -173,10 +173,7 @@ fn a_member_that_acknowledges_before_it_is_durable_is_refuted() {
 #[test]
 fn a_host_that_lets_messages_overtake_records_is_refuted() {
     let cast = cast(&write_then_read());
-    let overtake = |outbox: &mut Outbox<ListRole>| {
-        outbox.break_commit();
-    };
-    let explorer = Explorer::new(&cast).faults(faults().crashes(1)).mutate_outboxes(overtake);
+    let explorer = Explorer::new(&cast).faults(faults().crashes(1)).breaking_commit();
     judged("refuted", explorer, expect!["refuted in 7 steps: what is committed is on every disk"]);
 }
 

@@ -4,11 +4,12 @@ use std::cell::Cell;
 
 use quorate_checker::casts::chain::{Shape, cast};
 use quorate_checker::casts::{Append, Lists, Read};
-use quorate_checker::scenario::check_file;
 use quorate_model::{Choose, Context, Event, Instant, NodeId, Outbox, Pid, Process};
 use quorate_protocols::chain::{
     Configuration, Fault, LocalMessage, Message, Node, NodeOptions, PeerMessage, Request, Stamp,
 };
+
+use crate::support::scenario::check_file;
 
 /// Plays a script on a chain of `node_count` members with one client each. Clients take `append KEY ITEM` and `read KEY`; members take `no
 /// room` and `room again`.

@@ -116,7 +116,8 @@ fn the_previous_release_refutes_both_claims() {
 fn after_a_joiner_loses_its_disk(level: u32, alter: impl Fn(Shape) -> Shape) -> BTreeSet<String> {
     let millis = Duration::from_millis;
     let people = vec![(1, (1..=5).map(|item| ListRequest::Append(0, item)).collect())];
-    let cast = cluster::lasting_cast(&alter(Shape { level, people, ..Shape::production(3) })).losing_any_disk();
+    let mut cast = cluster::lasting_cast(&alter(Shape { level, people, ..Shape::production(3) }));
+    cast.outline.may_lose = Some(Box::new(|_, _| true)); // the faults are written out
     let run = |step: u64| {
         let faults = vec![
             (millis(12_000), Fault::Crash { node: 2, down: millis(4_000), tears: false }),

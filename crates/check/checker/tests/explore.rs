@@ -9,7 +9,7 @@ use expect_test::expect;
 use quorate_checker::explore::{Cost, Verdict};
 use quorate_checker::{Alarms, Cast, Clocks, Explorer, Faults, View, cost, explore};
 use quorate_model::trace::What;
-use quorate_model::{Context, Event, Outbox, Pid, Process};
+use quorate_model::{Context, Event, Pid, Process};
 
 fn read_and_write(storage: fn() -> Role, client: fn(&[Pid]) -> Role) -> Cast<Role> {
     cast(3, storage, client, [vec![Message::Write(7)], vec![Message::Read, Message::Read]])
@@ -77,10 +77,7 @@ fn a_counter_returns_no_number_twice() {
 #[test]
 fn a_message_that_leaves_before_its_record_is_refuted() {
     let cast = counter::cast(Counter::default(), 1, 2);
-    let hasty = |outbox: &mut Outbox<Counter>| {
-        outbox.break_commit();
-    };
-    let run = Explorer::new(&cast).faults(Faults::none().crashes(1)).mutate_outboxes(hasty).run();
+    let run = Explorer::new(&cast).faults(Faults::none().crashes(1)).breaking_commit().run();
     expect!["refuted in 4 steps: no number is said twice"].assert_eq(&run.verdict.to_string());
     let steps: Vec<String> = run.trace.iter().map(|step| format!("{} {:?}", step.at, step.what)).collect();
     expect![[r#"

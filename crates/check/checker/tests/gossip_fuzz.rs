@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_checker::casts::gossip::{alive, profile};
-use quorate_checker::casts::gossip_crowd::{Crowd, CrowdShape};
 use quorate_checker::simulate::Draw;
 use quorate_model::time::Instant;
 use quorate_model::{Context, Event, NodeId, Outbox, Pid, Process, Wire};
 use quorate_protocols::gossip::{
     Fact, Incarnation, LocalMessage, Member, Message, Options, Part, PeerMessage, Standing,
 };
+
+use crate::support::gossip_crowd::{Crowd, CrowdShape};
 
 fn arbitrary(draw: &mut Draw, length_max: u64) -> Vec<u8> {
     (0..draw.below(length_max)).map(|_| draw.below(256) as u8).collect()

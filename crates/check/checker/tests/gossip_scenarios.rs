@@ -1,9 +1,10 @@
 //! Scenarios of gossip: each script shows one behaviour, step by step.
 
 use quorate_checker::casts::gossip::{Shape, cast};
-use quorate_checker::scenario::check_file;
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::gossip::{LocalMessage, Message};
+
+use crate::support::scenario::check_file;
 
 /// Plays a script on an instance with one client at each member. Requests: `leave`, `members`, `linked 2`.
 fn play(name: &str, shape: &Shape) {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use quorate_checker::casts::gossip_crowd::{Crowd, CrowdShape, Spread, spread};
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::gossip::{LocalMessage, Member, Message, Mutant, Options, Standing};
+
+use crate::support::gossip_crowd::{Crowd, CrowdShape, Spread, spread};
 
 /// The most rounds per doubling of the members until all know. An informed member tells about two others per round, so a doubling takes
 /// about two thirds of a round; the last few members and losses take the rest.

@@ -2,7 +2,6 @@
 
 use expect_test::expect;
 use quorate_checker::casts::jlb::{self, Crowd, Message, Shape, cast, crowd, drawn, mortals};
-use quorate_checker::scenario::check_file;
 use quorate_checker::simulate::{Bounds, Draw};
 use quorate_checker::{Alarms, Faults, Seeds, simulate};
 use quorate_model::{NodeId, Service};
@@ -10,6 +9,7 @@ use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{Mutant, Stage, pid};
 
 use crate::support::explored::{self, holds, refuted};
+use crate::support::scenario::check_file;
 use crate::support::simulated::{self, MUTANT_SEEDS_MAX, first, found};
 
 const TRACKER: Roles = Roles::TRACKER;

@@ -3,10 +3,10 @@
 
 use expect_test::{Expect, expect};
 use quorate_checker::casts::Lists;
-use quorate_checker::casts::paxos_log::{self, LogRequest, LogRole, Shape};
+use quorate_checker::casts::paxos_log::{self, LogRequest, Shape};
 use quorate_checker::casts::paxos_register::{self, RegisterRole};
 use quorate_checker::{Explorer, Faults};
-use quorate_model::{Outbox, Pid};
+use quorate_model::Pid;
 use quorate_protocols::paxos::log::{Mutant, Node};
 use quorate_protocols::paxos::register;
 
@@ -107,11 +107,8 @@ fn quorums_that_do_not_intersect_are_refuted() {
 #[test]
 fn a_host_that_lets_messages_overtake_an_acceptors_records_is_refuted() {
     let cast = paxos_register::cast(&two_writers(3));
-    let overtake = |outbox: &mut Outbox<RegisterRole>| {
-        outbox.break_commit();
-    };
     let faults = faults().crashes(1).crash_only([Pid::acceptor(1, 0)]);
-    let explorer = Explorer::new(&cast).faults(faults).mutate_outboxes(overtake);
+    let explorer = Explorer::new(&cast).faults(faults).breaking_commit();
     judged("refuted", explorer, expect!["refuted in 10 steps: what is learned is on the disks of a quorum"]);
 }
 
@@ -212,10 +209,7 @@ fn a_member_that_says_it_voted_before_it_is_durable_is_refuted() {
 #[test]
 fn a_host_that_lets_messages_overtake_records_is_refuted() {
     let cast = paxos_log::cast(&append_then_read(3));
-    let overtake = |outbox: &mut Outbox<LogRole>| {
-        outbox.break_commit();
-    };
-    let explorer = Explorer::new(&cast).faults(crash_of(1)).mutate_outboxes(overtake);
+    let explorer = Explorer::new(&cast).faults(crash_of(1)).breaking_commit();
     judged("refuted", explorer, expect!["refuted in 8 steps: what is chosen is on the disks of a quorum"]);
 }
 

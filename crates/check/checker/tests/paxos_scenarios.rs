@@ -6,9 +6,10 @@ use std::time::Duration;
 use quorate_checker::casts::Lists;
 use quorate_checker::casts::paxos_log::{self, LogRequest, Shape, request};
 use quorate_checker::casts::paxos_register;
-use quorate_checker::scenario::check_file;
 use quorate_protocols::paxos::log::{Lease, LocalMessage, Message, Mutant};
 use quorate_protocols::paxos::register;
+
+use crate::support::scenario::check_file;
 
 /// Plays a script on a register with three acceptors and two proposers. Requests: `write VALUE`.
 fn play_register(name: &str) {

@@ -2,8 +2,8 @@
 
 use crate::support::abd::{Message, Role, cast};
 use crate::support::counter::{self, Counter};
+use crate::support::scenario::{check_file, play};
 use expect_test::expect;
-use quorate_checker::scenario::{check_file, play};
 
 fn question(words: &str) -> Option<Message> {
     match words.split_whitespace().collect::<Vec<_>>().as_slice() {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::support::abd::{self, Message, Phase, Role};
 use crate::support::counter::{self, Counter};
+use crate::support::shrink::shrink;
 use expect_test::expect;
 use quorate_checker::linearizable::Spec;
-use quorate_checker::shrink::shrink;
-use quorate_checker::simulate::{Draw, Report, Seeds, run_seed, simulate};
+use quorate_checker::simulate::{AnyCast, Draw, Report, Seeds, run_seed, simulate};
 use quorate_checker::{Call, Cast, Explorer, Status};
 use quorate_model::Pid;
 
@@ -58,18 +58,18 @@ fn storages_without_a_log_fail_a_seed() {
 
 #[test]
 fn one_seed_is_one_run() {
-    let make = |draw: &mut Draw| abd_cast(draw, Role::storage, Role::patient_client);
+    let make = |draw: &mut Draw| -> Box<dyn AnyCast> { Box::new(abd_cast(draw, Role::storage, Role::patient_client)) };
     let mut prints = std::collections::BTreeSet::new();
     for seed in 0..50 {
         let seeds = Seeds::new(0..50);
-        let first = run_seed(&make, &seeds, seed, false).0;
-        let second = run_seed(&make, &seeds, seed, true).0;
+        let first = run_seed(&make, &seeds, seed, false);
+        let second = run_seed(&make, &seeds, seed, true);
         assert_eq!((first.print, first.events), (second.print, second.events), "seed {seed}");
         prints.insert(first.print);
     }
     assert_eq!(prints.len(), 50, "different seeds are different runs");
     // The same in debug and release builds, and on every machine.
-    let seventh = run_seed(&make, &Seeds::new(0..50), 7, false).0;
+    let seventh = run_seed(&make, &Seeds::new(0..50), 7, false);
     expect!["bf7db6575ba727e0307ad7ba87450c75, 2057 events"]
         .assert_eq(&format!("{:032x}, {} events", seventh.print, seventh.events));
 }

@@ -3,12 +3,12 @@
 use expect_test::expect;
 use quorate_checker::casts::paxos_log::{self, LogRequest};
 use quorate_checker::casts::two_phase_commit::{CommitRole, Form, Shape, cast, drawn};
-use quorate_checker::scenario::check_file;
 use quorate_checker::simulate::Draw;
 use quorate_checker::{Alarms, Faults, cost, simulate};
 use quorate_protocols::two_phase_commit::{Message, Mutant, Vote};
 
 use crate::support::explored::{faults, holds, refuted};
+use crate::support::scenario::check_file;
 use crate::support::simulated::{self, MUTANT_SEEDS_MAX, first, found, seeds};
 
 const TEXTBOOK: fn() -> Shape = || Shape::new(Form::Textbook, 2);

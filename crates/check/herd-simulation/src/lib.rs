@@ -28,10 +28,10 @@ mod world;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use quorate_checker::simulate;
 use quorate_herd::time::{VirtualTime, sleep};
 use quorate_states_language::execution::Execution;
 
@@ -220,31 +220,19 @@ impl Seeds<'_> {
     #[must_use]
     pub fn run(&self) -> Report {
         let begun = Instant::now();
-        let next = AtomicU64::new(self.range.start);
         let report = Mutex::new(Report::default());
-        let work = || {
-            while begun.elapsed() < self.time_max && lock(&report).failure.is_none() {
-                let seed = next.fetch_add(1, Ordering::Relaxed);
-                if seed >= self.range.end {
-                    break;
-                }
-                let history = run(seed, self.settings);
-                let mut report = lock(&report);
-                report.runs += 1;
-                report.totals.add(&history.totals);
-                if let Some(flaw) = history.flaw
-                    && report.failure.as_ref().is_none_or(|(other, _)| seed < *other)
-                {
-                    report.failure = Some((seed, flaw));
-                }
-                (self.progress)();
+        let seeds = simulate::Seeds::new(self.range.clone()).threads(self.threads).time_max(self.time_max);
+        seeds.first_failing(&|seed| {
+            let history = run(seed, self.settings);
+            (self.progress)();
+            let mut report = lock(&report);
+            report.runs += 1;
+            report.totals.add(&history.totals);
+            let Some(flaw) = history.flaw else { return false };
+            if report.failure.as_ref().is_none_or(|(other, _)| seed < *other) {
+                report.failure = Some((seed, flaw));
             }
-        };
-        std::thread::scope(|scope| {
-            for _ in 1..self.threads {
-                scope.spawn(work);
-            }
-            work();
+            true
         });
         Report { elapsed: begun.elapsed(), ..lock(&report).clone() }
     }

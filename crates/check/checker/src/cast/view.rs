@@ -1,8 +1,12 @@
 //! One state of a cast, as properties see it.
 
+use std::any::Any;
 use std::cell::Cell;
+use std::marker::PhantomData;
 
-use quorate_model::{Instant, Pid, Process};
+use quorate_model::{Instant, Pid};
+
+use super::{AnyMessage, Castable};
 
 /// The progress of an operation of a script.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -18,9 +22,14 @@ pub enum Status<M> {
 }
 
 impl<M> Status<M> {
-    /// Whether it was asked, and neither answered nor lost.
-    pub fn is_open(&self) -> bool {
-        matches!(self, Self::Open)
+    /// The same progress, with another form of the answer.
+    pub(crate) fn map<'a, N>(&'a self, convert: impl FnOnce(&'a M) -> N) -> Status<N> {
+        match self {
+            Self::Waiting => Status::Waiting,
+            Self::Open => Status::Open,
+            Self::Unknown => Status::Unknown,
+            Self::Answered(answer) => Status::Answered(convert(answer)),
+        }
     }
 }
 
@@ -37,37 +46,33 @@ pub struct Asked<'a, M> {
     pub status: Status<&'a M>,
 }
 
-/// A message in flight.
-#[derive(Clone, Copy, Debug)]
-pub struct InFlight<'a, M> {
-    /// The sender.
-    pub from: Pid,
-    /// The receiver.
-    pub to: Pid,
-    /// The content.
-    pub message: &'a M,
-    /// How many copies are in flight.
-    pub copies: usize,
-}
-
-/// What a host shows of its state.
-pub(crate) trait HostState<P: Process> {
-    fn pid(&self, index: usize) -> Pid;
-    fn len(&self) -> usize;
-    fn live(&self, index: usize) -> Option<&P>;
-    fn durable(&self, index: usize) -> &P;
+/// What a host shows of its state. Processes are counted from 0, in the order of the cast.
+pub trait HostState {
+    /// The pid of each process.
+    fn pids(&self) -> &[Pid];
+    /// The process, unless it is down.
+    fn live(&self, index: usize) -> Option<&dyn Any>;
+    /// See [`View::durable`].
+    fn durable(&self, index: usize) -> &dyn Any;
+    /// See [`View::unsynced_count`].
     fn unsynced_count(&self, index: usize) -> usize;
-    fn flight(&self, index: usize) -> Option<InFlight<'_, P::Message>>;
-    fn asked(&self, index: usize) -> Option<Asked<'_, P::Message>>;
+    /// See [`View::now`].
     fn now(&self, index: usize) -> Instant;
+    /// Operation number `index` of all scripts, if there are so many.
+    fn asked(&self, index: usize) -> Option<Asked<'_, AnyMessage>>;
+    /// For each operation that was asked, when that was, and when it was answered, if it was. Real time enters a history only as an
+    /// order, so these are places in one observer's sequence of events.
+    fn times(&self) -> Vec<Option<(u64, u64)>>;
 }
 
 /// One state of the whole cast, as properties read it.
 ///
 /// The view records which parts a property reads, so that the explorer need not check the property again when only other parts change.
-pub struct View<'a, P: Process> {
-    host: &'a dyn HostState<P>,
+pub struct View<'a, P> {
+    host: &'a dyn HostState,
+    pids: &'a [Pid],
     read_set: Cell<ReadSet>,
+    process: PhantomData<&'a P>,
 }
 
 /// The parts of a state that a property has read.
@@ -77,7 +82,7 @@ pub(crate) struct ReadSet {
     pub processes: u64,
     /// The requests and answers.
     pub script: bool,
-    /// Messages on their way, or a process whose number has no bit.
+    /// A clock, or a process whose number has no bit.
     pub rest: bool,
 }
 
@@ -99,14 +104,14 @@ impl ReadSet {
     }
 }
 
-impl<'a, P: Process> View<'a, P> {
-    pub(crate) fn new(host: &'a dyn HostState<P>) -> Self {
-        Self { host, read_set: Cell::default() }
+impl<'a, P: Castable> View<'a, P> {
+    pub(super) fn new(host: &'a dyn HostState) -> Self {
+        Self { host, pids: host.pids(), read_set: Cell::default(), process: PhantomData }
     }
 
-    /// The parts that were read since the last call.
-    pub(crate) fn take_read_set(&self) -> ReadSet {
-        self.read_set.take()
+    /// The parts that were read so far.
+    pub(super) fn read_set(&self) -> ReadSet {
+        self.read_set.get()
     }
 
     fn look(&self, note: impl FnOnce(&mut ReadSet)) {
@@ -116,9 +121,8 @@ impl<'a, P: Process> View<'a, P> {
     }
 
     fn index(&self, pid: Pid) -> usize {
-        let index = (0..self.host.len())
-            .find(|&index| self.host.pid(index) == pid)
-            .unwrap_or_else(|| panic!("{pid} is not in the cast"));
+        let index = self.pids.iter().position(|seat| *seat == pid);
+        let index = index.unwrap_or_else(|| panic!("{pid} is not in the cast"));
         self.look(|read_set| read_set.process(index));
         index
     }
@@ -129,14 +133,14 @@ impl<'a, P: Process> View<'a, P> {
     /// If the cast has no such pid.
     #[must_use]
     pub fn process(&self, pid: Pid) -> Option<&'a P> {
-        self.host.live(self.index(pid))
+        self.host.live(self.index(pid)).map(typed)
     }
 
     /// All processes that are up.
     pub fn processes(&self) -> impl Iterator<Item = (Pid, &'a P)> {
         let host = self.host;
-        self.look(|read_set| (0..host.len()).for_each(|index| read_set.process(index)));
-        (0..host.len()).filter_map(move |index| Some((host.pid(index), host.live(index)?)))
+        self.look(|read_set| (0..self.pids.len()).for_each(|index| read_set.process(index)));
+        self.pids.iter().enumerate().filter_map(move |(index, pid)| Some((*pid, typed(host.live(index)?))))
     }
 
     /// What the process at `pid` would be after a restart that lost all that is not durable. Only known where crashes
@@ -146,7 +150,7 @@ impl<'a, P: Process> View<'a, P> {
     /// If the cast has no such pid.
     #[must_use]
     pub fn durable(&self, pid: Pid) -> &'a P {
-        self.host.durable(self.index(pid))
+        typed(self.host.durable(self.index(pid)))
     }
 
     /// How many records of the process at `pid` are not durable yet.
@@ -168,24 +172,28 @@ impl<'a, P: Process> View<'a, P> {
         self.host.now(self.index(pid))
     }
 
-    /// The messages on their way, in no order that means anything.
-    pub fn in_flight(&self) -> impl Iterator<Item = InFlight<'a, P::Message>> {
-        let host = self.host;
-        self.look(|read_set| read_set.rest = true);
-        (0..).map_while(move |index| host.flight(index))
+    /// The operations of all scripts.
+    pub fn asked(&self) -> impl Iterator<Item = Asked<'a, P::Message>> {
+        self.operations().map(|Asked { asker, index, ask, status }| {
+            let status = status.map(|answer| AnyMessage::get(answer));
+            Asked { asker, index, ask: ask.get(), status }
+        })
     }
 
-    /// The operations of all scripts, asker by asker.
-    pub fn asked(&self) -> impl Iterator<Item = Asked<'a, P::Message>> {
+    fn operations(&self) -> impl Iterator<Item = Asked<'a, AnyMessage>> {
         let host = self.host;
         self.look(|read_set| read_set.script = true);
         (0..).map_while(move |index| host.asked(index))
     }
 
+    pub(super) fn times(&self) -> Vec<Option<(u64, u64)>> {
+        self.host.times()
+    }
+
     /// Whether all scripts are at their end: everything was asked, and answered or lost with the process that was asked.
     #[must_use]
     pub fn all_answered(&self) -> bool {
-        self.asked().all(|asked| matches!(asked.status, Status::Answered(_) | Status::Unknown))
+        self.operations().all(|asked| matches!(asked.status, Status::Answered(_) | Status::Unknown))
     }
 
     /// The answer to ask number `index` (counted from 0) of `asker`, if there is one yet.
@@ -196,4 +204,8 @@ impl<'a, P: Process> View<'a, P> {
             _ => None,
         })
     }
+}
+
+fn typed<P: Any>(process: &dyn Any) -> &P {
+    process.downcast_ref().expect("all processes of a cast have one type")
 }

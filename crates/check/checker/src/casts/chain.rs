@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{NodeId, Pid, Process};
+use quorate_model::{NodeId, Pid};
 use quorate_protocols::chain::{
     Client, ClientBounds, Configuration, LocalMessage, Message, Node, NodeOptions, Request, Role,
 };
@@ -10,7 +10,7 @@ use quorate_protocols::operation::Local;
 
 use super::requests::{Carries, by_key, chain_answers, drawn_full, drawn_people, sees_an_append, with_client};
 use super::{Append, Lists, Read};
-use crate::cast::{Cast, View};
+use crate::cast::{Cast, Castable, View};
 use crate::simulate::Draw;
 
 /// A chain's process over lists.
@@ -19,7 +19,7 @@ pub type ListRole = Role<Lists>;
 pub type CastMessage = Message<Lists>;
 
 /// Gives properties access to a process that may be a member of a chain over lists.
-pub trait Seat: Process<Message: Carries<Local<Lists>>> {
+pub trait Seat: Castable<Message: Carries<Local<Lists>>> {
     /// The chain member, if this process is one.
     fn member(&self) -> Option<&Node<Lists>>;
 }

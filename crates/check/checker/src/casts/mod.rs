@@ -1,8 +1,8 @@
 //! The casts of our protocols: instances that the tests, `quorate check` and `quorate simulate` share.
 
-use quorate_model::{Instant, NodeId, Pid, Process};
+use quorate_model::{Instant, NodeId, Pid};
 
-use crate::cast::View;
+use crate::cast::{Castable, View};
 use crate::{explorable, simulated};
 
 pub mod abd;
@@ -15,7 +15,6 @@ mod cluster_claims;
 mod cluster_drawn;
 pub mod cluster_part;
 pub mod gossip;
-pub mod gossip_crowd;
 pub mod jlb;
 mod lists;
 mod paxos_claims;
@@ -78,7 +77,7 @@ fn ring(first: u32, len: u32, node_count: u32) -> Vec<NodeId> {
 }
 
 /// Whether at most one process leads, by its own clock.
-fn at_most_one_leads<P: Process>(view: &View<'_, P>, leads_until: impl Fn(&P) -> Option<Instant>) -> bool {
+fn at_most_one_leads<P: Castable>(view: &View<'_, P>, leads_until: impl Fn(&P) -> Option<Instant>) -> bool {
     let leads = |(pid, process): &(Pid, &P)| leads_until(process).is_some_and(|until| view.now(*pid) < until);
     view.processes().filter(leads).count() <= 1
 }

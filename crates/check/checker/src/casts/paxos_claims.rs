@@ -1,16 +1,16 @@
 //! The properties of a Paxos log over lists.
 
 use quorate_model::quorum::majority;
-use quorate_model::{NodeId, Pid, Process};
+use quorate_model::{NodeId, Pid};
 use quorate_protocols::paxos::log::{Item, Message, Node};
 
 use super::paxos_log::{LogRequest, LogRole, RoleWithStorage, Shape};
 use super::requests::{by_key, paxos_answers, sees_an_append};
 use super::{Append, Lists, at_most_one_leads};
-use crate::cast::{Cast, View};
+use crate::cast::{Cast, Castable, View};
 
 /// Gives properties access to a process that may be a member of a log over lists.
-pub(super) trait Seat: Process<Message = Message<Lists>> + 'static {
+pub(super) trait Seat: Castable<Message = Message<Lists>> {
     fn member(&self) -> Option<&Node<Lists>>;
 }
 

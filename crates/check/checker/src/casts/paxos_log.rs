@@ -274,7 +274,7 @@ pub fn with_storage(shape: &Shape) -> Cast<RoleWithStorage> {
 /// The members, clients and askers.
 fn cast_without_claims<N>(shape: &Shape, member: impl Fn(NodeId) -> N) -> Cast<operation::Role<N, Client<Lists>>>
 where
-    N: Process<Message = Message<Lists>, Timer = Timer, Record = Record<Lists>>,
+    N: Process<Message = Message<Lists>, Timer = Timer, Record = Record<Lists>> + 'static,
 {
     let mut cast = Cast::new();
     for node in 1..=shape.node_count {

@@ -1,11 +1,11 @@
 //! What the casts of chains and Paxos logs share: random askers, and what their requests and answers mean.
 
 use quorate_control::swami::{self, System};
-use quorate_model::{Pid, Process};
+use quorate_model::Pid;
 use quorate_protocols::operation::{Local, LocalMessage, Request};
 
 use super::{ListSpec, Lists};
-use crate::cast::{Call, Cast, Status, View};
+use crate::cast::{Call, Cast, Castable, Status, View};
 use crate::simulate::Draw;
 
 /// A message that may be the local message `L` of a log.
@@ -60,7 +60,7 @@ pub(super) fn drawn_full(node_count: u32, draw: &mut Draw) -> Vec<(u32, usize)> 
 }
 
 /// Adds a client of keyspace 0 to a node, if one of `people` is there.
-pub(super) fn with_client<P: Process, W>(cast: Cast<P>, node: u32, people: &[(u32, W)], client: P) -> Cast<P> {
+pub(super) fn with_client<P: Castable, W>(cast: Cast<P>, node: u32, people: &[(u32, W)], client: P) -> Cast<P> {
     let pid = Pid::client(node, 0);
     if people.iter().any(|(at, _)| *at == node) { cast.process(pid, client) } else { cast.absent(pid) }
 }
@@ -110,7 +110,7 @@ pub(super) fn answered<'a, P, C: 'a, Q: 'a, A: 'a>(
     view: &View<'a, P>,
 ) -> impl Iterator<Item = (&'a Request<C, Q>, &'a A)>
 where
-    P: Process<Message: Carries<LocalMessage<C, Q, A>>>,
+    P: Castable<Message: Carries<LocalMessage<C, Q, A>>>,
 {
     view.asked().filter_map(|asked| {
         let Status::Answered(said) = asked.status else { return None };
@@ -122,12 +122,12 @@ where
 }
 
 /// Whether some read returned a list that is not empty.
-pub(super) fn sees_an_append<P: Process<Message: Carries<Local<Lists>>>>(view: &View<'_, P>) -> bool {
+pub(super) fn sees_an_append<P: Castable<Message: Carries<Local<Lists>>>>(view: &View<'_, P>) -> bool {
     answered(view).any(|(request, list)| matches!(request, Request::Query(_)) && !list.is_empty())
 }
 
 /// Claims that the history of requests and answers is linearizable.
-pub(super) fn by_key<P: Process<Message: Carries<Local<Lists>>>>(cast: Cast<P>) -> Cast<P> {
+pub(super) fn by_key<P: Castable<Message: Carries<Local<Lists>>>>(cast: Cast<P>) -> Cast<P> {
     cast.linearizable_by_key("the lists are linearizable", ListSpec, |ask, said| {
         let LocalMessage::Ask { request, .. } = ask.local()? else { return None };
         let op = match request {

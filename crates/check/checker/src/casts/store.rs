@@ -5,14 +5,14 @@ use bytes::Bytes;
 use quorate_kv::{
     Command, Compare, Comparison, Done, Kv, MemoryTable, Op, OpDone, Operand, Put, Query, Range, Reply, Span, Txn,
 };
-use quorate_model::{NodeId, Pid, Process};
+use quorate_model::{NodeId, Pid};
 use quorate_protocols::chain::{
     Client, ClientBounds, Configuration, LocalMessage, Message, Node, NodeOptions, Request, Role,
 };
 use quorate_protocols::operation::Local;
 
 use super::requests::{Carries, answered, call, chain_answers, drawn_people};
-use crate::cast::Cast;
+use crate::cast::{Cast, Castable};
 use crate::linearizable::{Condition, Store, StoreOp, StoreRet, Write};
 use crate::simulate::Draw;
 
@@ -59,7 +59,7 @@ pub fn drawn(draw: &mut Draw) -> Cast<StoreRole> {
 /// Adds random askers at the clients of a chain or a Paxos log, and the claims about their answers.
 pub(super) fn with_drawn_askers<P, M>(cast: Cast<P>, node_count: u32, draw: &mut Draw) -> Cast<P>
 where
-    P: Process<Message = quorate_protocols::Message<Local<MemoryKv>, M>>,
+    P: Castable<Message = quorate_protocols::Message<Local<MemoryKv>, M>>,
 {
     let ask = |token, wish: &_| quorate_protocols::Message::Local(LocalMessage::Ask { token, request: request(wish) });
     cast.people(&drawn_people(node_count, REQUEST_COUNT_MAX, draw, wish), |node| Pid::client(node, 0), ask)

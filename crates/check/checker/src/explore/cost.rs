@@ -4,9 +4,14 @@
 //! once, no alarm rings, and the first of all choices is made.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use quorate_model::{Choose, Context, Event, Instant, Outbox, Pid, Process, Service};
+use quorate_model::{Instant, Service};
 
+use super::hosting::{Rules, Stimulus};
+use super::local::{Host, Output};
+use super::state::{Actor, Flight};
+use super::{Explorable, Explorer};
 use crate::cast::Cast;
 
 /// A run that sends more messages than this for one operation is taken to have no end.
@@ -29,13 +34,6 @@ pub struct Cost {
     pub answered: bool,
 }
 
-struct Seat<P: Process> {
-    pid: Pid,
-    process: P,
-    outbox: Outbox<P>,
-    depth: Depth,
-}
-
 /// The longest chains of messages and of writes that led to a moment.
 #[derive(Clone, Copy, Default)]
 struct Depth {
@@ -43,117 +41,91 @@ struct Depth {
     writes: u64,
 }
 
-struct First;
-
-impl Choose for First {
-    fn choose(&mut self, _: usize) -> usize {
-        0
-    }
-}
-
 /// The cost of each operation of the scripts, asker by asker, run one after the other.
 ///
 /// # Panics
 /// If an operation sends messages without end.
 #[must_use]
-pub fn cost<P: Process + Clone>(cast: &Cast<P>) -> Vec<Cost> {
-    let mut host = Host {
-        seats: cast
-            .seats
-            .iter()
-            .map(|(pid, process)| Seat {
-                pid: *pid,
-                process: process.clone(),
-                outbox: Outbox::new(),
-                depth: Depth::default(),
-            })
-            .collect(),
-        in_flight: VecDeque::new(),
-        cost: Cost::default(),
-        asker: None,
-    };
-    for index in 0..host.seats.len() {
-        host.step(index, Event::Start);
+pub fn cost<P: Explorable>(cast: &Cast<P>) -> Vec<Cost> {
+    costs(&Explorer::new(cast))
+}
+
+fn costs(&Explorer { outline, hosting, .. }: &Explorer<'_>) -> Vec<Cost> {
+    let host = Host { outline, hosting, rules: Rules::default() };
+    let count = outline.pids.len();
+    let actors = (0..count).map(|index| host.unstarted(index)).collect();
+    let depths = vec![Depth::default(); count];
+    let mut run = Run { host, actors, depths, in_flight: VecDeque::new(), cost: Cost::default(), asker: None };
+    for index in 0..count {
+        run.step(index, &Stimulus::Start);
     }
-    host.run();
+    run.come_to_rest();
     let mut costs = Vec::new();
-    for asker in &cast.askers {
-        let to = cast.index_of(asker.to).unwrap_or_else(|| panic!("{} is asked and not in the cast", asker.to));
-        for ask in &asker.asks {
-            host.cost = Cost::default();
-            host.asker = Some(asker.pid);
-            for seat in &mut host.seats {
-                seat.depth = Depth::default();
-            }
-            host.step(to, Event::Message { from: asker.pid, message: ask.clone() });
-            host.run();
-            costs.push(host.cost);
+    for (number, asker) in outline.askers.iter().enumerate() {
+        for message in &asker.asks {
+            run.cost = Cost::default();
+            run.asker = Some(number);
+            run.depths.fill(Depth::default());
+            run.step(outline.asked_by(asker), &Stimulus::Message { from: asker.pid, message, print: 0 });
+            run.come_to_rest();
+            costs.push(run.cost);
         }
     }
     costs
 }
 
-struct Host<P: Process> {
-    seats: Vec<Seat<P>>,
-    in_flight: VecDeque<(Pid, usize, P::Message, Depth)>,
+struct Run<'a> {
+    host: Host<'a>,
+    actors: Vec<Arc<Actor>>,
+    depths: Vec<Depth>,
+    in_flight: VecDeque<(Flight, Depth)>,
     cost: Cost,
-    asker: Option<Pid>,
+    asker: Option<usize>,
 }
 
-impl<P: Process> Host<P> {
-    fn step(&mut self, index: usize, event: Event<P>) {
-        let seat = &mut self.seats[index];
-        let mut first = First;
-        let mut cx = Context::new(seat.pid, Instant::default(), &mut seat.outbox, &mut first);
-        seat.process.on(event, &mut cx);
-        while seat.outbox.alarm_change().is_some() {}
-        self.release(index);
-    }
-
-    fn release(&mut self, index: usize) {
-        let (from, depth) = (self.seats[index].pid, self.seats[index].depth);
-        while let Some((to, message)) = self.seats[index].outbox.release() {
-            if to.service == Service::Outside {
-                if self.asker == Some(to) && !self.cost.answered {
-                    let Depth { delays, writes } = depth;
-                    self.cost = Cost { delays, writes_in_sequence: writes, answered: true, ..self.cost };
+impl Run<'_> {
+    fn step(&mut self, index: usize, stimulus: &Stimulus<'_>) {
+        let outcome = self.host.outcomes(index, &self.actors[index], Instant::default(), stimulus).swap_remove(0);
+        self.actors[index] = outcome.actor;
+        self.cost.durable_writes += outcome.synced_count as u64;
+        let (pids, depth) = (&self.host.outline.pids, self.depths[index]);
+        for output in outcome.outputs {
+            let to = match output {
+                Output::Message(flight) => {
+                    let to = pids[usize::from(flight.to)];
+                    self.in_flight.push_back((flight, Depth { delays: depth.delays + 1, ..depth }));
+                    to
                 }
-                continue;
-            }
+                Output::Gone { to, .. } if to.service != Service::Outside => to,
+                Output::Answer { asker, .. } if self.asker == Some(asker) && !self.cost.answered => {
+                    self.cost =
+                        Cost { delays: depth.delays, writes_in_sequence: depth.writes, answered: true, ..self.cost };
+                    continue;
+                }
+                Output::Answer { .. } | Output::Gone { .. } => continue,
+            };
             self.cost.messages += 1;
-            self.cost.messages_between_nodes += u64::from(from.node != to.node);
+            self.cost.messages_between_nodes += u64::from(pids[index].node != to.node);
             assert!(self.cost.messages <= MESSAGES_MAX, "one operation sends messages without end");
-            if let Some(target) = self.seats.iter().position(|seat| seat.pid == to) {
-                self.in_flight.push_back((from, target, message, Depth { delays: depth.delays + 1, ..depth }));
-            }
         }
     }
 
-    fn run(&mut self) {
+    fn come_to_rest(&mut self) {
         loop {
-            while let Some((from, to, message, depth)) = self.in_flight.pop_front() {
-                let seat = &mut self.seats[to].depth;
-                seat.delays = seat.delays.max(depth.delays);
-                seat.writes = seat.writes.max(depth.writes);
-                self.step(to, Event::Message { from, message });
+            while let Some((Flight { from, to, print, message, .. }, depth)) = self.in_flight.pop_front() {
+                let (from, to) = (self.host.outline.pids[usize::from(from)], usize::from(to));
+                let before = self.depths[to];
+                self.depths[to] =
+                    Depth { delays: before.delays.max(depth.delays), writes: before.writes.max(depth.writes) };
+                self.step(to, &Stimulus::Message { from, message: &message, print });
             }
-            let mut synced_any = false;
-            for index in 0..self.seats.len() {
-                let seat = &mut self.seats[index];
-                let mut count = 0;
-                while seat.outbox.take_record().is_some() {
-                    count += 1;
-                }
-                if count > 0 {
-                    synced_any = true;
-                    seat.outbox.synced(count);
-                    seat.depth.writes += 1;
-                    self.cost.durable_writes += count as u64;
-                    self.release(index);
-                }
-            }
-            if !synced_any {
+            let unsynced: Vec<_> = (0..self.actors.len()).filter(|at| self.actors[*at].unsynced_count > 0).collect();
+            if unsynced.is_empty() {
                 return;
+            }
+            for index in unsynced {
+                self.depths[index].writes += 1;
+                self.step(index, &Stimulus::Sync);
             }
         }
     }

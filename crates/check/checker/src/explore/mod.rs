@@ -1,7 +1,7 @@
 //! The explorer: runs production code through every interleaving of a small instance.
 //!
 //! Breadth first, so that a counterexample is a shortest one. Of a visited state only a 128-bit fingerprint (see
-//! [`crate::fingerprint`]) and the number of the state that led to it are kept; a counterexample is made by walking that
+//! `fingerprint`) and the number of the state that led to it are kept; a counterexample is made by walking that
 //! path again. Blocks of the frontier are expanded by several threads and joined in order, so that counts and
 //! counterexamples do not depend on how many there are.
 //!
@@ -16,6 +16,7 @@
 
 mod cost;
 mod graph;
+mod hosting;
 mod local;
 mod moves;
 mod replay;
@@ -28,20 +29,21 @@ use std::hash::Hash;
 use std::time::Duration;
 
 pub use cost::{Cost, cost};
+use hosting::Hosting;
+use quorate_model::Pid;
 use quorate_model::trace::Trace;
-use quorate_model::{Outbox, Pid, Process};
 
-use crate::cast::Cast;
+use crate::cast::{Cast, Castable, Outline};
 
 /// A process that can be explored: it can be copied and told apart from others. [`explorable!`](crate::explorable) implements it.
 ///
-/// The search is generic, and slow to compile. This trait ties it to the place where a type is declared explorable, so that it is
-/// compiled there, once for each type, and not again in every program that explores the type.
+/// The steps of a process are generic, and slow to compile. This trait ties them to the place where a type is declared explorable, so
+/// that they are compiled there, once for each type, and not again in every program that explores the type.
 pub trait Explorable:
-    Process<Message: Hash + Send + Sync, Timer: Hash + Send + Sync, Record: Hash + Send + Sync> + Clone + Hash + Send + Sync
+    Castable<Message: Hash, Timer: Hash + Send + Sync, Record: Hash + Send + Sync> + Clone + Hash + Send + Sync
 {
-    /// Runs [`Explorer::search`].
-    fn explore(explorer: Explorer<'_, Self>) -> Exploration;
+    /// Calls [`Explorer::here`].
+    fn explorer(cast: &Cast<Self>) -> Explorer<'_>;
 }
 
 /// Declares types of processes [`Explorable`].
@@ -49,8 +51,8 @@ pub trait Explorable:
 macro_rules! explorable {
     ($($process:ty),+ $(,)?) => {
         $(impl $crate::explore::Explorable for $process {
-            fn explore(explorer: $crate::explore::Explorer<'_, Self>) -> $crate::explore::Exploration {
-                explorer.search()
+            fn explorer(cast: &$crate::Cast<Self>) -> $crate::Explorer<'_> {
+                $crate::Explorer::here(cast)
             }
         })+
     };
@@ -267,27 +269,35 @@ pub fn explore<P: Explorable>(cast: &Cast<P>, faults: Faults) -> Exploration {
 }
 
 /// The settings of an exploration.
-pub struct Explorer<'a, P: Process> {
-    pub(super) cast: &'a Cast<P>,
-    pub(super) faults: Faults,
-    pub(super) clocks: Option<Clocks>,
-    pub(super) mutation: Option<fn(&mut Outbox<P>)>,
-    pub(super) threads: usize,
-    pub(super) depth_first: bool,
-    pub(super) states_max: u64,
-    pub(super) time_max: Duration,
-    pub(super) progress: Option<Box<dyn FnMut(Progress) + 'a>>,
+pub struct Explorer<'a> {
+    outline: &'a Outline,
+    hosting: &'a dyn Hosting,
+    faults: Faults,
+    clocks: Option<Clocks>,
+    breaks_commit: bool,
+    threads: usize,
+    depth_first: bool,
+    states_max: u64,
+    time_max: Duration,
+    progress: Option<Box<dyn FnMut(Progress) + 'a>>,
 }
 
-impl<'a, P: Explorable> Explorer<'a, P> {
+impl<'a> Explorer<'a> {
     /// Explores `cast` breadth first, without faults, with one thread and without limits.
     #[must_use]
-    pub fn new(cast: &'a Cast<P>) -> Self {
+    pub fn new<P: Explorable>(cast: &'a Cast<P>) -> Self {
+        P::explorer(cast)
+    }
+
+    /// What [`Explorable::explorer`] returns.
+    #[must_use]
+    pub fn here<P: Explorable>(cast: &'a Cast<P>) -> Self {
         Self {
-            cast,
+            outline: &cast.outline,
+            hosting: cast,
             faults: Faults::none(),
             clocks: None,
-            mutation: None,
+            breaks_commit: false,
             threads: 1,
             depth_first: false,
             states_max: u32::MAX.into(),
@@ -338,21 +348,15 @@ impl<'a, P: Explorable> Explorer<'a, P> {
         Self { progress: Some(Box::new(progress)), ..self }
     }
 
-    /// Applies `mutation` to every outbox after every step. This breaks the host's contract on purpose, to prove that the checker notices.
+    /// Lets messages leave before their records are durable. This breaks the host's contract on purpose, to prove that the checker notices.
     #[must_use]
-    pub fn mutate_outboxes(self, mutation: fn(&mut Outbox<P>)) -> Self {
-        Self { mutation: Some(mutation), ..self }
+    pub fn breaking_commit(self) -> Self {
+        Self { breaks_commit: true, ..self }
     }
 
     /// Explores.
     #[must_use]
     pub fn run(self) -> Exploration {
-        P::explore(self)
-    }
-
-    /// What [`Explorable::explore`] runs.
-    #[must_use]
-    pub fn search(self) -> Exploration {
         search::run(self)
     }
 }

@@ -18,28 +18,29 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Instant, Outbox, Pid, Process};
+use quorate_model::{Instant, Pid};
 
-use super::local::{Hosting, Outcome, Output, StepCache, Stimulus};
-use super::state::{FaultsUsed, Script, State, StateWithCast};
-use super::{Alarms, Clocks, Explorable, Faults};
-use crate::cast::{Cast, Status, View};
+use super::hosting::{Rules, Stimulus};
+use super::local::{Host, Outcome, Output, StepCache};
+use super::state::{FaultsUsed, Script, State};
+use super::{Alarms, Clocks, Explorer, Faults};
+use crate::cast::{AnyMessage, Outline, Status};
 use crate::fingerprint::fingerprint;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Move<T> {
+pub(super) enum Move {
     Deliver { flight: usize, keep: bool },
     Lose { flight: usize },
     Ask { asker: usize, operation: usize, index: usize },
     Sync { actor: usize },
-    Ring { actor: usize, timer: T },
+    Ring { actor: usize, alarm: usize },
     Crash { actor: usize, kept: usize },
     LoseDisk { actor: usize },
     Start { actor: usize },
     Tick,
 }
 
-impl<T> Move<T> {
+impl Move {
     /// Whether the move is a fault. Progress must not depend on faults.
     pub fn is_fault(&self) -> bool {
         matches!(
@@ -50,26 +51,26 @@ impl<T> Move<T> {
 }
 
 /// What a move changes.
-pub(super) struct Change<'a, P: Process> {
-    pub made: Move<P::Timer>,
+pub(super) struct Change<'a> {
+    pub made: Move,
     /// The fingerprint of the next state.
     pub print: u128,
-    pub outcome: Option<(usize, &'a Outcome<P>)>,
+    pub outcome: Option<(usize, &'a Outcome)>,
     /// The flight of which one copy leaves the network.
     landed: Option<usize>,
     /// The new progress of the scripts, if it changed.
-    script: Option<Script<P::Message>>,
+    script: Option<Script>,
     spent: FaultsUsed,
     tick_count: u32,
     /// A bit for each output that is dropped: a late answer, or a message with too many copies in flight.
     pub dropped: u64,
 }
 
-pub(super) struct Stepper<'a, P: Process> {
-    pub cast: &'a Cast<P>,
+pub(super) struct Stepper<'a> {
+    pub outline: &'a Outline,
     pub faults: &'a Faults,
     pub clocks: Option<&'a Clocks>,
-    hosting: Hosting<'a, P>,
+    pub host: Host<'a>,
     /// The process that each asker asks.
     asked: Vec<usize>,
     /// Which processes may crash, and which may lose their disks.
@@ -77,69 +78,69 @@ pub(super) struct Stepper<'a, P: Process> {
     losable: Vec<bool>,
 }
 
-impl<'a, P: Explorable> Stepper<'a, P> {
-    pub fn new(
-        cast: &'a Cast<P>,
-        faults: &'a Faults,
-        clocks: Option<&'a Clocks>,
-        mutation: Option<fn(&mut Outbox<P>)>,
-    ) -> Self {
-        let index = |pid: Pid| cast.index_of(pid).unwrap_or_else(|| panic!("{pid} is asked and not in the cast"));
+impl<'a> Stepper<'a> {
+    pub fn new(explorer: &'a Explorer<'_>) -> Self {
+        let (outline, hosting, faults) = (explorer.outline, explorer.hosting, &explorer.faults);
+        let rules = Rules {
+            at_once: !faults.slow_disk.unwrap_or(faults.crashes > 0),
+            keep_durable: faults.crashes > 0 || faults.disk_losses > 0 || hosting.compacts(),
+            timed: explorer.clocks.is_some(),
+            breaks_commit: explorer.breaks_commit,
+        };
         let may_crash = |pid: &Pid| faults.crash_only.as_ref().is_none_or(|only| only.contains(pid));
         Self {
-            cast,
+            outline,
             faults,
-            clocks,
-            hosting: Hosting {
-                cast,
-                mutation,
-                at_once: !faults.slow_disk.unwrap_or(faults.crashes > 0),
-                keep_durable: faults.crashes > 0 || faults.disk_losses > 0 || cast.faithful.is_some(),
-                timed: clocks.is_some(),
-            },
-            asked: cast.askers.iter().map(|asker| index(asker.to)).collect(),
-            crashable: cast.seats.iter().map(|(pid, _)| may_crash(pid)).collect(),
-            losable: cast.seats.iter().map(|(pid, _)| faults.disks.contains(pid)).collect(),
+            clocks: explorer.clocks.as_ref(),
+            host: Host { outline, hosting, rules },
+            asked: outline.askers.iter().map(|asker| outline.asked_by(asker)).collect(),
+            crashable: outline.pids.iter().map(may_crash).collect(),
+            losable: outline.pids.iter().map(|pid| faults.disks.contains(pid)).collect(),
         }
     }
 
-    /// The states before any process has started: one for each way to give out clock rates. Starting them all, in
-    /// their order, comes before everything else.
-    pub fn unstarted(&self) -> Vec<State<P>> {
-        let count = self.cast.seats.len();
+    /// The states after all processes have started, in their order: one for each way to give out clock rates, and for each sequence of
+    /// choices. Each has a `T`, to which `note` shows what leads to that state.
+    pub fn initial_states<T: Clone + Default>(&self, note: impl Fn(&mut T, &State, &Change<'_>)) -> Vec<(State, T)> {
+        let count = self.outline.pids.len();
         let rates = self.clocks.map_or(1, |clocks| clocks.rates.len().pow(count as u32));
-        (0..u32::try_from(rates).expect("clock rates to the power of processes stay small"))
-            .map(|rates| {
-                let actors: Vec<_> = (0..count).map(|index| self.hosting.unstarted(index)).collect();
-                let script = Script::new(self.cast.askers.iter().map(|asker| asker.asks.len()).sum());
-                State::new(actors, script, rates)
-            })
-            .collect()
-    }
-
-    pub fn view<R>(&self, state: &State<P>, look: impl FnOnce(&View<'_, P>) -> R) -> R {
-        look(&View::new(&StateWithCast { cast: self.cast, state, clocks: self.clocks }))
+        let rates = u32::try_from(rates).expect("clock rates to the power of processes stay small");
+        let actors: Vec<_> = (0..count).map(|index| self.host.unstarted(index)).collect();
+        let script = Script::new(self.outline.askers.iter().map(|asker| asker.asks.len()).sum());
+        let unstarted = |rates| (State::new(actors.clone(), script.clone(), rates), T::default());
+        let mut states: Vec<_> = (0..rates).map(unstarted).collect();
+        let mut cache = StepCache::default();
+        for actor in 0..count {
+            for (state, noted) in std::mem::take(&mut states) {
+                self.changes(&state, Move::Start { actor }, &mut cache, |change| {
+                    let mut noted = noted.clone();
+                    note(&mut noted, &state, &change);
+                    states.push((self.apply(&state, change), noted));
+                });
+            }
+        }
+        states
     }
 
     pub fn pid(&self, index: usize) -> Pid {
-        self.cast.seats[index].0
+        self.outline.pids[index]
     }
 
     /// What the clock of process number `actor` says.
-    pub fn now(&self, state: &State<P>, actor: usize) -> Instant {
+    pub fn now(&self, state: &State, actor: usize) -> Instant {
         state.now(self.clocks, actor)
     }
 
     /// All moves of `state`, in an order that depends on nothing but the path that led to it.
-    pub fn moves(&self, state: &State<P>, moves: &mut Vec<Move<P::Timer>>) {
+    pub fn moves(&self, state: &State, moves: &mut Vec<Move>) {
         moves.clear();
         for flight in 0..state.network.len() {
             moves.push(Move::Deliver { flight, keep: false });
         }
         let mut first = 0;
         for (asker, to) in self.asked.iter().enumerate() {
-            let count = self.cast.askers[asker].asks.len();
-            if state.actors[*to].live.is_some()
+            let count = self.outline.askers[asker].asks.len();
+            if state.actors[*to].is_up
                 && let Some(index) = next_ask(&state.script, first, count)
             {
                 moves.push(Move::Ask { asker, operation: first + index, index });
@@ -150,7 +151,7 @@ impl<'a, P: Explorable> Stepper<'a, P> {
             if it.unsynced_count > 0 {
                 moves.push(Move::Sync { actor });
             }
-            if it.live.is_none() {
+            if !it.is_up {
                 moves.push(Move::Start { actor });
             }
         }
@@ -166,24 +167,24 @@ impl<'a, P: Explorable> Stepper<'a, P> {
         }
         if state.spent.crashes < self.faults.crashes {
             for (actor, it) in state.actors.iter().enumerate() {
-                if it.live.is_some() && self.crashable[actor] {
+                if it.is_up && self.crashable[actor] {
                     moves.extend((0..=it.unsynced_count).map(|kept| Move::Crash { actor, kept }));
                 }
             }
         }
         if state.spent.disk_losses < self.faults.disk_losses {
-            let losing = (0..state.actors.len()).filter(|at| self.losable[*at] && state.actors[*at].live.is_some());
+            let losing = (0..state.actors.len()).filter(|at| self.losable[*at] && state.actors[*at].is_up);
             moves.extend(losing.map(|actor| Move::LoseDisk { actor }));
         }
     }
 
-    fn alarm_moves(&self, state: &State<P>, quiet: bool, moves: &mut Vec<Move<P::Timer>>) {
+    fn alarm_moves(&self, state: &State, quiet: bool, moves: &mut Vec<Move>) {
         let budget = self.faults.alarms_max.is_none_or(|most| state.spent.alarms < most);
         if budget && (self.faults.alarms == Alarms::AnyTime || (self.faults.alarms == Alarms::WhenQuiet && quiet)) {
             for (actor, it) in state.actors.iter().enumerate() {
                 let now = self.now(state, actor);
-                let due = it.alarms.iter().filter(|alarm| self.clocks.is_none() || alarm.from <= now);
-                moves.extend(due.map(|alarm| Move::Ring { actor, timer: alarm.timer }));
+                let due = (0..it.alarms.len()).filter(|alarm| self.clocks.is_none() || it.alarms[*alarm].start <= now);
+                moves.extend(due.map(|alarm| Move::Ring { actor, alarm }));
             }
         }
         if let Some(clocks) = self.clocks
@@ -191,7 +192,7 @@ impl<'a, P: Explorable> Stepper<'a, P> {
         {
             let overdue = state.actors.iter().enumerate().any(|(actor, it)| {
                 let now = self.now(state, actor);
-                it.alarms.iter().any(|alarm| alarm.until <= now)
+                it.alarms.iter().any(|alarm| alarm.end <= now)
             });
             if !overdue || self.faults.alarms == Alarms::Never {
                 moves.push(Move::Tick);
@@ -200,15 +201,8 @@ impl<'a, P: Explorable> Stepper<'a, P> {
     }
 
     /// Gives `visit` what `made` changes, once for each way to choose.
-    pub fn changes(
-        &self,
-        state: &State<P>,
-        made: Move<P::Timer>,
-        cache: &mut StepCache<P>,
-        mut visit: impl FnMut(Change<'_, P>),
-    ) {
-        let (landed, mut spent, mut tick_count, mut script) = (None, state.spent, state.tick_count, None);
-        let mut landed = landed;
+    pub fn changes(&self, state: &State, made: Move, cache: &mut StepCache, mut visit: impl FnMut(Change<'_>)) {
+        let (mut landed, mut spent, mut tick_count, mut script) = (None, state.spent, state.tick_count, None);
         let (actor, stimulus) = match made {
             Move::Deliver { flight, keep } => {
                 spent.copies += u16::from(keep);
@@ -216,8 +210,8 @@ impl<'a, P: Explorable> Stepper<'a, P> {
                 let flight = &state.network[flight];
                 let to = usize::from(flight.to);
                 let from = self.pid(flight.from.into());
-                let stimulus = Stimulus::Message { from, message: &*flight.message, print: flight.print };
-                (state.actors[to].live.is_some().then_some(to), stimulus)
+                let stimulus = Stimulus::Message { from, message: &flight.message, print: flight.print };
+                (state.actors[to].is_up.then_some(to), stimulus)
             }
             Move::Lose { flight } => {
                 spent.losses += 1;
@@ -227,7 +221,7 @@ impl<'a, P: Explorable> Stepper<'a, P> {
             Move::Ask { asker, operation, index } => {
                 let mut asked = Script::clone(&state.script);
                 asked.progress[operation].before = asked.answered();
-                let who = &self.cast.askers[asker];
+                let who = &self.outline.askers[asker];
                 asked.progress[operation].status = if who.waits { Status::Open } else { Status::Unknown };
                 script = Some(asked);
                 // The fingerprint of a request consists of the asker's number and the position in its script.
@@ -236,9 +230,9 @@ impl<'a, P: Explorable> Stepper<'a, P> {
                 (Some(self.asked[asker]), stimulus)
             }
             Move::Sync { actor } => (Some(actor), Stimulus::Sync),
-            Move::Ring { actor, timer } => {
+            Move::Ring { actor, alarm } => {
                 spent.alarms += u16::from(self.faults.alarms_max.is_some());
-                (Some(actor), Stimulus::Ring(timer))
+                (Some(actor), Stimulus::Ring { alarm })
             }
             Move::Crash { actor, kept } => {
                 spent.crashes += 1;
@@ -261,7 +255,7 @@ impl<'a, P: Explorable> Stepper<'a, P> {
             return visit(self.finish(state, change));
         };
         let now = self.now(state, actor);
-        let outcomes = cache.outcomes(&self.hosting, actor, &state.actors[actor], now, &stimulus);
+        let outcomes = cache.outcomes(&self.host, actor, &state.actors[actor], now, &stimulus);
         for outcome in &outcomes[1..] {
             let script = change.script.clone();
             visit(self.finish(state, Change { script, outcome: Some((actor, outcome)), ..change }));
@@ -270,14 +264,14 @@ impl<'a, P: Explorable> Stepper<'a, P> {
     }
 
     /// Marks the outcome of all open requests to a crashed process as unknown.
-    fn script_after_crash(&self, state: &State<P>, actor: usize) -> Option<Script<P::Message>> {
+    fn script_after_crash(&self, state: &State, actor: usize) -> Option<Script> {
         let mut script = None;
         let mut first = 0;
-        for (asker, to) in self.cast.askers.iter().zip(&self.asked) {
+        for (asker, to) in self.outline.askers.iter().zip(&self.asked) {
             let range = first..first + asker.asks.len();
             first = range.end;
             for at in range {
-                if *to == actor && state.script.progress[at].status.is_open() {
+                if *to == actor && matches!(state.script.progress[at].status, Status::Open) {
                     let script = script.get_or_insert_with(|| Script::clone(&state.script));
                     script.progress[at].status = Status::Unknown;
                 }
@@ -287,7 +281,7 @@ impl<'a, P: Explorable> Stepper<'a, P> {
     }
 
     /// Decides which outputs are dropped, and computes the fingerprint of the next state.
-    fn finish<'c>(&self, state: &State<P>, mut change: Change<'c, P>) -> Change<'c, P> {
+    fn finish<'c>(&self, state: &State, mut change: Change<'c>) -> Change<'c> {
         let mut print = state.print;
         if let Some(flight) = change.landed {
             print = print.wrapping_sub(state.network[flight].print);
@@ -298,7 +292,7 @@ impl<'a, P: Explorable> Stepper<'a, P> {
             for (at, output) in outcome.outputs.iter().enumerate() {
                 match output {
                     Output::Message(flight) => {
-                        let same = |it: &Output<P>| matches!(it, Output::Message(it) if it.print == flight.print);
+                        let same = |it: &Output| matches!(it, Output::Message(it) if it.print == flight.print);
                         let sent = outcome.outputs[..at].iter().filter(|it| same(it)).count();
                         let copies = self.copies_in_flight(state, change.landed, flight.print) + sent;
                         if copies >= self.faults.same_max.into() {
@@ -326,30 +320,24 @@ impl<'a, P: Explorable> Stepper<'a, P> {
         change
     }
 
-    fn copies_in_flight(&self, state: &State<P>, landed: Option<usize>, print: u128) -> usize {
+    fn copies_in_flight(&self, state: &State, landed: Option<usize>, print: u128) -> usize {
         let found = state.network.iter().position(|flight| flight.print == print);
         found.map_or(0, |at| usize::from(state.network[at].copies) - usize::from(landed == Some(at)))
     }
 
     /// Records the answer if it matches the asker's open request, and returns whether it did.
-    fn take_answer(
-        &self,
-        script: &mut Script<P::Message>,
-        asker: usize,
-        answer: &Arc<P::Message>,
-        print: u128,
-    ) -> bool {
-        let first: usize = self.cast.askers[..asker].iter().map(|asker| asker.asks.len()).sum();
-        let asks = &self.cast.askers[asker].asks;
-        let open = (0..asks.len()).find(|at| script.progress[first + at].status.is_open());
-        let Some(at) = open.filter(|&at| (self.cast.answers)(&asks[at], answer)) else { return false };
+    fn take_answer(&self, script: &mut Script, asker: usize, answer: &Arc<AnyMessage>, print: u128) -> bool {
+        let first: usize = self.outline.askers[..asker].iter().map(|asker| asker.asks.len()).sum();
+        let asks = &self.outline.askers[asker].asks;
+        let open = (0..asks.len()).find(|at| matches!(script.progress[first + at].status, Status::Open));
+        let Some(at) = open.filter(|&at| self.outline.answers(&asks[at], answer)) else { return false };
         script.progress[first + at].status = Status::Answered(Arc::clone(answer));
         script.progress[first + at].answer_print = print;
         true
     }
 
     /// The state after a change.
-    pub fn apply(&self, state: &State<P>, change: Change<'_, P>) -> State<P> {
+    pub fn apply(&self, state: &State, change: Change<'_>) -> State {
         let mut next = state.clone();
         if let Some(flight) = change.landed {
             next.land(flight);
@@ -379,7 +367,7 @@ fn spent_print(spent: FaultsUsed, tick_count: u32) -> u128 {
 }
 
 /// The index within its script of the operation that an asker can ask now.
-fn next_ask<M>(script: &Script<M>, first: usize, count: usize) -> Option<usize> {
+fn next_ask(script: &Script, first: usize, count: usize) -> Option<usize> {
     for index in 0..count {
         match script.progress[first + index].status {
             Status::Waiting => return Some(index),

@@ -1,28 +1,23 @@
 //! Replays the path to a state, and records it as a trace.
 
 use std::collections::{HashMap, VecDeque};
-use std::fmt::Debug;
 
 use quorate_model::Pid;
 use quorate_model::trace::{Step, Trace, What};
 
-use super::Explorable;
 use super::graph::Visited;
 use super::local::{Outcome, Output, StepCache};
 use super::moves::{Change, Move, Stepper};
 use super::state::State;
+use crate::cast::AnyMessage;
 
 /// The trace to state `number`. `initial_numbers` are those of the initial states, in the order in which they are made.
-pub(super) fn trace<P: Explorable>(
-    stepper: &Stepper<'_, P>,
-    visited: &Visited,
-    initial_numbers: &[u32],
-    number: u32,
-) -> Trace {
+pub(super) fn trace(stepper: &Stepper<'_>, visited: &Visited, initial_numbers: &[u32], number: u32) -> Trace {
     let (first, path) = visited.path(number);
     let first = initial_numbers.iter().position(|it| *it == first).expect("a path begins in an initial state");
-    let mut cache = StepCache::new();
-    let (mut state, mut writer) = start(stepper, &mut cache, first);
+    let mut initial = stepper.initial_states(|writer: &mut Writer, state, change| writer.write(stepper, state, change));
+    let (mut state, mut writer) = initial.swap_remove(first);
+    let mut cache = StepCache::default();
     let mut moves = Vec::new();
     for wanted in path {
         stepper.moves(&state, &mut moves);
@@ -41,23 +36,6 @@ pub(super) fn trace<P: Explorable>(
     writer.trace
 }
 
-/// Initial state number `wanted`, and the trace that leads to it.
-fn start<P: Explorable>(stepper: &Stepper<'_, P>, cache: &mut StepCache<P>, wanted: usize) -> (State<P>, Writer) {
-    let mut states: Vec<_> = stepper.unstarted().into_iter().map(|state| (state, Writer::default())).collect();
-    for actor in 0..stepper.cast.seats.len() {
-        let mut started = Vec::new();
-        for (state, writer) in &states {
-            stepper.changes(state, Move::Start { actor }, cache, |change| {
-                let mut writer = writer.clone();
-                writer.write(stepper, state, &change);
-                started.push((stepper.apply(state, change), writer));
-            });
-        }
-        states = started;
-    }
-    states.swap_remove(wanted)
-}
-
 /// Writes what happens as a trace. Equal messages in flight are told apart by age: the oldest arrives first.
 #[derive(Clone, Default)]
 struct Writer {
@@ -71,16 +49,14 @@ impl Writer {
         self.trace.push(Step { at, what });
     }
 
-    fn send(&mut self, from: Pid, to: Pid, message: &impl Debug) -> u64 {
+    fn send(&mut self, from: Pid, to: Pid, message: &AnyMessage) -> u64 {
         let id = self.next_id;
         self.next_id += 1;
         self.push(from, What::Send { id, to, label: format!("{message:?}") });
         id
     }
-}
 
-impl Writer {
-    fn write<P: Explorable>(&mut self, stepper: &Stepper<'_, P>, state: &State<P>, change: &Change<'_, P>) {
+    fn write(&mut self, stepper: &Stepper<'_>, state: &State, change: &Change<'_>) {
         match change.made {
             Move::Deliver { flight, keep } => self.arrive(stepper, state, flight, keep),
             Move::Lose { flight } => {
@@ -89,13 +65,14 @@ impl Writer {
                 self.push(stepper.pid(lost.to.into()), What::Lose { id });
             }
             Move::Ask { asker, index, .. } => {
-                let who = &stepper.cast.askers[asker];
+                let who = &stepper.outline.askers[asker];
                 let ask = &who.asks[index];
                 let id = self.send(who.pid, who.to, ask);
                 self.push(who.to, What::Receive { id, from: who.pid, label: format!("{ask:?}") });
             }
-            Move::Ring { actor, timer } => {
-                self.push(stepper.pid(actor), What::Alarm { label: format!("{timer:?}") });
+            Move::Ring { actor, alarm } => {
+                let label = format!("{:?}", state.actors[actor].body.timer(alarm));
+                self.push(stepper.pid(actor), What::Alarm { label });
             }
             Move::Crash { actor, kept } => self.push(stepper.pid(actor), What::Crash { kept }),
             Move::LoseDisk { actor } => {
@@ -118,18 +95,18 @@ impl Writer {
         }
     }
 
-    fn arrive<P: Explorable>(&mut self, stepper: &Stepper<'_, P>, state: &State<P>, flight: usize, keep: bool) {
+    fn arrive(&mut self, stepper: &Stepper<'_>, state: &State, flight: usize, keep: bool) {
         let flight = &state.network[flight];
         let (from, to) = (stepper.pid(flight.from.into()), stepper.pid(flight.to.into()));
         let id = self.oldest(flight.print, keep);
-        if state.actors[usize::from(flight.to)].live.is_some() {
+        if state.actors[usize::from(flight.to)].is_up {
             self.push(to, What::Receive { id, from, label: format!("{:?}", flight.message) });
         } else {
             self.push(to, What::Lose { id });
         }
     }
 
-    fn leave<P: Explorable>(&mut self, stepper: &Stepper<'_, P>, from: Pid, outcome: &Outcome<P>, dropped: u64) {
+    fn leave(&mut self, stepper: &Stepper<'_>, from: Pid, outcome: &Outcome, dropped: u64) {
         if outcome.synced_count > 0 {
             self.push(from, What::Sync { count: outcome.synced_count });
         }
@@ -146,7 +123,7 @@ impl Writer {
                     }
                 }
                 Output::Answer { asker, answer, .. } => {
-                    let asker = stepper.cast.askers[*asker].pid;
+                    let asker = stepper.outline.askers[*asker].pid;
                     let id = self.send(from, asker, answer);
                     self.push(asker, What::Receive { id, from, label: format!("{answer:?}") });
                     if dropped {

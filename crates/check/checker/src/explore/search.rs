@@ -6,16 +6,18 @@
 //!    the order of the block. So nothing depends on the threads.
 
 use std::collections::VecDeque;
+use std::panic::resume_unwind;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashSet;
+use quorate_model::trace::Trace;
 
 use super::graph::{Visited, first_dead_end};
 use super::local::StepCache;
 use super::moves::{Move, Stepper};
-use super::state::{State, history_of};
-use super::{Explorable, Exploration, Explorer, Progress, Verdict, replay};
-use crate::cast::{Claim, Judged, ReadSet};
+use super::state::{State, StateWithCast};
+use super::{Exploration, Explorer, Progress, Verdict, replay};
+use crate::cast::{Claim, FAITHFUL, Judged, ReadSet};
 use crate::fingerprint::PlainHash;
 
 /// How many states are expanded between two joins. Small when going deep, so that few states wait.
@@ -25,14 +27,14 @@ const BLOCK_LEN_DEPTH_FIRST: usize = 64;
 const CHECKED_LEN_MAX: usize = 1 << 21;
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
-struct Waiting<P: Explorable> {
+struct Waiting {
     number: u32,
     depth: u32,
-    state: State<P>,
+    state: State,
 }
 
 /// A state that a move leads to, and that was not visited before this block.
-struct Successor<P: Explorable> {
+struct Successor {
     from: u32,
     depth: u32,
     /// Which of the moves of `from` it is, counted from 0; each way to choose counts as one.
@@ -40,25 +42,26 @@ struct Successor<P: Explorable> {
     is_fault: bool,
     print: u128,
     /// `None` if the same worker has found this state before.
-    state: Option<State<P>>,
+    state: Option<State>,
 }
 
 /// The result of expanding some states.
-struct Expansion<P: Explorable> {
-    found: Vec<Successor<P>>,
+struct Expansion {
+    found: Vec<Successor>,
     transitions: u64,
     /// The moves between visited states that are not faults, if edges are kept.
     edges: Vec<(u32, u32)>,
     /// The first state that refutes a claim, and which claim.
-    refuted: Option<(u32, usize, Judged)>,
+    refuted: Option<(u32, String)>,
     /// Which `sometimes` claims were true. `good` has the states in which `possible` claims were true.
     seen: Vec<bool>,
     good: Vec<(usize, u32)>,
 }
 
 /// What a thread keeps from block to block.
-struct Worker<P: Explorable> {
-    cache: StepCache<P>,
+#[derive(Default)]
+struct Worker {
+    cache: StepCache,
     /// Fingerprints of histories that passed their checks.
     histories: HashSet<u128, PlainHash>,
     /// Fingerprints of durable states whose compaction is faithful.
@@ -77,7 +80,7 @@ struct ClaimCache {
 }
 
 impl ClaimCache {
-    fn key<P: Explorable>(&self, state: &State<P>) -> u128 {
+    fn key(&self, state: &State) -> u128 {
         let mut key = if self.read_set.script { state.script.print } else { 0 };
         let mut left = self.read_set.processes;
         while left != 0 {
@@ -87,12 +90,12 @@ impl ClaimCache {
         key
     }
 
-    fn is_known<P: Explorable>(&self, state: &State<P>) -> bool {
+    fn is_known(&self, state: &State) -> bool {
         !self.fine.is_empty() && self.fine.contains(&self.key(state))
     }
 
     /// Records that the claim holds in `state`, and which parts it read.
-    fn remember<P: Explorable>(&mut self, state: &State<P>, read_set: ReadSet) {
+    fn remember(&mut self, state: &State, read_set: ReadSet) {
         let all = self.read_set.and(read_set);
         if all != self.read_set || self.fine.len() >= CHECKED_LEN_MAX {
             self.read_set = all;
@@ -104,26 +107,21 @@ impl ClaimCache {
     }
 }
 
-pub(super) fn run<P: Explorable>(mut explorer: Explorer<'_, P>) -> Exploration {
+pub(super) fn run(mut explorer: Explorer<'_>) -> Exploration {
     let begun = Instant::now();
-    let cast = explorer.cast;
-    let stepper = Stepper::new(cast, &explorer.faults, explorer.clocks.as_ref(), explorer.mutation);
     let mut progress = explorer.progress.take();
+    let properties = &explorer.outline.properties;
+    let stepper = Stepper::new(&explorer);
     let mut told = begun;
-    let keeps_edges = cast.properties.iter().any(|property| matches!(property.claim, Claim::Possible(_)));
-    let mut workers: Vec<Worker<P>> = (0..explorer.threads)
-        .map(|_| Worker {
-            cache: StepCache::new(),
-            histories: HashSet::default(),
-            compacted: HashSet::default(),
-            checked: cast.properties.iter().map(|_| ClaimCache::default()).collect(),
-        })
-        .collect();
+    let keeps_edges = properties.iter().any(|property| property.claim == Claim::Possible);
+    let worker =
+        |_| Worker { checked: properties.iter().map(|_| ClaimCache::default()).collect(), ..Worker::default() };
+    let mut workers: Vec<Worker> = (0..explorer.threads).map(worker).collect();
 
     let mut visited = Visited::new();
-    let mut waiting: VecDeque<Waiting<P>> = VecDeque::new();
+    let mut waiting: VecDeque<Waiting> = VecDeque::new();
     let mut initial_numbers = Vec::new();
-    for state in initial_states(&stepper, &mut workers[0].cache) {
+    for (state, ()) in stepper.initial_states(|(), _, _| {}) {
         let (number, is_new) = visited.find_or_add(state.print, None, 0);
         if is_new {
             waiting.push_back(Waiting { number, depth: 0, state });
@@ -133,18 +131,25 @@ pub(super) fn run<P: Explorable>(mut explorer: Explorer<'_, P>) -> Exploration {
 
     let (mut transitions, mut depth) = (0_u64, 0_u32);
     let mut edges: Vec<(u32, u32)> = Vec::new();
-    let mut good: Vec<Vec<u32>> = vec![Vec::new(); cast.properties.len()];
-    let mut seen = vec![false; cast.properties.len()];
-    let finish = |verdict: Verdict, visited: &Visited, bad: Option<u32>| {
-        let trace = bad.map(|number| replay::trace(&stepper, visited, &initial_numbers, number)).unwrap_or_default();
-        Exploration { verdict, trace, states: visited.len() as u64, elapsed: begun.elapsed() }
+    let mut good: Vec<Vec<u32>> = vec![Vec::new(); properties.len()];
+    let mut seen = vec![false; properties.len()];
+    let finish = |verdict, visited: &Visited| Exploration {
+        verdict,
+        trace: Trace::new(),
+        states: visited.len() as u64,
+        elapsed: begun.elapsed(),
+    };
+    let refute = |property, visited: &Visited, number| {
+        let trace = replay::trace(&stepper, visited, &initial_numbers, number);
+        let steps = visited.path(number).1.len() as u32;
+        Exploration { trace, ..finish(Verdict::Refuted { property, steps }, visited) }
     };
 
     while !waiting.is_empty() {
         if visited.len() as u64 >= explorer.states_max || begun.elapsed() >= explorer.time_max {
-            return finish(Verdict::Unfinished { states: visited.len() as u64, depth }, &visited, None);
+            return finish(Verdict::Unfinished { states: visited.len() as u64, depth }, &visited);
         }
-        let block: Vec<Waiting<P>> = if explorer.depth_first {
+        let block: Vec<Waiting> = if explorer.depth_first {
             let from = waiting.len().saturating_sub(BLOCK_LEN_DEPTH_FIRST);
             waiting.drain(from..).collect()
         } else {
@@ -153,13 +158,8 @@ pub(super) fn run<P: Explorable>(mut explorer: Explorer<'_, P>) -> Exploration {
         };
         let shared = SharedSearch { stepper: &stepper, visited: &visited, seen: &seen, keeps_edges };
         for expanded in expand_block(&shared, block, &mut workers) {
-            if let Some((number, property, judged)) = expanded.refuted {
-                let steps = visited.path(number).1.len() as u32;
-                let property = match cast.properties.get(property) {
-                    Some(property) => property.broken(judged),
-                    None => "compaction is faithful".to_owned(),
-                };
-                return finish(Verdict::Refuted { property, steps }, &visited, Some(number));
+            if let Some((number, property)) = expanded.refuted {
+                return refute(property, &visited, number);
             }
             for (at, it) in expanded.seen.iter().enumerate() {
                 seen[at] |= it;
@@ -189,75 +189,46 @@ pub(super) fn run<P: Explorable>(mut explorer: Explorer<'_, P>) -> Exploration {
         }
     }
 
-    for (at, property) in cast.properties.iter().enumerate() {
-        let property_name = || property.name.clone();
-        match property.claim {
-            Claim::Sometimes(_) if !seen[at] => {
-                let verdict = Verdict::NeverHappens { property: property_name(), states: visited.len() as u64 };
-                return finish(verdict, &visited, None);
-            }
-            Claim::Possible(_) => {
-                if let Some(number) = first_dead_end(visited.len(), &edges, &good[at]) {
-                    let steps = visited.path(number).1.len() as u32;
-                    let verdict = Verdict::Refuted { property: property_name(), steps };
-                    return finish(verdict, &visited, Some(number));
-                }
-            }
-            _ => {}
+    let states = visited.len() as u64;
+    for (at, property) in properties.iter().enumerate() {
+        if property.claim == Claim::Sometimes && !seen[at] {
+            return finish(Verdict::NeverHappens { property: property.name.clone(), states }, &visited);
+        }
+        if property.claim == Claim::Possible
+            && let Some(number) = first_dead_end(visited.len(), &edges, &good[at])
+        {
+            return refute(property.name.clone(), &visited, number);
         }
     }
-    finish(Verdict::Holds { states: visited.len() as u64, transitions, depth }, &visited, None)
-}
-
-/// The states after all processes have started in order: one for each sequence of choices.
-pub(super) fn initial_states<P: Explorable>(stepper: &Stepper<'_, P>, cache: &mut StepCache<P>) -> Vec<State<P>> {
-    let mut states = stepper.unstarted();
-    for actor in 0..stepper.cast.seats.len() {
-        let mut started = Vec::new();
-        for state in &states {
-            stepper.changes(state, Move::Start { actor }, cache, |change| started.push(stepper.apply(state, change)));
-        }
-        states = started;
-    }
-    states
+    finish(Verdict::Holds { states, transitions, depth }, &visited)
 }
 
 /// What all workers read while a block is expanded.
-struct SharedSearch<'a, P: Explorable> {
-    stepper: &'a Stepper<'a, P>,
+struct SharedSearch<'a> {
+    stepper: &'a Stepper<'a>,
     visited: &'a Visited,
     /// Which `sometimes` claims have been true already.
     seen: &'a [bool],
     keeps_edges: bool,
 }
 
-fn expand_block<P: Explorable>(
-    shared: &SharedSearch<'_, P>,
-    mut block: Vec<Waiting<P>>,
-    workers: &mut [Worker<P>],
-) -> Vec<Expansion<P>> {
+fn expand_block(shared: &SharedSearch<'_>, mut block: Vec<Waiting>, workers: &mut [Worker]) -> Vec<Expansion> {
     if workers.len() == 1 || block.len() < workers.len() * 16 {
         return vec![expand(shared, block, &mut workers[0])];
     }
     // Cut off from the end, so that each worker owns its part, and frees it.
-    let mut parts: Vec<Vec<Waiting<P>>> =
+    let mut parts: Vec<Vec<Waiting>> =
         (0..workers.len()).rev().map(|at| block.split_off(block.len() * at / (at + 1))).collect();
     parts.reverse();
     std::thread::scope(|scope| {
         let handles: Vec<_> =
             parts.into_iter().zip(workers).map(|(part, worker)| scope.spawn(|| expand(shared, part, worker))).collect();
-        handles
-            .into_iter()
-            .map(|handle| match handle.join() {
-                Ok(expanded) => expanded,
-                // A process or a claim panicked: that is the test's own failure, passed on.
-                Err(panic) => std::panic::resume_unwind(panic),
-            })
-            .collect()
+        // If a process or a claim panicked, that is the test's own failure, and is passed on.
+        handles.into_iter().map(|handle| handle.join().unwrap_or_else(|panic| resume_unwind(panic))).collect()
     })
 }
 
-fn expand<P: Explorable>(shared: &SharedSearch<'_, P>, block: Vec<Waiting<P>>, worker: &mut Worker<P>) -> Expansion<P> {
+fn expand(shared: &SharedSearch<'_>, block: Vec<Waiting>, worker: &mut Worker) -> Expansion {
     let mut expanded = Expansion {
         found: Vec::with_capacity(block.len() * 2),
         transitions: 0,
@@ -266,14 +237,14 @@ fn expand<P: Explorable>(shared: &SharedSearch<'_, P>, block: Vec<Waiting<P>>, w
         seen: shared.seen.to_vec(),
         good: Vec::new(),
     };
-    let mut moves: Vec<Move<P::Timer>> = Vec::new();
+    let mut moves: Vec<Move> = Vec::new();
     // States that this block found already need not be kept twice.
     let mut here: HashSet<u128, PlainHash> = HashSet::default();
     for waiting in block {
         shared.stepper.moves(&waiting.state, &mut moves);
         let at_rest = moves.iter().all(Move::is_fault);
-        if let Some((property, judged)) = claims(shared.stepper, &waiting, at_rest, worker, &mut expanded) {
-            expanded.refuted = Some((waiting.number, property, judged));
+        if let Some(property) = claims(shared.stepper, &waiting, at_rest, worker, &mut expanded) {
+            expanded.refuted = Some((waiting.number, property));
             return expanded;
         }
         let mut ordinal = 0;
@@ -298,61 +269,45 @@ fn expand<P: Explorable>(shared: &SharedSearch<'_, P>, block: Vec<Waiting<P>>, w
     expanded
 }
 
-/// Checks all claims in one state. Returns the number and the result of the first claim that fails.
-fn claims<P: Explorable>(
-    stepper: &Stepper<'_, P>,
-    waiting: &Waiting<P>,
+/// Checks all claims in one state. Returns what to print of the first claim that fails.
+fn claims(
+    stepper: &Stepper<'_>,
+    waiting: &Waiting,
     at_rest: bool,
-    worker: &mut Worker<P>,
-    expanded: &mut Expansion<P>,
-) -> Option<(usize, Judged)> {
-    let (state, cast) = (&waiting.state, stepper.cast);
-    if let Some(faithful) = cast.faithful {
+    worker: &mut Worker,
+    expanded: &mut Expansion,
+) -> Option<String> {
+    let (state, hosting) = (&waiting.state, stepper.host.hosting);
+    if hosting.compacts() {
         for (seat, actor) in state.actors.iter().enumerate() {
             // The state does not record after which disk loss the process began, so try each.
-            let mut began = (0..=stepper.faults.disk_losses).map(|losses| cast.begins(seat, losses.into()));
-            if worker.compacted.insert(actor.durable_print) && !began.any(|began| faithful(&began, &actor.durable)) {
-                return Some((cast.properties.len(), Judged::Fails));
+            let is_faithful = |losses: u16| hosting.is_faithful(seat, actor, losses.into());
+            if worker.compacted.insert(actor.durable_print) && !(0..=stepper.faults.disk_losses).any(is_faithful) {
+                return Some(FAITHFUL.to_owned());
             }
         }
     }
-    let new_history = worker.histories.insert(state.script.print);
-    stepper.view(state, |view| {
-        for (at, property) in cast.properties.iter().enumerate() {
-            let fine = match &property.claim {
-                Claim::Always(check) => {
-                    let checked = &mut worker.checked[at];
-                    checked.is_known(state) || {
-                        view.take_read_set();
-                        let fine = check(view);
-                        if fine {
-                            checked.remember(state, view.take_read_set());
-                        }
-                        fine
-                    }
-                }
-                Claim::Finally(check) => !at_rest || check(view),
-                Claim::StepsUntil(check) => !at_rest || check(view),
-                Claim::Sometimes(check) => {
-                    expanded.seen[at] = expanded.seen[at] || check(view);
-                    true
-                }
-                Claim::Possible(check) => {
-                    if check(view) {
-                        expanded.good.push((at, waiting.number));
-                    }
-                    true
-                }
-                Claim::History(check) if new_history => match check(&history_of(cast, state)) {
-                    Judged::Holds => true,
-                    judged => return Some((at, judged)),
-                },
-                Claim::History(_) => true,
-            };
-            if !fine {
-                return Some((at, Judged::Fails));
+    let is_new_history = worker.histories.insert(state.script.print);
+    let host = StateWithCast { outline: stepper.outline, state, clocks: stepper.clocks };
+    for (at, property) in stepper.outline.properties.iter().enumerate() {
+        match property.claim {
+            Claim::Always if worker.checked[at].is_known(state) => {}
+            Claim::Always => {
+                let (Judged::Holds, read_set) = (property.judge)(&host) else { return Some(property.name.clone()) };
+                worker.checked[at].remember(state, read_set);
             }
+            Claim::Finally | Claim::StepsUntil if at_rest && !property.holds(&host) => {
+                return Some(property.name.clone());
+            }
+            Claim::Sometimes => expanded.seen[at] = expanded.seen[at] || property.holds(&host),
+            Claim::Possible if property.holds(&host) => expanded.good.push((at, waiting.number)),
+            Claim::History if is_new_history => {
+                if let Some(failure) = property.failure(&host) {
+                    return Some(failure);
+                }
+            }
+            Claim::Finally | Claim::StepsUntil | Claim::Possible | Claim::History => {}
         }
-        None
-    })
+    }
+    None
 }

@@ -5,136 +5,69 @@
 //! of a process covers its place), so that the fingerprint after a step follows from the fingerprint before it. What is asked and
 //! answered is kept as an order alone: for each operation, which others were answered before it was asked.
 
-use std::hash::{Hash, Hasher};
+use std::any::Any;
+use std::fmt::Debug;
+use std::hash::Hasher;
+use std::ops::Range;
 use std::sync::Arc;
 
-use quorate_model::{Instant, Outbox, Pid, Process};
+use quorate_model::{Instant, Pid};
 
-use super::{Clocks, Explorable};
-use crate::cast::{Asked, Asker, Cast, HostState, InFlight, Status};
+use super::Clocks;
+use crate::cast::{AnyMessage, Asked, HostState, Outline, Status};
 use crate::fingerprint::Fingerprinter;
-use crate::history::{EXPLORED_OPERATIONS_MAX, History, Operation, times_of};
 
-/// An alarm that is set: it may ring from `from` on, and must before the clock passes `until`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct SetAlarm<T> {
-    pub timer: T,
-    pub from: Instant,
-    pub until: Instant,
-}
+/// The most operations that the scripts of an explored cast may hold: their order is kept as a set in one word.
+const OPERATIONS_MAX: usize = 64;
 
-/// One process with what its host keeps for it.
-pub(super) struct Actor<P: Process> {
-    /// `None` while the process is down.
-    pub live: Option<P>,
-    pub outbox: Outbox<P>,
-    /// Sorted by timer.
-    pub alarms: Vec<SetAlarm<P::Timer>>,
-    /// The state that replaying the durable records gives.
-    pub durable: Arc<P>,
-    pub durable_print: u128,
+/// One process with what its host keeps for it, and what the search needs to know of both.
+pub(super) struct Actor {
+    pub body: Box<dyn AnyBody>,
+    pub is_up: bool,
+    /// The alarms that are set, by timer. Each may ring from the start of its range on, and must before the clock passes the end.
+    pub alarms: Vec<Range<Instant>>,
     pub unsynced_count: usize,
-    /// Only for processes that have storage outside their log.
-    pub disk: Option<Arc<DiskContents<P>>>,
+    pub durable_print: u128,
     pub print: u128,
 }
 
-/// The disk of a process that has its own storage. A restart replays the log on top of that storage.
-pub(super) struct DiskContents<P: Process> {
-    /// The process before its records are replayed.
-    pub opened: P,
-    /// The durable records.
-    pub log: Vec<P::Record>,
-}
-
-impl<P: Explorable> Clone for DiskContents<P> {
-    fn clone(&self) -> Self {
-        Self { opened: self.opened.clone(), log: self.log.clone() }
-    }
-}
-
-impl<P: Explorable> Actor<P> {
-    /// Recomputes the derived fields. `index` is the position of the process in the cast.
-    pub fn update_fingerprint(&mut self, index: usize) {
-        self.unsynced_count = self.outbox.unsynced().count();
-        let mut hasher = Fingerprinter::seeded(index as u64);
-        self.live.hash(&mut hasher);
-        self.outbox.hash(&mut hasher);
-        self.alarms.hash(&mut hasher);
-        hasher.write_u128(self.durable_print);
-        if let Some(disk) = &self.disk {
-            disk.opened.hash(&mut hasher);
-            disk.log.hash(&mut hasher);
-        }
-        self.print = hasher.print();
-    }
-}
-
-impl<P: Explorable> Clone for Actor<P> {
-    fn clone(&self) -> Self {
-        Self {
-            live: self.live.clone(),
-            outbox: self.outbox.clone(),
-            alarms: self.alarms.clone(),
-            durable: Arc::clone(&self.durable),
-            durable_print: self.durable_print,
-            unsynced_count: self.unsynced_count,
-            disk: self.disk.clone(),
-            print: self.print,
-        }
-    }
+/// A process of any type with its outbox and disk.
+pub(super) trait AnyBody: Any + Send + Sync {
+    fn live(&self) -> Option<&dyn Any>;
+    fn durable(&self) -> &dyn Any;
+    /// The timer of one of [`Actor::alarms`].
+    fn timer(&self, alarm: usize) -> &dyn Debug;
 }
 
 /// Some equal messages in flight.
-pub(super) struct Flight<P: Process> {
+#[derive(Clone)]
+pub(super) struct Flight {
     pub from: u16,
     pub to: u16,
     pub copies: u16,
     pub print: u128,
-    pub message: Arc<P::Message>,
-}
-
-impl<P: Process> Clone for Flight<P> {
-    fn clone(&self) -> Self {
-        Self { message: Arc::clone(&self.message), ..*self }
-    }
+    pub message: Arc<AnyMessage>,
 }
 
 /// How far one operation of a script is.
-pub(super) struct Progress<M> {
+#[derive(Clone)]
+pub(super) struct Progress {
     /// The set of operations that were answered before this one was asked.
     pub before: u64,
-    pub status: Status<Arc<M>>,
+    pub status: Status<Arc<AnyMessage>>,
     pub answer_print: u128,
 }
 
-impl<M> Clone for Progress<M> {
-    fn clone(&self) -> Self {
-        let status = match &self.status {
-            Status::Waiting => Status::Waiting,
-            Status::Open => Status::Open,
-            Status::Unknown => Status::Unknown,
-            Status::Answered(answer) => Status::Answered(Arc::clone(answer)),
-        };
-        Self { before: self.before, status, answer_print: self.answer_print }
-    }
-}
-
 /// The progress of all scripts: the operations of all askers in one list, asker by asker.
-pub(super) struct Script<M> {
-    pub progress: Vec<Progress<M>>,
+#[derive(Clone)]
+pub(super) struct Script {
+    pub progress: Vec<Progress>,
     pub print: u128,
 }
 
-impl<M> Clone for Script<M> {
-    fn clone(&self) -> Self {
-        Self { progress: self.progress.clone(), print: self.print }
-    }
-}
-
-impl<M> Script<M> {
+impl Script {
     pub fn new(count: usize) -> Self {
-        assert!(count <= EXPLORED_OPERATIONS_MAX, "an explored cast asks at most {EXPLORED_OPERATIONS_MAX} things");
+        assert!(count <= OPERATIONS_MAX, "an explored cast asks at most {OPERATIONS_MAX} things");
         let waiting = Progress { before: 0, status: Status::Waiting, answer_print: 0 };
         let mut script = Self { progress: vec![waiting; count], print: 0 };
         script.update_fingerprint();
@@ -176,10 +109,10 @@ pub(super) struct FaultsUsed {
     pub alarms: u16,
 }
 
-pub(super) struct State<P: Process> {
-    pub actors: Vec<Arc<Actor<P>>>,
-    pub network: Vec<Flight<P>>,
-    pub script: Arc<Script<P::Message>>,
+pub(super) struct State {
+    pub actors: Vec<Arc<Actor>>,
+    pub network: Vec<Flight>,
+    pub script: Arc<Script>,
     pub spent: FaultsUsed,
     /// How often the tick of real time went by. Stands still where clocks are not explored.
     pub tick_count: u32,
@@ -188,7 +121,7 @@ pub(super) struct State<P: Process> {
     pub print: u128,
 }
 
-impl<P: Process> Clone for State<P> {
+impl Clone for State {
     fn clone(&self) -> Self {
         // Room for what the step about to be taken may send.
         let mut network = Vec::with_capacity(self.network.len() + 4);
@@ -197,8 +130,8 @@ impl<P: Process> Clone for State<P> {
     }
 }
 
-impl<P: Process> State<P> {
-    pub fn new(actors: Vec<Arc<Actor<P>>>, script: Script<P::Message>, rates: u32) -> Self {
+impl State {
+    pub fn new(actors: Vec<Arc<Actor>>, script: Script, rates: u32) -> Self {
         let parts = actors.iter().fold(script.print, |sum, actor| sum.wrapping_add(actor.print));
         let (spent, tick_count) = (FaultsUsed::default(), 0);
         // The rates stay as they are, so any number that tells them apart will do.
@@ -214,7 +147,7 @@ impl<P: Process> State<P> {
     }
 
     /// Adds a message.
-    pub fn launch(&mut self, flight: Flight<P>) {
+    pub fn launch(&mut self, flight: Flight) {
         match self.network.iter_mut().find(|same| same.print == flight.print) {
             Some(same) => same.copies += 1,
             None => self.network.push(flight),
@@ -232,83 +165,85 @@ impl<P: Process> State<P> {
 }
 
 /// A state together with what stays the same in all states.
-pub(super) struct StateWithCast<'a, P: Process> {
-    pub cast: &'a Cast<P>,
-    pub state: &'a State<P>,
+pub(super) struct StateWithCast<'a> {
+    pub outline: &'a Outline,
+    pub state: &'a State,
     pub clocks: Option<&'a Clocks>,
 }
 
-impl<P: Process> HostState<P> for StateWithCast<'_, P> {
-    fn pid(&self, index: usize) -> Pid {
-        self.cast.seats[index].0
+impl HostState for StateWithCast<'_> {
+    fn pids(&self) -> &[Pid] {
+        &self.outline.pids
     }
 
-    fn len(&self) -> usize {
-        self.cast.seats.len()
+    fn live(&self, index: usize) -> Option<&dyn Any> {
+        self.state.actors[index].body.live()
     }
 
-    fn live(&self, index: usize) -> Option<&P> {
-        self.state.actors[index].live.as_ref()
-    }
-
-    fn durable(&self, index: usize) -> &P {
-        &self.state.actors[index].durable
+    fn durable(&self, index: usize) -> &dyn Any {
+        self.state.actors[index].body.durable()
     }
 
     fn unsynced_count(&self, index: usize) -> usize {
         self.state.actors[index].unsynced_count
     }
 
-    fn flight(&self, index: usize) -> Option<InFlight<'_, P::Message>> {
-        let flight = self.state.network.get(index)?;
-        let (from, to) = (self.pid(flight.from.into()), self.pid(flight.to.into()));
-        Some(InFlight { from, to, message: &flight.message, copies: flight.copies.into() })
-    }
-
     fn now(&self, index: usize) -> Instant {
         self.state.now(self.clocks, index)
     }
 
-    fn asked(&self, index: usize) -> Option<Asked<'_, P::Message>> {
-        let (asker, at) = script_place(&self.cast.askers, index)?;
-        let status = match &self.state.script.progress[index].status {
-            Status::Waiting => Status::Waiting,
-            Status::Open => Status::Open,
-            Status::Unknown => Status::Unknown,
-            Status::Answered(answer) => Status::Answered(&**answer),
-        };
-        Some(Asked { asker: asker.pid, index: at, ask: &asker.asks[at], status })
-    }
-}
-
-/// The asker of operation number `index`, and the position of the operation in that asker's script.
-pub(super) fn script_place<M>(askers: &[Asker<M>], mut index: usize) -> Option<(&Asker<M>, usize)> {
-    for asker in askers {
-        if index < asker.asks.len() {
-            return Some((asker, index));
+    fn asked(&self, mut index: usize) -> Option<Asked<'_, AnyMessage>> {
+        let status = self.state.script.progress.get(index)?.status.map(|answer| &**answer);
+        for asker in &self.outline.askers {
+            if let Some(ask) = asker.asks.get(index) {
+                return Some(Asked { asker: asker.pid, index, ask, status });
+            }
+            index -= asker.asks.len();
         }
-        index -= asker.asks.len();
+        None
     }
-    None
+
+    fn times(&self) -> Vec<Option<(u64, u64)>> {
+        let before = |progress: &Progress| (!matches!(progress.status, Status::Waiting)).then_some(progress.before);
+        times_of(&self.state.script.progress.iter().map(before).collect::<Vec<_>>())
+    }
 }
 
-/// The history that `state` holds.
-pub(super) fn history_of<P: Process>(cast: &Cast<P>, state: &State<P>) -> History<P::Message> {
-    let progress = &state.script.progress;
-    let before: Vec<Option<u64>> = progress
+/// The times at which operations were invoked and returned, made up from their order alone: for each operation the set
+/// of operations that returned before it was invoked. Such sets are always nested, so their sizes are times.
+fn times_of(before: &[Option<u64>]) -> Vec<Option<(u64, u64)>> {
+    before
         .iter()
-        .map(|progress| (!matches!(progress.status, Status::Waiting)).then_some(progress.before))
-        .collect();
-    let mut operations = Vec::with_capacity(progress.len());
-    for (index, times) in times_of(&before).into_iter().enumerate() {
-        let (Some((invoked, returned)), Some((asker, at))) = (times, script_place(&cast.askers, index)) else {
-            continue;
-        };
-        let answer = match &progress[index].status {
-            Status::Answered(answer) => Some((returned, P::Message::clone(answer))),
-            _ => None,
-        };
-        operations.push(Operation { asker: asker.pid, ask: asker.asks[at].clone(), invoked, answer });
+        .enumerate()
+        .map(|(index, set)| {
+            let set = (*set)?;
+            let returned = before
+                .iter()
+                .flatten()
+                .filter(|later| **later & (1 << index) != 0)
+                .map(|later| u64::from(later.count_ones()) * 2 - 1)
+                .min();
+            Some((u64::from(set.count_ones()) * 2, returned.unwrap_or(u64::MAX)))
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn derived_times_keep_the_order_of_operations() {
+        // 0 alone, then 1 and 2 at once, then 3 after 1 only, then 4 after all.
+        let before = [Some(0), Some(0b1), Some(0b1), Some(0b11), Some(0b1111), None];
+        let times = times_of(&before);
+        for (later, set) in before.iter().enumerate() {
+            for earlier in 0..before.len() {
+                let (Some(set), Some((_, returned)), Some((invoked, _))) = (set, times[earlier], times[later]) else {
+                    continue;
+                };
+                assert_eq!(returned < invoked, set & (1 << earlier) != 0, "{earlier} before {later}");
+            }
+        }
     }
-    History { operations }
 }

@@ -7,7 +7,7 @@ use quorate_model::trace::Trace;
 
 use crate::cast::Cast;
 use crate::explore::{Alarms, Clocks, Cost, Explorable, Exploration, Explorer, Faults, Progress, cost};
-use crate::simulate::{self, Bounds, Plan, Simulated, node_ids};
+use crate::simulate::{self, Bounds, Plan, Simulated};
 
 /// Something that can be set about an instance.
 #[derive(Clone, Debug)]
@@ -144,9 +144,9 @@ impl<P: Explorable + Simulated> Instance for Small<P> {
 
     fn example(&self) -> Trace {
         let asks_at = Duration::from_millis(50); // all have started by then
-        let mut plan = Plan::calm(node_ids(&self.cast).len());
+        let mut plan = Plan::calm(self.cast.outline.nodes().len());
         plan.heals_at = self.lasts;
-        plan.asks_at = self.cast.askers.iter().map(|asker| vec![asks_at; asker.asks.len()]).collect();
+        plan.asks_at = self.cast.outline.askers.iter().map(|asker| vec![asks_at; asker.asks.len()]).collect();
         let bounds = Bounds { settles_for: EXAMPLE_SETTLES_FOR, ..Bounds::default() };
         simulate::run(&self.cast, &plan, &bounds, 0, true).trace
     }

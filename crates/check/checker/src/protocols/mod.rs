@@ -17,7 +17,7 @@ mod table;
 use std::fmt;
 
 pub use instance::{Instance, Setting, Settings, Values};
-pub use simulation::{Histories, Simulation};
+pub use simulation::Simulation;
 pub use table::PROTOCOLS;
 
 /// One protocol.

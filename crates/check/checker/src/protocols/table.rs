@@ -1,13 +1,11 @@
 //! The table of protocols. See [`Protocol`] for its columns.
 
 use super::instance::{COPIES, CRASHES, LOSSES, Setting};
-use super::simulation::{Drawn, Simulation};
-use super::{Protocol, SmallInstance, instances};
+use super::{Protocol, Simulation, SmallInstance, instances};
 use crate::casts::{
     abd, alf, chain, chain_moves, cluster, gossip, jlb, paxos_log, paxos_register, paxos_store, push_pull, store,
     swami, two_phase_commit,
 };
-use crate::simulate::{Bounds, Severity};
 
 /// All protocols, in the order in which they build on each other.
 pub static PROTOCOLS: &[Protocol] = &[
@@ -25,18 +23,8 @@ pub static PROTOCOLS: &[Protocol] = &[
             ],
         },
         simulations: &[
-            Simulation {
-                machine: "lists",
-                severity: Severity::default,
-                bounds: Bounds::default,
-                histories: &Drawn(|draw| chain::cast(&chain::drawn(draw))),
-            },
-            Simulation {
-                machine: "store",
-                severity: Severity::default,
-                bounds: Bounds::default,
-                histories: &Drawn(store::drawn),
-            },
+            Simulation::of("lists", |draw| Box::new(chain::cast(&chain::drawn(draw)))),
+            Simulation::of("store", |draw| Box::new(store::drawn(draw))),
         ],
     },
     Protocol {
@@ -49,30 +37,17 @@ pub static PROTOCOLS: &[Protocol] = &[
             examples: &[("", ""), ("--nodes 3 --crashes 0", "")],
         },
         simulations: &[
-            Simulation {
-                machine: "lists",
-                severity: Severity::default,
-                bounds: paxos_log::bounds,
-                histories: &Drawn(|draw| paxos_log::cast(&paxos_log::drawn(draw))),
-            },
-            Simulation {
-                machine: "store",
-                severity: Severity::default,
-                bounds: paxos_log::bounds,
-                histories: &Drawn(paxos_store::drawn),
-            },
-            Simulation {
-                machine: "lists with little room and storage of their own",
-                severity: Severity::default,
-                bounds: paxos_log::bounds,
-                histories: &Drawn(|draw| paxos_log::with_storage(&paxos_log::drawn_stored(draw))),
-            },
-            Simulation {
-                machine: "lists on disks that are lost",
-                severity: paxos_log::losing_severity,
-                bounds: paxos_log::bounds,
-                histories: &Drawn(|draw| paxos_log::cast(&paxos_log::drawn_losing(draw))),
-            },
+            Simulation::of("lists", |draw| Box::new(paxos_log::cast(&paxos_log::drawn(draw))))
+                .within(paxos_log::bounds),
+            Simulation::of("store", |draw| Box::new(paxos_store::drawn(draw))).within(paxos_log::bounds),
+            Simulation::of("lists with little room and storage of their own", |draw| {
+                Box::new(paxos_log::with_storage(&paxos_log::drawn_stored(draw)))
+            })
+            .within(paxos_log::bounds),
+            Simulation::of("lists on disks that are lost", |draw| {
+                Box::new(paxos_log::cast(&paxos_log::drawn_losing(draw)))
+            })
+            .with(paxos_log::losing_severity, paxos_log::bounds),
         ],
     },
     Protocol {
@@ -90,12 +65,8 @@ pub static PROTOCOLS: &[Protocol] = &[
             build: instances::paxos_register,
             examples: &[("", ""), ("--nodes 2 --crashes 1", "")],
         },
-        simulations: &[Simulation {
-            machine: "register",
-            severity: Severity::default,
-            bounds: paxos_log::bounds,
-            histories: &Drawn(|draw| paxos_register::cast(&paxos_register::drawn(draw))),
-        }],
+        simulations: &[Simulation::of("register", |draw| Box::new(paxos_register::cast(&paxos_register::drawn(draw))))
+            .within(paxos_log::bounds)],
     },
     Protocol {
         name: "abd",
@@ -119,24 +90,10 @@ pub static PROTOCOLS: &[Protocol] = &[
             examples: &[("", ""), ("--writes 2 --crashes 0", "")],
         },
         simulations: &[
-            Simulation {
-                machine: "registers",
-                severity: Severity::default,
-                bounds: Bounds::default,
-                histories: &Drawn(|draw| abd::cast(&abd::drawn(draw))),
-            },
-            Simulation {
-                machine: "registers on disks that are lost",
-                severity: abd::losing_severity,
-                bounds: abd::losing_bounds,
-                histories: &Drawn(|draw| abd::cast(&abd::drawn_losing(draw))),
-            },
-            Simulation {
-                machine: "registers that move to another node",
-                severity: Severity::default,
-                bounds: Bounds::default,
-                histories: &Drawn(|draw| abd::cast(&abd::drawn_moving(draw))),
-            },
+            Simulation::of("registers", |draw| Box::new(abd::cast(&abd::drawn(draw)))),
+            Simulation::of("registers on disks that are lost", |draw| Box::new(abd::cast(&abd::drawn_losing(draw))))
+                .with(abd::losing_severity, abd::losing_bounds),
+            Simulation::of("registers that move to another node", |draw| Box::new(abd::cast(&abd::drawn_moving(draw)))),
         ],
     },
     Protocol {
@@ -151,12 +108,7 @@ pub static PROTOCOLS: &[Protocol] = &[
             build: instances::alf,
             examples: &[("", ""), ("--ticks 5", "")],
         },
-        simulations: &[Simulation {
-            machine: "lock",
-            severity: Severity::default,
-            bounds: Bounds::default,
-            histories: &Drawn(|draw| alf::simulated(&alf::drawn(draw))),
-        }],
+        simulations: &[Simulation::of("lock", |draw| Box::new(alf::simulated(&alf::drawn(draw))))],
     },
     Protocol {
         name: "two-phase-commit",
@@ -177,12 +129,9 @@ pub static PROTOCOLS: &[Protocol] = &[
                 ("--register --mortal", "does not block; without --register it does"),
             ],
         },
-        simulations: &[Simulation {
-            machine: "branches",
-            severity: Severity::default,
-            bounds: Bounds::default,
-            histories: &Drawn(|draw| two_phase_commit::cast(&two_phase_commit::drawn(draw))),
-        }],
+        simulations: &[Simulation::of("branches", |draw| {
+            Box::new(two_phase_commit::cast(&two_phase_commit::drawn(draw)))
+        })],
     },
     Protocol {
         name: "gossip",
@@ -208,12 +157,8 @@ pub static PROTOCOLS: &[Protocol] = &[
                 ("--silent --losses 1", "one falls silent for good"),
             ],
         },
-        simulations: &[Simulation {
-            machine: "members",
-            severity: gossip::severity,
-            bounds: gossip::bounds,
-            histories: &Drawn(|draw| gossip::simulated(&gossip::drawn(draw))),
-        }],
+        simulations: &[Simulation::of("members", |draw| Box::new(gossip::simulated(&gossip::drawn(draw))))
+            .with(gossip::severity, gossip::bounds)],
     },
     Protocol {
         name: "push-pull",
@@ -230,18 +175,12 @@ pub static PROTOCOLS: &[Protocol] = &[
             examples: &[("", ""), ("--crashes 0 --losses 1 --copies 1", "")],
         },
         simulations: &[
-            Simulation {
-                machine: "replicas",
-                severity: Severity::default,
-                bounds: push_pull::bounds,
-                histories: &Drawn(|draw| push_pull::simulated(&push_pull::drawn(draw))),
-            },
-            Simulation {
-                machine: "replicas on disks that are lost",
-                severity: push_pull::severity,
-                bounds: push_pull::bounds,
-                histories: &Drawn(|draw| push_pull::simulated(&push_pull::drawn_losable(draw))),
-            },
+            Simulation::of("replicas", |draw| Box::new(push_pull::simulated(&push_pull::drawn(draw))))
+                .within(push_pull::bounds),
+            Simulation::of("replicas on disks that are lost", |draw| {
+                Box::new(push_pull::simulated(&push_pull::drawn_losable(draw)))
+            })
+            .with(push_pull::severity, push_pull::bounds),
         ],
     },
     Protocol {
@@ -260,18 +199,10 @@ pub static PROTOCOLS: &[Protocol] = &[
             examples: &[("", ""), ("--nodes 1 --join", "")],
         },
         simulations: &[
-            Simulation {
-                machine: "lists",
-                severity: Severity::default,
-                bounds: chain_moves::bounds,
-                histories: &Drawn(|draw| chain_moves::cast(&chain_moves::drawn(draw))),
-            },
-            Simulation {
-                machine: "whole keyspaces",
-                severity: cluster::severity,
-                bounds: cluster::bounds,
-                histories: &Drawn(|draw| cluster::cast(&cluster::drawn_moving(draw))),
-            },
+            Simulation::of("lists", |draw| Box::new(chain_moves::cast(&chain_moves::drawn(draw))))
+                .within(chain_moves::bounds),
+            Simulation::of("whole keyspaces", |draw| Box::new(cluster::cast(&cluster::drawn_moving(draw))))
+                .with(cluster::severity, cluster::bounds),
         ],
     },
     Protocol {
@@ -287,18 +218,12 @@ pub static PROTOCOLS: &[Protocol] = &[
             examples: &[("", ""), ("--ticks 3", "")],
         },
         simulations: &[
-            Simulation {
-                machine: "chain",
-                severity: swami::severity,
-                bounds: swami::bounds,
-                histories: &Drawn(|draw| swami::cast(&swami::drawn(draw))),
-            },
-            Simulation {
-                machine: "chain, while the members of the `_system` log change",
-                severity: swami::severity,
-                bounds: swami::bounds,
-                histories: &Drawn(|draw| swami::cast(&swami::drawn_electing(draw))),
-            },
+            Simulation::of("chain", |draw| Box::new(swami::cast(&swami::drawn(draw))))
+                .with(swami::severity, swami::bounds),
+            Simulation::of("chain, while the members of the `_system` log change", |draw| {
+                Box::new(swami::cast(&swami::drawn_electing(draw)))
+            })
+            .with(swami::severity, swami::bounds),
         ],
     },
     Protocol {
@@ -322,18 +247,10 @@ pub static PROTOCOLS: &[Protocol] = &[
             examples: &[("", ""), ("--nodes 1 --crashes 1", "")],
         },
         simulations: &[
-            Simulation {
-                machine: "lists",
-                severity: cluster::severity,
-                bounds: cluster::bounds,
-                histories: &Drawn(|draw| cluster::cast(&cluster::drawn(draw))),
-            },
-            Simulation {
-                machine: "lists and users",
-                severity: cluster::severity,
-                bounds: cluster::bounds,
-                histories: &Drawn(cluster::with_users),
-            },
+            Simulation::of("lists", |draw| Box::new(cluster::cast(&cluster::drawn(draw))))
+                .with(cluster::severity, cluster::bounds),
+            Simulation::of("lists and users", |draw| Box::new(cluster::with_users(draw)))
+                .with(cluster::severity, cluster::bounds),
         ],
     },
     Protocol {
@@ -352,12 +269,8 @@ pub static PROTOCOLS: &[Protocol] = &[
             build: instances::jlb,
             examples: &[("", ""), ("--packets 2", "a few seconds"), ("--crashes 0 --full --evict", "")],
         },
-        simulations: &[Simulation {
-            machine: "connections",
-            severity: jlb::severity,
-            bounds: jlb::bounds,
-            histories: &Drawn(|draw| jlb::crowd(&jlb::drawn(draw), draw)),
-        }],
+        simulations: &[Simulation::of("connections", |draw| Box::new(jlb::crowd(&jlb::drawn(draw), draw)))
+            .with(jlb::severity, jlb::bounds)],
     },
 ];
 

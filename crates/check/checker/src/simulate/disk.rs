@@ -40,7 +40,7 @@ impl Disk {
     }
 
     /// The first `count` written records are durable from now on. Gives them back, read as they stand on disk.
-    pub fn sync<R: Wire>(&mut self, count: usize) -> Result<Vec<R>, DecodeError> {
+    pub fn sync(&mut self, count: usize) -> Result<Vec<Bytes>, DecodeError> {
         let end = if count == 0 { 0 } else { self.ends[count - 1] };
         let bytes: Vec<u8> = self.written.drain(..end).collect();
         self.synced.extend_from_slice(&bytes);
@@ -66,7 +66,7 @@ impl Disk {
     }
 
     /// Reads the log and cuts its torn end.
-    pub fn recover<R: Wire>(&mut self) -> Result<Vec<R>, DecodeError> {
+    pub fn recover(&mut self) -> Result<Vec<Bytes>, DecodeError> {
         let (records, used) = read(Bytes::copy_from_slice(&self.synced))?;
         self.synced.truncate(used);
         Ok(records)
@@ -82,7 +82,7 @@ impl Disk {
 }
 
 /// The records of a log, and how many of its bytes are whole frames.
-fn read<R: Wire>(bytes: Bytes) -> Result<(Vec<R>, usize), DecodeError> {
+fn read(bytes: Bytes) -> Result<(Vec<Bytes>, usize), DecodeError> {
     let mut records = Vec::new();
     let mut at = 0;
     while at < bytes.len() {
@@ -95,7 +95,7 @@ fn read<R: Wire>(bytes: Bytes) -> Result<(Vec<R>, usize), DecodeError> {
         let Some(end) = begin.checked_add(header.payload_bytes).filter(|end| *end <= bytes.len()) else { break };
         let payload = bytes.slice(begin..end);
         header.check(&payload)?;
-        records.push(R::from_bytes(payload)?);
+        records.push(payload);
         at = end;
     }
     Ok((records, at))
@@ -113,13 +113,13 @@ mod tests {
             for record in 0_u64..6 {
                 disk.write(&(record * 1000));
             }
-            assert_eq!(disk.sync(2), Ok(vec![0_u64, 1000]));
+            assert_eq!(disk.sync(2), Ok(vec![0_u64.to_bytes(), 1000_u64.to_bytes()]));
             let left = disk.crash(&mut draw, true);
-            let records: Vec<u64> = disk.recover().expect("a torn end is cut");
-            assert_eq!(records, (0..2 + left.kept as u64).map(|record| record * 1000).collect::<Vec<_>>());
+            let records = disk.recover().expect("a torn end is cut");
+            assert_eq!(records, (0..2 + left.kept as u64).map(|record| (record * 1000).to_bytes()).collect::<Vec<_>>());
             disk.write(&7_u64);
-            assert_eq!(disk.sync(1), Ok(vec![7_u64]));
-            assert_eq!(disk.recover::<u64>().map(|records| records.len()), Ok(3 + left.kept), "after the cut end");
+            assert_eq!(disk.sync(1), Ok(vec![7_u64.to_bytes()]));
+            assert_eq!(disk.recover().map(|records| records.len()), Ok(3 + left.kept), "after the cut end");
         }
     }
 }

@@ -19,6 +19,7 @@
 mod clock;
 mod disk;
 mod draw;
+mod hosted;
 mod network;
 mod plan;
 mod site;
@@ -33,29 +34,45 @@ use std::time::{Duration, Instant};
 
 pub use clock::Drift;
 pub use draw::Draw;
+use hosted::Hosted;
 pub use network::Links;
 pub use plan::{Fault, Plan, Severity};
+use quorate_model::Wire;
 use quorate_model::trace::Trace;
-use quorate_model::{Process, Wire};
 pub use site::{Geography, Site};
 use world::World;
-pub(crate) use world::node_ids;
 
-use crate::cast::{Cast, Claim};
+use crate::cast::{Cast, Castable, Claim, Outline};
 
 /// A process that can be simulated: its messages and records go over the wire and to disk as bytes.
-/// [`simulated!`](crate::simulated) implements it, and so says where the simulator is compiled for it, as
+/// [`simulated!`](crate::simulated) implements it, and so says where its steps are compiled, as
 /// [`Explorable`](crate::Explorable) does for the explorer.
-pub trait Simulated: Process<Message: Wire, Record: Wire> + Clone {
+pub trait Simulated: Castable<Message: Wire, Record: Wire> + Clone {
     /// Runs [`run_here`].
     fn run(cast: &Cast<Self>, plan: &Plan, bounds: &Bounds, seed: u64, traced: bool) -> Simulation;
+}
 
-    /// Runs [`simulate_here`].
-    fn simulate(make: &Make<'_, Self>, seeds: &Seeds) -> Report;
+/// A cast of any type of process.
+pub trait AnyCast {
+    /// See [`Cast::outline`].
+    fn outline(&self) -> &Outline;
+
+    /// See [`run`].
+    fn run(&self, plan: &Plan, bounds: &Bounds, seed: u64, traced: bool) -> Simulation;
+}
+
+impl<P: Simulated> AnyCast for Cast<P> {
+    fn outline(&self) -> &Outline {
+        &self.outline
+    }
+
+    fn run(&self, plan: &Plan, bounds: &Bounds, seed: u64, traced: bool) -> Simulation {
+        P::run(self, plan, bounds, seed, traced)
+    }
 }
 
 /// Makes the cast of a run, and may draw from its seed.
-pub type Make<'a, P> = dyn Fn(&mut Draw) -> Cast<P> + Sync + 'a;
+pub type Make<'a> = dyn Fn(&mut Draw) -> Box<dyn AnyCast> + Sync + 'a;
 
 /// Declares types of processes [`Simulated`](crate::simulate::Simulated).
 #[macro_export]
@@ -70,13 +87,6 @@ macro_rules! simulated {
                 traced: bool,
             ) -> $crate::simulate::Simulation {
                 $crate::simulate::run_here(cast, plan, bounds, seed, traced)
-            }
-
-            fn simulate(
-                make: &$crate::simulate::Make<'_, Self>,
-                seeds: &$crate::simulate::Seeds,
-            ) -> $crate::simulate::Report {
-                $crate::simulate::simulate_here(make, seeds)
             }
         })+
     };
@@ -113,7 +123,8 @@ pub struct Seeds {
     threads: usize,
     time_max: Duration,
     severity: Severity,
-    bounds: Bounds,
+    /// The limits of each run.
+    pub bounds: Bounds,
 }
 
 impl Seeds {
@@ -142,14 +153,36 @@ impl Seeds {
         Self { severity, ..self }
     }
 
-    pub(crate) fn bounds_ref(&self) -> &Bounds {
-        &self.bounds
-    }
-
     /// Sets the limits of each run.
     #[must_use]
     pub fn bounds(self, bounds: Bounds) -> Self {
         Self { bounds, ..self }
+    }
+
+    /// Calls `fails` for the seeds, up to the smallest one for which it is true, however many threads there are. Returns that seed.
+    pub fn first_failing(&self, fails: &(dyn Fn(u64) -> bool + Sync)) -> Option<u64> {
+        let begun = Instant::now();
+        let next = AtomicU64::new(self.range.start);
+        let until = AtomicU64::new(self.range.end);
+        let work = || {
+            while begun.elapsed() < self.time_max {
+                let seed = next.fetch_add(1, Ordering::Relaxed);
+                if seed >= until.load(Ordering::Relaxed) {
+                    break;
+                }
+                if fails(seed) {
+                    // Smaller seeds are still run by the other threads; greater ones are not begun.
+                    until.fetch_min(seed, Ordering::Relaxed);
+                }
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 1..self.threads {
+                scope.spawn(work);
+            }
+            work();
+        });
+        Some(until.into_inner()).filter(|seed| *seed < self.range.end)
     }
 }
 
@@ -206,22 +239,10 @@ impl FaultCounts {
 
 impl fmt::Display for FaultCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} lost, {} stopped by partitions, {} duplicated, {} damaged, {} crashes, {} torn, {} failed syncs, \
-             {} pauses, {} partitions, {} slow disks, {} lost disks",
-            self.lost,
-            self.walled,
-            self.copied,
-            self.damaged,
-            self.crashes,
-            self.torn,
-            self.failed_syncs,
-            self.pauses,
-            self.partitions,
-            self.slow_disks,
-            self.lost_disks
-        )
+        let Self { lost, walled, copied, damaged, crashes, torn, failed_syncs, pauses, partitions, .. } = self;
+        write!(f, "{lost} lost, {walled} stopped by partitions, {copied} duplicated, {damaged} damaged, ")?;
+        write!(f, "{crashes} crashes, {torn} torn, {failed_syncs} failed syncs, {pauses} pauses, ")?;
+        write!(f, "{partitions} partitions, {} slow disks, {} lost disks", self.slow_disks, self.lost_disks)
     }
 }
 
@@ -321,75 +342,55 @@ pub fn run<P: Simulated>(cast: &Cast<P>, plan: &Plan, bounds: &Bounds, seed: u64
 /// What [`Simulated::run`] runs.
 #[must_use]
 pub fn run_here<P: Simulated>(cast: &Cast<P>, plan: &Plan, bounds: &Bounds, seed: u64, traced: bool) -> Simulation {
-    World::new(cast, plan, bounds, seed, traced).run()
+    World::new(&cast.outline, &|index| Box::new(Hosted::new(cast, index)), plan, bounds, seed, traced).run()
 }
 
 /// Runs the seed again as [`simulate`] does, and returns the result.
-pub fn run_seed<P: Simulated>(make: &Make<'_, P>, seeds: &Seeds, seed: u64, traced: bool) -> (Simulation, Plan) {
-    let mut draw = Draw::seeded(seed, 0);
-    let cast = make(&mut draw);
-    let plan = plan_for(&cast, seeds, &mut draw);
-    (run(&cast, &plan, &seeds.bounds, seed, traced), plan)
+#[must_use]
+pub fn run_seed(make: &Make<'_>, seeds: &Seeds, seed: u64, traced: bool) -> Simulation {
+    let (cast, plan) = drawn(make, seeds, seed);
+    cast.run(&plan, &seeds.bounds, seed, traced)
 }
 
-fn plan_for<P: Simulated>(cast: &Cast<P>, seeds: &Seeds, draw: &mut Draw) -> Plan {
-    let ask_counts: Vec<usize> = cast.askers.iter().map(|asker| asker.asks.len()).collect();
-    Plan::draw(node_ids(cast).len(), &ask_counts, &seeds.severity, draw)
+/// The cast and the plan of a seed.
+fn drawn(make: &Make<'_>, seeds: &Seeds, seed: u64) -> (Box<dyn AnyCast>, Plan) {
+    let mut draw = Draw::seeded(seed, 0);
+    let cast = make(&mut draw);
+    let ask_counts: Vec<usize> = cast.outline().askers.iter().map(|asker| asker.asks.len()).collect();
+    let plan = Plan::draw(cast.outline().nodes().len(), &ask_counts, &seeds.severity, &mut draw);
+    (cast, plan)
 }
 
 /// Runs all seeds. `make` makes the cast of a run, and may draw from its seed. Stops at the first run that fails: the
 /// one with the smallest seed, however many threads there are.
 pub fn simulate<P: Simulated>(make: impl Fn(&mut Draw) -> Cast<P> + Sync, seeds: &Seeds) -> Report {
-    P::simulate(&make, seeds)
+    simulate_any(&|draw| Box::new(make(draw)), seeds)
 }
 
-/// What [`Simulated::simulate`] runs.
-pub fn simulate_here<P: Simulated>(make: &Make<'_, P>, seeds: &Seeds) -> Report {
+pub(crate) fn simulate_any(make: &Make<'_>, seeds: &Seeds) -> Report {
     let begun = Instant::now();
-    let next = AtomicU64::new(seeds.range.start);
-    let until = AtomicU64::new(seeds.range.end);
-    let report = Mutex::new((Report::default(), Vec::<bool>::new()));
-    let work = || {
-        while begun.elapsed() < seeds.time_max {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= until.load(Ordering::Relaxed) {
-                break;
-            }
-            let run = catch_unwind(AssertUnwindSafe(|| run_seed(make, seeds, seed, false).0));
-            let failed = run.as_ref().map_or(true, |run| run.failure.is_some());
-            if failed {
-                // Smaller seeds are still run by the other threads; greater ones are not begun.
-                until.fetch_min(seed, Ordering::Relaxed);
-            }
-            let mut report = report.lock().expect("a thread that holds the report does not panic");
-            if let Ok(run) = run {
-                report.0.runs += 1;
-                report.0.events += run.events;
-                report.0.simulated += run.simulated;
-                report.0.operations += run.operations;
-                report.0.counts.add(&run.counts);
-                let seen = &mut report.1;
-                seen.resize(run.seen.len().max(seen.len()), false);
-                for (at, it) in run.seen.iter().enumerate() {
-                    seen[at] |= it;
-                }
-            }
+    let sums = Mutex::new((Report::default(), Vec::<bool>::new()));
+    let first_failing = seeds.first_failing(&|seed| {
+        let Ok(run) = catch_unwind(AssertUnwindSafe(|| run_seed(make, seeds, seed, false))) else { return true };
+        let (report, seen) = &mut *sums.lock().expect("a thread that holds the report does not panic");
+        report.runs += 1;
+        report.events += run.events;
+        report.simulated += run.simulated;
+        report.operations += run.operations;
+        report.counts.add(&run.counts);
+        seen.resize(run.seen.len().max(seen.len()), false);
+        for (at, it) in run.seen.iter().enumerate() {
+            seen[at] |= it;
         }
-    };
-    std::thread::scope(|scope| {
-        for _ in 1..seeds.threads {
-            scope.spawn(work);
-        }
-        work();
+        run.failure.is_some()
     });
-    let (mut report, seen) = report.into_inner().expect("a thread that holds the report does not panic");
-    let first_failing = until.into_inner();
-    if first_failing < seeds.range.end {
-        report.failure = Some(failure(make, seeds, first_failing));
+    let (mut report, seen) = sums.into_inner().expect("a thread that holds the report does not panic");
+    if let Some(seed) = first_failing {
+        report.failure = Some(failure(make, seeds, seed));
     } else if report.runs > 0 {
         let cast = make(&mut Draw::seeded(seeds.range.start, 0));
-        for (property, seen) in cast.properties.iter().zip(seen) {
-            if matches!(property.claim, Claim::Sometimes(_)) && !seen {
+        for (property, seen) in cast.outline().properties.iter().zip(seen) {
+            if property.claim == Claim::Sometimes && !seen {
                 report.never_happened.push(property.name.clone());
             }
         }
@@ -399,19 +400,16 @@ pub fn simulate_here<P: Simulated>(make: &Make<'_, P>, seeds: &Seeds) -> Report 
 }
 
 /// Runs a failing seed once more, with its trace.
-fn failure<P: Simulated>(make: &Make<'_, P>, seeds: &Seeds, seed: u64) -> Failure {
-    match catch_unwind(AssertUnwindSafe(|| run_seed(make, seeds, seed, true))) {
-        Ok((run, plan)) => {
+fn failure(make: &Make<'_>, seeds: &Seeds, seed: u64) -> Failure {
+    let (cast, plan) = drawn(make, seeds, seed);
+    match catch_unwind(AssertUnwindSafe(|| cast.run(&plan, &seeds.bounds, seed, true))) {
+        Ok(run) => {
             let property = run.failure.unwrap_or_else(|| "a seed that failed once fails again".to_owned());
             Failure { seed, property, plan, trace: run.trace }
         }
         Err(panic) => {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            let mut draw = Draw::seeded(seed, 0);
-            let cast = make(&mut draw);
-            let plan = plan_for(&cast, seeds, &mut draw);
-            let property = format!("panicked: {}", text.unwrap_or_else(|| "without words".to_owned()));
+            let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+            let property = format!("panicked: {}", text.unwrap_or("without words"));
             Failure { seed, property, plan, trace: Trace::new() }
         }
     }

@@ -11,20 +11,21 @@ mod faults;
 mod judge;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BinaryHeap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_model::codec::{HEADER_BYTES, Header, put_frame};
+use quorate_model::codec::{HEADER_BYTES, Header, checksum, put_frame};
 use quorate_model::trace::{Step, Trace, What};
-use quorate_model::{AlarmChange, Context, DecodeError, Event, NodeId, Outbox, Pid, Process, Service, Wire};
+use quorate_model::{AlarmChange, DecodeError, NodeId, Pid, Service};
 
 use super::clock::Clock;
 use super::disk::Disk;
+use super::hosted::{AnyHosted, Input};
 use super::network::Network;
 use super::plan::Plan;
-use super::{Bounds, Draw, Drift, FaultCounts, Links, Simulated, Simulation, Site};
-use crate::cast::Cast;
+use super::{Bounds, Draw, Drift, FaultCounts, Links, Simulation, Site};
+use crate::cast::{AnyMessage, Outline, Status};
 use crate::fingerprint::Fingerprinter;
 
 /// The kind of a message's frame.
@@ -33,9 +34,9 @@ const MESSAGE: u8 = 1;
 /// How often a log is compacted after a sync, if the process has its own storage. A restart then depends on that storage.
 const COMPACTED_PER_MILLE: u32 = 100;
 
-enum ScheduledEvent<T> {
-    Arrive { from: usize, to: usize, id: u64, frame: Bytes, damaged: bool },
-    Ring { seat: usize, timer: T, epoch: u32, setting: u64 },
+enum ScheduledEvent {
+    Arrive { from: usize, to: usize, id: u64, parcel: Parcel },
+    Ring { seat: usize, timer: usize, setting: u64 },
     Synced { seat: usize, epoch: u32, count: usize },
     Ask { asker: usize },
     Fault { index: usize },
@@ -46,24 +47,39 @@ enum ScheduledEvent<T> {
     End,
 }
 
-struct Seat<P: Process> {
+/// A message on its way.
+enum Parcel {
+    /// Between processes of one node, a message is never bytes. It comes once and whole.
+    Local(AnyMessage),
+    Frame(Bytes),
+    Damaged(Bytes),
+}
+
+struct Seat<'a> {
     pid: Pid,
     node: usize,
-    live: Option<P>,
-    /// The process before its records are replayed.
-    opened: P,
-    /// The state that replaying the durable records gives.
-    durable: P,
-    outbox: Outbox<P>,
+    process: Box<dyn AnyHosted + 'a>,
     disk: Disk,
     syncing: bool,
-    /// Alarms that are set, each with the number of its setting.
-    alarms: BTreeMap<P::Timer, u64>,
-    /// The number of crashes so far. Alarms and syncs of an earlier epoch are ignored.
+    /// For each timer, the number of its setting, if it is set.
+    alarms: Vec<Option<u64>>,
+    /// The number of crashes so far. Syncs of an earlier epoch are ignored.
     epoch: u32,
 }
 
+impl Seat<'_> {
+    fn is_up(&self) -> bool {
+        self.process.live().is_some()
+    }
+
+    fn alarm(&mut self, timer: usize) -> &mut Option<u64> {
+        self.alarms.resize(self.alarms.len().max(timer + 1), None);
+        &mut self.alarms[timer]
+    }
+}
+
 struct Node {
+    id: NodeId,
     clock: Clock,
     /// The number of the current pause, if the node is paused.
     paused: Option<u64>,
@@ -72,6 +88,7 @@ struct Node {
     sync_fails_for: Option<Duration>,
 }
 
+#[derive(Default)]
 struct AskerState {
     next: usize,
     /// The operation that is open.
@@ -81,40 +98,38 @@ struct AskerState {
 }
 
 /// One operation, by its place in the scripts.
-struct Invocation<M> {
+struct Invocation {
     asker: usize,
     index: usize,
     invoked: u64,
-    answer: Option<(u64, M)>,
-    unknown: bool,
+    returned: u64,
+    status: Status<AnyMessage>,
 }
 
-pub(super) struct World<'a, P: Process> {
-    cast: &'a Cast<P>,
+pub(super) struct World<'a> {
+    outline: &'a Outline,
     plan: &'a Plan,
     bounds: &'a Bounds,
     draw: Draw,
     now: u64,
     sequence: u64,
     queue: BinaryHeap<Reverse<(u64, u64, u32)>>,
-    slots: Vec<Option<ScheduledEvent<P::Timer>>>,
+    slots: Vec<Option<ScheduledEvent>>,
     free: Vec<u32>,
-    seats: Vec<Seat<P>>,
+    seats: Vec<Seat<'a>>,
     nodes: Vec<Node>,
     /// The events that paused nodes receive when they resume.
-    deferred: Vec<(usize, ScheduledEvent<P::Timer>)>,
+    deferred: Vec<(usize, ScheduledEvent)>,
     network: Network,
     links: Links,
     askers: Vec<AskerState>,
-    done: Vec<Invocation<P::Message>>,
+    done: Vec<Invocation>,
     unfinished: usize,
     longest_wait: u64,
     healed: bool,
     settling: bool,
     events: u64,
     message_count: u64,
-    /// Messages in flight between processes of one node: these are never bytes.
-    within_node: BTreeMap<u64, P::Message>,
     setting_count: u64,
     counts: FaultCounts,
     print: Fingerprinter,
@@ -123,44 +138,38 @@ pub(super) struct World<'a, P: Process> {
     failure: Option<String>,
 }
 
-pub(crate) fn node_ids<P: Process>(cast: &Cast<P>) -> Vec<NodeId> {
-    let mut ids: Vec<NodeId> = cast.seats.iter().map(|(pid, _)| pid.node).collect();
-    ids.sort_unstable();
-    ids.dedup();
-    ids
-}
-
-impl<'a, P: Simulated> World<'a, P> {
-    pub fn new(cast: &'a Cast<P>, plan: &'a Plan, bounds: &'a Bounds, seed: u64, traced: bool) -> Self {
+impl<'a> World<'a> {
+    /// `process` gives each process before its first start.
+    pub fn new(
+        outline: &'a Outline,
+        process: &dyn Fn(usize) -> Box<dyn AnyHosted + 'a>,
+        plan: &'a Plan,
+        bounds: &'a Bounds,
+        seed: u64,
+        traced: bool,
+    ) -> Self {
         let mut draw = Draw::seeded(seed, 1);
-        let ids = node_ids(cast);
-        let nodes = (0..ids.len())
-            .map(|node| Node {
-                clock: Clock::new(plan.drifts.get(node).copied().unwrap_or(Drift(0)), &mut draw),
-                paused: None,
-                slow_factor: 1,
-                site: plan.sites.get(node).copied().unwrap_or_default(),
-                sync_fails_for: None,
-            })
-            .collect();
-        let seats = cast
-            .seats
-            .iter()
-            .map(|(pid, process)| Seat {
-                pid: *pid,
-                node: ids.binary_search(&pid.node).expect("the ids are those of the seats"),
-                live: None,
-                opened: process.clone(),
-                durable: process.clone(),
-                outbox: Outbox::new(),
-                disk: Disk::default(),
-                syncing: false,
-                alarms: BTreeMap::new(),
-                epoch: 0,
-            })
-            .collect();
+        let ids = outline.nodes();
+        let nodes = ids.iter().enumerate().map(|(node, &id)| Node {
+            id,
+            clock: Clock::new(plan.drifts.get(node).copied().unwrap_or(Drift(0)), &mut draw),
+            paused: None,
+            slow_factor: 1,
+            site: plan.sites.get(node).copied().unwrap_or_default(),
+            sync_fails_for: None,
+        });
+        let nodes = nodes.collect();
+        let seats = outline.pids.iter().enumerate().map(|(index, &pid)| Seat {
+            pid,
+            node: ids.binary_search(&pid.node).expect("the ids are those of the seats"),
+            process: process(index),
+            disk: Disk::default(),
+            syncing: false,
+            alarms: Vec::new(),
+            epoch: 0,
+        });
         Self {
-            cast,
+            outline,
             plan,
             bounds,
             draw,
@@ -169,25 +178,24 @@ impl<'a, P: Simulated> World<'a, P> {
             queue: BinaryHeap::new(),
             slots: Vec::new(),
             free: Vec::new(),
-            seats,
+            seats: seats.collect(),
             nodes,
             deferred: Vec::new(),
             network: Network::new(ids.len()),
             links: plan.links.clone(),
-            askers: cast.askers.iter().map(|_| AskerState { next: 0, open: None, since: 0 }).collect(),
+            askers: outline.askers.iter().map(|_| AskerState::default()).collect(),
             done: Vec::new(),
-            unfinished: cast.askers.iter().filter(|asker| !asker.asks.is_empty()).count(),
+            unfinished: outline.askers.iter().filter(|asker| !asker.asks.is_empty()).count(),
             longest_wait: 0,
             healed: false,
             settling: false,
             events: 0,
             message_count: 0,
-            within_node: BTreeMap::new(),
             setting_count: 0,
             counts: FaultCounts::default(),
             print: Fingerprinter::seeded(seed),
             trace: traced.then(Trace::new),
-            seen: vec![false; cast.properties.len()],
+            seen: vec![false; outline.properties.len()],
             failure: None,
         }
     }
@@ -255,7 +263,7 @@ impl<'a, P: Simulated> World<'a, P> {
         }
     }
 
-    fn at(&mut self, at: u64, scheduled: ScheduledEvent<P::Timer>) {
+    fn at(&mut self, at: u64, scheduled: ScheduledEvent) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             (self.slots.len() - 1) as u32
@@ -265,7 +273,7 @@ impl<'a, P: Simulated> World<'a, P> {
         self.queue.push(Reverse((at, self.sequence, slot)));
     }
 
-    fn after(&mut self, delay: Duration, scheduled: ScheduledEvent<P::Timer>) {
+    fn after(&mut self, delay: Duration, scheduled: ScheduledEvent) {
         self.at(self.now + nanos(delay), scheduled);
     }
 
@@ -280,7 +288,7 @@ impl<'a, P: Simulated> World<'a, P> {
         }
     }
 
-    fn dispatch(&mut self, scheduled: ScheduledEvent<P::Timer>) {
+    fn dispatch(&mut self, scheduled: ScheduledEvent) {
         let seat = match &scheduled {
             ScheduledEvent::Arrive { to, .. } => Some(*to),
             ScheduledEvent::Ring { seat, .. } | ScheduledEvent::Synced { seat, .. } => Some(*seat),
@@ -293,14 +301,13 @@ impl<'a, P: Simulated> World<'a, P> {
             return;
         }
         match scheduled {
-            ScheduledEvent::Arrive { from, to, id, frame, damaged } => self.on_arrive(from, to, id, &frame, damaged),
-            ScheduledEvent::Ring { seat, timer, epoch, setting } => {
+            ScheduledEvent::Arrive { from, to, id, parcel } => self.on_arrive(from, to, id, parcel),
+            ScheduledEvent::Ring { seat, timer, setting } => {
                 let it = &mut self.seats[seat];
-                if it.epoch == epoch && it.alarms.get(&timer) == Some(&setting) {
-                    it.alarms.remove(&timer);
-                    let pid = it.pid;
-                    self.note(pid, 2, setting, || What::Alarm { label: format!("{timer:?}") });
-                    self.step(seat, Event::Alarm(timer));
+                if it.alarm(timer).take_if(|set| *set == setting).is_some() {
+                    let (pid, label) = (it.pid, self.trace.is_some().then(|| format!("{:?}", it.process.timer(timer))));
+                    self.note(pid, 2, setting, || What::Alarm { label: label.unwrap_or_default() });
+                    self.step(seat, Input::Alarm { timer });
                 }
             }
             ScheduledEvent::Synced { seat, epoch, count } => {
@@ -322,11 +329,13 @@ impl<'a, P: Simulated> World<'a, P> {
         }
     }
 
-    fn on_arrive(&mut self, from: usize, to: usize, id: u64, frame: &Bytes, damaged: bool) {
-        let pid = self.seats[to].pid;
-        let message = match self.within_node.remove(&id) {
-            Some(message) => Ok(message), // such a message comes once and whole
-            None => decode::<P::Message>(frame),
+    fn on_arrive(&mut self, from: usize, to: usize, id: u64, parcel: Parcel) {
+        let (pid, damaged) = (self.seats[to].pid, matches!(parcel, Parcel::Damaged(_)));
+        let message = match parcel {
+            Parcel::Local(message) => Ok(message),
+            Parcel::Frame(frame) | Parcel::Damaged(frame) => {
+                payload(&frame).and_then(|payload| self.seats[to].process.decode(payload))
+            }
         };
         match message {
             Err(_) if damaged => {
@@ -335,40 +344,30 @@ impl<'a, P: Simulated> World<'a, P> {
             }
             Err(error) => self.failure = Some(format!("what was encoded is decoded ({error})")),
             Ok(_) if damaged => self.failure = Some("a damaged frame is refused".to_owned()),
-            Ok(_) if self.seats[to].live.is_none() => self.note(pid, 4, id, || What::Lose { id }),
+            Ok(_) if !self.seats[to].is_up() => self.note(pid, 4, id, || What::Lose { id }),
             Ok(message) => {
                 let from = self.seats[from].pid;
                 self.note(pid, 5, id, || What::Receive { id, from, label: format!("{message:?}") });
-                self.step(to, Event::Message { from, message });
+                self.step(to, Input::Message { from, message });
             }
         }
     }
 
-    fn step(&mut self, seat: usize, event: Event<P>) {
+    fn step(&mut self, seat: usize, input: Input) {
         let it = &mut self.seats[seat];
-        let node = it.node;
-        let now = self.nodes[node].clock.reading(self.now);
-        let live = it.live.as_mut().expect("only a process that is up takes a step");
-        live.on(event, &mut Context::new(it.pid, now, &mut it.outbox, &mut self.draw));
-        while let Some(change) = self.seats[seat].outbox.alarm_change() {
+        let clock = self.nodes[it.node].clock;
+        it.process.step(input, clock.reading(self.now), &mut self.draw, &mut it.disk);
+        while let Some(change) = self.seats[seat].process.alarm_change() {
             match change {
                 AlarmChange::Set(timer, after) => {
                     self.setting_count += 1;
                     let setting = self.setting_count;
-                    let real = self.nodes[node].clock.real(self.draw.between(&after));
-                    let it = &mut self.seats[seat];
-                    it.alarms.insert(timer, setting);
-                    let epoch = it.epoch;
-                    self.at(self.now + real, ScheduledEvent::Ring { seat, timer, epoch, setting });
+                    let real = clock.real(self.draw.between(&after));
+                    *self.seats[seat].alarm(timer) = Some(setting);
+                    self.at(self.now + real, ScheduledEvent::Ring { seat, timer, setting });
                 }
-                AlarmChange::Stop(timer) => {
-                    self.seats[seat].alarms.remove(&timer);
-                }
+                AlarmChange::Stop(timer) => *self.seats[seat].alarm(timer) = None,
             }
-        }
-        let it = &mut self.seats[seat];
-        while let Some(record) = it.outbox.take_record() {
-            it.disk.write(record);
         }
         self.begin_sync(seat);
         self.release(seat);
@@ -396,16 +395,11 @@ impl<'a, P: Simulated> World<'a, P> {
         }
         let it = &mut self.seats[seat];
         it.syncing = false;
-        match it.disk.sync::<P::Record>(count) {
-            Ok(records) => records.into_iter().for_each(|record| it.durable.replay(record)),
-            Err(error) => return self.failure = Some(format!("what was written is read back ({error})")),
+        if let Err(error) = it.disk.sync(count).and_then(|records| it.process.synced(records)) {
+            return self.failure = Some(format!("what was written is read back ({error})"));
         }
-        it.outbox.synced(count);
-        let keeps = self.cast.reopen.is_some();
-        if let Some(live) = it.live.as_ref().filter(|_| keeps && it.disk.unsynced_count() == 0)
-            && self.draw.per_mille(COMPACTED_PER_MILLE)
-        {
-            it.disk.compact(live.compact()); // as a host does when the log has grown
+        if it.process.has_storage() && it.disk.unsynced_count() == 0 && self.draw.per_mille(COMPACTED_PER_MILLE) {
+            it.process.compact(&mut it.disk); // as a host does when the log has grown
         }
         let pid = it.pid;
         self.note(pid, 6, count as u64, || What::Sync { count });
@@ -414,24 +408,15 @@ impl<'a, P: Simulated> World<'a, P> {
     }
 
     fn release(&mut self, seat: usize) {
-        while let Some((to, message)) = self.seats[seat].outbox.release() {
+        while let Some((to, message)) = self.seats[seat].process.release() {
             if to.service == Service::Outside {
                 self.on_answer(seat, to, message);
-            } else if let Some(target) = self.cast.index_of(to) {
-                self.send(seat, target, &message);
+            } else if let Some(target) = self.outline.index_of(to) {
+                self.send(seat, target, message);
             } else {
                 let from = self.seats[seat].pid;
-                assert!(self.cast.absent.contains(&to), "{from} tells {to}, who is neither in the cast nor absent");
+                assert!(self.outline.absent.contains(&to), "{from} tells {to}, who is neither in the cast nor absent");
             }
-        }
-    }
-
-    /// How long a message takes between two nodes, because of their distance alone.
-    fn one_way(&self, from: usize, to: usize) -> Duration {
-        if from == to {
-            Duration::ZERO
-        } else {
-            self.nodes[from].site.round_trip.max(self.nodes[to].site.round_trip) / 2
         }
     }
 
@@ -440,53 +425,62 @@ impl<'a, P: Simulated> World<'a, P> {
         self.healed && self.nodes[node].site.is_doomed
     }
 
-    fn send(&mut self, from: usize, to: usize, message: &P::Message) {
-        let id = self.message_count;
-        self.message_count += 1;
-        let mut frame = Vec::with_capacity(HEADER_BYTES + 32);
-        if self.seats[from].node == self.seats[to].node {
-            self.within_node.insert(id, message.clone());
-        } else {
-            put_frame(MESSAGE, &mut frame, |out| message.encode(out));
+    fn send(&mut self, from: usize, to: usize, message: AnyMessage) {
+        let id = self.next_message_id();
+        let (source, target) = (self.seats[from].node, self.seats[to].node);
+        let mut frame = Vec::new();
+        if source != target {
+            frame.reserve(HEADER_BYTES + 32);
+            put_frame(MESSAGE, &mut frame, |out| self.seats[from].process.encode(&message, out));
         }
-        let frame = Bytes::from(frame);
-        let (pid, target) = (self.seats[from].pid, self.seats[to].pid);
-        self.note(pid, 7, quorate_model::codec::checksum(&frame).into(), || What::Send {
+        let (sender, receiver) = (self.seats[from].pid, self.seats[to].pid);
+        self.note(sender, 7, checksum(&frame).into(), || What::Send {
             id,
-            to: target,
+            to: receiver,
             label: format!("{message:?}"),
         });
-        let fate = self.network.fate(self.seats[from].node, self.seats[to].node, &self.links, &mut self.draw);
+        let fate = self.network.fate(source, target, &self.links, &mut self.draw);
         if fate.walled {
             self.counts.walled += 1;
         } else if fate.first.is_none() {
             self.counts.lost += 1;
         }
         if fate.first.is_none() {
-            self.note(target, 8, id, || What::Lose { id });
+            self.note(receiver, 8, id, || What::Lose { id });
         }
         self.counts.copied += u64::from(fate.copy.is_some());
-        let distance = self.one_way(self.seats[from].node, self.seats[to].node);
-        for delay in [fate.first, fate.copy].into_iter().flatten() {
-            self.after(distance + delay, ScheduledEvent::Arrive { from, to, id, frame: frame.clone(), damaged: false });
+        let arrive = |parcel| ScheduledEvent::Arrive { from, to, id, parcel };
+        if source == target {
+            return self.after(fate.first.expect("a queue in memory loses nothing"), arrive(Parcel::Local(message)));
         }
-        if let Some(delay) = fate.damaged.filter(|_| !frame.is_empty()) {
+        // The time that a message takes because of the distance alone.
+        let distance = self.nodes[source].site.round_trip.max(self.nodes[target].site.round_trip) / 2;
+        let frame = Bytes::from(frame);
+        for delay in [fate.first, fate.copy].into_iter().flatten() {
+            self.after(distance + delay, arrive(Parcel::Frame(frame.clone())));
+        }
+        if let Some(delay) = fate.damaged {
             let mut bytes = frame.to_vec();
             let bit = self.draw.below(bytes.len() as u64 * 8) as usize;
             bytes[bit / 8] ^= 1 << (bit % 8);
-            self.after(delay, ScheduledEvent::Arrive { from, to, id, frame: Bytes::from(bytes), damaged: true });
+            self.after(delay, arrive(Parcel::Damaged(bytes.into())));
         }
+    }
+
+    fn next_message_id(&mut self) -> u64 {
+        self.message_count += 1;
+        self.message_count - 1
     }
 }
 
-fn decode<M: Wire>(frame: &Bytes) -> Result<M, DecodeError> {
+fn payload(frame: &Bytes) -> Result<Bytes, DecodeError> {
     let header = Header::read(frame)?;
     let payload = frame.slice(HEADER_BYTES..);
     header.check(&payload)?;
     if header.kind != MESSAGE {
         return Err(DecodeError::Unknown { what: "frame kind", value: header.kind.into() });
     }
-    M::from_bytes(payload)
+    Ok(payload)
 }
 
 fn nanos(duration: Duration) -> u64 {

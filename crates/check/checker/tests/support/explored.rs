@@ -25,7 +25,7 @@ pub fn refuted<P: Explorable>(cast: &Cast<P>, faults: Faults, expected: Expect) 
 }
 
 /// The verdict begins with `word` and is `expected`.
-pub fn judged<P: Explorable>(word: &str, explorer: Explorer<'_, P>, expected: Expect) {
+pub fn judged(word: &str, explorer: Explorer<'_>, expected: Expect) {
     let run = explorer.threads(2).states_max(STATES_MAX).run();
     println!("{run}");
     let verdict = run.verdict.to_string();

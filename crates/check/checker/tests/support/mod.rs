@@ -1,8 +1,11 @@
-//! What the tests share: how they explore and simulate, and small protocols to try the tools on, each with its mutants.
+//! What the tests share: how they explore, simulate and play scenarios, and small protocols to try the tools on, each with its mutants.
 
 pub mod abd;
 pub mod counter;
 pub mod explored;
+pub mod gossip_crowd;
 pub mod replicas;
+pub mod scenario;
+pub mod shrink;
 pub mod simulated;
 pub mod timed_chain;

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use quorate_model::DecodeError;
 use quorate_model::trace::What;
-use quorate_model::{Event, Outbox};
 
-use super::super::disk::Disk;
-use super::{ScheduledEvent, World, node_ids};
-use crate::cast::View;
-use crate::simulate::plan::Fault;
-use crate::simulate::{Links, Simulated};
+use super::{ScheduledEvent, Seat, World};
+use crate::cast::Status;
+use crate::simulate::disk::Disk;
+use crate::simulate::hosted::Input;
+use crate::simulate::{Draw, Fault, Links};
 
-impl<P: Simulated> World<'_, P> {
+impl World<'_> {
     pub(super) fn fault(&mut self, index: usize) {
         if self.healed {
             return;
@@ -59,18 +59,14 @@ impl<P: Simulated> World<'_, P> {
     }
 
     fn lose_disk(&mut self, node: usize, down: Duration) {
-        let id = node_ids(self.cast)[node];
-        if !self.cast.losable.as_ref().is_some_and(|it| (it.may_lose)(&View::new(self), id)) {
+        if !self.outline.may_lose.as_ref().is_some_and(|may_lose| may_lose(self, self.nodes[node].id)) {
             return;
         }
         self.counts.lost_disks += 1;
         self.crash(node, down, false);
-        for seat in 0..self.seats.len() {
-            if self.seats[seat].node == node {
-                let begun = self.cast.begins(seat, self.counts.lost_disks);
-                let it = &mut self.seats[seat];
-                (it.disk, it.opened, it.durable) = (Disk::default(), begun.clone(), begun);
-            }
+        for seat in self.seats.iter_mut().filter(|seat| seat.node == node) {
+            seat.disk = Disk::default();
+            seat.process.lose_disk(self.counts.lost_disks);
         }
     }
 
@@ -78,13 +74,11 @@ impl<P: Simulated> World<'_, P> {
         self.nodes[node].paused = None;
         self.deferred.retain(|(other, _)| *other != node);
         for seat in 0..self.seats.len() {
-            if self.seats[seat].node != node || self.seats[seat].live.is_none() {
+            if self.seats[seat].node != node || !self.seats[seat].is_up() {
                 continue;
             }
-            self.reopen(seat);
             let it = &mut self.seats[seat];
-            it.live = None;
-            it.outbox = Outbox::new();
+            it.process.crash(&mut self.draw);
             it.alarms.clear();
             it.syncing = false;
             it.epoch += 1;
@@ -93,10 +87,10 @@ impl<P: Simulated> World<'_, P> {
             let pid = it.pid;
             self.note(pid, 11, left.kept as u64, || What::Crash { kept: left.kept });
             for asker in 0..self.askers.len() {
-                if self.cast.askers[asker].to == pid
+                if self.outline.askers[asker].to == pid
                     && let Some(at) = self.askers[asker].open
                 {
-                    self.done[at].unknown = true;
+                    self.done[at].status = Status::Unknown;
                     self.close(asker);
                 }
             }
@@ -104,60 +98,27 @@ impl<P: Simulated> World<'_, P> {
         self.after(down, ScheduledEvent::Restart { node });
     }
 
-    /// Opens the storage that a crashing process leaves behind, for its next start.
-    fn reopen(&mut self, seat: usize) {
-        let it = &mut self.seats[seat];
-        if let (Some(reopen), Some(dead)) = (&self.cast.reopen, &it.live) {
-            it.opened = reopen(it.pid, &it.opened, dead, &mut self.draw);
-        }
-    }
-
-    /// Replays the log on top of the process's own storage.
-    fn recovered(&mut self, seat: usize) -> Option<P> {
-        let it = &mut self.seats[seat];
-        let mut process = it.opened.clone();
-        match it.disk.recover::<P::Record>() {
-            Ok(records) => records.into_iter().for_each(|record| process.replay(record)),
-            Err(error) => {
-                self.failure = Some(format!("a log is read back after a crash ({error})"));
-                return None;
-            }
-        }
-        Some(process)
-    }
-
     pub(super) fn restart(&mut self, node: usize) {
         if self.is_gone(node) {
             return;
         }
         for seat in 0..self.seats.len() {
-            if self.seats[seat].node != node || self.seats[seat].live.is_some() {
+            if self.seats[seat].node != node || self.seats[seat].is_up() {
                 continue;
             }
-            let Some(mut process) = self.recovered(seat) else { return };
-            // Sometimes from a snapshot, as after a compaction.
-            if self.draw.per_mille(300) {
-                self.seats[seat].disk.compact(process.compact());
-                self.seats[seat].live = Some(process);
-                self.reopen(seat);
-                let Some(compacted) = self.recovered(seat) else { return };
-                process = compacted;
+            if let Err(error) = self.seats[seat].recover(&mut self.draw) {
+                return self.failure = Some(format!("a log is read back after a crash ({error})"));
             }
-            let it = &mut self.seats[seat];
-            it.durable = process.clone();
-            it.live = Some(process);
-            let pid = it.pid;
+            let pid = self.seats[seat].pid;
             self.note(pid, 12, 0, || What::Start);
-            self.step(seat, Event::Start);
+            self.step(seat, Input::Start);
         }
     }
 
     pub(super) fn resume(&mut self, node: usize) {
         self.nodes[node].paused = None;
-        let (mine, others) = std::mem::take(&mut self.deferred).into_iter().partition(|(other, _)| *other == node);
-        self.deferred = others;
-        let mine: Vec<_> = mine;
-        for (_, scheduled) in mine {
+        let deferred: Vec<_> = self.deferred.extract_if(.., |(other, _)| *other == node).collect();
+        for (_, scheduled) in deferred {
             self.at(self.now, scheduled);
         }
     }
@@ -177,5 +138,18 @@ impl<P: Simulated> World<'_, P> {
             }
             self.restart(node);
         }
+    }
+}
+
+impl Seat<'_> {
+    /// Brings the process up from its disk: sometimes from a snapshot, as after a compaction.
+    fn recover(&mut self, draw: &mut Draw) -> Result<(), DecodeError> {
+        self.process.recover(self.disk.recover()?)?;
+        if draw.per_mille(300) {
+            self.process.compact(&mut self.disk);
+            self.process.crash(draw);
+            self.process.recover(self.disk.recover()?)?;
+        }
+        Ok(())
     }
 }

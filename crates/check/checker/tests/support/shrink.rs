@@ -9,10 +9,9 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
+use quorate_checker::cast::{AnyMessage, Cast};
+use quorate_checker::simulate::{Draw, Drift, Failure, Links, Plan, Seeds, Simulated, Simulation, run};
 use quorate_model::Pid;
-
-use crate::cast::Cast;
-use crate::simulate::{Draw, Drift, Failure, Links, Plan, Seeds, Simulated, Simulation, run};
 
 /// How many seeds a smaller run gets before it counts as passing: a few at first, and more when that removes no further part.
 const DRAWS_MAX: [u64; 2] = [16, 400];
@@ -57,18 +56,16 @@ enum Part {
 
 /// A failing run, cut down.
 #[derive(Clone, Debug)]
-pub struct Shrunk<M> {
+pub struct Shrunk {
     /// What is left of the plan.
     pub plan: Plan,
     /// What is left of the scripts.
-    pub scripts: Vec<(Pid, Vec<M>)>,
-    /// The seed of the random choices during the run.
-    pub seed: u64,
+    pub scripts: Vec<(Pid, Vec<AnyMessage>)>,
     /// The run, with its trace.
     pub run: Simulation,
 }
 
-impl<M> Shrunk<M> {
+impl Shrunk {
     /// How many faults and requests are left.
     #[must_use]
     pub fn part_count(&self) -> usize {
@@ -82,12 +79,12 @@ pub fn shrink<P: Simulated>(
     seeds: &Seeds,
     failure: &Failure,
     time_max: Duration,
-) -> Option<Shrunk<P::Message>> {
+) -> Option<Shrunk> {
     let begun = Instant::now();
     let whole = make(&mut Draw::seeded(failure.seed, 0));
     // Earlier parts are removed first: requests, then faults, and last the bad links, on which much depends.
     let mut kept = Vec::new();
-    for (asker, it) in whole.askers.iter().enumerate() {
+    for (asker, it) in whole.outline.askers.iter().enumerate() {
         kept.extend((0..it.asks.len()).map(|index| Part::Ask { asker, index }));
     }
     kept.extend((0..failure.plan.faults.len()).map(Part::Fault));
@@ -107,10 +104,10 @@ pub fn shrink<P: Simulated>(
         });
     }
     let (cast, plan) = cut(&make, failure, &kept);
-    let again = catch_unwind(AssertUnwindSafe(|| run(&cast, &plan, seeds.bounds_ref(), seed, true))).ok()?;
-    let scripts = cast.askers.iter().filter(|asker| !asker.asks.is_empty());
+    let again = catch_unwind(AssertUnwindSafe(|| run(&cast, &plan, &seeds.bounds, seed, true))).ok()?;
+    let scripts = cast.outline.askers.iter().filter(|asker| !asker.asks.is_empty());
     let scripts = scripts.map(|asker| (asker.pid, asker.asks.clone())).collect();
-    again.failure.is_some().then_some(Shrunk { plan, scripts, seed, run: again })
+    again.failure.is_some().then_some(Shrunk { plan, scripts, run: again })
 }
 
 fn fails_alike<P: Simulated>(
@@ -121,7 +118,7 @@ fn fails_alike<P: Simulated>(
     seed: u64,
 ) -> bool {
     let (cast, plan) = cut(make, failure, parts);
-    match catch_unwind(AssertUnwindSafe(|| run(&cast, &plan, seeds.bounds_ref(), seed, false))) {
+    match catch_unwind(AssertUnwindSafe(|| run(&cast, &plan, &seeds.bounds, seed, false))) {
         Ok(run) => run.failure.as_ref() == Some(&failure.property),
         Err(_) => failure.property.starts_with("panicked"),
     }
@@ -130,16 +127,17 @@ fn fails_alike<P: Simulated>(
 /// The cast and the plan with only these parts.
 fn cut<P: Simulated>(make: &impl Fn(&mut Draw) -> Cast<P>, failure: &Failure, parts: &[Part]) -> (Cast<P>, Plan) {
     let mut cast = make(&mut Draw::seeded(failure.seed, 0));
-    let mut plan = Plan { faults: Vec::new(), asks_at: vec![Vec::new(); cast.askers.len()], ..failure.plan.clone() };
+    let mut plan =
+        Plan { faults: Vec::new(), asks_at: vec![Vec::new(); cast.outline.askers.len()], ..failure.plan.clone() };
     let calm = Links { delay_min: plan.links.delay_min, delay_mean: plan.links.delay_mean, ..Links::good() };
     let links = std::mem::replace(&mut plan.links, calm);
     plan.drifts.fill(Drift(0));
-    let mut asks: Vec<Vec<P::Message>> = cast.askers.iter().map(|_| Vec::new()).collect();
+    let mut asks: Vec<Vec<AnyMessage>> = cast.outline.askers.iter().map(|_| Vec::new()).collect();
     for part in parts {
         match *part {
             Part::Fault(index) => plan.faults.push(failure.plan.faults[index].clone()),
             Part::Ask { asker, index } => {
-                asks[asker].push(cast.askers[asker].asks[index].clone());
+                asks[asker].push(cast.outline.askers[asker].asks[index].clone());
                 plan.asks_at[asker].push(failure.plan.asks_at[asker][index]);
             }
             Part::Loss => plan.links.loss_per_mille = links.loss_per_mille,
@@ -148,7 +146,7 @@ fn cut<P: Simulated>(make: &impl Fn(&mut Draw) -> Cast<P>, failure: &Failure, pa
             Part::Drift(node) => plan.drifts[node] = failure.plan.drifts[node],
         }
     }
-    for (asker, asks) in cast.askers.iter_mut().zip(asks) {
+    for (asker, asks) in cast.outline.askers.iter_mut().zip(asks) {
         asker.asks = asks;
     }
     (cast, plan)

@@ -23,14 +23,14 @@
 //! | `show node1` | its state |
 //! | `expect WORDS` | fails unless the output of the last command has the words, so that blessing cannot hide a mistake |
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use quorate_checker::cast::{AnyMessage, Asked, Cast, Castable, Claim, HostState, Property};
 use quorate_model::{AlarmChange, Choose, Context, Event, Instant, Outbox, Pid, Process};
 use quorate_timing::duration;
-
-use crate::cast::{Asked, Cast, Claim, HostState, InFlight, Property, View};
 
 /// The most messages that `deliver all` delivers.
 const DELIVERIES_MAX: usize = 100_000;
@@ -49,7 +49,7 @@ pub struct ScenarioError {
 ///
 /// # Errors
 /// If a command is not known, cannot be done in its place, or expects what did not happen.
-pub fn play<P: Process + Clone>(
+pub fn play<P: Castable + Clone>(
     cast: &Cast<P>,
     parse: impl Fn(&str) -> Option<P::Message>,
     text: &str,
@@ -60,7 +60,7 @@ pub fn play<P: Process + Clone>(
 /// Parses the text of a request.
 type Parse<'a, M> = dyn Fn(&str) -> Option<M> + 'a;
 
-fn play_through<P: Process + Clone>(
+fn play_through<P: Castable + Clone>(
     cast: &Cast<P>,
     parse: &Parse<'_, P::Message>,
     text: &str,
@@ -91,7 +91,7 @@ fn play_through<P: Process + Clone>(
 ///
 /// # Panics
 /// If it cannot be read or played, or if the output differs from the file.
-pub fn check_file<P: Process + Clone>(name: &str, cast: &Cast<P>, parse: impl Fn(&str) -> Option<P::Message>) {
+pub fn check_file<P: Castable + Clone>(name: &str, cast: &Cast<P>, parse: impl Fn(&str) -> Option<P::Message>) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../scenarios").join(name);
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("scenario {name} cannot be read: {error}"));
     let played = play(cast, parse, &text).unwrap_or_else(|error| panic!("scenario {name}, {error}"));
@@ -134,20 +134,16 @@ struct Player<'a, P: Process> {
     output: String,
 }
 
-impl<P: Process> HostState<P> for Player<'_, P> {
-    fn pid(&self, index: usize) -> Pid {
-        self.seats[index].pid
+impl<P: Castable> HostState for Player<'_, P> {
+    fn pids(&self) -> &[Pid] {
+        &self.cast.outline.pids
     }
 
-    fn len(&self) -> usize {
-        self.seats.len()
+    fn live(&self, index: usize) -> Option<&dyn Any> {
+        Some(self.seats[index].live.as_ref()?)
     }
 
-    fn live(&self, index: usize) -> Option<&P> {
-        self.seats[index].live.as_ref()
-    }
-
-    fn durable(&self, index: usize) -> &P {
+    fn durable(&self, index: usize) -> &dyn Any {
         &self.seats[index].durable
     }
 
@@ -155,14 +151,13 @@ impl<P: Process> HostState<P> for Player<'_, P> {
         self.seats[index].outbox.unsynced().count()
     }
 
-    fn flight(&self, index: usize) -> Option<InFlight<'_, P::Message>> {
-        let (from, to, message) = self.network.get(index)?;
-        Some(InFlight { from: *from, to: *to, message, copies: 1 })
+    /// Scenarios keep no history: requests and answers are in the text, which the test compares.
+    fn asked(&self, _: usize) -> Option<Asked<'_, AnyMessage>> {
+        None
     }
 
-    /// Scenarios keep no history: requests and answers are in the text, which the test compares.
-    fn asked(&self, _: usize) -> Option<Asked<'_, P::Message>> {
-        None
+    fn times(&self) -> Vec<Option<(u64, u64)>> {
+        Vec::new()
     }
 
     fn now(&self, _: usize) -> Instant {
@@ -178,12 +173,12 @@ impl Choose for First {
     }
 }
 
-impl<'a, P: Process + Clone> Player<'a, P> {
+impl<'a, P: Castable + Clone> Player<'a, P> {
     fn new(cast: &'a Cast<P>) -> Self {
-        let seats = cast.seats.iter().map(|(pid, process)| Seat {
+        let seats = cast.outline.pids.iter().enumerate().map(|(index, pid)| Seat {
             pid: *pid,
-            live: Some(process.clone()),
-            durable: process.clone(),
+            live: Some(cast.begins(index, 0)),
+            durable: cast.begins(index, 0),
             outbox: Outbox::new(),
             alarms: Vec::new(),
             losses: 0,
@@ -253,7 +248,7 @@ impl<'a, P: Process + Clone> Player<'a, P> {
                 if self.seats[seat].live.is_some() {
                     return Err(format!("{who} is up"));
                 }
-                let losses = self.seats[seat].losses + u64::from(self.cast.losable.is_some());
+                let losses = self.seats[seat].losses + u64::from(self.cast.outline.may_lose.is_some());
                 self.seats[seat].losses = losses;
                 self.seats[seat].durable = self.cast.begins(seat, losses);
             }
@@ -275,11 +270,8 @@ impl<'a, P: Process + Clone> Player<'a, P> {
 
     /// Says which claims about every state are broken.
     fn judge(&mut self) {
-        let broken = |property: &&Property<P>| match &property.claim {
-            Claim::Always(check) => !check(&View::new(self)),
-            _ => false,
-        };
-        let broken: Vec<_> = self.cast.properties.iter().filter(broken).map(|it| it.name.clone()).collect();
+        let broken = |property: &&Property| property.claim == Claim::Always && !property.holds(self);
+        let broken: Vec<_> = self.cast.outline.properties.iter().filter(broken).map(|it| it.name.clone()).collect();
         for name in &broken {
             self.say(&format!("  broken: {name}"));
         }
@@ -302,7 +294,7 @@ impl<'a, P: Process + Clone> Player<'a, P> {
     }
 
     fn asker(&self, name: &str) -> Result<Pid, String> {
-        let found = self.cast.askers.iter().find(|asker| asker.pid.to_string() == name);
+        let found = self.cast.outline.askers.iter().find(|asker| asker.pid.to_string() == name);
         found.map(|asker| asker.pid).ok_or_else(|| format!("{name:?} does not stand outside in this cast"))
     }
 
@@ -440,7 +432,7 @@ impl<'a, P: Process + Clone> Player<'a, P> {
         let from = self.seats[index].pid;
         while let Some((to, message)) = self.seats[index].outbox.release() {
             self.say(&format!("  {from} -> {to}: {message:?}"));
-            if self.cast.index_of(to).is_some() {
+            if self.cast.outline.pids.contains(&to) {
                 self.network.push_back((from, to, message));
             }
         }

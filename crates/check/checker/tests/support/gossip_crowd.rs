@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_checker::casts::gossip::{alive, profile};
+use quorate_checker::simulate::Draw;
 use quorate_model::{AlarmChange, Context, Event, Instant, NodeId, Outbox, Pid, Process, Service, Wire};
 use quorate_protocols::gossip::{Fact, LocalMessage, Member, Message, Options, Timer};
-
-use super::gossip::{alive, profile};
-use crate::simulate::Draw;
 
 /// What sealing adds to a message: see `quorate_runtime::datagram`.
 const SEAL_BYTES: u64 = 59;
