@@ -75,7 +75,8 @@ fn two_members_answer_with_a_crash_and_a_lost_message() {
 
 #[test]
 fn a_head_that_batches_waiting_commands_holds() {
-    let shape = Shape::new(2, vec![(1, vec![Append(0, 1)]), (2, vec![Append(0, 2), Read(0)])]).batching();
+    let shape =
+        Shape { batching: true, ..Shape::new(2, vec![(1, vec![Append(0, 1)]), (2, vec![Append(0, 2), Read(0)])]) };
     holds(&shape, faults(), expect!["holds: 367 states, 683 transitions, depth 22"]);
 }
 
@@ -235,7 +236,7 @@ fn two_write() -> Shape {
 #[test]
 fn a_member_whose_replay_differs_from_its_original_run_is_refuted() {
     refuted(
-        two_write().batching(),
+        Shape { batching: true, ..two_write() },
         faults().crashes(1),
         |node| node.breaking(Mutant::ReplaysOneOfBatch),
         expect!["refuted in 15 steps: what is committed is on every disk"],

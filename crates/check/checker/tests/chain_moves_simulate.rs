@@ -9,12 +9,12 @@ use std::time::Duration;
 use quorate_checker::casts::Lists;
 use quorate_checker::casts::chain::ListRequest;
 use quorate_checker::casts::chain_moves::{
-    DECIDER, LEASE, Lease, Moves, Part, all_hear_answers, bounds, cast, drawn, drawn_retention, drawn_storage,
+    DECIDER, LEASE, Lease, Moves, Part, bounds, cast, drawn, drawn_retention, drawn_storage,
 };
 use quorate_checker::simulate::{Bounds, Draw, Drift, Plan, Report, Severity, run};
-use quorate_checker::{Seeds, Status, View, simulate};
+use quorate_checker::{Cast, Seeds, Status, View, simulate};
 use quorate_model::NodeId;
-use quorate_protocols::chain::{Change, Mutant, Node};
+use quorate_protocols::chain::{Change, LocalMessage, Message, Mutant, Node};
 
 use crate::support::simulated::{self, first, found, holds};
 
@@ -239,6 +239,14 @@ fn a_copy_yields_to_writes_and_still_finishes() {
         let failure = copied_beside_writes(room, alter).unwrap_or_else(|| panic!("{name} was not found"));
         assert!(failure.contains("a copy "), "{name}: {failure}");
     }
+}
+
+/// Claims that each executed command gets its answer. This holds only without crashes.
+fn all_hear_answers(cast: Cast<Part>) -> Cast<Part> {
+    cast.always("whose command was executed hears the answer", |view| {
+        view.asked()
+            .all(|asked| !matches!(asked.status, Status::Answered(Message::Local(LocalMessage::Executed { .. }))))
+    })
 }
 
 /// A node leaves and rejoins while its clients write. The chain executes the commands that the node forwarded before it left, and its

@@ -12,9 +12,9 @@ use std::time::Duration;
 use quorate_checker::casts::Lists;
 use quorate_checker::casts::chain::{ListRequest, Seat as _};
 use quorate_checker::casts::cluster::{self, Alter, Shape};
-use quorate_checker::simulate::{self, Bounds, Draw, Fault, Geography, Plan, Report, Severity, Site, simulate};
+use quorate_checker::simulate::{self, Bounds, Draw, Drift, Fault, Geography, Plan, Report, Severity, Site, simulate};
 use quorate_control::swami::{self, Swami};
-use quorate_model::{LEVEL_MAX, Pid};
+use quorate_model::{LEVEL_MAX, Pid, time};
 use quorate_protocols::chain::membership::{LEVEL, OFFER_LEVEL};
 use quorate_protocols::chain::{Mutant, Node};
 
@@ -25,20 +25,44 @@ fn bounds() -> Bounds {
     Bounds { answers_within: Duration::from_secs(120), check_every: 64, ..cluster::bounds() }
 }
 
+/// Like [`cluster::severity`], with clocks that differ no more than the leases of production allow for.
+fn production_severity() -> Severity {
+    Severity { drift_max: Drift(time::DRIFT_PER_MILLION.cast_signed() * 2 / 5), ..cluster::severity() }
+}
+
+/// A [production](Shape::production) cluster with a client at every node, whose last requests are a write and a read.
+fn drawn_production(node_count: u32, draw: &mut Draw) -> Shape {
+    let mut items = 1..;
+    let mut append = |key| ListRequest::Append(key, items.next().expect("there are numbers enough"));
+    let people = (1..=node_count).map(|node| {
+        let keys: Vec<_> = (0..draw.below(5)).map(|_| draw.below(2) as u32).collect();
+        let mut wishes: Vec<_> = keys
+            .into_iter()
+            .map(|key| if draw.per_mille(600) { append(key) } else { ListRequest::Read(key) })
+            .collect();
+        wishes.extend([append(0), ListRequest::Read(0)]);
+        (node, wishes)
+    });
+    let people = people.collect();
+    let stores = draw.per_mille(500);
+    let hosts = (0..node_count).map(|_| cluster::drawn_host(stores, draw)).collect();
+    Shape { people, stores, hosts, ..Shape::production(node_count) }
+}
+
 /// Runs clusters of `node_count` nodes, of which a minority never returns.
 fn with_deaths(node_count: u32, alter: impl Fn(Shape) -> Shape + Sync, range: Range<u64>) -> Report {
     let geography = Geography::worldwide(node_count as usize / 2);
-    let severity = Severity { geography, disk_losses_max: 0, ..cluster::production_severity() };
-    let cast = |draw: &mut Draw| cluster::lasting_cast(&alter(cluster::drawn_production(node_count, draw)));
+    let severity = Severity { geography, disk_losses_max: 0, ..production_severity() };
+    let cast = |draw: &mut Draw| cluster::lasting_cast(&alter(drawn_production(node_count, draw)));
     simulate(cast, &seeds(range).severity(severity).bounds(bounds()))
 }
 
 /// Runs clusters of three or five nodes that lose disks, and whose nodes all return.
 fn with_losses(geography: Geography, alter: impl Fn(Shape) -> Shape + Sync, range: Range<u64>) -> Report {
-    let severity = Severity { geography, faults_max: 16, disk_losses_max: 6, ..cluster::production_severity() };
+    let severity = Severity { geography, faults_max: 16, disk_losses_max: 6, ..production_severity() };
     let cast = |draw: &mut Draw| {
         let node_count = *draw.pick(&[3, 3, 5]);
-        cluster::lasting_cast(&alter(Shape { loses: true, ..cluster::drawn_production(node_count, draw) }))
+        cluster::lasting_cast(&alter(Shape { loses: true, ..drawn_production(node_count, draw) }))
     };
     simulate(cast, &seeds(range).severity(severity).bounds(bounds()))
 }

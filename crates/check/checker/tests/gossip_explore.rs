@@ -94,7 +94,7 @@ fn a_member_that_leaves_is_known_to_have_left() {
         let one = view.processes().find_map(|(_, it)| it.member());
         one.is_some_and(|member| member.fact(NodeId(2)).is_some_and(|held| held.standing == Standing::Left))
     };
-    let cast = explored(&Shape::new(2).leaving(2))
+    let cast = explored(&Shape { leaves: vec![2], ..Shape::new(2) })
         .sometimes("the other one knows", left)
         .possible("whoever asked for it is answered", |view| view.all_answered());
     holds(&cast, faults().losses(1), expect!["holds: 84 states, 206 transitions, depth 9"]);

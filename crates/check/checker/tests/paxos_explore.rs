@@ -166,7 +166,7 @@ fn a_change_of_members_holds() {
 /// another client appends.
 fn one_is_copied_to() -> Shape {
     let changing = vec![Append(0, 1), Append(1, 2), Members(vec![1, 2])];
-    Shape::new(2, vec![(1, changing), (1, vec![Append(0, 3)])]).begun_by(1).keeping(0).paged(2)
+    Shape { member_count: 1, ..Shape::new(2, vec![(1, changing), (1, vec![Append(0, 3)])]) }.keeping(0).paged(2)
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn a_member_that_gets_a_copy_still_answers_its_own_client() {
 
 #[test]
 fn a_change_of_members_is_chosen_by_the_old_and_followed_by_phase_one_with_the_new() {
-    play_log("members", |shape| shape.begun_by(2));
+    play_log("members", |shape| Shape { member_count: 2, ..shape });
 }
 
 #[test]

@@ -3,13 +3,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_checker::casts::Lists;
 use quorate_checker::casts::paxos_log::{self, LogRequest, LogRole, Shape};
+use quorate_checker::casts::{Lists, SIMULATED_DRIFT_PER_MILLION};
 use quorate_checker::simulate::{Bounds, Draw, Fault, Geography, Plan, Severity, Simulation, Site, run};
 use quorate_checker::{Cast, View, simulate};
-use quorate_model::{Instant, Pid};
+use quorate_control::swami::{LEASE, PATIENCE_MAX};
+use quorate_model::{Instant, LEVEL_MAX, Pid};
 use quorate_protocols::paxos::Ballot;
-use quorate_protocols::paxos::log::{LocalMessage, Mutant, Node};
+use quorate_protocols::paxos::log::{ClientBounds, Lease, LocalMessage, Mutant, Node};
 
 use crate::support::simulated::{first, holds, seeds};
 
@@ -23,6 +24,14 @@ const NEAR: Site = Site { round_trip: Duration::ZERO, sync: Duration::ZERO, is_d
 const STEADY_AT: Duration = Duration::from_secs(8);
 const ENDS_AT: Duration = Duration::from_secs(14);
 
+/// The same log, with the leases and timeouts of production, which follow what the members measure.
+fn paced(mut shape: Shape) -> Shape {
+    shape.options.patience_max = Some(PATIENCE_MAX);
+    let lease = Lease { drift_per_million: SIMULATED_DRIFT_PER_MILLION, ..LEASE };
+    let retry_after_max = ClientBounds::default().retry_after_max;
+    Shape { is_paced: true, level: LEVEL_MAX, retry_after_max, ..shape.leasing(lease) }
+}
+
 fn bounds() -> Bounds {
     Bounds { settles_for: SECOND * 20, ..Bounds::default() }
 }
@@ -33,14 +42,14 @@ fn worldwide(doomed_max: usize) -> Severity {
 
 #[test]
 fn a_log_on_slow_links_and_disks_holds_under_every_fault() {
-    let make = |draw: &mut Draw| paxos_log::cast(&paxos_log::drawn(draw).paced().marking(2));
+    let make = |draw: &mut Draw| paxos_log::cast(&paced(paxos_log::drawn(draw)).marking(2));
     let bounds = Bounds { answers_within: SECOND * 120, ..bounds() };
     holds(&simulate(make, &seeds(first(600)).severity(worldwide(0)).bounds(bounds)));
 }
 
 #[test]
 fn a_log_on_slow_links_and_disks_holds_when_disks_are_lost() {
-    let make = |draw: &mut Draw| paxos_log::cast(&paxos_log::drawn_losing(draw).paced().marking(2));
+    let make = |draw: &mut Draw| paxos_log::cast(&paced(paxos_log::drawn_losing(draw)).marking(2));
     let bounds = Bounds { answers_within: SECOND * 120, ..bounds() };
     let report =
         simulate(make, &seeds(first(400)).severity(Severity { disk_losses_max: 6, ..worldwide(0) }).bounds(bounds));
@@ -53,7 +62,7 @@ fn a_log_on_slow_links_and_disks_holds_when_disks_are_lost() {
 fn any_majority_answers_every_request_and_has_every_acknowledged_write() {
     for node_count in [3, 5] {
         let make = |draw: &mut Draw| {
-            let mut shape = Shape { node_count, member_count: node_count, ..paxos_log::drawn(draw) }.paced();
+            let mut shape = paced(Shape { node_count, member_count: node_count, ..paxos_log::drawn(draw) });
             for (node, wishes) in &mut shape.people {
                 *node = (*node - 1) % node_count + 1;
                 wishes.retain(|wish| !matches!(wish, LogRequest::Members(_)));
@@ -108,7 +117,7 @@ impl Lead {
 /// A log whose node `at` is asked to append and to read in turn.
 fn asked_at(at: u32, sites: &[Site], count: u32) -> Shape {
     let wishes = (0..count).map(|item| if item % 2 == 0 { LogRequest::Append(0, item) } else { LogRequest::Read(0) });
-    Shape::new(sites.len() as u32, vec![(at, wishes.collect())]).paced()
+    paced(Shape::new(sites.len() as u32, vec![(at, wishes.collect())]))
 }
 
 /// Runs a log on these sites. `asks_at` has the earliest times of the requests of each asker.
@@ -210,7 +219,7 @@ fn a_slow_leader_hands_over_although_a_follower_was_slow_before() {
     let sites = [NEAR; 3];
     let slow = |node, from, lasts| (from, Fault::SlowDisk { node, factor: 1_000, lasts });
     let moves = |seed: &u64| {
-        let shape = Shape::new(3, vec![(1, (0..40).map(|item| LogRequest::Append(0, item)).collect())]).paced();
+        let shape = paced(Shape::new(3, vec![(1, (0..40).map(|item| LogRequest::Append(0, item)).collect())]));
         let faults = vec![slow(2, SECOND / 8, SECOND * 5), slow(0, STEADY_AT, ENDS_AT)];
         let asks_at = [every(SECOND / 4, Duration::ZERO, 20), vec![STEADY_AT; 20]].concat();
         watched(paxos_log::cast(&shape), &sites, faults, vec![asks_at], *seed).0.leaders().len() == 2

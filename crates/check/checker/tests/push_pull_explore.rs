@@ -37,7 +37,7 @@ fn both_write() -> Shape {
 
 /// One replica deletes what both hold.
 fn one_deletes() -> Shape {
-    Shape::new(2, vec![(1, vec![delete(5)])]).holding(0, 7)
+    Shape { held: vec![(0, 7)], ..Shape::new(2, vec![(1, vec![delete(5)])]) }
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn refuted(shape: Shape, faults: Faults, alter: fn(Store) -> Store, expected: Ex
 /// One replica deletes what both hold, while the other one writes another key, by a clock that is ahead.
 fn one_deletes_and_another_is_ahead() -> Shape {
     let elsewhere = (9, Request::Write(1, Some(8)));
-    Shape::new(2, vec![(1, vec![delete(5)]), (2, vec![elsewhere])]).holding(0, 7)
+    Shape { held: vec![(0, 7)], ..Shape::new(2, vec![(1, vec![delete(5)]), (2, vec![elsewhere])]) }
 }
 
 #[test]

@@ -86,12 +86,6 @@ impl Shape {
         Self { alter, ..self }
     }
 
-    /// The same, with a head that batches waiting commands.
-    #[must_use]
-    pub fn batching(self) -> Self {
-        Self { batching: true, ..self }
-    }
-
     /// The same, with a head that takes at most so many commands before they are committed.
     #[must_use]
     pub fn uncommitted_len_max(self, uncommitted_len_max: usize) -> Self {

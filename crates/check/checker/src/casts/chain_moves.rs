@@ -14,7 +14,7 @@ use super::chain::{CastMessage, HOST, ListRequest, ListRole, Seat, ask, drawn_wi
 pub use super::chain_decider::{Decider, Lease};
 use super::requests::{by_key, chain_answers, drawn_people, sees_an_append, with_client};
 use super::with_storage::WithStorage;
-use crate::cast::{Cast, Status, View};
+use crate::cast::{Cast, View};
 use crate::simulate::{Bounds, Draw};
 
 /// Where the decider is: no node of a chain has this number.
@@ -281,15 +281,6 @@ fn claims(cast: Cast<Part>, moves: &Moves) -> Cast<Part> {
         .finally("who can be admitted is", |view| decider_of(view).is_none_or(|decider| !decider.waits_for_joiner()));
     let reads = moves.people.iter().flat_map(|(_, wishes)| wishes).any(|wish| matches!(wish, ListRequest::Read(_)));
     by_key(if reads { cast.sometimes("a read sees an append", sees_an_append) } else { cast })
-}
-
-/// Claims that each executed command gets its answer. This holds only without crashes.
-#[must_use]
-pub fn all_hear_answers(cast: Cast<Part>) -> Cast<Part> {
-    cast.always("whose command was executed hears the answer", |view| {
-        view.asked()
-            .all(|asked| !matches!(asked.status, Status::Answered(Message::Local(LocalMessage::Executed { .. }))))
-    })
 }
 
 /// The live decider, or its durable state while it is down.

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use quorate_control::swami::{self, Command, PATIENCE_MAX, Query};
 use quorate_control::{auth, settings};
-use quorate_model::time;
 use quorate_model::{LEVEL_MAX, NodeId};
 use quorate_protocols::chain::{NodeOptions, SILENCE_MAX, membership};
 use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{Lease, Request};
 
-use super::chain::{ListRequest, drawn_wish};
+use super::chain::drawn_wish;
 use super::cluster::{Alter, CHAIN, Shape, cast};
 use super::cluster_claims::keeps_users;
 use super::cluster_part::Part;
@@ -37,12 +36,6 @@ pub fn severity() -> Severity {
         disk_losses_max: 3,
         ..Severity::default()
     }
-}
-
-/// Like [`severity`], with clocks that differ no more than the leases of production allow for.
-#[must_use]
-pub fn production_severity() -> Severity {
-    Severity { drift_max: Drift(time::DRIFT_PER_MILLION.cast_signed() * 2 / 5), ..severity() }
 }
 
 /// The limits of simulated runs. A slow sync that began before the faults ended still has to finish.
@@ -92,26 +85,6 @@ pub fn drawn(draw: &mut Draw) -> Shape {
         gossip: Vec::new(),
         alter: Alter::default(),
     }
-}
-
-/// A [production](Shape::production) cluster with a client at every node, whose last requests are a write and a read.
-#[must_use]
-pub fn drawn_production(node_count: u32, draw: &mut Draw) -> Shape {
-    let mut items = 1..;
-    let mut append = |key| ListRequest::Append(key, items.next().expect("there are numbers enough"));
-    let people = (1..=node_count).map(|node| {
-        let keys: Vec<_> = (0..draw.below(5)).map(|_| draw.below(2) as u32).collect();
-        let mut wishes: Vec<_> = keys
-            .into_iter()
-            .map(|key| if draw.per_mille(600) { append(key) } else { ListRequest::Read(key) })
-            .collect();
-        wishes.extend([append(0), ListRequest::Read(0)]);
-        (node, wishes)
-    });
-    let people = people.collect();
-    let stores = draw.per_mille(500);
-    let hosts = (0..node_count).map(|_| drawn_host(stores, draw)).collect();
-    Shape { people, stores, hosts, ..Shape::production(node_count) }
 }
 
 /// Like [`drawn`], with an operator at every node that moves the chain several times, regardless of the other operators.
@@ -178,7 +151,7 @@ fn drawn_members(node_count: u32, draw: &mut Draw) -> Vec<NodeId> {
 }
 
 /// Draws a host's messages to its member: checkpoints, and sometimes a full disk.
-fn drawn_host(stores: bool, draw: &mut Draw) -> Vec<Local<Lists>> {
+pub fn drawn_host(stores: bool, draw: &mut Draw) -> Vec<Local<Lists>> {
     let checkpoints = if stores { draw.below(5) } else { 0 };
     let mut tells: Vec<_> = (0..checkpoints).map(|_| LocalMessage::Checkpoint).collect();
     if draw.per_mille(150) {

@@ -103,13 +103,6 @@ impl Shape {
         Self { mortal: Some(node), ..self }
     }
 
-    /// The same, with one that is asked to leave.
-    #[must_use]
-    pub fn leaving(mut self, node: u32) -> Self {
-        self.leaves.push(node);
-        self
-    }
-
     /// The same, with every member altered.
     #[must_use]
     pub fn altered(self, alter: fn(Member) -> Member) -> Self {

@@ -69,7 +69,7 @@ simulated!(
 /// A process uses fewer epochs than this on one disk.
 const EPOCHS_PER_DISK_MAX: u64 = 1_000_000;
 /// How far the clocks of a simulated run differ at most, with a little to spare.
-const SIMULATED_DRIFT_PER_MILLION: u32 = 25_000;
+pub const SIMULATED_DRIFT_PER_MILLION: u32 = 25_000;
 
 /// `len` of `node_count` nodes in a ring, from the one after `first` on.
 fn ring(first: u32, len: u32, node_count: u32) -> Vec<NodeId> {

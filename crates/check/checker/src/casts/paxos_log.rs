@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_control::swami::{LEASE, PATIENCE_MAX};
 use quorate_model::level::LEVEL_MAX;
 use quorate_model::{NodeId, Pid, Process, Service};
 use quorate_protocols::operation;
@@ -93,12 +92,6 @@ impl Shape {
         Self { losing: true, ..self }
     }
 
-    /// The same, with only so many of the nodes as the first members.
-    #[must_use]
-    pub fn begun_by(self, member_count: u32) -> Self {
-        Self { member_count, ..self }
-    }
-
     /// The same, with members that keep no more than so many items that they applied.
     #[must_use]
     pub fn keeping(mut self, items: usize) -> Self {
@@ -120,31 +113,11 @@ impl Shape {
         self
     }
 
-    /// The same, with a member whose disk fills up and is freed again `times` times.
-    #[must_use]
-    pub fn full(mut self, node: u32, times: usize) -> Self {
-        self.full.push((node, times));
-        self
-    }
-
     /// The same, with a leader that answers reads alone while it holds a lease.
     #[must_use]
     pub fn leasing(mut self, lease: Lease) -> Self {
         self.options.lease = Some(lease);
         self
-    }
-
-    /// The same, with the leases and timeouts of production, which follow what the members measure.
-    #[must_use]
-    pub fn paced(mut self) -> Self {
-        self.options.patience_max = Some(PATIENCE_MAX);
-        let lease = Lease { drift_per_million: SIMULATED_DRIFT_PER_MILLION, ..LEASE };
-        Self {
-            is_paced: true,
-            level: LEVEL_MAX,
-            retry_after_max: ClientBounds::default().retry_after_max,
-            ..self.leasing(lease)
-        }
     }
 }
 

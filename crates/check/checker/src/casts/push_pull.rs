@@ -96,13 +96,6 @@ impl Shape {
         Self { options, held: Vec::new(), people, losable: false, alter: |replica| replica }
     }
 
-    /// The same, with something that all hold from the beginning.
-    #[must_use]
-    pub fn holding(mut self, key: u32, value: u64) -> Self {
-        self.held.push((key, value));
-        self
-    }
-
     /// The same, with every replica altered.
     #[must_use]
     pub fn altered(self, alter: fn(Store) -> Store) -> Self {

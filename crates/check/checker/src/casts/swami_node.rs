@@ -43,7 +43,6 @@ pub enum NodeRecord {
 pub struct ChainNode {
     swamis: Vec<Pid>,
     renew_every: Duration,
-    copy_takes: Duration,
     mutant: Option<NodeMutant>,
 
     // Durable.
@@ -64,7 +63,6 @@ impl ChainNode {
         Self {
             swamis,
             renew_every,
-            copy_takes: renew_every,
             mutant: None,
             configuration,
             caught_up: BTreeSet::new(),
@@ -132,7 +130,7 @@ impl ChainNode {
         let Some(configuration) = &self.configuration else { return };
         let is_tail = configuration.tail() == cx.me.node;
         if is_tail && configuration.joiner().is_some() && !self.caught_up.contains(&self.prefix_len()) {
-            cx.set(SwamiTimer::Node(NodeTimer::Copied), self.copy_takes..self.copy_takes * 4);
+            cx.set(SwamiTimer::Node(NodeTimer::Copied), self.renew_every..self.renew_every * 4);
         }
     }
 

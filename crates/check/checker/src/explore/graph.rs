@@ -4,6 +4,7 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 /// States by number, counted from 0 in the order in which they were found.
+#[derive(Default)]
 pub(super) struct Visited {
     numbers: HashTable<VisitedState>,
     /// The state that a state was found from, and by which of its moves. Initial states have themselves for parent.
@@ -27,10 +28,6 @@ fn hash(parts: &[u32; 4]) -> u64 {
 }
 
 impl Visited {
-    pub fn new() -> Self {
-        Self { numbers: HashTable::new(), parents: Vec::new() }
-    }
-
     pub fn len(&self) -> usize {
         self.parents.len()
     }

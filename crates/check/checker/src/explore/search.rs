@@ -118,7 +118,7 @@ pub(super) fn run(mut explorer: Explorer<'_>) -> Exploration {
         |_| Worker { checked: properties.iter().map(|_| ClaimCache::default()).collect(), ..Worker::default() };
     let mut workers: Vec<Worker> = (0..explorer.threads).map(worker).collect();
 
-    let mut visited = Visited::new();
+    let mut visited = Visited::default();
     let mut waiting: VecDeque<Waiting> = VecDeque::new();
     let mut initial_numbers = Vec::new();
     for (state, ()) in stepper.initial_states(|(), _, _| {}) {

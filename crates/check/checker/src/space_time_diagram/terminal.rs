@@ -1,5 +1,6 @@
 //! The diagram as text.
 
+use std::cmp::Ordering;
 use std::fmt::Write as _;
 
 use quorate_model::Pid;
@@ -103,16 +104,11 @@ fn arrow(row: &mut Row, from: usize, to: usize, right: char, left: char) {
     for at in low + 1..high {
         row.places[at] = if row.places[at] == '│' { '┼' } else { '─' };
     }
-    row.places[from] = if from < to { '├' } else { '┤' };
-    if from == to {
-        row.places[from] = '●';
-    } else if from < to {
-        row.places[to - 1] = right;
-    } else {
-        row.places[to + 1] = left;
-    }
-    if from != to {
-        row.places[to] = '│';
+    row.places[to] = '│';
+    match from.cmp(&to) {
+        Ordering::Equal => row.places[from] = '●',
+        Ordering::Less => (row.places[from], row.places[to - 1]) = ('├', right),
+        Ordering::Greater => (row.places[from], row.places[to + 1]) = ('┤', left),
     }
 }
 
