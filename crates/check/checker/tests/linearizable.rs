@@ -1,5 +1,6 @@
 //! The linearizability checkers: known good and bad histories, and agreement with a checker that tries every order.
 
+use quorate_checker::casts::ListSpec;
 use quorate_checker::linearizable::witness::{self, WitnessError, Witnessed};
 use quorate_checker::linearizable::{
     Condition, RegisterMap, RegisterOp, RegisterRet, Spec, Store, StoreOp, StoreRet, Timed, Verdict, Write, check,
@@ -91,6 +92,19 @@ fn a_transaction_over_two_keys_is_atomic() {
     assert!(!check(&spec, &torn).is_linearizable(), "half of a transaction was seen");
     let twice = [at(both(1), held(true), 0, 9), at(both(2), held(true), 0, 9)];
     assert!(!check(&spec, &twice).is_linearizable(), "both found the key empty");
+}
+
+#[test]
+fn many_appends_of_unknown_outcome_are_judged_in_few_steps() {
+    let judge = |answers: &[&[u32]]| {
+        let unknown = (1..=30).map(|item| Timed { op: (0, Some(item)), ret: None, invoked: 0, returned: 0 });
+        let reads = (1..).zip(answers);
+        let reads =
+            reads.map(|(at, list)| Timed { op: (0, None), ret: Some(list.to_vec()), invoked: at, returned: at });
+        check_within(&ListSpec, &unknown.chain(reads).collect::<Vec<_>>(), 10_000)
+    };
+    assert!(judge(&[&[30, 7], &[30, 7, 12]]).is_linearizable());
+    assert!(matches!(judge(&[&[30, 7], &[7, 30]]), Verdict::Not { .. }));
 }
 
 /// Tries every order of every set that holds all known operations.

@@ -162,22 +162,3 @@ impl Keyed for ListSpec {
         *key
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::linearizable::{Timed, Verdict, check_within};
-
-    #[test]
-    fn many_appends_of_unknown_outcome_are_judged_in_few_steps() {
-        let judge = |answers: &[&[u32]]| {
-            let unknown = (1..=30).map(|item| Timed { op: (0, Some(item)), ret: None, invoked: 0, returned: 0 });
-            let reads = (1..).zip(answers);
-            let reads =
-                reads.map(|(at, list)| Timed { op: (0, None), ret: Some(list.to_vec()), invoked: at, returned: at });
-            check_within(&ListSpec, &unknown.chain(reads).collect::<Vec<_>>(), 10_000)
-        };
-        assert!(judge(&[&[30, 7], &[30, 7, 12]]).is_linearizable());
-        assert!(matches!(judge(&[&[30, 7], &[7, 30]]), Verdict::Not { .. }));
-    }
-}
