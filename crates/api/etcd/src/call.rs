@@ -1,51 +1,83 @@
-//! The options of a call, which a client sends in gRPC's metadata.
+//! What a handler knows of its call besides the message: who sent it, and the options in gRPC's metadata.
 
 use bytes::Bytes;
+use quorate_etcd_messages::etcdserverpb::ResponseHeader;
 use quorate_etcd_messages::metadata::{HAS_LEADER, OPERATION_ID};
+use quorate_frontend::auth::Caller;
+use quorate_frontend::{Call, Frontend, MemoryPermit};
+use quorate_kv::Revision;
 use quorate_kv::once::check_id;
 use tonic::metadata::MetadataMap;
-use tonic::{Extensions, Request};
+use tonic::{Request, Response, Status};
 
-use super::previous;
-use quorate_frontend::auth::Caller;
-use quorate_frontend::{Call, Error, Frontend};
+use crate::errors::OrStatus;
+use crate::streamed_answer::Form;
+use crate::{convert, previous};
 
-/// Reads the options of a call from its metadata.
-///
-/// # Errors
-/// When the operation id is empty or too long, or the request has metadata that only nodes of the previous release may send.
-pub(super) fn of(frontend: &Frontend, metadata: &MetadataMap) -> Result<Call, Error> {
-    let mut call = Call { requires_leader: requires_leader(metadata), ..previous::call(frontend, metadata)? };
-    if let Some(id) = metadata.get(OPERATION_ID) {
-        check_id(id.as_bytes())?;
-        call.operation_id = Some(Bytes::copy_from_slice(id.as_bytes()));
+/// What a handler returns.
+pub(crate) type Answer<T> = Result<T, Status>;
+
+/// An extension of a response: encoding the response takes long, so another thread should do it.
+#[derive(Clone, Copy, Debug)]
+pub struct SlowToEncode;
+
+/// One call of a client, without its messages.
+pub struct CallContext {
+    pub(crate) frontend: Frontend,
+    pub(crate) caller: Caller,
+    pub(crate) metadata: MetadataMap,
+    pub(crate) streamed_form: Option<Form>,
+    /// The metadata and the extensions that the answer gets.
+    pub(crate) response: Response<()>,
+}
+
+impl CallContext {
+    /// A call whose client accepts a streamed range in `streamed_form`, if there is one.
+    #[must_use]
+    pub fn new(frontend: Frontend, caller: Caller, metadata: MetadataMap, streamed_form: Option<Form>) -> Self {
+        Self { frontend, caller, metadata, streamed_form, response: Response::new(()) }
     }
-    Ok(call)
-}
 
-/// The options of a call together with its caller, for a request whose permissions the frontend checks.
-///
-/// # Errors
-/// As for [`of`].
-pub(super) fn with_caller<T>(frontend: &Frontend, request: &Request<T>) -> Result<Call, Error> {
-    with_caller_in(frontend, request.metadata(), request.extensions())
-}
+    /// Takes a request of gRPC apart.
+    pub(crate) fn of_grpc<M>(frontend: Frontend, request: Request<M>) -> (Self, M) {
+        let (metadata, extensions, message) = request.into_parts();
+        let caller = Caller::of(metadata.as_ref(), extensions.get());
+        (Self::new(frontend, caller, metadata, Some(Form::Grpc)), message)
+    }
 
-/// Not generic, so that it is compiled once for all types of messages.
-fn with_caller_in(frontend: &Frontend, metadata: &MetadataMap, extensions: &Extensions) -> Result<Call, Error> {
-    Ok(Call { caller: caller_in(metadata, extensions), ..of(frontend, metadata)? })
-}
+    /// The caller and the options, for a request whose permissions the frontend checks.
+    ///
+    /// # Errors
+    /// When the operation id is empty or too long, or the request has metadata that only nodes of the previous release may send.
+    pub(crate) fn call(&self) -> Answer<Call> {
+        let mut call = Call { caller: self.caller.clone(), ..previous::call(self).or_status()? };
+        call.requires_leader = self.metadata.get(HAS_LEADER).is_some_and(|wanted| wanted.as_bytes() == b"true");
+        if let Some(id) = self.metadata.get(OPERATION_ID) {
+            check_id(id.as_bytes()).or_status()?;
+            call.operation_id = Some(Bytes::copy_from_slice(id.as_bytes()));
+        }
+        Ok(call)
+    }
 
-/// Who sent a request. The JSON gateway says so in an extension.
-pub(super) fn caller<T>(request: &Request<T>) -> Caller {
-    caller_in(request.metadata(), request.extensions())
-}
+    /// The same for a call that the frontend does not route. It is refused if its client requires a leader, and there is none.
+    pub(crate) fn call_under_leader(&self) -> Answer<Call> {
+        let call = self.call()?;
+        self.frontend.leader.check(&call).or_status()?;
+        Ok(call)
+    }
 
-fn caller_in(metadata: &MetadataMap, extensions: &Extensions) -> Caller {
-    extensions.get().cloned().unwrap_or_else(|| Caller::of(metadata.as_ref(), extensions.get()))
-}
+    /// The header of an answer at `revision`.
+    pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
+        Some(convert::header(&self.frontend, revision))
+    }
 
-/// Whether the client wants an error when there is no leader.
-pub(super) fn requires_leader(metadata: &MetadataMap) -> bool {
-    metadata.get(HAS_LEADER).is_some_and(|wanted| wanted.as_bytes() == b"true")
+    /// Lets the response hold the memory that is reserved for it, until the client has received it.
+    pub(crate) fn hold(&mut self, permit: Option<MemoryPermit>, is_slow_to_encode: bool) {
+        if let Some(permit) = permit {
+            self.response.extensions_mut().insert(permit);
+        }
+        if is_slow_to_encode {
+            self.response.extensions_mut().insert(SlowToEncode);
+        }
+    }
 }

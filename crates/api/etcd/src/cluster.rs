@@ -11,95 +11,88 @@
 //! | update | changes the node's address |
 //! | promote | always refused: a joining node is promoted automatically when it has caught up |
 
-use quorate_control::swami::{Addresses, Answer, Chain, Command, Query, Refusal, State};
+use quorate_control::swami::{self, Addresses, Chain, Command, Refusal, State};
+use quorate_kv::Revision;
 use quorate_model::NodeId;
-use quorate_protocols::paxos::log::Request as LogRequest;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
-use super::call;
-use super::convert::header_without_revision;
+use crate::call::{Answer, CallContext};
 use crate::errors::{self, EtcdError, OrStatus};
-use quorate_etcd_messages::etcdserverpb::{self as pb, cluster_server};
-use quorate_frontend::{Error, Frontend};
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_frontend::Error;
 use quorate_node::config::is_address;
 
-/// The Cluster service.
-#[derive(Clone, Debug)]
-pub struct Cluster(pub Frontend);
+/// The configuration master's state, as this node knows it.
+async fn known_state(cx: &CallContext) -> Result<State, Status> {
+    Ok(cx.frontend.topology.decided().await.or_status()?.state)
+}
 
-impl Cluster {
-    /// The configuration master's state, as this node knows it.
-    async fn state(&self) -> Result<State, Status> {
-        Ok(self.0.topology.decided().await.or_status()?.state)
+/// Sends a command to the configuration master.
+async fn decide(cx: &CallContext, command: Command) -> Answer<swami::Answer> {
+    match cx.frontend.topology.decide(command).await.or_status()? {
+        swami::Answer::Refused(refusal) => Err(refused(&refusal)),
+        answer => Ok(answer),
     }
+}
 
-    /// Sends a request to the configuration master.
-    async fn ask(&self, request: LogRequest<Command, Query>) -> Result<Answer, Status> {
-        match self.0.topology.decide(request).await.or_status()? {
-            Answer::Refused(refusal) => Err(refused(&refusal)),
-            answer => Ok(answer),
-        }
+fn members(cx: &CallContext, state: &State) -> Vec<pb::Member> {
+    if state.nodes.is_empty() {
+        return configured(cx); // the cluster is still being founded
     }
+    let is_learner = |node| state.chains.values().all(|chain| !chain.configuration.is_member(node));
+    let members = state.nodes.iter().map(|(node, registered)| pb::Member {
+        id: node.0.into(),
+        name: if registered.has_begun() { name(cx, *node) } else { String::new() },
+        peer_ur_ls: vec![peer_url(cx, &registered.addresses.peer)],
+        client_ur_ls: if registered.has_begun() {
+            vec![format!("{}://{}", client_scheme(cx), registered.addresses.client)]
+        } else {
+            Vec::new()
+        },
+        is_learner: is_learner(*node),
+    });
+    members.collect()
+}
 
-    fn members(&self, state: &State) -> Vec<pb::Member> {
-        if state.nodes.is_empty() {
-            return self.configured(); // the cluster is still being founded
-        }
-        let is_learner = |node| state.chains.values().all(|chain| !chain.configuration.is_member(node));
-        let members = state.nodes.iter().map(|(node, registered)| pb::Member {
-            id: node.0.into(),
-            name: if registered.has_begun() { self.name(*node) } else { String::new() },
-            peer_ur_ls: vec![self.peer_url(&registered.addresses.peer)],
-            client_ur_ls: if registered.has_begun() {
-                vec![format!("{}://{}", self.client_scheme(), registered.addresses.client)]
-            } else {
-                Vec::new()
-            },
-            is_learner: is_learner(*node),
-        });
-        members.collect()
-    }
+/// The cluster registers addresses without a scheme, so all nodes are listed with the scheme of this one.
+fn client_scheme(cx: &CallContext) -> &str {
+    let mut urls = cx.frontend.cluster.members.iter().flat_map(|member| &member.client_urls);
+    urls.find_map(|url| url.split_once("://")).map_or("http", |(scheme, _)| scheme)
+}
 
-    /// The cluster registers addresses without a scheme, so all nodes are listed with the scheme of this one.
-    fn client_scheme(&self) -> &str {
-        let mut urls = self.0.cluster.members.iter().flat_map(|member| &member.client_urls);
-        urls.find_map(|url| url.split_once("://")).map_or("http", |(scheme, _)| scheme)
-    }
+fn configured(cx: &CallContext) -> Vec<pb::Member> {
+    let members = cx.frontend.cluster.members.iter().map(|member| pb::Member {
+        id: member.id,
+        name: member.name.clone(),
+        peer_ur_ls: address(&member.peer_urls).iter().map(|address| peer_url(cx, address)).collect(),
+        client_ur_ls: member.client_urls.clone(),
+        is_learner: false,
+    });
+    members.collect()
+}
 
-    fn configured(&self) -> Vec<pb::Member> {
-        let members = self.0.cluster.members.iter().map(|member| pb::Member {
-            id: member.id,
-            name: member.name.clone(),
-            peer_ur_ls: address(&member.peer_urls).iter().map(|address| self.peer_url(address)).collect(),
-            client_ur_ls: member.client_urls.clone(),
-            is_learner: false,
-        });
-        members.collect()
-    }
+fn peer_url(cx: &CallContext, address: &str) -> String {
+    format!("{}://{address}", if cx.frontend.peers.dials_tls() { "https" } else { "http" })
+}
 
-    fn peer_url(&self, address: &str) -> String {
-        format!("{}://{address}", if self.0.peers.dials_tls() { "https" } else { "http" })
+/// The address in the URLs that a client gave. Whoever says `https` must not get plain TCP.
+fn peer_address(cx: &CallContext, urls: &[String]) -> Result<String, Status> {
+    if cx.frontend.peers.tls().is_none() && urls.iter().any(|url| url.starts_with("https://")) {
+        return Err(Status::invalid_argument(
+            "quorate: there is no TLS between these nodes: say http://, or configure [peer_tls]",
+        ));
     }
+    address(urls)
+}
 
-    /// The address in the URLs that a client gave. Whoever says `https` must not get plain TCP.
-    fn peer_address(&self, urls: &[String]) -> Result<String, Status> {
-        if self.0.peers.tls().is_none() && urls.iter().any(|url| url.starts_with("https://")) {
-            return Err(Status::invalid_argument(
-                "quorate: there is no TLS between these nodes: say http://, or configure [peer_tls]",
-            ));
-        }
-        address(urls)
-    }
+fn name(cx: &CallContext, node: NodeId) -> String {
+    let known = cx.frontend.cluster.members.iter().find(|member| member.id == u64::from(node.0));
+    known.map_or_else(|| format!("node{}", node.0), |member| member.name.clone())
+}
 
-    fn name(&self, node: NodeId) -> String {
-        let known = self.0.cluster.members.iter().find(|member| member.id == u64::from(node.0));
-        known.map_or_else(|| format!("node{}", node.0), |member| member.name.clone())
-    }
-
-    /// Translates a member id of etcd's to a node id.
-    fn node(id: u64) -> Result<NodeId, Status> {
-        u32::try_from(id).map(NodeId).map_err(|_| EtcdError::MemberNotFound.into())
-    }
+/// Translates a member id of etcd's to a node id.
+fn node(id: u64) -> Result<NodeId, Status> {
+    u32::try_from(id).map(NodeId).map_err(|_| EtcdError::MemberNotFound.into())
 }
 
 fn refused(refusal: &Refusal) -> Status {
@@ -126,103 +119,73 @@ fn address(urls: &[String]) -> Result<String, Status> {
     Ok(address.to_owned())
 }
 
-#[tonic::async_trait]
-impl cluster_server::Cluster for Cluster {
-    async fn member_list(
-        &self,
-        request: Request<pb::MemberListRequest>,
-    ) -> Result<Response<pb::MemberListResponse>, Status> {
-        self.0.leader.check(&call::of(&self.0, request.metadata()).or_status()?).or_status()?;
-        let state = if request.get_ref().linearizable {
-            match self.ask(LogRequest::Query(Query::Since(u64::MAX))).await? {
-                Answer::Everything(state) => *state,
-                _ => self.state().await?,
-            }
-        } else {
-            // Without an answer, the members from the configuration file are returned.
-            self.state().await.unwrap_or_default()
-        };
-        let header = Some(header_without_revision(&self.0));
-        let mut members = self.members(&state);
-        // While a port serves both kinds, a client that takes its endpoints from this list must not fall back to plain text.
-        if call::caller(&request).is_tls {
-            for url in members.iter_mut().flat_map(|member| &mut member.client_ur_ls) {
-                *url = url.replacen("http://", "https://", 1);
-            }
+pub async fn list(cx: &CallContext, request: pb::MemberListRequest) -> Answer<pb::MemberListResponse> {
+    cx.call_under_leader()?;
+    let state = if request.linearizable {
+        *cx.frontend.topology.newest_state().await.or_status()?
+    } else {
+        // Without an answer, the members from the configuration file are returned.
+        known_state(cx).await.unwrap_or_default()
+    };
+    let mut members = members(cx, &state);
+    // While a port serves both kinds, a client that takes its endpoints from this list must not fall back to plain text.
+    if cx.caller.is_tls {
+        for url in members.iter_mut().flat_map(|member| &mut member.client_ur_ls) {
+            *url = url.replacen("http://", "https://", 1);
         }
-        Ok(Response::new(pb::MemberListResponse { header, members }))
     }
+    Ok(pb::MemberListResponse { header: cx.header(Revision(0)), members })
+}
 
-    async fn member_add(
-        &self,
-        request: Request<pb::MemberAddRequest>,
-    ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        let addresses = Addresses { peer: self.peer_address(&request.get_ref().peer_ur_ls)?, client: String::new() };
-        let Answer::Everything(before) = self.ask(LogRequest::Query(Query::Since(u64::MAX))).await? else {
-            return Err(errors::status(&Error::Unhealthy));
-        };
-        if before.nodes.values().any(|node| node.addresses.peer == addresses.peer) {
-            return Err(EtcdError::PeerUrlExists.into());
-        }
-        let Answer::Registered(node) = self.ask(LogRequest::Command(Command::Register(addresses))).await? else {
-            return Err(errors::status(&Error::Unhealthy));
-        };
-        let Answer::Everything(state) = self.ask(LogRequest::Query(Query::Since(u64::MAX))).await? else {
-            return Err(errors::status(&Error::Unhealthy));
-        };
-        let members = self.members(&state);
-        let member = members.iter().find(|member| member.id == u64::from(node.0)).cloned();
-        Ok(Response::new(pb::MemberAddResponse { header: Some(header_without_revision(&self.0)), member, members }))
+pub async fn add(cx: &CallContext, request: pb::MemberAddRequest) -> Answer<pb::MemberAddResponse> {
+    let addresses = Addresses { peer: peer_address(cx, &request.peer_ur_ls)?, client: String::new() };
+    let before = cx.frontend.topology.newest_state().await.or_status()?;
+    if before.nodes.values().any(|node| node.addresses.peer == addresses.peer) {
+        return Err(EtcdError::PeerUrlExists.into());
     }
+    let swami::Answer::Registered(node) = decide(cx, Command::Register(addresses)).await? else {
+        return Err(errors::status(&Error::Unhealthy));
+    };
+    let state = cx.frontend.topology.newest_state().await.or_status()?;
+    let members = members(cx, &state);
+    let member = members.iter().find(|member| member.id == u64::from(node.0)).cloned();
+    Ok(pb::MemberAddResponse { header: cx.header(Revision(0)), member, members })
+}
 
-    async fn member_remove(
-        &self,
-        request: Request<pb::MemberRemoveRequest>,
-    ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        self.ask(LogRequest::Command(Command::Remove(Self::node(request.get_ref().id)?))).await?;
-        let header = Some(header_without_revision(&self.0));
-        let members = self.members(&self.state().await?);
-        Ok(Response::new(pb::MemberRemoveResponse { header, members }))
-    }
+pub async fn remove(cx: &CallContext, request: pb::MemberRemoveRequest) -> Answer<pb::MemberRemoveResponse> {
+    decide(cx, Command::Remove(node(request.id)?)).await?;
+    let members = members(cx, &known_state(cx).await?);
+    Ok(pb::MemberRemoveResponse { header: cx.header(Revision(0)), members })
+}
 
-    async fn member_update(
-        &self,
-        request: Request<pb::MemberUpdateRequest>,
-    ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        let request = request.into_inner();
-        let node = Self::node(request.id)?;
-        let state = self.state().await?;
-        let known = state.nodes.get(&node).ok_or(EtcdError::MemberNotFound)?;
-        let addresses =
-            Addresses { peer: self.peer_address(&request.peer_ur_ls)?, client: known.addresses.client.clone() };
-        self.ask(LogRequest::Command(Command::Update(node, addresses))).await?;
-        let header = Some(header_without_revision(&self.0));
-        let members = self.members(&self.state().await?);
-        Ok(Response::new(pb::MemberUpdateResponse { header, members }))
-    }
+pub async fn update(cx: &CallContext, request: pb::MemberUpdateRequest) -> Answer<pb::MemberUpdateResponse> {
+    let node = node(request.id)?;
+    let state = known_state(cx).await?;
+    let known = state.nodes.get(&node).ok_or(EtcdError::MemberNotFound)?;
+    let addresses = Addresses { peer: peer_address(cx, &request.peer_ur_ls)?, client: known.addresses.client.clone() };
+    decide(cx, Command::Update(node, addresses)).await?;
+    let members = members(cx, &known_state(cx).await?);
+    Ok(pb::MemberUpdateResponse { header: cx.header(Revision(0)), members })
+}
 
-    async fn member_promote(
-        &self,
-        request: Request<pb::MemberPromoteRequest>,
-    ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        let node = Self::node(request.get_ref().id)?;
-        let state = self.state().await?;
-        let has_begun = state.nodes.get(&node).ok_or(EtcdError::MemberNotFound)?.has_begun();
-        let is_in = |is: fn(&Chain, NodeId) -> bool| state.chains.values().any(|chain| is(chain, node));
-        Err(if is_in(|chain, node| chain.configuration.is_member(node)) {
-            EtcdError::MemberNotLearner.into()
-        } else if !has_begun
-            || is_in(|chain, node| {
-                chain.configuration.joiner() == Some(node)
-                    || chain.configuration.members().len() < chain.wanted_len as usize
-            })
-        {
-            EtcdError::LearnerNotReady.into()
-        } else {
-            Status::failed_precondition(format!(
-                "quorate: node {} takes the place of the next member that goes; `quorate chain resize` makes room for it now",
-                node.0
-            ))
+pub async fn promote(cx: &CallContext, request: pb::MemberPromoteRequest) -> Answer<pb::MemberPromoteResponse> {
+    let node = node(request.id)?;
+    let state = known_state(cx).await?;
+    let has_begun = state.nodes.get(&node).ok_or(EtcdError::MemberNotFound)?.has_begun();
+    let is_in = |is: fn(&Chain, NodeId) -> bool| state.chains.values().any(|chain| is(chain, node));
+    Err(if is_in(|chain, node| chain.configuration.is_member(node)) {
+        EtcdError::MemberNotLearner.into()
+    } else if !has_begun
+        || is_in(|chain, node| {
+            chain.configuration.joiner() == Some(node)
+                || chain.configuration.members().len() < chain.wanted_len as usize
         })
-    }
+    {
+        EtcdError::LearnerNotReady.into()
+    } else {
+        Status::failed_precondition(format!(
+            "quorate: node {} takes the place of the next member that goes; `quorate chain resize` makes room for it now",
+            node.0
+        ))
+    })
 }

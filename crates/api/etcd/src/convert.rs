@@ -256,12 +256,6 @@ pub fn header(frontend: &Frontend, revision: Revision) -> pb::ResponseHeader {
     }
 }
 
-/// The header of an answer that does not concern the store.
-#[must_use]
-pub fn header_without_revision(frontend: &Frontend) -> pb::ResponseHeader {
-    header(frontend, Revision(0))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

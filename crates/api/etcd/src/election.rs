@@ -1,65 +1,50 @@
 //! The Election service.
 
 use futures_util::StreamExt as _;
-use futures_util::stream::BoxStream;
 use quorate_kv::LeaseId;
 use quorate_kv::lock::{Place, queue_of};
-use tonic::{Request, Response, Status};
+use tonic::codegen::BoxStream;
 
-use super::call;
 use super::convert::{self, header};
+use crate::call::{Answer, CallContext};
 use crate::errors::{EtcdError, OrStatus, queue_status};
-use quorate_etcd_messages::v3electionpb::{self as pb, election_server};
-use quorate_frontend::{Frontend, LeaderEvent, LeaderRequired};
+use quorate_etcd_messages::v3electionpb as pb;
+use quorate_frontend::{Frontend, LeaderEvent, Request};
 
-/// The service.
-#[derive(Clone, Debug)]
-pub struct Election(pub Frontend);
+pub async fn campaign(cx: &CallContext, request: pb::CampaignRequest) -> Answer<pb::CampaignResponse> {
+    let pb::CampaignRequest { name, lease, value } = request;
+    let campaign = Request::Campaign { name: name.clone(), lease: LeaseId(lease), value };
+    let (revision, place): (_, Place) = cx.frontend.gate.ask(&cx.call()?, campaign).await.map_err(queue_status)?;
+    let leader = pb::LeaderKey { name, key: place.key, rev: convert::wire(place.created.0), lease: place.lease.0 };
+    Ok(pb::CampaignResponse { header: cx.header(revision), leader: Some(leader) })
+}
 
-#[tonic::async_trait]
-impl election_server::Election for Election {
-    async fn campaign(&self, request: Request<pb::CampaignRequest>) -> Result<Response<pb::CampaignResponse>, Status> {
-        let call = call::with_caller(&self.0, &request).or_status()?;
-        let pb::CampaignRequest { name, lease, value } = request.into_inner();
-        let (revision, place) =
-            self.0.elections.campaign(&call, name.clone(), LeaseId(lease), value).await.map_err(queue_status)?;
-        let leader = pb::LeaderKey { name, key: place.key, rev: convert::wire(place.created.0), lease: place.lease.0 };
-        Ok(Response::new(pb::CampaignResponse { header: Some(header(&self.0, revision)), leader: Some(leader) }))
-    }
+pub async fn proclaim(cx: &CallContext, request: pb::ProclaimRequest) -> Answer<pb::ProclaimResponse> {
+    let call = cx.call()?;
+    let place = place(request.leader.ok_or(EtcdError::MissingLeader)?);
+    let revision = cx.frontend.gate.ask(&call, Request::Proclaim(place, request.value)).await.map_err(queue_status)?;
+    Ok(pb::ProclaimResponse { header: cx.header(revision) })
+}
 
-    async fn proclaim(&self, request: Request<pb::ProclaimRequest>) -> Result<Response<pb::ProclaimResponse>, Status> {
-        let call = call::with_caller(&self.0, &request).or_status()?;
-        let pb::ProclaimRequest { leader, value } = request.into_inner();
-        let place = place(leader.ok_or(EtcdError::MissingLeader)?);
-        let revision = self.0.elections.proclaim(&call, place, value).await.map_err(queue_status)?;
-        Ok(Response::new(pb::ProclaimResponse { header: Some(header(&self.0, revision)) }))
-    }
+pub async fn leader(cx: &CallContext, request: pb::LeaderRequest) -> Answer<pb::LeaderResponse> {
+    let event = cx.frontend.gate.ask(&cx.call()?, Request::Leader(request.name)).await.map_err(queue_status)?;
+    Ok(response(&cx.frontend, event))
+}
 
-    async fn leader(&self, request: Request<pb::LeaderRequest>) -> Result<Response<pb::LeaderResponse>, Status> {
-        let call = call::with_caller(&self.0, &request).or_status()?;
-        let event = self.0.elections.leader(&call, request.into_inner().name).await.map_err(queue_status)?;
-        Ok(Response::new(response(&self.0, event)))
-    }
+/// Reports each leader of an election.
+pub async fn observe(cx: &CallContext, request: pb::LeaderRequest) -> Answer<BoxStream<pb::LeaderResponse>> {
+    let call = cx.call()?;
+    let leaders = cx.frontend.elections.observe(&call, request.name).or_status()?;
+    let leaders = cx.frontend.leader.required_for(&call, leaders);
+    let frontend = cx.frontend.clone();
+    Ok(leaders.map(move |event| Ok(response(&frontend, event.map_err(queue_status)?))).boxed())
+}
 
-    type ObserveStream = BoxStream<'static, Result<pb::LeaderResponse, Status>>;
-
-    async fn observe(&self, request: Request<pb::LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
-        let call = call::with_caller(&self.0, &request).or_status()?;
-        let leaders = LeaderRequired::new(
-            &self.0.leader,
-            &call,
-            self.0.elections.observe(&call, request.into_inner().name).or_status()?,
-        );
-        let frontend = self.0.clone();
-        Ok(Response::new(leaders.map(move |event| Ok(response(&frontend, event.map_err(queue_status)?))).boxed()))
-    }
-
-    async fn resign(&self, request: Request<pb::ResignRequest>) -> Result<Response<pb::ResignResponse>, Status> {
-        let call = call::with_caller(&self.0, &request).or_status()?;
-        let place = place(request.into_inner().leader.ok_or(EtcdError::MissingLeader)?);
-        let revision = self.0.elections.resign(&call, place).await.map_err(queue_status)?;
-        Ok(Response::new(pb::ResignResponse { header: Some(header(&self.0, revision)) }))
-    }
+pub async fn resign(cx: &CallContext, request: pb::ResignRequest) -> Answer<pb::ResignResponse> {
+    let call = cx.call()?;
+    let place = place(request.leader.ok_or(EtcdError::MissingLeader)?);
+    let revision = cx.frontend.gate.ask(&call, Request::Resign(place)).await.map_err(queue_status)?;
+    Ok(pb::ResignResponse { header: cx.header(revision) })
 }
 
 fn response(frontend: &Frontend, LeaderEvent { revision, leader }: LeaderEvent) -> pb::LeaderResponse {

@@ -3,10 +3,10 @@
 //!
 //! | file                            | what                                                                       |
 //! |---------------------------------|----------------------------------------------------------------------------|
-//! | `kv`, `watch`, `lease`, `lock`, `election`, `cluster`, `maintenance`, `auth`, `health` | one service each    |
-//! | `call`                          | the options that a client sends in gRPC's metadata                         |
+//! | `grpc`, `unary`                 | find the handler of a call, and parse and write its messages               |
+//! | `kv`, `watch`, `lease`, `lock`, `election`, `cluster`, `maintenance`, `auth`, `health` | one service each, with a handler for each call |
+//! | `call`                          | the sender of a call, and the options in gRPC's metadata                   |
 //! | `convert`, `client`             | translate between etcd's messages and the store's types, for servers and for clients |
-//! | `endpoint`                      | the limits of HTTP/2 for channels to a node                                |
 //! | `errors`                        | the gRPC codes and texts that etcd's clients look for                      |
 //! | `slow_item`                     | tells the server when another thread should encode a stream's next answer  |
 //! | `streamed_answer`               | writes large range answers page by page                                    |
@@ -22,6 +22,7 @@ mod cluster;
 pub mod convert;
 mod election;
 pub mod errors;
+pub mod grpc;
 mod health;
 mod kv;
 mod lease;
@@ -30,18 +31,15 @@ mod maintenance;
 pub mod previous;
 mod slow_item;
 mod streamed_answer;
+pub mod unary;
 mod watch;
 
 pub use quorate_etcd_messages::{CLUSTER_VERSION, VERSION, rpc};
 
-pub use auth::Auth;
-pub use cluster::Cluster as ClusterService;
-pub use election::Election;
-pub use health::Health;
-pub use kv::{AcceptsStream, Kv, SlowToEncode};
-pub use lease::{Lease, keep_alive};
-pub use lock::Lock;
-pub use maintenance::{Maintenance, WITHOUT_KEYSPACE};
+pub use call::{CallContext, SlowToEncode};
+pub use election::observe;
+pub use lease::renewals;
+pub use maintenance::{WITHOUT_KEYSPACE, snapshot};
 pub use slow_item::SlowItem;
 pub use streamed_answer::{Form, StreamedAnswer, StreamedResponse};
-pub use watch::{Watch, watch};
+pub use watch::open_watch;

@@ -1,35 +1,23 @@
 //! The Lock service.
 
-use crate::errors::{OrStatus, queue_status};
+use crate::call::{Answer, CallContext};
+use crate::errors::queue_status;
 use quorate_kv::LeaseId;
-use tonic::{Request, Response, Status};
+use quorate_kv::lock::Place;
 
-use super::convert::header;
-use super::{call, previous};
-use quorate_etcd_messages::v3lockpb::{self as pb, lock_server};
-use quorate_frontend::{Frontend, LockRequest};
+use super::previous;
+use quorate_etcd_messages::v3lockpb as pb;
+use quorate_frontend::{LockRequest, Request};
 
-/// The service.
-#[derive(Clone, Debug)]
-pub struct Lock(pub Frontend);
+pub async fn lock(cx: &mut CallContext, request: pb::LockRequest) -> Answer<pb::LockResponse> {
+    let wanted = previous::with_lock_options(cx, LockRequest::new(request.name, LeaseId(request.lease)));
+    let (revision, place): (_, Place) =
+        cx.frontend.gate.ask(&cx.call()?, Request::Lock(wanted)).await.map_err(queue_status)?;
+    previous::set_fence(cx, place.created);
+    Ok(pb::LockResponse { header: cx.header(revision), key: place.key })
+}
 
-#[tonic::async_trait]
-impl lock_server::Lock for Lock {
-    async fn lock(&self, request: Request<pb::LockRequest>) -> Result<Response<pb::LockResponse>, Status> {
-        let call = call::with_caller(&self.0, &request).or_status()?;
-        let claim = previous::claim(&self.0, request.metadata());
-        let pb::LockRequest { name, lease } = request.into_inner();
-        let wanted = LockRequest::new(name, LeaseId(lease));
-        let wanted = if let Some(claim) = claim { claim.of(wanted) } else { wanted };
-        let (revision, place) = self.0.locks.lock(&call, wanted).await.map_err(queue_status)?;
-        let mut response = Response::new(pb::LockResponse { header: Some(header(&self.0, revision)), key: place.key });
-        previous::set_fence(&mut response, place.created);
-        Ok(response)
-    }
-
-    async fn unlock(&self, request: Request<pb::UnlockRequest>) -> Result<Response<pb::UnlockResponse>, Status> {
-        let call = call::with_caller(&self.0, &request).or_status()?;
-        let revision = self.0.locks.unlock(&call, request.into_inner().key).await.map_err(queue_status)?;
-        Ok(Response::new(pb::UnlockResponse { header: Some(header(&self.0, revision)) }))
-    }
+pub async fn unlock(cx: &CallContext, request: pb::UnlockRequest) -> Answer<pb::UnlockResponse> {
+    let revision = cx.frontend.gate.ask(&cx.call()?, Request::Unlock(request.key)).await.map_err(queue_status)?;
+    Ok(pb::UnlockResponse { header: cx.header(revision) })
 }

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use quorate_backup::entry::hash_kv;
-use quorate_control::swami::{self, Answer, Refusal};
+use quorate_backup::entry;
+use quorate_control::swami::{self, Refusal};
 use quorate_kv::{Alarm, AlarmKind, Revision};
 use quorate_model::NodeId;
 use quorate_protocols::chain::ChangeError;
-use quorate_protocols::paxos::log::Request as LogRequest;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
-use super::convert::{self, header, header_without_revision};
-use super::{CLUSTER_VERSION, VERSION, call};
+use super::convert::{self, header};
+use super::{CLUSTER_VERSION, VERSION};
+use crate::call::{Answer, CallContext};
 use crate::errors::{self, EtcdError, OrStatus};
-use quorate_etcd_messages::etcdserverpb::{self as pb, maintenance_server};
+use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_frontend::auth::Action;
 use quorate_frontend::snapshot::{STALL_MAX, SnapshotError};
-use quorate_frontend::{Answers, Error, Frontend, offload};
+use quorate_frontend::{Answers, Error, offload};
 use quorate_node::keyspace::{Hindrance, Refusal as Refused, View};
 
 /// The metadata of a Snapshot call that names a keyspace to leave out. It may be repeated.
@@ -28,147 +28,135 @@ const MOVED_LOOK: Duration = Duration::from_millis(5);
 /// How often to check whether all compacted data has been freed.
 const SWEPT_LOOK: Duration = Duration::from_millis(50);
 
-/// The Maintenance service.
-#[derive(Clone, Debug)]
-pub struct Maintenance(pub Frontend);
-
-#[tonic::async_trait]
-impl maintenance_server::Maintenance for Maintenance {
-    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
-        use pb::alarm_request::AlarmAction;
-        let call = call::with_caller(&self.0, &request).or_status()?;
-        self.0.leader.check(&call).or_status()?;
-        let request = request.into_inner();
-        let action = if request.action() == AlarmAction::Get { Action::Use } else { Action::Administer("Alarm") };
-        self.0.gate.authorize(&call, action).await.or_status()?;
-        let (id, kind) = (request.member_id, kind(request.alarm()));
-        let is_wanted = |alarm: &Alarm| (id == 0 || alarm.member == id) && kind.is_none_or(|kind| alarm.kind == kind);
-        let (revision, alarms) = match (request.action(), kind) {
-            (AlarmAction::Get, _) => self.0.alarms.list(&is_wanted).await.or_status()?,
-            (AlarmAction::Activate, Some(kind)) => self.0.alarms.raise(Alarm { member: id, kind }).await.or_status()?,
-            (AlarmAction::Deactivate, Some(_)) => self.0.alarms.lower(&is_wanted).await.or_status()?,
-            (AlarmAction::Activate | AlarmAction::Deactivate, None) => (self.0.keyspace.revision(), Vec::new()),
-        };
-        let alarms = alarms.into_iter().map(member).collect();
-        Ok(Response::new(pb::AlarmResponse { header: Some(header(&self.0, revision)), alarms }))
-    }
-
-    async fn status(&self, _: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        let status = self.0.leader.status().await.or_status()?;
-        // The data with which a node starts may be outdated, so the node reports nothing about the data before it has
-        // caught up.
-        let (view, mut errors) = match self.0.keyspace.peek().await {
-            Err(refusal @ Refused::Behind) => {
-                let hindrance = self.0.topology.decided().await.ok().and_then(|cluster| cluster.hindrance());
-                match hindrance.filter(Hindrance::is_trouble) {
-                    Some(trouble) => (None, vec![format!("quorate: {trouble}")]),
-                    None if status.has_part => (None, vec![format!("quorate: {refusal}")]),
-                    None => (None, Vec::new()), // a node that is not a member has nothing to catch up with, and is healthy
-                }
-            }
-            view => (Some(view.map_err(Error::from).or_status()?), Vec::new()),
-        };
-        let alarms = view.as_ref().map_or_else(Vec::new, View::alarms);
-        errors.extend(alarms.into_iter().map(text));
-        if status.head == 0 {
-            errors.push(errors::text(&Error::NoLeader));
+pub async fn alarm(cx: &CallContext, request: pb::AlarmRequest) -> Answer<pb::AlarmResponse> {
+    use pb::alarm_request::AlarmAction;
+    let call = cx.call_under_leader()?;
+    let action = if request.action() == AlarmAction::Get { Action::Use } else { Action::Administer("Alarm") };
+    cx.frontend.gate.authorize(&call, action).await.or_status()?;
+    let (id, kind) = (request.member_id, kind(request.alarm()));
+    let is_wanted = |alarm: &Alarm| (id == 0 || alarm.member == id) && kind.is_none_or(|kind| alarm.kind == kind);
+    let (revision, alarms) = match (request.action(), kind) {
+        (AlarmAction::Get, _) => cx.frontend.alarms.list(&is_wanted).await.or_status()?,
+        (AlarmAction::Activate, Some(kind)) => {
+            cx.frontend.alarms.raise(Alarm { member: id, kind }).await.or_status()?
         }
-        // At least 1, because etcdctl divides by it.
-        let bytes = convert::wire(view.as_ref().map_or(0, View::bytes_in_use)).max(1);
-        let revision = view.as_ref().map_or(Revision(0), View::revision);
-        let header = header(&self.0, revision);
-        Ok(Response::new(pb::StatusResponse {
-            header: Some(header),
-            version: VERSION.to_owned(),
-            db_size: bytes,
-            leader: status.head,
-            raft_index: status.log_index,
-            raft_term: header.raft_term,
-            raft_applied_index: status.applied_index,
-            errors,
-            db_size_in_use: bytes,
-            is_learner: !status.has_part,
-            storage_version: CLUSTER_VERSION.to_owned(),
-            db_size_quota: convert::wire(self.0.mounts.quota_bytes().unwrap_or(self.0.limits.quota_bytes)),
-            downgrade_info: None,
-        }))
-    }
+        (AlarmAction::Deactivate, Some(_)) => cx.frontend.alarms.lower(&is_wanted).await.or_status()?,
+        (AlarmAction::Activate | AlarmAction::Deactivate, None) => (cx.frontend.keyspace.revision(), Vec::new()),
+    };
+    let alarms = alarms.into_iter().map(member).collect();
+    Ok(pb::AlarmResponse { header: cx.header(revision), alarms })
+}
 
-    async fn defragment(&self, _: Request<pb::DefragmentRequest>) -> Result<Response<pb::DefragmentResponse>, Status> {
-        // Compacted data is freed piece by piece in the background. As in etcd, this call returns when all of it has
-        // been freed.
-        while self.0.stores.default_store().local_view().await.or_status()?.is_sweeping() {
-            tokio::time::sleep(SWEPT_LOOK).await;
-        }
-        // etcd sends no header in this answer, and its Rust client relies on that.
-        Ok(Response::new(pb::DefragmentResponse { header: None }))
-    }
-
-    async fn hash(&self, _: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
-        let view = self.0.stores.default_store().local_view().await.or_status()?;
-        let header = Some(header(&self.0, view.revision()));
-        Ok(Response::new(pb::HashResponse { header, hash: fold(view.digest()) }))
-    }
-
-    async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
-        let view = self.0.stores.default_store().local_view().await.or_status()?;
-        let at = convert::revision(request.into_inner().revision);
-        let (newest, compacted) = (view.revision(), view.compacted());
-        let at = if at == Revision(0) { newest } else { at };
-        Ok(Response::new(pb::HashKvResponse {
-            header: Some(header(&self.0, newest)),
-            hash: offload(move || hash_kv(&view, at, None)).await.or_status()?.or_status()?,
-            compact_revision: if compacted == Revision(0) { -1 } else { convert::wire(compacted.0) },
-            hash_revision: convert::wire(at.0),
-        }))
-    }
-
-    type SnapshotStream = Answers<pb::SnapshotResponse, Status>;
-
-    async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        // Once more, since the message may arrive long after the headers that were checked.
-        let call = call::with_caller(&self.0, &request).or_status()?;
-        self.0.gate.authorize(&call, Action::Administer("Snapshot")).await.or_status()?;
-        let without = request.metadata().get_all(WITHOUT_KEYSPACE).into_iter();
-        let without: Vec<_> = without.filter_map(|name| name.to_str().ok()).map(str::to_owned).collect();
-        let frontend = self.0.clone();
-        Ok(Response::new(Answers::of(|sender| async move {
-            let mut file = frontend.snapshots.take(&without).await.map_err(snapshot_status)?;
-            let header = Some(header(&frontend, file.revision));
-            while file.remaining_bytes > 0 {
-                let (blob, remaining_bytes) = (file.read().await.map_err(snapshot_status)?, file.remaining_bytes);
-                let response = pb::SnapshotResponse { header, remaining_bytes, blob, version: VERSION.to_owned() };
-                let sent = tokio::time::timeout(STALL_MAX, sender.send(response)).await;
-                sent.map_err(|_| Error::AnswerNotRead).or_status()?.or_status()?;
+pub async fn status(cx: &CallContext, _: pb::StatusRequest) -> Answer<pb::StatusResponse> {
+    let status = cx.frontend.leader.status().await.or_status()?;
+    // The data with which a node starts may be outdated, so the node reports nothing about the data before it has
+    // caught up.
+    let (view, mut errors) = match cx.frontend.keyspace.peek().await {
+        Err(refusal @ Refused::Behind) => {
+            let hindrance = cx.frontend.topology.decided().await.ok().and_then(|cluster| cluster.hindrance());
+            match hindrance.filter(Hindrance::is_trouble) {
+                Some(trouble) => (None, vec![format!("quorate: {trouble}")]),
+                None if status.has_part => (None, vec![format!("quorate: {refusal}")]),
+                None => (None, Vec::new()), // a node that is not a member has nothing to catch up with, and is healthy
             }
-            Ok(())
-        })))
-    }
-
-    async fn move_leader(
-        &self,
-        request: Request<pb::MoveLeaderRequest>,
-    ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        let target = request.into_inner().target_id;
-        let node = u32::try_from(target).map_err(|_| EtcdError::BadTransferee)?;
-        let command = swami::Command::Lead { chain: 0, node: NodeId(node) };
-        match self.0.topology.decide(LogRequest::Command(command)).await.or_status()? {
-            Answer::Refused(Refusal::Unfit(ChangeError::Leads(_))) => {} // the node is the leader already
-            Answer::Refused(_) => return Err(EtcdError::BadTransferee.into()),
-            _ => {}
         }
-        let moved = async {
-            while self.0.keyspace.status().await.is_ok_and(|status| status.head != target) {
-                tokio::time::sleep(MOVED_LOOK).await;
-            }
-        };
-        tokio::time::timeout(self.0.keyspace.patience(), moved).await.map_err(|_| Error::TimedOut).or_status()?;
-        Ok(Response::new(pb::MoveLeaderResponse { header: Some(header_without_revision(&self.0)) }))
+        view => (Some(view.map_err(Error::from).or_status()?), Vec::new()),
+    };
+    let alarms = view.as_ref().map_or_else(Vec::new, View::alarms);
+    errors.extend(alarms.into_iter().map(text));
+    if status.head == 0 {
+        errors.push(errors::text(&Error::NoLeader));
     }
+    // At least 1, because etcdctl divides by it.
+    let bytes = convert::wire(view.as_ref().map_or(0, View::bytes_in_use)).max(1);
+    let revision = view.as_ref().map_or(Revision(0), View::revision);
+    let header = header(&cx.frontend, revision);
+    Ok(pb::StatusResponse {
+        header: Some(header),
+        version: VERSION.to_owned(),
+        db_size: bytes,
+        leader: status.head,
+        raft_index: status.log_index,
+        raft_term: header.raft_term,
+        raft_applied_index: status.applied_index,
+        errors,
+        db_size_in_use: bytes,
+        is_learner: !status.has_part,
+        storage_version: CLUSTER_VERSION.to_owned(),
+        db_size_quota: convert::wire(cx.frontend.mounts.quota_bytes().unwrap_or(cx.frontend.limits.quota_bytes)),
+        downgrade_info: None,
+    })
+}
 
-    async fn downgrade(&self, _: Request<pb::DowngradeRequest>) -> Result<Response<pb::DowngradeResponse>, Status> {
-        Err(Status::unimplemented("etcdserver: there is no older version to go back to"))
+pub async fn defragment(cx: &CallContext, _: pb::DefragmentRequest) -> Answer<pb::DefragmentResponse> {
+    // Compacted data is freed piece by piece in the background. As in etcd, this call returns when all of it has
+    // been freed.
+    while cx.frontend.stores.default_store().local_view().await.or_status()?.is_sweeping() {
+        tokio::time::sleep(SWEPT_LOOK).await;
     }
+    // etcd sends no header in this answer, and its Rust client relies on that.
+    Ok(pb::DefragmentResponse { header: None })
+}
+
+pub async fn hash(cx: &CallContext, _: pb::HashRequest) -> Answer<pb::HashResponse> {
+    let view = cx.frontend.stores.default_store().local_view().await.or_status()?;
+    let header = cx.header(view.revision());
+    Ok(pb::HashResponse { header, hash: fold(view.digest()) })
+}
+
+pub async fn hash_kv(cx: &CallContext, request: pb::HashKvRequest) -> Answer<pb::HashKvResponse> {
+    let view = cx.frontend.stores.default_store().local_view().await.or_status()?;
+    let at = convert::revision(request.revision);
+    let (newest, compacted) = (view.revision(), view.compacted());
+    let at = if at == Revision(0) { newest } else { at };
+    Ok(pb::HashKvResponse {
+        header: cx.header(newest),
+        hash: offload(move || entry::hash_kv(&view, at, None)).await.or_status()?.or_status()?,
+        compact_revision: if compacted == Revision(0) { -1 } else { convert::wire(compacted.0) },
+        hash_revision: convert::wire(at.0),
+    })
+}
+
+/// Takes a snapshot, and sends it in pieces.
+pub async fn snapshot(cx: &CallContext, _: pb::SnapshotRequest) -> Answer<Answers<pb::SnapshotResponse, Status>> {
+    // Once more, since the message may arrive long after the headers that were checked.
+    cx.frontend.gate.authorize(&cx.call()?, Action::Administer("Snapshot")).await.or_status()?;
+    let without = cx.metadata.get_all(WITHOUT_KEYSPACE).into_iter();
+    let without: Vec<_> = without.filter_map(|name| name.to_str().ok()).map(str::to_owned).collect();
+    let frontend = cx.frontend.clone();
+    Ok(Answers::of(|sender| async move {
+        let mut file = frontend.snapshots.take(&without).await.map_err(snapshot_status)?;
+        let header = Some(header(&frontend, file.revision));
+        while file.remaining_bytes > 0 {
+            let (blob, remaining_bytes) = (file.read().await.map_err(snapshot_status)?, file.remaining_bytes);
+            let response = pb::SnapshotResponse { header, remaining_bytes, blob, version: VERSION.to_owned() };
+            let sent = tokio::time::timeout(STALL_MAX, sender.send(response)).await;
+            sent.map_err(|_| Error::AnswerNotRead).or_status()?.or_status()?;
+        }
+        Ok(())
+    }))
+}
+
+pub async fn move_leader(cx: &CallContext, request: pb::MoveLeaderRequest) -> Answer<pb::MoveLeaderResponse> {
+    let target = request.target_id;
+    let node = u32::try_from(target).map_err(|_| EtcdError::BadTransferee)?;
+    let command = swami::Command::Lead { chain: 0, node: NodeId(node) };
+    match cx.frontend.topology.decide(command).await.or_status()? {
+        swami::Answer::Refused(Refusal::Unfit(ChangeError::Leads(_))) => {} // the node is the leader already
+        swami::Answer::Refused(_) => return Err(EtcdError::BadTransferee.into()),
+        _ => {}
+    }
+    let moved = async {
+        while cx.frontend.keyspace.status().await.is_ok_and(|status| status.head != target) {
+            tokio::time::sleep(MOVED_LOOK).await;
+        }
+    };
+    tokio::time::timeout(cx.frontend.keyspace.patience(), moved).await.map_err(|_| Error::TimedOut).or_status()?;
+    Ok(pb::MoveLeaderResponse { header: cx.header(Revision(0)) })
+}
+
+pub async fn downgrade(_: &CallContext, _: pb::DowngradeRequest) -> Answer<pb::DowngradeResponse> {
+    Err(Status::unimplemented("etcdserver: there is no older version to go back to"))
 }
 
 /// Only the cluster's own errors may be `Unavailable`: etcd's client repeats such a call many times before it shows the reason.
@@ -197,11 +185,7 @@ fn member(alarm: Alarm) -> pb::AlarmMember {
 
 /// The text of an alarm, as etcd prints it.
 fn text(alarm: Alarm) -> String {
-    let kind = match alarm.kind {
-        AlarmKind::NoSpace => "NOSPACE",
-        AlarmKind::Corrupt => "CORRUPT",
-    };
-    format!("memberID:{} alarm:{kind} ", alarm.member)
+    format!("memberID:{} alarm:{} ", alarm.member, member(alarm).alarm().as_str_name())
 }
 
 /// Folds a hash of 64 bits to 32 bits.

@@ -2,54 +2,39 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::call::{Answer, CallContext};
 use crate::errors::{self, OrStatus};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use prost::Message;
-use quorate_kv::Span;
-use tonic::{Request, Response, Status, Streaming};
+use quorate_kv::{Revision, Span};
+use tonic::{Status, Streaming};
 
+use super::convert;
 use super::slow_item::{SlowItem, flag_slow_items};
-use super::{call, convert};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
-use quorate_etcd_messages::etcdserverpb::{self as pb, watch_server};
-use quorate_frontend::{Call, Error, Frontend, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
-
-/// The service.
-#[derive(Clone, Debug)]
-pub struct Watch(pub Frontend);
+use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_frontend::{Call, Error, Frontend, Listener, Pending, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
 
 /// The requests of a client.
 type Requests = BoxStream<'static, Result<pb::WatchRequest, Status>>;
 /// The answers to a client.
 pub type Answers = BoxStream<'static, Result<pb::WatchResponse, Status>>;
 
-#[tonic::async_trait]
-impl watch_server::Watch for Watch {
-    type WatchStream = Answers;
-
-    async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<Answers>, Status> {
-        let call = call::with_caller(&self.0, &request).or_status()?;
-        self.0.leader.check(&call).or_status()?;
-        let (answers, slow_item) = watch(&self.0, &call, request.into_inner().boxed()).await.or_status()?;
-        let mut response = Response::new(answers);
-        response.extensions_mut().insert(slow_item);
-        Ok(response)
-    }
+pub async fn watch(cx: &mut CallContext, requests: Streaming<pb::WatchRequest>) -> Answer<Answers> {
+    let call = cx.call_under_leader()?;
+    let (answers, slow_item) = open_watch(&cx.frontend, &call, requests.boxed()).await.or_status()?;
+    cx.response.extensions_mut().insert(slow_item);
+    Ok(answers)
 }
 
 /// Opens a watch stream that serves `requests`. Returns its answers, and the flag that says when another thread should poll them.
 ///
 /// # Errors
 /// When the keyspace does not answer.
-pub fn watch<'a>(
-    frontend: &'a Frontend,
-    call: &'a Call,
-    requests: Requests,
-) -> BoxFuture<'a, Result<(Answers, SlowItem), Error>> {
+pub fn open_watch<'a>(frontend: &'a Frontend, call: &'a Call, requests: Requests) -> Pending<'a, (Answers, SlowItem)> {
     Box::pin(async move {
         let listener = Listener { requires_leader: call.requires_leader, forwarded_for: call.forwarded_for };
         // The error with which the client's requests ended. It becomes the last answer.
@@ -69,7 +54,7 @@ pub fn watch<'a>(
             flag_slow_items(answers, |answer| answer.as_ref().is_ok_and(|answer| answer.events.is_slow_to_encode()));
         let (frontend, bytes_max) = (frontend.clone(), frontend.limits.message_bytes_max());
         let answers = answers.flat_map(move |answer| {
-            let header = convert::header_without_revision(&frontend);
+            let header = convert::header(&frontend, Revision(0));
             match answer {
                 Ok(answer) => stream::iter(responses(header, answer, bytes_max).map(Ok)).left_stream(),
                 Err(error) => {

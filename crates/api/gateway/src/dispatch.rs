@@ -13,13 +13,14 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::{FutureExt as _, future};
 use http::{HeaderMap, HeaderValue, Request, Response, Version, header};
 use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 use quorate_etcd::rpc::{Kind, Rpc};
-use quorate_etcd::{AcceptsStream, Form, SlowItem, SlowToEncode, StreamedResponse, errors};
+use quorate_etcd::{SlowItem, SlowToEncode, StreamedResponse, errors, grpc};
 use quorate_frontend::{Error, MemoryPermit};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::Sleep;
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, StdError};
@@ -38,7 +39,6 @@ const IDLE_MIN: Duration = Duration::from_secs(30);
 /// The body of a request, which fails when it takes too long to arrive.
 struct TimedBody {
     body: Incoming,
-    is_timed: bool,
     /// `None` until the body has to be waited for: most requests arrive at once.
     timeout: Option<Pin<Box<Sleep>>>,
 }
@@ -50,9 +50,6 @@ impl http_body::Body for TimedBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
             return Poll::Ready(frame.map(|frame| frame.map_err(StdError::from)));
-        }
-        if !self.is_timed {
-            return Poll::Pending;
         }
         let timeout = self.timeout.get_or_insert_with(|| Box::pin(tokio::time::sleep(BODY_TIMEOUT)));
         ready!(timeout.as_mut().poll(cx));
@@ -83,36 +80,40 @@ pub(super) struct ConnectionService {
 impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = ResponseFuture;
+    type Future = BoxFuture<Response<Body>, Infallible>;
 
-    fn call(&self, mut request: Request<Incoming>) -> ResponseFuture {
+    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
+        let limits = &self.services.frontend().limits;
         if !self.connection.is_tls
-            && let Some(refusal) = super::host::refusal(&request, &self.services.frontend().limits)
+            && let Some(refusal) = super::host::refusal(&request, limits)
         {
-            return ResponseFuture::Now(Some(refusal));
+            return Box::pin(future::ok(refusal));
         }
         request.extensions_mut().insert(self.connection.clone());
-        let origin = Origin::of(&request, &self.services.frontend().limits.sites);
+        let origin = Origin::of(&request, &limits.sites);
+        let services = self.services.clone();
         if origin != Origin::SameSite {
-            let (services, websocket) = (self.services.clone(), self.websocket.clone());
-            return ResponseFuture::Page(Box::pin(async move {
-                services.respond_to_other_site(request, origin, &websocket).await
-            }));
+            return Box::pin(services.respond_to_other_site(request, origin, self.websocket.clone()).map(Ok));
         }
         let content_type = request.headers().get(header::CONTENT_TYPE).map(|value| value.as_bytes());
         if content_type.is_some_and(|kind| kind.starts_with(b"application/grpc")) {
-            return self.grpc(request);
+            let path = request.uri().path();
+            return match (Rpc::at_grpc_path(path), reflection::server_at(path)) {
+                (Some(rpc), _) => Box::pin(services.grpc(rpc, request, Arc::clone(&self.calls)).map(Ok)),
+                (None, Some(server)) => server(request),
+                (None, None) => {
+                    Box::pin(future::ok(Status::unimplemented(format!("unknown method {path}")).into_http()))
+                }
+            };
         }
-        let (services, websocket) = (self.services.clone(), self.websocket.clone());
         let must_close =
             request.version() < Version::HTTP_2 && self.idle_time() >= IDLE_MIN && self.limit.is_nearly_full();
-        ResponseFuture::Page(Box::pin(async move {
-            let mut response = services.page(request, &websocket).await;
+        Box::pin(services.page(request, self.websocket.clone()).map(move |mut response| {
             if must_close {
                 // A rarely used connection is left to other clients. This header tells its client so before it sends another request.
                 response.headers_mut().entry(header::CONNECTION).or_insert(HeaderValue::from_static("close"));
             }
-            response
+            Ok(response)
         }))
     }
 }
@@ -123,76 +124,33 @@ impl ConnectionService {
         std::mem::replace(&mut *self.last_request.lock().unwrap_or_else(PoisonError::into_inner), Instant::now())
             .elapsed()
     }
-
-    /// Serves a gRPC call as soon as the connection may have one more running.
-    fn grpc(&self, request: Request<Incoming>) -> ResponseFuture {
-        let Some(rpc) = Rpc::at_grpc_path(request.uri().path()) else {
-            if let Some(server) = reflection::server_at(request.uri().path()) {
-                let call = server(request);
-                return ResponseFuture::Page(Box::pin(async move {
-                    let Ok(response) = call.await;
-                    response
-                }));
-            }
-            let status = Status::unimplemented(format!("unknown method {}", request.uri().path()));
-            return ResponseFuture::Now(Some(status.into_http()));
-        };
-        if rpc.kind() != Kind::Unary {
-            return self.services.grpc(rpc, request, None);
-        }
-        match Arc::clone(&self.calls).try_acquire_owned() {
-            Ok(slot) => self.services.grpc(rpc, request, Some(slot)),
-            Err(_) => {
-                let (services, calls) = (self.services.clone(), Arc::clone(&self.calls));
-                ResponseFuture::Page(Box::pin(async move {
-                    let slot = calls.acquire_owned().await.ok(); // the semaphore is never closed
-                    let Ok(response) = services.grpc(rpc, request, slot).await;
-                    response
-                }))
-            }
-        }
-    }
 }
 
 impl Services {
-    fn call_grpc_if_allowed(&self, rpc: Rpc, request: Request<TimedBody>) -> BoxFuture<Response<Body>, Infallible> {
-        let action = permission::action(rpc);
-        if action.is_none() && self.frontend().term.is_announced() {
-            return self.servers().call(rpc, request);
-        }
-        let services = self.for_sender(&request);
-        Box::pin(async move {
-            services.frontend().term.announce().await;
-            if let Some(action) = action
-                && let Err(error) = services.authorize(action).await
-            {
-                return Ok(errors::status(&error).into_http());
-            }
-            services.servers().call(rpc, request).await
-        })
-    }
-
-    fn grpc(&self, rpc: Rpc, request: Request<Incoming>, slot: Option<OwnedSemaphorePermit>) -> ResponseFuture {
-        let metrics = &self.frontend().metrics;
-        metrics.started(rpc);
-        let Some(permit) = self.admit(rpc) else {
-            metrics.handled(rpc, Code::ResourceExhausted);
-            return ResponseFuture::Now(Some(errors::status(&Error::TooManyRequests).into_http()));
+    /// Serves a gRPC call as soon as its connection may have one more of its `calls` running.
+    async fn grpc(self, rpc: Rpc, request: Request<Incoming>, calls: Arc<Semaphore>) -> Response<Body> {
+        let _slot = if rpc.kind() == Kind::Unary { calls.acquire().await.ok() } else { None }; // the semaphore is never closed
+        let mut outcome = match self.admit(rpc) {
+            Ok(outcome) => outcome,
+            Err(error) => return errors::status(&error).into_http(),
         };
-        let mut request = request;
-        if rpc == Rpc::Range {
-            request.extensions_mut().insert(AcceptsStream(Form::Grpc));
+        self.frontend().term.announce().await;
+        if let Some(action) = permission::action(rpc)
+            && let Err(error) = self.for_sender(&request).authorize(action).await
+        {
+            outcome.record(errors::code(&error));
+            return errors::status(&error).into_http();
         }
-        let request = request.map(|body| TimedBody {
-            body,
-            is_timed: rpc.kind() == Kind::Unary || rpc == Rpc::Snapshot,
-            timeout: None,
-        });
-        ResponseFuture::Grpc {
-            call: self.call_grpc_if_allowed(rpc, request),
-            outcome: Some(CallOutcome::of(permit, rpc)),
-            _slot: slot,
+        let is_timed = rpc.kind() == Kind::Unary || rpc == Rpc::Snapshot;
+        let request =
+            request.map(|body| if is_timed { Body::new(TimedBody { body, timeout: None }) } else { Body::new(body) });
+        let response = grpc::serve(self.frontend().clone(), rpc, request).await;
+        let failed = code(response.headers());
+        if rpc.kind() == Kind::Stream && failed.is_none() {
+            return encode_stream(response).map(|body| Body::new(CountedStream { body, outcome }));
         }
+        outcome.record(failed.unwrap_or(Code::Ok));
+        encode(response)
     }
 
     /// Answers a request from a web page that is not this node's.
@@ -200,7 +158,7 @@ impl Services {
         self,
         request: Request<Incoming>,
         origin: Origin,
-        websocket: &Websocket,
+        websocket: Websocket,
     ) -> Response<Body> {
         let requested_headers = request.headers().get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned();
         let mut response = match origin.early_answer(request.method()) {
@@ -211,7 +169,7 @@ impl Services {
         response
     }
 
-    async fn page(self, request: Request<Incoming>, websocket: &Websocket) -> Response<Body> {
+    async fn page(self, request: Request<Incoming>, websocket: Websocket) -> Response<Body> {
         let services = self.for_sender(&request);
         if request.uri().path().starts_with("/v1/") {
             return v1::respond(&services, request).await;
@@ -227,40 +185,6 @@ impl Services {
             Some(rpc) if websocket::is_upgrade(&request) => websocket.open(&services, rpc, request),
             Some(rpc) => json::respond(&services, rpc, request).await,
             None => pages::page(self.frontend(), &request).await,
-        }
-    }
-}
-
-/// The future of a response.
-pub(super) enum ResponseFuture {
-    Now(Option<Response<Body>>),
-    Grpc {
-        call: BoxFuture<Response<Body>, Infallible>,
-        outcome: Option<CallOutcome>,
-        /// Counts the call as running on its connection until the response is there.
-        _slot: Option<OwnedSemaphorePermit>,
-    },
-    Page(Pin<Box<dyn Future<Output = Response<Body>> + Send>>),
-}
-
-impl Future for ResponseFuture {
-    type Output = Result<Response<Body>, Infallible>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut *self {
-            Self::Now(response) => Poll::Ready(Ok(response.take().expect("a future is not polled after its end"))),
-            Self::Page(page) => page.as_mut().poll(cx).map(Ok),
-            Self::Grpc { call, outcome, .. } => {
-                let Ok(response) = ready!(call.as_mut().poll(cx));
-                let failed = code(response.headers());
-                let mut outcome = outcome.take().expect("a future is not polled after its end");
-                if outcome.rpc.kind() == Kind::Stream && failed.is_none() {
-                    let response = encode_stream(response);
-                    return Poll::Ready(Ok(response.map(|body| Body::new(CountedStream { body, outcome }))));
-                }
-                outcome.record(failed.unwrap_or(Code::Ok));
-                Poll::Ready(Ok(encode(response)))
-            }
         }
     }
 }

@@ -4,35 +4,31 @@
 //! left out; in a request they may also be null. A stream's answers are lines of `{"result":…}`. A stream of requests is a sequence of JSON
 //! values in the body. An error has the fields that clients of every etcd version look for.
 
-use std::marker::PhantomData;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
-
 use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body::{Body as _, Frame};
-use http_body_util::{BodyExt, Full, Limited};
+use futures_util::{StreamExt as _, stream};
+use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use http_body::Frame;
+use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::Incoming;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use tonic::body::Body;
+use tonic::codegen::BoxStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use super::offload::{LongBody, encode_slow_items_offloaded, hold_share};
-use super::pages::{self, JSON};
+use super::pages::{self, JSON, TEXT};
 use super::permission;
 use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
-use super::unary::{self, Encoding, from_json, no_json_form};
-use quorate_etcd::errors::OrStatus;
+use quorate_etcd::errors::{self, OrStatus};
 use quorate_etcd::rpc::{Kind, Rpc};
-use quorate_etcd::{AcceptsStream, Election, Form, Maintenance, StreamedResponse, errors, keep_alive, watch};
-use quorate_etcd_messages::etcdserverpb::maintenance_server::Maintenance as _;
-use quorate_etcd_messages::{metadata, v3electionpb::election_server::Election as _};
-use quorate_frontend::auth::Caller;
-use quorate_frontend::{Call as CallContext, Error, Frontend, MemoryPermit};
+use quorate_etcd::unary::{self, Encoding, from_json, to_json};
+use quorate_etcd::{CallContext, Form, StreamedResponse, observe, open_watch, renewals, snapshot};
+use quorate_etcd_messages::metadata;
+use quorate_frontend::{Call, Error, Frontend};
 
 /// The headers that carry gRPC metadata, named as in grpc-gateway.
 const HAS_LEADER: &str = "grpc-metadata-hasleader";
@@ -46,7 +42,7 @@ pub(super) async fn respond(services: &Services, rpc: Rpc, request: Request<Inco
             call(services, rpc, head.headers, Body::new(body), Framing::Values).await
         }
         Method::OPTIONS => pages::response(StatusCode::OK, JSON, ""),
-        _ => pages::response(StatusCode::METHOD_NOT_ALLOWED, "text/plain; charset=utf-8", "Method Not Allowed\n"),
+        _ => pages::response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n"),
     }
 }
 
@@ -63,30 +59,27 @@ pub(super) async fn call(
     services: &Services,
     rpc: Rpc,
     headers: HeaderMap,
-    body: Body,
+    mut body: Body,
     framing: Framing,
 ) -> Response<Body> {
     let frontend = services.frontend();
-    let mut call = Call { caller: services.call().caller, headers, body, framing, bytes_max: bytes_max(frontend) };
     // A unary request arrives before its call is counted, so a client that never sends it takes no other client's place.
-    let buffered = if rpc.kind() == Kind::Unary { call.buffer_body().await } else { Ok(()) };
-    frontend.metrics.started(rpc);
-    if let Err(status) = buffered {
-        frontend.metrics.handled(rpc, status.code());
-        return error_response(&status);
-    }
-    let Some(permit) = services.admit(rpc) else {
-        frontend.metrics.handled(rpc, Code::ResourceExhausted);
-        return error_response(&errors::status(&Error::TooManyRequests));
-    };
-    let mut outcome = CallOutcome::of(permit, rpc);
-    match answer(services, rpc, call, &mut outcome).await {
-        Ok(response) => response,
-        Err(status) => {
-            outcome.record(status.code());
-            error_response(&status)
+    if rpc.kind() == Kind::Unary {
+        match whole(frontend, body).await {
+            Ok(request) => body = Body::new(Full::new(request)),
+            Err(status) => {
+                frontend.metrics.started(rpc);
+                frontend.metrics.handled(rpc, status.code());
+                return error_response(&status);
+            }
         }
     }
+    let mut outcome = match services.admit(rpc) {
+        Ok(outcome) => outcome,
+        Err(error) => return error_response(&errors::status(&error)),
+    };
+    let answered = answer(services, rpc, &headers, body, framing, &mut outcome).await;
+    answered.inspect_err(|status| outcome.record(status.code())).unwrap_or_else(|status| error_response(&status))
 }
 
 /// The longest request. JSON needs more bytes than gRPC, because it encodes bytes as base64.
@@ -97,142 +90,100 @@ pub(super) fn bytes_max(frontend: &Frontend) -> usize {
 async fn answer(
     services: &Services,
     rpc: Rpc,
-    call: Call,
+    headers: &HeaderMap,
+    body: Body,
+    framing: Framing,
     outcome: &mut CallOutcome,
 ) -> Result<Response<Body>, Status> {
     if let Some(action) = permission::action(rpc) {
         services.authorize(action).await.or_status()?;
     }
-    let frontend = services.frontend().clone();
-    match rpc {
-        Rpc::Watch => {
-            let context = call.context();
-            let (answers, slow_item) = watch(&frontend, &context, Box::pin(call.messages())).await.or_status()?;
-            Ok(stream(answers, outcome).map(|body| encode_slow_items_offloaded(body, slow_item)))
-        }
-        Rpc::LeaseKeepAlive => {
-            let context = call.context();
-            Ok(stream(keep_alive(&frontend, &context, Box::pin(call.messages())), outcome))
-        }
-        Rpc::Snapshot => {
-            let request = Encoding::Json.parse(call.whole().await?)?;
-            Ok(stream(Maintenance(frontend).snapshot(request).await?.into_inner(), outcome))
-        }
-        Rpc::Observe => {
-            let request = Encoding::Json.parse(call.whole().await?)?;
-            Ok(stream(Election(frontend).observe(request).await?.into_inner(), outcome))
-        }
-        _ => answer_once(frontend, rpc, call, outcome).await,
-    }
-}
-
-/// Answers a call that has one answer.
-async fn answer_once(
-    frontend: Frontend,
-    rpc: Rpc,
-    call: Call,
-    outcome: &mut CallOutcome,
-) -> Result<Response<Body>, Status> {
+    let frontend = services.frontend();
+    let requires_leader = headers.get(HAS_LEADER).is_some_and(|wanted| wanted.as_bytes() == b"true");
+    let call = Call { requires_leader, ..services.call() };
     // Over a WebSocket each frame is a whole message, so only plain HTTP takes a range's answer in parts.
-    let takes_parts = rpc == Rpc::Range && matches!(call.framing, Framing::Values);
-    let mut request = call.whole().await?;
-    if takes_parts {
-        request.extensions_mut().insert(AcceptsStream(Form::Json));
-    }
-    let (_, written, mut extensions) = unary::answer(frontend, rpc, request, Encoding::Json).await?.into_parts();
-    outcome.record(Code::Ok);
-    if let Some(range) = extensions.get::<StreamedResponse>().and_then(StreamedResponse::take) {
-        let mut response = Response::new(Body::new(LongBody::new(range)));
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
-        return Ok(response);
-    }
-    let share = extensions.remove::<MemoryPermit>();
-    Ok(pages::response(StatusCode::OK, JSON, written).map(|body| hold_share(body, share)))
-}
-
-/// A request to the gateway.
-struct Call {
-    caller: Caller,
-    headers: HeaderMap,
-    body: Body,
-    framing: Framing,
-    bytes_max: usize,
-}
-
-impl Call {
-    /// What the headers say about a streaming call.
-    fn context(&self) -> CallContext {
-        let requires_leader = self.headers.get(HAS_LEADER).is_some_and(|wanted| wanted.as_bytes() == b"true");
-        CallContext { caller: self.caller.clone(), requires_leader, ..CallContext::default() }
-    }
-
-    /// Waits until the whole body has arrived.
-    async fn buffer_body(&mut self) -> Result<(), Status> {
-        let body = Limited::new(std::mem::take(&mut self.body), self.bytes_max);
-        let Ok(body) = timeout(BODY_TIMEOUT, body.collect()).await else {
-            return Err(Status::deadline_exceeded(TOO_SLOW));
-        };
-        let body = body.map_err(|_| {
-            errors::status(&Error::RequestTooLarge) // or the connection broke, and nobody reads the answer
-        })?;
-        self.body = Body::new(Full::new(body.to_bytes()));
-        Ok(())
-    }
-
-    /// The request of a call that has a single message, which is not parsed yet.
-    async fn whole(mut self) -> Result<tonic::Request<Bytes>, Status> {
-        let mut metadata = MetadataMap::new();
-        for (header, name) in [(HAS_LEADER, metadata::HAS_LEADER), (OPERATION_ID, metadata::OPERATION_ID)] {
-            if let Some(value) = self.headers.get(header).and_then(|value| value.as_bytes().try_into().ok()) {
-                metadata.insert(name, value);
-            }
+    let streamed_form = matches!(framing, Framing::Values).then_some(Form::Json);
+    let cx = CallContext::new(frontend.clone(), call.caller.clone(), metadata_in(headers), streamed_form);
+    Ok(match rpc {
+        Rpc::Watch => {
+            let (answers, slow_item) =
+                open_watch(frontend, &call, messages(frontend, body, framing)).await.or_status()?;
+            lines(answers, outcome).map(|body| encode_slow_items_offloaded(body, slow_item))
         }
-        self.buffer_body().await?; // returns at once if the body is already here
-        let body = self.body.collect().await?.to_bytes();
-        let mut extensions = tonic::Extensions::default();
-        extensions.insert(self.caller);
-        Ok(tonic::Request::from_parts(metadata, extensions, body))
-    }
+        Rpc::LeaseKeepAlive => lines(renewals(frontend, &call, messages(frontend, body, framing)), outcome),
+        Rpc::Snapshot => lines(snapshot(&cx, Encoding::Json.parse(whole(frontend, body).await?)?).await?, outcome),
+        Rpc::Observe => lines(observe(&cx, Encoding::Json.parse(whole(frontend, body).await?)?).await?, outcome),
+        _ => {
+            let request = whole(frontend, body).await?;
+            let (_, written, mut extensions) = unary::answer(cx, rpc, request, Encoding::Json).await?.into_parts();
+            outcome.record(Code::Ok);
+            let body = match extensions.get().and_then(StreamedResponse::take) {
+                Some(range) => Body::new(LongBody::new(range)),
+                None => hold_share(Body::new(Full::new(Bytes::from(written))), extensions.remove()),
+            };
+            pages::streamed(JSON, body)
+        }
+    })
+}
 
-    /// The messages in the body, as they arrive.
-    fn messages<M>(self) -> Messages<M> {
-        Messages {
-            body: self.body,
-            framing: self.framing,
-            read: BytesMut::new(),
-            scanner: ObjectScanner::default(),
-            bytes_max: self.bytes_max,
-            ended: false,
-            message: PhantomData,
+fn metadata_in(headers: &HeaderMap) -> MetadataMap {
+    let mut metadata = MetadataMap::new();
+    for (header, name) in [(HAS_LEADER, metadata::HAS_LEADER), (OPERATION_ID, metadata::OPERATION_ID)] {
+        if let Some(value) = headers.get(header).and_then(|value| value.as_bytes().try_into().ok()) {
+            metadata.insert(name, value);
         }
     }
+    metadata
 }
 
-/// Parses the messages in a body of JSON values.
-struct Messages<M> {
-    body: Body,
+/// Waits until the whole body has arrived.
+async fn whole(frontend: &Frontend, body: Body) -> Result<Bytes, Status> {
+    match timeout(BODY_TIMEOUT, Limited::new(body, bytes_max(frontend)).collect()).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(_)) => Err(errors::status(&Error::RequestTooLarge)), // or the connection broke, and nobody reads the answer
+        Err(_) => Err(Status::deadline_exceeded(TOO_SLOW)),
+    }
+}
+
+/// The messages in a body, as they arrive.
+fn messages<M: DeserializeOwned + 'static>(frontend: &Frontend, body: Body, framing: Framing) -> BoxStream<M> {
+    let reader = MessageReader { body: Some(body), framing, read: BytesMut::new(), bytes_max: bytes_max(frontend) };
+    let parse = |json: Bytes| from_json(&json).map_err(|error| Status::invalid_argument(error.to_string()));
+    Box::pin(stream::try_unfold(reader, MessageReader::next).map(move |json| parse(json?)))
+}
+
+/// Cuts a body into messages.
+struct MessageReader {
+    /// `None` after its end.
+    body: Option<Body>,
     framing: Framing,
     read: BytesMut,
-    scanner: ObjectScanner,
     bytes_max: usize,
-    ended: bool,
-    message: PhantomData<fn() -> M>,
 }
 
-impl<M: DeserializeOwned> Messages<M> {
-    /// The next message in the bytes that were read, or `None` if it is incomplete.
-    fn take(&mut self) -> Result<Option<M>, serde_json::Error> {
-        let end = match self.framing {
-            Framing::Frames => self.read.len(),
-            Framing::Values => match self.scanner.end(&self.read) {
-                Some(end) => end,
-                None if self.ended => self.read.len(),
-                None => return Ok(None),
-            },
-        };
-        let value = self.read.split_to(end);
-        self.scanner = ObjectScanner::default();
-        if value.iter().all(u8::is_ascii_whitespace) { Ok(None) } else { from_json(&value).map(Some) }
+impl MessageReader {
+    async fn next(mut self) -> Result<Option<(Bytes, Self)>, Status> {
+        let mut scanner = ObjectScanner::default();
+        loop {
+            let end = match self.framing {
+                Framing::Frames => self.read.len(),
+                Framing::Values => {
+                    scanner.end(&self.read).unwrap_or(if self.body.is_none() { self.read.len() } else { 0 })
+                }
+            };
+            let message = self.read.split_to(end);
+            if !message.trim_ascii().is_empty() {
+                return Ok(Some((message.freeze(), self)));
+            }
+            let Some(body) = &mut self.body else { return Ok(None) };
+            if self.read.len() > self.bytes_max {
+                return Err(errors::status(&Error::RequestTooLarge));
+            }
+            match body.frame().await.transpose().map_err(|error| Status::cancelled(error.to_string()))? {
+                Some(frame) => self.read.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                None => self.body = None,
+            }
+        }
     }
 }
 
@@ -265,88 +216,46 @@ impl ObjectScanner {
     }
 }
 
-impl<M: DeserializeOwned> Stream for Messages<M> {
-    type Item = Result<M, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        loop {
-            match self.take() {
-                Ok(Some(message)) => return Poll::Ready(Some(Ok(message))),
-                Ok(None) if self.ended => return Poll::Ready(None),
-                Ok(None) if self.read.len() > self.bytes_max => {
-                    return Poll::Ready(Some(Err(errors::status(&Error::RequestTooLarge))));
-                }
-                Ok(None) => {}
-                Err(error) => return Poll::Ready(Some(Err(Status::invalid_argument(error.to_string())))),
-            }
-            match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
-                Some(Ok(frame)) => {
-                    if let Some(bytes) = frame.data_ref() {
-                        self.read.extend_from_slice(bytes);
-                    }
-                }
-                Some(Err(error)) => return Poll::Ready(Some(Err(Status::cancelled(error.to_string())))),
-                None => self.ended = true,
-            }
-        }
-    }
-}
-
-fn stream<S, T>(answers: S, outcome: &mut CallOutcome) -> Response<Body>
-where
-    S: Stream<Item = Result<T, Status>> + Send + 'static,
-    T: Serialize,
-{
-    let lines = JsonLines { answers: Some(Box::pin(answers)), outcome: outcome.hand_over() };
-    let mut response = Response::new(Body::new(lines));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
-    response
-}
-
-/// A stream's answers as lines of JSON.
-struct JsonLines<S> {
-    answers: Option<Pin<Box<S>>>,
-    outcome: CallOutcome,
-}
-
 #[derive(Serialize)]
 struct Line<T> {
     result: T,
 }
 
-impl<S, T> http_body::Body for JsonLines<S>
-where
-    S: Stream<Item = Result<T, Status>>,
-    T: Serialize,
-{
-    type Data = Bytes;
-    type Error = Status;
+/// A response with a line of JSON for each answer. An error is the last line.
+fn lines<T: Serialize + 'static>(
+    answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
+    outcome: &mut CallOutcome,
+) -> Response<Body> {
+    let written: BoxStream<Vec<u8>> = Box::pin(answers.map(|answer| to_json(&Line { result: answer? })));
+    pages::streamed(JSON, body_of_lines(written, outcome.hand_over()))
+}
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Some(answers) = &mut self.answers else { return Poll::Ready(None) };
-        let answer = ready!(answers.as_mut().poll_next(cx));
-        let line = match answer {
-            None => {
-                self.answers = None;
-                self.outcome.record(Code::Ok);
-                return Poll::Ready(None);
+fn body_of_lines(lines: BoxStream<Vec<u8>>, outcome: CallOutcome) -> Body {
+    Body::new(StreamBody::new(stream::unfold(Some((lines, outcome)), |rest| async move {
+        let (mut lines, mut outcome) = rest?;
+        let (mut line, rest) = match lines.next().await {
+            Some(Ok(line)) => (line, Some((lines, outcome))),
+            Some(Err(status)) => {
+                outcome.record(status.code());
+                (error_line(&status), None)
             }
-            Some(Ok(result)) => serde_json::to_vec(&Line { result }).map_err(no_json_form),
-            Some(Err(status)) => Err(status),
+            None => {
+                outcome.record(Code::Ok);
+                return None;
+            }
         };
-        let mut line = line.unwrap_or_else(|status| {
-            self.answers = None;
-            self.outcome.record(status.code());
-            let (code, reason) = (http_status(status.code()), http_status(status.code()).canonical_reason());
-            let error = serde_json::json!({"error": {
-                "grpc_code": status.code() as i32, "http_code": code.as_u16(), "http_status": reason,
-                "code": status.code() as i32, "message": status.message(), "details": [],
-            }});
-            error.to_string().into_bytes()
-        });
         line.push(b'\n');
-        Poll::Ready(Some(Ok(Frame::data(line.into()))))
-    }
+        Some((Ok::<_, Status>(Frame::data(Bytes::from(line))), rest))
+    })))
+}
+
+fn error_line(status: &Status) -> Vec<u8> {
+    let http_code = http_status(status.code());
+    let error = serde_json::json!({"error": {
+        "grpc_code": status.code() as i32, "http_code": http_code.as_u16(), "http_status": http_code.canonical_reason(),
+        "code": status.code() as i32, "message": status.message(), "details": [],
+    }});
+    error.to_string().into_bytes()
 }
 
 /// An error with the fields that any version of etcd's gateway has used.

@@ -10,8 +10,7 @@
 //! v1                                    # Quorate's own API
 //! json                                  # the JSON gateway
 //! service                               # what all APIs share: the frontend, the caller, the limit on calls
-//! grpc                                  # the servers of gRPC
-//! unary permission reflection offload   # calls with one answer; who may make each call; gRPC's reflection; long answers
+//! permission reflection offload         # who may make each call; gRPC's reflection; long answers
 //! pages                                 # `/version`, `/health`, `/livez`, `/readyz`, `/metrics`, `/debug/vars`
 //! tls authority connection_limit        # handshakes and certificates; invalid `:authority` headers; how many connections there may be
 //! ```
@@ -19,7 +18,6 @@
 mod authority;
 mod connection_limit;
 mod dispatch;
-mod grpc;
 mod host;
 mod idle_timeout;
 mod json;
@@ -33,7 +31,6 @@ mod serve;
 mod service;
 mod step_functions;
 mod tls;
-mod unary;
 pub mod v1;
 mod websocket;
 

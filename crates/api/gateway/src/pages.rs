@@ -15,8 +15,14 @@ pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
 /// A response with a short body.
 pub(super) fn response(status: StatusCode, kind: &'static str, body: impl Into<bytes::Bytes>) -> Response<Body> {
-    let mut response = Response::new(Body::new(Full::new(body.into())));
+    let mut response = streamed(kind, Body::new(Full::new(body.into())));
     *response.status_mut() = status;
+    response
+}
+
+/// A successful response with any body.
+pub(super) fn streamed(kind: &'static str, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
     response.headers_mut().insert(header::CONTENT_TYPE, http::HeaderValue::from_static(kind));
     response
 }

@@ -198,7 +198,7 @@ async fn serve_connection(gateway: Gateway, socket: Stream, connection: Connecti
     let Gateway { mut server, services, limit, mut closed, .. } = gateway;
     let idle_clock = IdleClock::new(limit.clone());
     server.http1().timer(idle_clock.clone());
-    let metered = Metered { socket, metrics: services.metrics(), idle_clock };
+    let metered = Metered { socket, metrics: services.frontend().metrics.clone(), idle_clock };
     let socket = TokioIo::new(AuthorityRewriter::new(metered, HEAD_TIMEOUT));
     let websocket = Websocket::new(closed.clone());
     let calls = Arc::new(Semaphore::new(CALLS_MAX));

@@ -8,11 +8,8 @@ use http::Request;
 use quorate_etcd::rpc::{Kind, Rpc};
 use quorate_frontend::auth::{Action, Caller};
 use quorate_frontend::{Call, Error, Frontend};
-use quorate_node::metrics::Metrics;
 use quorate_workflow_host::Workflows;
 use tonic::Code;
-
-use super::grpc::Servers;
 
 /// How long the request of a unary call may take to arrive.
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(50);
@@ -26,13 +23,11 @@ struct Shared {
     frontend: Frontend,
     workflows: Option<Workflows>,
     calls_in_flight: AtomicUsize,
-    servers: Servers,
 }
 
 impl Services {
     pub fn new(frontend: Frontend, workflows: Option<Workflows>) -> Self {
-        let servers = Servers::new(frontend.clone());
-        let shared = Shared { frontend, workflows, calls_in_flight: AtomicUsize::new(0), servers };
+        let shared = Shared { frontend, workflows, calls_in_flight: AtomicUsize::new(0) };
         Self(Arc::new(shared), Caller::default())
     }
 
@@ -53,10 +48,6 @@ impl Services {
         self.0.frontend.gate.authorize(&self.call(), action).await.map(drop)
     }
 
-    pub fn metrics(&self) -> Arc<Metrics> {
-        self.0.frontend.metrics.clone()
-    }
-
     pub fn frontend(&self) -> &Frontend {
         &self.0.frontend
     }
@@ -65,60 +56,43 @@ impl Services {
         self.0.workflows.as_ref()
     }
 
-    pub fn servers(&self) -> &Servers {
-        &self.0.servers
-    }
-
-    /// Admits a call, or returns `None` when too many are running. Calls that wait or stream do not count, since they take only memory
-    /// while nothing happens.
-    pub fn admit(&self, rpc: Rpc) -> Option<CallPermit> {
-        let counted = rpc.kind() == Kind::Unary;
-        if counted {
-            if self.0.calls_in_flight.load(Ordering::Relaxed) >= self.0.frontend.limits.calls_max {
-                return None;
+    /// Counts a call, and admits it unless too many are running. The limit leaves out calls that wait or stream, since they take only
+    /// memory while nothing happens.
+    pub fn admit(&self, rpc: Rpc) -> Result<CallOutcome, Error> {
+        let Shared { frontend, calls_in_flight, .. } = &*self.0;
+        frontend.metrics.started(rpc);
+        if rpc.kind() == Kind::Unary {
+            if calls_in_flight.load(Ordering::Relaxed) >= frontend.limits.calls_max {
+                frontend.metrics.handled(rpc, Code::ResourceExhausted);
+                return Err(Error::TooManyRequests);
             }
-            self.0.calls_in_flight.fetch_add(1, Ordering::Relaxed);
+            calls_in_flight.fetch_add(1, Ordering::Relaxed);
         }
-        self.0.frontend.metrics.calls_in_flight.inc();
-        Some(CallPermit { shared: self.0.clone(), counted })
+        frontend.metrics.calls_in_flight.inc();
+        Ok(CallOutcome { running: Some(Arc::clone(&self.0)), rpc })
     }
 }
 
-/// The permission to serve a call. The call counts as running until this is dropped.
-pub(super) struct CallPermit {
-    shared: Arc<Shared>,
-    counted: bool,
-}
-
-impl Drop for CallPermit {
-    fn drop(&mut self) {
-        if self.counted {
-            self.shared.calls_in_flight.fetch_sub(1, Ordering::Relaxed);
-        }
-        self.shared.frontend.metrics.calls_in_flight.dec();
-    }
-}
-
-/// Counts the outcome of a call once: under its code, or as cancelled by the client if this is dropped before there is a code.
+/// Counts a call as running, and then its outcome once: under its code, or as cancelled by the client if this is dropped before there is
+/// a code.
 pub(super) struct CallOutcome {
-    permit: Option<CallPermit>,
-    pub rpc: Rpc,
+    running: Option<Arc<Shared>>,
+    rpc: Rpc,
 }
 
 impl CallOutcome {
-    pub fn of(permit: CallPermit, rpc: Rpc) -> Self {
-        Self { permit: Some(permit), rpc }
-    }
-
     pub fn record(&mut self, code: Code) {
-        if let Some(permit) = self.permit.take() {
-            permit.shared.frontend.metrics.handled(self.rpc, code);
+        let Some(shared) = self.running.take() else { return };
+        shared.frontend.metrics.handled(self.rpc, code);
+        if self.rpc.kind() == Kind::Unary {
+            shared.calls_in_flight.fetch_sub(1, Ordering::Relaxed);
         }
+        shared.frontend.metrics.calls_in_flight.dec();
     }
 
     /// Moves the duty to count to the code that finishes the call.
     pub fn hand_over(&mut self) -> Self {
-        Self { permit: self.permit.take(), rpc: self.rpc }
+        Self { running: self.running.take(), rpc: self.rpc }
     }
 }
 

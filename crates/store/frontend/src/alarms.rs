@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use quorate_kv::{Alarm, Command, Revision};
 
 use crate::cluster::Topology;
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::request::{Call, Request, typed};
 use crate::route::Router;
 use crate::stores::Stores;
@@ -36,7 +36,7 @@ impl Alarms {
     ///
     /// # Errors
     /// When the default keyspace does not answer.
-    pub fn list<'a>(&'a self, is_wanted: Filter<'a>) -> BoxFuture<'a, Result<(Revision, Vec<Alarm>), Error>> {
+    pub fn list<'a>(&'a self, is_wanted: Filter<'a>) -> Pending<'a, (Revision, Vec<Alarm>)> {
         Box::pin(async move {
             let view = self.stores.default_store().view_of_all().await?;
             let mut alarms = view.alarms();
@@ -49,10 +49,7 @@ impl Alarms {
     }
 
     /// Raises an alarm in the default keyspace, and returns it.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn raise(&self, alarm: Alarm) -> BoxFuture<'_, Result<(Revision, Vec<Alarm>), Error>> {
+    pub fn raise(&self, alarm: Alarm) -> Pending<'_, (Revision, Vec<Alarm>)> {
         Box::pin(async move { self.change_alarm(Command::AlarmRaise(alarm)).await })
     }
 
@@ -60,7 +57,7 @@ impl Alarms {
     ///
     /// # Errors
     /// See [`Error`]. Some of the alarms may be lowered then.
-    pub fn lower<'a>(&'a self, is_wanted: Filter<'a>) -> BoxFuture<'a, Result<(Revision, Vec<Alarm>), Error>> {
+    pub fn lower<'a>(&'a self, is_wanted: Filter<'a>) -> Pending<'a, (Revision, Vec<Alarm>)> {
         Box::pin(async move {
             let raised = self.stores.default_store().view_of_all().await?.alarms();
             let mut revision = self.topology.keyspace.revision();

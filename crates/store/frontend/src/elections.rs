@@ -1,25 +1,22 @@
-//! Clients' requests about elections, and the stream of an election's leaders. The node that has the election's keys keeps its queue
-//! (`local/elections`).
+//! The stream of an election's leaders. The node that has the election's keys keeps its queue (`local/elections`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::future::BoxFuture;
-use quorate_kv::lock::{Place, queue_of};
-use quorate_kv::{EventKind, KeyValue, LeaseId, Revision, Span};
+use quorate_kv::lock::queue_of;
+use quorate_kv::{EventKind, KeyValue, Revision, Span};
 
 use crate::access::Gate;
 use crate::auth::Action;
 use crate::cluster::{LeaderStatus, Topology};
 use crate::declined::Declined;
 use crate::error::Error;
-use crate::leases::Leases;
 use crate::limits::{AnswerSender, Answers};
 use crate::local::Queue;
 use crate::peers::Peers;
-use crate::request::{Call, LeaderEvent, Request, WatchSpec};
+use crate::request::{Call, LeaderEvent, WatchSpec};
 use crate::stores::Stores;
 
 /// The pause before an observer asks all members again.
@@ -28,11 +25,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A stream of the leaders of an election.
 pub type Observed = Answers<LeaderEvent, Error>;
 
-/// Runs and observes elections for clients.
+/// Observes elections for clients.
 #[derive(Clone)]
 pub struct Elections {
     pub(crate) gate: Arc<Gate>,
-    pub(crate) leases: Leases,
     pub(crate) topology: Arc<Topology>,
     pub(crate) leader: Arc<LeaderStatus>,
     pub(crate) stores: Arc<Stores>,
@@ -40,52 +36,6 @@ pub struct Elections {
 }
 
 impl Elections {
-    /// Waits until the owner of the lease leads an election. If `lease` is 0, the node grants a new lease.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn campaign<'a>(
-        &'a self,
-        call: &'a Call,
-        name: Bytes,
-        lease: LeaseId,
-        value: Bytes,
-    ) -> BoxFuture<'a, Result<(Revision, Place), Error>> {
-        Box::pin(async move {
-            let lease = self.leases.given_or_new(call, lease).await?;
-            self.gate.ask(call, Request::Campaign { name, lease, value }).await
-        })
-    }
-
-    /// Replaces the value that the leader with this place proclaims.
-    ///
-    /// # Errors
-    /// [`Error::ElectionNotLeader`] if the place is gone; see [`Error`].
-    pub fn proclaim<'a>(
-        &'a self,
-        call: &'a Call,
-        place: Place,
-        value: Bytes,
-    ) -> BoxFuture<'a, Result<Revision, Error>> {
-        self.gate.ask(call, Request::Proclaim(place, value))
-    }
-
-    /// Reads the leader of an election.
-    ///
-    /// # Errors
-    /// [`Error::ElectionNoLeader`] if the election has no leader; see [`Error`].
-    pub fn leader<'a>(&'a self, call: &'a Call, name: Bytes) -> BoxFuture<'a, Result<LeaderEvent, Error>> {
-        self.gate.ask(call, Request::Leader(name))
-    }
-
-    /// Makes the leader with this place step down.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn resign<'a>(&'a self, call: &'a Call, place: Place) -> BoxFuture<'a, Result<Revision, Error>> {
-        self.gate.ask(call, Request::Resign(place))
-    }
-
     /// Reports the leaders of an election and the values that they proclaim. Leaders that follow each other quickly may
     /// be skipped, but the newest one is always reported.
     ///
@@ -125,7 +75,7 @@ impl Observer<'_> {
         }
         self.elections.gate.authorize(self.call, Action::ReadBelow(self.name)).await?;
         self.sent = Some(leader.clone());
-        Ok(self.sender.send(LeaderEvent { revision, leader }).await?)
+        self.sender.send(LeaderEvent { revision, leader }).await
     }
 
     /// Observes the election wherever that is possible. While no member answers, this waits, unless the client requires a leader.
@@ -183,7 +133,8 @@ impl Observer<'_> {
             let subscription = queue.store.hub.open().await?;
             let Some(leader) = first else {
                 // There is no leader. Wait until a client joins the queue, then check again.
-                subscription.create(spec(Span::prefix(prefix.clone()), revision, false));
+                subscription
+                    .create(WatchSpec { deletes: false, ..WatchSpec::after(Span::prefix(prefix.clone()), revision) });
                 while !has_moved(&queue)? {
                     let answer = subscription.next().await?;
                     if answer.end.is_some() || !answer.events.is_empty() {
@@ -194,7 +145,7 @@ impl Observer<'_> {
             };
             let key = leader.key.clone();
             self.send(revision, leader).await?;
-            subscription.create(spec(Span::Key(key), revision, true));
+            subscription.create(WatchSpec::after(Span::Key(key), revision));
             'leads: while !has_moved(&queue)? {
                 let answer = subscription.next().await?;
                 if answer.end.is_some() {
@@ -208,18 +159,5 @@ impl Observer<'_> {
                 }
             }
         }
-    }
-}
-
-fn spec(span: Span, seen: Revision, deletes: bool) -> WatchSpec {
-    WatchSpec {
-        span,
-        start: Some(Revision(seen.0 + 1)),
-        watch_id: 0,
-        prev_kv: false,
-        puts: true,
-        deletes,
-        progress_notify: false,
-        splits: false,
     }
 }

@@ -5,10 +5,14 @@
 //! and the text prefixes that etcd's clients look for, and `gateway/v1/error` has the HTTP statuses.
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use quorate_kv::Refused;
 use quorate_model::{DecodeError, Wire, wire_enum};
 use quorate_node::keyspace::Refusal;
 use quorate_node::mounts::RoutingError;
+
+/// A boxed future of a result. Its code is compiled once, in this crate, and it adds only a pointer to the future of its caller.
+pub type Pending<'a, T, E = Error> = BoxFuture<'a, Result<T, E>>;
 
 macro_rules! table {
     ($($(#[$doc:meta])* $name:ident: $text:literal $(, $advice:literal)?;)*) => {

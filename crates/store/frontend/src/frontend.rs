@@ -1,6 +1,5 @@
 //! Puts the roles of one gateway thread together. Each role gets only the lower roles that it uses.
 
-use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -18,10 +17,8 @@ use crate::cluster::{Cluster, LeaderStatus, Topology};
 use crate::elections::Elections;
 use crate::internal::Internals;
 use crate::keys::Keys;
-use crate::leases::Leases;
 use crate::limits::Limits;
 use crate::local::Local;
-use crate::locks::Locks;
 use crate::peers::{ClientPorts, Peers, Term};
 use crate::resharder::Resharder;
 use crate::route::Router;
@@ -61,7 +58,7 @@ pub struct Roles {
     pub term: Term,
     /// The stores on this node, for a caller that has passed the gate.
     pub stores: Arc<Stores>,
-    /// Checks permissions.
+    /// Checks permissions, and answers requests about leases, locks and elections.
     pub gate: Arc<Gate>,
     /// Changes users and roles.
     pub users: Users,
@@ -71,11 +68,7 @@ pub struct Roles {
     pub transactions: Transactions,
     /// Gets, puts, deletions and transactions.
     pub keys: Keys,
-    /// Grants, renews and revokes leases.
-    pub leases: Leases,
-    /// Takes and releases locks.
-    pub locks: Locks,
-    /// Runs and observes elections.
+    /// Observes elections.
     pub elections: Elections,
     /// Opens watch streams.
     pub watches: Watches,
@@ -125,11 +118,16 @@ impl Frontend {
             request_bytes_max: limits.request_bytes_max,
         };
         let router = Arc::new(Router::new(local, topology.clone(), peers.clone()));
-        let gate = Arc::new(Gate::new(auth.clone(), topology.clone(), router.clone()));
-        let users = Users::new(auth.clone(), topology.clone(), peers.clone());
+        let gate = Arc::new(Gate { auth: auth.clone(), topology: topology.clone(), router: router.clone() });
+        let users = Users { auth: auth.clone(), topology: topology.clone(), peers: peers.clone() };
         let internals = Internals { topology: topology.clone(), stores: stores.clone(), router: router.clone() };
-        let transactions =
-            Transactions::new(topology.clone(), router.clone(), internals.clone(), metrics.clone(), &limits);
+        let transactions = Transactions {
+            topology: topology.clone(),
+            router: router.clone(),
+            internals: internals.clone(),
+            metrics: metrics.clone(),
+            request_bytes_max: limits.request_bytes_max,
+        };
         let keys = Keys {
             gate: gate.clone(),
             router: router.clone(),
@@ -138,11 +136,8 @@ impl Frontend {
             leader: leader.clone(),
             transactions: transactions.clone(),
         };
-        let leases = Leases { gate: gate.clone(), keyspace: keyspace.clone() };
-        let locks = Locks { gate: gate.clone(), leases: leases.clone() };
         let elections = Elections {
             gate: gate.clone(),
-            leases: leases.clone(),
             topology: topology.clone(),
             leader: leader.clone(),
             stores: stores.clone(),
@@ -182,8 +177,6 @@ impl Frontend {
             internals,
             transactions,
             keys,
-            leases,
-            locks,
             elections,
             watches,
             alarms,
@@ -212,11 +205,5 @@ impl Deref for Frontend {
 
     fn deref(&self) -> &Roles {
         &self.0
-    }
-}
-
-impl fmt::Debug for Frontend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Frontend").field("cluster", &self.cluster).field("limits", &self.limits).finish_non_exhaustive()
     }
 }

@@ -10,10 +10,9 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use quorate_control::swami::{self, Answer, INTERNAL_LEVEL, NewKeyspace, Replication};
 use quorate_kv::{Command, Done, Event, Revision, Span, Txn, TxnDone};
-use quorate_protocols::paxos::log::Request as LogRequest;
 
 use crate::cluster::{REROUTE_INTERVAL, Topology};
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::request::{Fits, InternalRequest, Reply, Request, TxnReply, Written};
 use crate::route::Router;
 use crate::stores::Stores;
@@ -41,7 +40,7 @@ impl Internals {
     ///
     /// # Errors
     /// [`Error::NotUpgraded`] below the feature level of internal keyspaces; see [`Error`].
-    pub fn open<'a>(&'a self, name: &'a str, replication: Replication) -> BoxFuture<'a, Result<Internal, Error>> {
+    pub fn open<'a>(&'a self, name: &'a str, replication: Replication) -> Pending<'a, Internal> {
         Box::pin(async move {
             if let Some(internal) = self.existing(name) {
                 return Ok(internal);
@@ -54,7 +53,7 @@ impl Internals {
             let node_count = if replication == Replication::Chain { NODE_COUNT } else { in_service.min(NODE_COUNT) };
             let create = swami::Command::Create(NewKeyspace::new(name, "", replication, node_count as u32));
             // If another node was faster, the command may be refused, and the keyspace appears all the same.
-            let answer = self.topology.decide(LogRequest::Command(create)).await?;
+            let answer = self.topology.decide(create).await?;
             let asked_at = Instant::now();
             while asked_at.elapsed() < self.topology.patience() {
                 match (self.existing(name), &answer) {
@@ -81,7 +80,7 @@ impl Internal {
     ///
     /// # Errors
     /// After [`Error::TimedOut`] the outcome is unknown; see [`Error`].
-    pub fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
+    pub fn txn(&self, txn: Txn) -> Pending<'_, (Revision, TxnDone)> {
         Box::pin(async move {
             let request = if txn.is_read_only() {
                 InternalRequest::Read(txn)
@@ -94,10 +93,7 @@ impl Internal {
     }
 
     /// Forgets the versions that were superseded at or before `revision`.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn compact(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>> {
+    pub fn compact(&self, revision: Revision) -> Pending<'_, ()> {
         Box::pin(async move {
             match self.ask::<Written<Done>>(InternalRequest::Change(Command::Compact(revision))).await {
                 Ok(_) | Err(Error::Compacted) => Ok(()),
@@ -110,7 +106,7 @@ impl Internal {
     ///
     /// # Errors
     /// [`Error::Compacted`] if these changes are forgotten; see [`Error`].
-    pub fn changes(&self, span: Span, from: Revision) -> BoxFuture<'_, Result<(Revision, Vec<Event>), Error>> {
+    pub fn changes(&self, span: Span, from: Revision) -> Pending<'_, (Revision, Vec<Event>)> {
         Box::pin(async move { self.ask(InternalRequest::Changes(span, from)).await })
     }
 

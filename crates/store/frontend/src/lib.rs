@@ -2,19 +2,19 @@
 //! from these types. Each gateway thread has one [`Frontend`], which is only a list of roles.
 //!
 //! ```text
-//! etcd, gateway -> Keys, Leases, ... -> Gate -> Router -> Local -> Stores -> the keyspace's loop on this node
-//!                                                      -> Peers -> the frontend of another node
+//! etcd, gateway -> Keys, Watches, ... -> Gate -> Router -> Local -> Stores -> the keyspace's loop on this node
+//!                                                       -> Peers -> the frontend of another node
 //! ```
 //!
-//! Large futures are boxed in this crate, since each caller would compile an `async fn` again. Only a put and a get are not.
+//! Public futures are boxed ([`Pending`]), since each calling crate would compile an `async fn` again. Only a put and a get are not.
 //!
 //! The layers of rooms, highest first:
 //!
 //! ```text
 //! serve                                # answers the frontends of other nodes
 //! frontend                             # puts the roles together
-//! keys locks elections                 # clients' requests: authorize, then route
-//! leases watch two_phase_commit        # the same for leases and watches; transactions over several keyspaces
+//! keys elections                       # clients' reads and writes; the stream of an election's leaders
+//! watch two_phase_commit               # clients' watches; transactions over several keyspaces
 //! access internal alarms resharder     # the gate, and changes of users; the cluster's own keyspaces; alarms; moving keys between shards
 //! route snapshot                       # here or at another member; snapshots and scheduled backups
 //! local                                # carries out each request at this node
@@ -37,10 +37,8 @@ mod frontend;
 mod hub;
 mod internal;
 mod keys;
-mod leases;
 mod limits;
 mod local;
-mod locks;
 pub mod peers;
 mod request;
 mod resharder;
@@ -51,24 +49,28 @@ mod stores;
 pub mod two_phase_commit;
 mod watch;
 
-pub use access::{Gate, Users, reset_root_password};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use access::{Gate, TERM_MS_MIN, Users, reset_root_password};
 pub use alarms::Alarms;
-pub use cluster::{Cluster, LeaderRequired, LeaderStatus, Leaderless, Member, Topology};
+pub use cluster::{Cluster, LeaderStatus, Leaderless, Member, Topology};
 pub use declined::Declined;
 pub use elections::{Elections, Observed};
-pub use error::Error;
+pub use error::{Error, Pending};
 pub use frontend::{Frontend, NodeParts, Roles};
 pub use internal::{Internal, Internals};
 pub use keys::Keys;
-pub use leases::{Leases, TERM_MS_MIN};
 pub use limits::{AnswerSender, Answers, Limits, MemoryPermit, http2, offload, offload_message};
-pub use locks::Locks;
 pub use request::{
-    BranchRequest, Call, Connection, Events, Fits, InternalRequest, LeaderEvent, Listener, LockRequest, Pages,
-    RangeReply, RangeRequest, Reply, Request, ReshardRequest, Shard, StreamedRange, TimeToLive, TxnReply, WatchAnswer,
-    WatchEnd, WatchRequest, WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
+    BranchRequest, Call, Connection, Events, Fits, Granted, InternalRequest, LeaderEvent, Listener, LockRequest, Pages,
+    RangeReply, RangeRequest, Reply, Request, ReshardRequest, Shard, StreamedRange, TxnReply, WatchAnswer, WatchEnd,
+    WatchRequest, WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
 };
 pub use resharder::{RESHARD_BYTES_MAX, Resharder};
 pub use serve::serve_nodes;
 pub use stores::{Store, Stores, after, message_bytes, piece};
 pub use watch::{WatchRequests, WatchStream, Watches};
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

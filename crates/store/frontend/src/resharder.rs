@@ -13,7 +13,6 @@ use quorate_kv::share::{Copied, Leaving, Page};
 use quorate_kv::{Answer, Reshard};
 use quorate_node::keyspace::Directory;
 use quorate_node::mounts::{Shards, reshard};
-use quorate_protocols::paxos::log::Request as LogRequest;
 use tokio::sync::watch;
 
 use crate::cluster::Topology;
@@ -91,7 +90,7 @@ impl Resharder {
 
     async fn decide(&self, name: &str, step: ReshardStep) -> Result<u64, Error> {
         let command = swami::Command::Reshard(name.to_owned(), step);
-        let decided: Result<u64, swami::Refusal> = typed(self.topology.decide(LogRequest::Command(command)).await?)?;
+        let decided: Result<u64, swami::Refusal> = typed(self.topology.decide(command).await?)?;
         decided.map_err(|refusal| {
             tracing::debug!(%refusal, "the `_system` log refused a step of the resharder of {name}");
             Error::ReshardedByAnother

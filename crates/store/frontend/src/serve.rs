@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_kv::{Command, Done};
-use quorate_model::NodeId;
+use quorate_model::{NodeId, Wire};
 use quorate_node::keyspace::Message;
 use quorate_runtime::net::{Exchange, Stream};
 use tokio::sync::watch;
@@ -22,13 +22,9 @@ use crate::frontend::Frontend;
 use crate::limits::http2::{SHUTDOWN_GRACE, server_for_nodes};
 use crate::limits::{MemoryPermit, offload_message};
 use crate::peers::{
-    Body, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, WireResult, encode_message, encoded_stream,
-    message_stream, single_message,
+    Body, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, encode_answer, message_stream, single_message,
 };
-use crate::request::{
-    Call, Listener, RangeReply, Reply, Request, StreamedRange, WatchAnswer, WatchRequest, are_slow_to_encode,
-    is_txn_slow_to_encode,
-};
+use crate::request::{Call, RangeReply, Reply, Request, WatchAnswer, are_slow_to_encode, is_txn_slow_to_encode};
 use crate::resharder::RESHARD_BYTES_MAX;
 
 /// Answers the requests of other nodes until `stopped` is true, then lets the running requests finish. Watches and observed elections
@@ -76,8 +72,12 @@ async fn serve_connection(
         let (frontend, stopped, is_peer) = (frontend.clone(), stopped.clone(), exchange.is_peer(node));
         async move {
             // Without TLS, a removed node asks again at the port for clients, as soon as it has heard of its removal.
-            let refused = || Response::new(single_message(&WireResult::<Bytes>::Refused(Error::NodesOnly)));
-            Ok::<_, Infallible>(if is_peer { answer(frontend, request, stopped).await } else { refused() })
+            let answered = if is_peer {
+                answer(frontend, request, stopped).await
+            } else {
+                Ok(Response::new(refusal(Error::NodesOnly)))
+            };
+            Ok::<_, Infallible>(answered.unwrap_or_else(without_body))
         }
     });
     let server = server_for_nodes();
@@ -98,109 +98,87 @@ async fn serve_connection(
     }
 }
 
-fn answer(
+async fn answer(
     frontend: Frontend,
     request: HttpRequest<Incoming>,
     stopped: watch::Receiver<bool>,
-) -> BoxFuture<'static, Response<Body>> {
-    Box::pin(async move {
-        let (head, body) = request.into_parts();
-        let bytes_max = frontend.limits.message_bytes_max() + RESHARD_BYTES_MAX;
-        let mut messages = Messages::of(body, bytes_max);
-        let body = match head.uri.path() {
-            REQUEST => match messages.next().await {
-                Ok(Some((call, request))) => {
-                    frontend.term.announce().await;
-                    let mut response = Response::new(reply(&frontend, &call, request).await);
-                    response.headers_mut().insert(TERM_HEADER, frontend.term.announced().into());
-                    return response;
-                }
-                _ => return status(StatusCode::BAD_REQUEST),
-            },
-            TERM => match messages.next().await {
-                Ok(Some(term)) => {
-                    frontend.keyspace.on_term(term);
-                    single_message(&WireResult::Answer(frontend.keyspace.term()))
-                }
-                _ => return status(StatusCode::BAD_REQUEST),
-            },
-            EXPORT => match messages.next().await {
-                Ok(Some(shard)) => match frontend.snapshots.export_locally(shard).await {
-                    Ok(pieces) => message_stream(None, pieces.map(WireResult::from).take_until(until(stopped))),
-                    Err(error) => single_message(&WireResult::<Bytes>::Refused(error)),
-                },
-                _ => return status(StatusCode::BAD_REQUEST),
-            },
-            WATCH => match messages.next::<Listener>().await {
-                Ok(Some(listener)) => {
-                    let requests = messages.stream::<WatchRequest>().map(Ok).boxed();
-                    match frontend.watches.open(&Call::of_node(), requests, listener).await {
-                        Ok(answers) => encoded_stream(answers.then(encode_watch_answer).take_until(until(stopped))),
-                        Err(error) => single_message(&WireResult::<Bytes>::Refused(error)),
-                    }
-                }
-                _ => return status(StatusCode::BAD_REQUEST),
-            },
-            OBSERVE => match messages.next::<(Call, Bytes)>().await {
-                Ok(Some((call, name))) => match frontend.elections.observe(&call, name) {
-                    Ok(leaders) => message_stream(None, leaders.map(WireResult::from).take_until(until(stopped))),
-                    Err(error) => single_message(&WireResult::<Bytes>::Refused(error)),
-                },
-                _ => return status(StatusCode::BAD_REQUEST),
-            },
-            _ => return status(StatusCode::NOT_FOUND),
-        };
-        Response::new(body)
-    })
+) -> Result<Response<Body>, StatusCode> {
+    let (head, body) = request.into_parts();
+    let mut messages = Messages::of(body, frontend.limits.message_bytes_max() + RESHARD_BYTES_MAX);
+    let answers = match head.uri.path() {
+        REQUEST => {
+            let (call, request) = first(&mut messages).await?;
+            frontend.term.announce().await;
+            let mut response = Response::new(reply(&frontend, &call, request).await.unwrap_or_else(refusal));
+            response.headers_mut().insert(TERM_HEADER, frontend.term.announced().into());
+            return Ok(response);
+        }
+        TERM => {
+            frontend.keyspace.on_term(first(&mut messages).await?);
+            return Ok(Response::new(single_message(encode_answer(Ok(frontend.keyspace.term())))));
+        }
+        EXPORT => {
+            let pieces = frontend.snapshots.export_locally(first(&mut messages).await?).await;
+            pieces.map(|pieces| pieces.map(encode_answer).boxed())
+        }
+        WATCH => {
+            let listener = first(&mut messages).await?;
+            let answers = frontend.watches.open(&Call::of_node(), messages.stream().map(Ok).boxed(), listener).await;
+            answers.map(|answers| answers.then(encode_watch_answer).boxed())
+        }
+        OBSERVE => {
+            let (call, name) = first(&mut messages).await?;
+            frontend.elections.observe(&call, name).map(|leaders| leaders.map(encode_answer).boxed())
+        }
+        _ => return Err(StatusCode::NOT_FOUND),
+    };
+    Ok(Response::new(answers.map_or_else(refusal, |answers| message_stream(answers.take_until(until(stopped))))))
+}
+
+async fn first<M: Wire + Send + 'static>(messages: &mut Messages) -> Result<M, StatusCode> {
+    messages.next().await.ok().flatten().ok_or(StatusCode::BAD_REQUEST)
 }
 
 /// Encodes an answer of a watch, on another thread if it is long.
 async fn encode_watch_answer(answer: Result<WatchAnswer, Error>) -> Bytes {
-    let is_slow_to_encode = answer.as_ref().is_ok_and(|answer| answer.events.is_slow_to_encode());
-    let write = move || encode_message(&WireResult::from(answer));
-    let written = if is_slow_to_encode { offload_message(write).await } else { Ok(write()) };
-    written.unwrap_or_else(|error| encode_message(&WireResult::<Bytes>::Refused(error)))
+    if !answer.as_ref().is_ok_and(|answer| answer.events.is_slow_to_encode()) {
+        return encode_answer(answer);
+    }
+    offload_message(move || encode_answer(answer)).await.unwrap_or_else(|error| encode_answer::<Bytes>(Err(error)))
 }
 
-fn status(status: StatusCode) -> Response<Body> {
-    let mut response = Response::new(message_stream(None, stream::empty::<Bytes>()));
+fn refusal(error: Error) -> Body {
+    single_message(encode_answer::<Bytes>(Err(error)))
+}
+
+fn without_body(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(message_stream(stream::empty()));
     *response.status_mut() = status;
     response
 }
 
 /// Answers one request. The memory that was reserved for the reply is released when the reply has been sent.
-async fn reply(frontend: &Frontend, call: &Call, request: Request) -> Body {
-    let done = match request {
-        Request::Range(range) => frontend.keys.range(call, range).await.map(Reply::Range),
+async fn reply(frontend: &Frontend, call: &Call, request: Request) -> Result<Body, Error> {
+    let mut reply = match request {
+        Request::Range(range) => Reply::Range(frontend.keys.range(call, range).await?),
         Request::Change(Command::Delete(delete)) => {
-            let done = frontend.keys.delete(call, delete).await;
-            done.map(|(revision, count, prev_kvs, _)| Reply::Changed(revision, Done::Delete(count, prev_kvs)))
+            let (revision, count, prev_kvs, _) = frontend.keys.delete(call, delete).await?;
+            Reply::Changed(revision, Done::Delete(count, prev_kvs))
         }
         Request::Change(command) if !matches!(command, Command::Put(_) | Command::Txn(_) | Command::Compact(_)) => {
-            return single_message(&WireResult::<Bytes>::Refused(Error::UnexpectedReply)); // no client can ask for it
+            return Err(Error::UnexpectedReply); // no client can ask for it
         }
-        request => frontend.gate.answer(call, request).await,
+        request => frontend.gate.answer(call, request).await?,
     };
-    match done {
-        Ok(Reply::Range(RangeReply::Streamed(StreamedRange { outline, pages }))) => {
-            let head = StreamedRange { outline, pages: stream::empty().boxed() };
-            let head = encode_message(&WireResult::Answer(Reply::Range(RangeReply::Streamed(head))));
-            message_stream(Some(head), pages.map(WireResult::from))
-        }
-        Ok(mut reply) => {
-            let (permit, is_slow_to_encode) = take_permit(&mut reply);
-            let write = move || encode_message(&WireResult::Answer(reply));
-            let written = if is_slow_to_encode { offload_message(write).await } else { Ok(write()) };
-            match written {
-                Ok(written) => message_stream(
-                    Some(written),
-                    stream::iter(permit).filter_map(async |_: MemoryPermit| None::<Bytes>),
-                ),
-                Err(error) => single_message(&WireResult::<Bytes>::Refused(error)),
-            }
-        }
-        Err(error) => single_message(&WireResult::<Bytes>::Refused(error)),
+    if let Reply::Range(RangeReply::Streamed(streamed)) = &mut reply {
+        let pages = std::mem::replace(&mut streamed.pages, stream::empty().boxed());
+        return Ok(message_stream(stream::iter([encode_answer(Ok(reply))]).chain(pages.map(encode_answer))));
     }
+    let (permit, is_slow_to_encode) = take_permit(&mut reply);
+    let write = move || encode_answer(Ok(reply));
+    let written = if is_slow_to_encode { offload_message(write).await? } else { write() };
+    let release = stream::iter(permit).filter_map(async |_: MemoryPermit| None);
+    Ok(message_stream(stream::iter([written]).chain(release)))
 }
 
 fn take_permit(reply: &mut Reply) -> (Option<MemoryPermit>, bool) {

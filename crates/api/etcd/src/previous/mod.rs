@@ -18,20 +18,20 @@
 mod reserving;
 mod send;
 
+use crate::call::CallContext;
 use crate::errors::OrStatus;
-use futures_util::future::BoxFuture;
 use quorate_kv::Revision;
 use quorate_kv::lock::Mode;
 use quorate_kv::once::ForwardedId;
 use quorate_kv::share::Page;
 use quorate_model::Wire;
 use serde::{Deserialize, Serialize};
-use tonic::metadata::{KeyRef, MetadataMap};
-use tonic::{Request, Response, Status};
+use tonic::Status;
+use tonic::metadata::KeyRef;
 
 use quorate_etcd_messages::etcdserverpb as pb;
-use quorate_etcd_messages::{mvccpb, v3lockpb};
-use quorate_frontend::{Call, Error, Frontend, LockRequest, Reply, ReshardRequest, Shard, TERM_MS_MIN, typed};
+use quorate_etcd_messages::mvccpb;
+use quorate_frontend::{Call, Error, LockRequest, Pending, Reply, Request, ReshardRequest, Shard, TERM_MS_MIN, typed};
 pub use send::{error, nodes};
 
 const FORWARDED_FOR: &str = "quorate-passed-on";
@@ -43,8 +43,8 @@ const CLAIM: &str = "quorate-claim-bin";
 const FENCE: &str = "quorate-fence";
 
 /// The metadata value `name`, if a node of the previous release may have sent it.
-fn metadata_value<T: std::str::FromStr>(frontend: &Frontend, metadata: &MetadataMap, name: &str) -> Option<T> {
-    let value = metadata.get(name).filter(|_| frontend.topology.may_have_previous_release())?;
+fn metadata_value<T: std::str::FromStr>(cx: &CallContext, name: &str) -> Option<T> {
+    let value = cx.metadata.get(name).filter(|_| cx.frontend.topology.may_have_previous_release())?;
     value.to_str().ok()?.parse().ok()
 }
 
@@ -52,12 +52,12 @@ fn metadata_value<T: std::str::FromStr>(frontend: &Frontend, metadata: &Metadata
 ///
 /// # Errors
 /// When there is metadata of nodes, and no node of the previous release can be in the cluster.
-pub(super) fn call(frontend: &Frontend, metadata: &MetadataMap) -> Result<Call, Error> {
+pub(super) fn call(cx: &CallContext) -> Result<Call, Error> {
     let is_of_nodes = |key: KeyRef<'_>| match key {
         KeyRef::Ascii(key) => [FORWARDED_FOR, FORWARDED_ID, SHARD, PAGE_BYTES, TERM_MS].contains(&key.as_str()),
         KeyRef::Binary(key) => key.as_str() == CLAIM,
     };
-    if !frontend.topology.may_have_previous_release() && metadata.keys().any(is_of_nodes) {
+    if !cx.frontend.topology.may_have_previous_release() && cx.metadata.keys().any(is_of_nodes) {
         return Err(Error::NodesOnly);
     }
     let id = |text: String| {
@@ -65,50 +65,46 @@ pub(super) fn call(frontend: &Frontend, metadata: &MetadataMap) -> Result<Call, 
         Some(ForwardedId { session: numbers.next()?, number: numbers.next()?, finished_below: numbers.next()? }.id())
     };
     Ok(Call {
-        operation_id: metadata_value(frontend, metadata, FORWARDED_ID).and_then(id),
-        forwarded_for: metadata_value(frontend, metadata, FORWARDED_FOR),
+        operation_id: metadata_value(cx, FORWARDED_ID).and_then(id),
+        forwarded_for: metadata_value(cx, FORWARDED_FOR),
         ..Call::default()
     })
 }
 
-pub(super) fn shard(frontend: &Frontend, metadata: &MetadataMap) -> Option<Shard> {
-    let text: String = metadata_value(frontend, metadata, SHARD)?;
+pub(super) fn shard(cx: &CallContext) -> Option<Shard> {
+    let text: String = metadata_value(cx, SHARD)?;
     let (number, count) = text.split_once('/')?;
     Some(Shard { number: number.parse().ok()?, count: count.parse().ok()? })
 }
 
-/// After how many bytes the answer to a range ends, and the one shard that the request is for.
-pub(super) fn range(frontend: &Frontend, metadata: &MetadataMap) -> (Option<u64>, Option<Shard>) {
-    (metadata_value(frontend, metadata, PAGE_BYTES), shard(frontend, metadata))
+/// After how many bytes the answer to a range ends.
+pub(super) fn page_bytes(cx: &CallContext) -> Option<u64> {
+    metadata_value(cx, PAGE_BYTES)
 }
 
 /// The exact term of a lease, which need not be in whole seconds.
-pub(super) fn term_ms(frontend: &Frontend, metadata: &MetadataMap) -> Option<i64> {
-    metadata_value(frontend, metadata, TERM_MS).map(|term_ms| i64::max(term_ms, TERM_MS_MIN))
+pub(super) fn term_ms(cx: &CallContext) -> Option<i64> {
+    metadata_value(cx, TERM_MS).map(|term_ms| i64::max(term_ms, TERM_MS_MIN))
 }
 
 /// Answers a put that names a shard: it contains a resharder's request.
-pub(super) fn reshard(
-    frontend: &Frontend,
-    shard: Shard,
-    request: Request<pb::PutRequest>,
-) -> BoxFuture<'_, Result<Response<pb::PutResponse>, Status>> {
+pub(super) fn reshard(cx: &CallContext, shard: Shard, request: pb::PutRequest) -> Pending<'_, pb::PutResponse, Status> {
     Box::pin(async move {
-        let call = call(frontend, request.metadata()).or_status()?;
-        let wanted = ReshardRequest::from_bytes(request.into_inner().value).or_status()?;
-        let reply = frontend.gate.answer(&call, quorate_frontend::Request::Reshard(shard, wanted)).await.or_status()?;
+        let call = call(cx).or_status()?;
+        let wanted = ReshardRequest::from_bytes(request.value).or_status()?;
+        let reply = cx.frontend.gate.answer(&call, Request::Reshard(shard, wanted)).await.or_status()?;
         let value = match reply {
             Reply::Resharded(answer) => answer.to_bytes(),
             reply => typed::<_, Page>(reply).or_status()?.to_bytes(),
         };
         let answer = mvccpb::KeyValue { value, ..Default::default() };
-        Ok(Response::new(pb::PutResponse { header: None, prev_kv: Some(answer) }))
+        Ok(pb::PutResponse { header: None, prev_kv: Some(answer) })
     })
 }
 
 /// The options of a lock request. The field names are part of the encoding.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct EncodedLock {
+struct EncodedLock {
     is_shared: bool,
     value: String,
     is_within: bool,
@@ -116,27 +112,16 @@ pub(super) struct EncodedLock {
     wait_ms: Option<u64>,
 }
 
-pub(super) fn claim(frontend: &Frontend, metadata: &MetadataMap) -> Option<EncodedLock> {
-    let claim = metadata.get_bin(CLAIM).filter(|_| frontend.topology.may_have_previous_release())?;
-    serde_json::from_slice(&claim.to_bytes().ok()?).ok()
-}
-
-impl EncodedLock {
-    pub fn of(self, request: LockRequest) -> LockRequest {
-        let Self { is_shared, value, is_within, is_named, wait_ms } = self;
-        let mode = if is_shared { Mode::Shared } else { Mode::Exclusive };
-        LockRequest {
-            mode,
-            value: value.into(),
-            has_other_locks: is_within,
-            is_resumable: is_named,
-            wait_ms,
-            ..request
-        }
-    }
+/// The request with the options that a node of the previous release has sent along.
+pub(super) fn with_lock_options(cx: &CallContext, request: LockRequest) -> LockRequest {
+    let encoded = cx.metadata.get_bin(CLAIM).filter(|_| cx.frontend.topology.may_have_previous_release());
+    let options = encoded.and_then(|encoded| serde_json::from_slice(&encoded.to_bytes().ok()?).ok());
+    let Some(EncodedLock { is_shared, value, is_within, is_named, wait_ms }) = options else { return request };
+    let mode = if is_shared { Mode::Shared } else { Mode::Exclusive };
+    LockRequest { mode, value: value.into(), has_other_locks: is_within, is_resumable: is_named, wait_ms, ..request }
 }
 
 /// Adds the lock's fence to the answer.
-pub(super) fn set_fence(response: &mut Response<v3lockpb::LockResponse>, fence: Revision) {
-    response.metadata_mut().insert(FENCE, fence.0.into());
+pub(super) fn set_fence(cx: &mut CallContext, fence: Revision) {
+    cx.response.metadata_mut().insert(FENCE, fence.0.into());
 }

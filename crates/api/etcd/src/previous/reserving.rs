@@ -18,7 +18,11 @@ use crate::errors::OrStatus;
 const PREFIX_BYTES: usize = 5;
 
 /// The response has the permit for its memory as an extension, if it needs one.
-pub struct Reserving(pub Channel);
+pub struct Reserving {
+    pub channel: Channel,
+    /// Only a read may be refused for want of memory, since a write is done by then.
+    pub is_read: bool,
+}
 
 impl Service<Request<Body>> for Reserving {
     type Response = Response<Body>;
@@ -26,12 +30,13 @@ impl Service<Request<Body>> for Reserving {
     type Future = BoxFuture<Response<Body>, StdError>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StdError>> {
-        self.0.poll_ready(cx).map_err(StdError::from)
+        self.channel.poll_ready(cx).map_err(StdError::from)
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let response = self.0.call(request);
-        Box::pin(async move { reserve(response.await?).await })
+        let response = self.channel.call(request);
+        let is_read = self.is_read;
+        Box::pin(async move { if is_read { reserve(response.await?).await } else { Ok(response.await?) } })
     }
 }
 

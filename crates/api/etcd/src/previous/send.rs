@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::errors::{self, OrStatus};
+use crate::grpc::Unparsed;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::future::{BoxFuture, FutureExt as _};
+use futures_util::future::BoxFuture;
 use http::uri::PathAndQuery;
 use prost::Message;
-use quorate_etcd_messages::codec::Codec;
 use quorate_etcd_messages::metadata::{HAS_LEADER, OPERATION_ID};
 use quorate_etcd_messages::rpc::Rpc;
 use quorate_http_client::grpc::Dialer;
@@ -37,8 +37,8 @@ use quorate_etcd_messages::{mvccpb, v3lockpb};
 use quorate_frontend::http2::NODE_SILENCE_MAX;
 use quorate_frontend::peers::{AnswerStream, ClientPorts, Outcome, Peer, RequestStream};
 use quorate_frontend::{
-    Call, Error, LeaderEvent, Listener, LockRequest, MemoryPermit, RangeReply, RangeRequest, Reply, ReshardRequest,
-    Shard, TxnReply, WatchAnswer, WatchEnd, WatchRequest, WholeRange,
+    Call, Error, LeaderEvent, Listener, LockRequest, MemoryPermit, Pending, RangeReply, RangeRequest, Reply,
+    Request as FrontendRequest, ReshardRequest, Shard, TxnReply, WatchAnswer, WatchEnd, WatchRequest, WholeRange,
 };
 
 /// How long to wait for a connection to another node.
@@ -65,27 +65,27 @@ impl PreviousNodes {
 }
 
 impl ClientPorts for PreviousNodes {
-    fn send(&self, peer: &Peer, call: &Call, request: &quorate_frontend::Request) -> BoxFuture<'static, Outcome> {
-        let (channel, call, request) = (self.channel(peer), call.clone(), request.clone());
-        async move {
-            let Some(channel) = channel else { return Outcome::Unsent };
-            match send_in_etcd_messages(OutgoingCall { channel, call }, request).await {
+    fn send<'a>(&'a self, peer: &'a Peer, call: &'a Call, request: &'a FrontendRequest) -> BoxFuture<'a, Outcome> {
+        Box::pin(async move {
+            let Some(channel) = self.channel(peer) else { return Outcome::Unsent };
+            let is_read = matches!(request, FrontendRequest::Range(_) | FrontendRequest::Read(..));
+            let outgoing = OutgoingCall { connection: Reserving { channel, is_read }, call };
+            match send_in_etcd_messages(outgoing, request.clone()).await {
                 Ok(reply) => Outcome::Answered(Ok(reply)),
                 Err(status) if was_not_sent(&status) => Outcome::Unsent,
                 // The connection failed: this error is not from the node.
                 Err(status) if status.source().is_some() => Outcome::Unknown,
                 Err(status) => Outcome::Answered(Err(error(&status))),
             }
-        }
-        .boxed()
+        })
     }
 
     fn watch(
         &self,
         peer: &Peer,
         listener: Listener,
-        requests: RequestStream<WatchRequest>,
-    ) -> BoxFuture<'static, Result<AnswerStream<WatchAnswer>, Error>> {
+        requests: RequestStream,
+    ) -> Pending<'_, AnswerStream<WatchAnswer>> {
         let Listener { requires_leader, forwarded_for } = listener;
         let call = Call { requires_leader, forwarded_for, ..Call::default() };
         let (sender, receiver) = mpsc::channel(1);
@@ -96,28 +96,21 @@ impl ClientPorts for PreviousNodes {
             {}
         });
         let (channel, request) = (self.channel(peer), with_call(&call, ReceiverStream::new(receiver)));
-        async move {
+        Box::pin(async move {
             let mut client = WatchClient::new(channel.ok_or(Error::NoLeader)?);
             let answers = client.watch(request).await.map_err(|status| error(&status))?.into_inner();
             Ok(answers.map(watch_answer).boxed())
-        }
-        .boxed()
+        })
     }
 
-    fn observe(
-        &self,
-        peer: &Peer,
-        call: &Call,
-        name: &Bytes,
-    ) -> BoxFuture<'static, Result<AnswerStream<LeaderEvent>, Error>> {
-        let (channel, request) =
-            (self.channel(peer), with_call(call, v3electionpb::LeaderRequest { name: name.clone() }));
-        async move {
+    fn observe(&self, peer: &Peer, call: &Call, name: &Bytes) -> Pending<'_, AnswerStream<LeaderEvent>> {
+        let channel = self.channel(peer);
+        let request = with_call(call, v3electionpb::LeaderRequest { name: name.clone() });
+        Box::pin(async move {
             let mut client = ElectionClient::new(channel.ok_or(Error::NoLeader)?);
             let answers = client.observe(request).await.map_err(|status| error(&status))?;
             Ok(answers.into_inner().map(|answer| leader(answer.map_err(|status| error(&status))?)).boxed())
-        }
-        .boxed()
+        })
     }
 }
 
@@ -157,14 +150,7 @@ fn check_node<M>(request: &Request<M>) -> Result<(), Error> {
 
 /// Whether the connection failed before the request was sent.
 fn was_not_sent(status: &Status) -> bool {
-    let mut cause = status.source();
-    while let Some(error) = cause {
-        if error.is::<ConnectError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    std::iter::successors(status.source(), |&cause| cause.source()).any(|cause| cause.is::<ConnectError>())
 }
 
 /// Translates the code and the text of a node's error back to an [`Error`].
@@ -176,72 +162,58 @@ pub fn error(status: &Status) -> Error {
 }
 
 /// A call to another node that has yet to be sent.
-struct OutgoingCall {
-    channel: Channel,
-    call: Call,
+struct OutgoingCall<'c> {
+    connection: Reserving,
+    call: &'c Call,
 }
 
-impl OutgoingCall {
-    async fn send<Q, A>(self, rpc: Rpc, request: Request<Q>) -> Result<Response<A>, Status>
-    where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
-    {
-        let mut client = Grpc::new(self.channel).max_decoding_message_size(usize::MAX);
-        client.ready().await.map_err(|error| Status::from_error(Box::new(error)))?;
-        client.unary(request, path(rpc), Codec::default()).await
+impl OutgoingCall<'_> {
+    async fn send<A: Message + Default>(self, rpc: Rpc, request: Request<impl Message>) -> Result<Response<A>, Status> {
+        let request = request.map(|message| message.encode_to_vec());
+        let (metadata, answer, extensions) = self.send_bytes(rpc, request).await?.into_parts();
+        let answer = A::decode(answer).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::from_parts(metadata, answer, extensions))
     }
 
-    /// Sends a read, and returns its answer with the memory that the answer takes.
-    async fn read<Q, A>(self, rpc: Rpc, request: Request<Q>) -> Result<(A, Option<MemoryPermit>), Status>
-    where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
-    {
-        let mut client = Grpc::new(Reserving(self.channel)).max_decoding_message_size(usize::MAX);
+    /// Knows no type of message, so that tonic's client is compiled once.
+    async fn send_bytes(self, rpc: Rpc, request: Request<Vec<u8>>) -> Result<Response<Bytes>, Status> {
+        let (package, method) = rpc.names();
+        let path = PathAndQuery::try_from(format!("/{package}/{method}")).expect("names are letters and dots");
+        let mut client = Grpc::new(self.connection).max_decoding_message_size(usize::MAX);
         client.ready().await.map_err(Status::from_error)?;
-        let (_, answer, mut extensions) = client.unary(request, path(rpc), Codec::default()).await?.into_parts();
-        Ok((answer, extensions.remove()))
+        client.unary(request, path, Unparsed).await
     }
 
-    async fn unary<Q, A>(self, rpc: Rpc, message: Q) -> Result<A, Status>
-    where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
-    {
-        let request = with_call(&self.call, message);
+    async fn unary<A: Message + Default>(self, rpc: Rpc, message: impl Message) -> Result<A, Status> {
+        let request = with_call(self.call, message);
         self.send(rpc, request).await.map(Response::into_inner)
     }
 }
 
-fn path(rpc: Rpc) -> PathAndQuery {
-    let (package, method) = rpc.names();
-    PathAndQuery::try_from(format!("/{package}/{method}")).expect("names are letters and dots")
-}
-
-async fn send_in_etcd_messages(outgoing: OutgoingCall, request: quorate_frontend::Request) -> Result<Reply, Status> {
-    use quorate_frontend::Request as FrontendRequest;
+async fn send_in_etcd_messages(outgoing: OutgoingCall<'_>, request: FrontendRequest) -> Result<Reply, Status> {
     let unexpected = || errors::status(&Error::UnexpectedReply);
     Ok(match request {
         FrontendRequest::Range(RangeRequest { range, serializable, page_bytes, shard, .. }) => {
             let mut request =
-                with_shard(with_call(&outgoing.call, client::range(&range, serializable)), shard).or_status()?;
+                with_shard(with_call(outgoing.call, client::range(&range, serializable)), shard).or_status()?;
             if let Some(bytes) = page_bytes.filter(|_| outgoing.call.forwarded_for.is_some()) {
                 request.metadata_mut().insert(PAGE_BYTES, bytes.into());
             }
-            let (answer, permit): (pb::RangeResponse, _) = outgoing.read(Rpc::Range, request).await?;
+            let (_, answer, mut extensions) =
+                outgoing.send::<pb::RangeResponse>(Rpc::Range, request).await?.into_parts();
             let whole = WholeRange::received(client::at(answer.header), client::found(answer));
-            Reply::Range(RangeReply::Whole(WholeRange { permit, ..whole }))
+            Reply::Range(RangeReply::Whole(WholeRange { permit: extensions.remove(), ..whole }))
         }
         FrontendRequest::Read(txn, serializable) => {
-            let request = with_call(&outgoing.call, client::txn(txn, serializable));
-            let (answer, permit): (pb::TxnResponse, _) = outgoing.read(Rpc::Txn, request).await?;
+            let request = with_call(outgoing.call, client::txn(txn, serializable));
+            let (_, answer, mut extensions) = outgoing.send::<pb::TxnResponse>(Rpc::Txn, request).await?.into_parts();
+            let permit: Option<MemoryPermit> = extensions.remove();
             let (revision, done) = (client::at(answer.header), client::txn_done(answer));
             Reply::Read(TxnReply { revision, done, is_slow_to_encode: permit.is_some(), permit })
         }
         FrontendRequest::Change(command) => change(outgoing, command).await?,
         FrontendRequest::GrantLease { id, term_ms, prolongs } => {
-            let mut request = with_call(&outgoing.call, pb::LeaseGrantRequest { id: id.0, ttl: term_ms / 1_000 });
+            let mut request = with_call(outgoing.call, pb::LeaseGrantRequest { id: id.0, ttl: term_ms / 1_000 });
             if prolongs || term_ms % 1_000 > 0 {
                 check_node(&request).or_status()?;
             }
@@ -266,19 +238,12 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall, request: quorate_frontend
             let answer: pb::LeaseLeasesResponse = outgoing.unary(Rpc::LeaseLeases, pb::LeaseLeasesRequest {}).await?;
             Reply::Leases(client::at(answer.header), answer.leases.iter().map(|lease| LeaseId(lease.id)).collect())
         }
-        FrontendRequest::Lock(LockRequest {
-            name,
-            lease,
-            mode,
-            value,
-            has_other_locks: is_within,
-            is_resumable: is_named,
-            wait_ms,
-        }) => {
+        FrontendRequest::Lock(LockRequest { name, lease, mode, value, has_other_locks, is_resumable, wait_ms }) => {
             let value = String::from_utf8_lossy(&value).into_owned();
-            let claim = EncodedLock { is_shared: mode == Mode::Shared, value, is_within, is_named, wait_ms };
+            let is_shared = mode == Mode::Shared;
+            let claim = EncodedLock { is_shared, value, is_within: has_other_locks, is_named: is_resumable, wait_ms };
             let queue = queue_of(&name);
-            let mut request = with_call(&outgoing.call, v3lockpb::LockRequest { name, lease: lease.0 });
+            let mut request = with_call(outgoing.call, v3lockpb::LockRequest { name, lease: lease.0 });
             if claim != EncodedLock::default() {
                 check_node(&request).or_status()?;
             }
@@ -325,7 +290,7 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall, request: quorate_frontend
         | FrontendRequest::CheckLease(_) => return Err(unexpected()),
         FrontendRequest::Reshard(shard, wanted) => {
             let put = pb::PutRequest { value: wanted.to_bytes(), ..Default::default() };
-            let request = with_shard(with_call(&outgoing.call, put), Some(shard)).or_status()?;
+            let request = with_shard(with_call(outgoing.call, put), Some(shard)).or_status()?;
             let answer: pb::PutResponse = outgoing.send(Rpc::Put, request).await?.into_inner();
             let value = answer.prev_kv.ok_or_else(unexpected)?.value;
             match wanted {
@@ -336,7 +301,7 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall, request: quorate_frontend
     })
 }
 
-async fn change(outgoing: OutgoingCall, command: Command) -> Result<Reply, Status> {
+async fn change(outgoing: OutgoingCall<'_>, command: Command) -> Result<Reply, Status> {
     Ok(match command {
         Command::Put(put) => {
             let answer: pb::PutResponse = outgoing.unary(Rpc::Put, client::put(put)).await?;

@@ -12,16 +12,12 @@
 //!
 //! Requests to `/v1/keyspaces` are in `keyspaces`.
 
-use std::time::Duration;
-
 use http::StatusCode;
 use http::request::Parts;
-use quorate_control::swami::{self, Answer, Command, Refusal};
+use quorate_control::swami::{Answer, Command, Refusal};
 use quorate_model::NodeId;
-use quorate_protocols::paxos::log::Request as SystemRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 use tonic::body::Body;
 
 use super::error::Refused;
@@ -31,9 +27,6 @@ use quorate_node::registration::{Newcomer, Registrar, RegistrationError};
 
 /// The longest request, in bytes.
 const BODY_BYTES_MAX: usize = 16 << 10;
-
-/// How long a change waits for a cluster that was just founded or upgraded to reach its feature level.
-const LEVEL_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// How many members a chain should have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -67,7 +60,7 @@ pub(super) async fn read<T: DeserializeOwned>(body: Body) -> Result<T, Refused> 
 
 /// Has the cluster execute a command that is answered with no more than a revision.
 pub(super) async fn execute(frontend: &Frontend, command: Command) -> Result<String, Refused> {
-    match submit(frontend, SystemRequest::Command(command)).await? {
+    match submit(frontend, command).await? {
         Answer::Done { revision } => Ok(serde_json::json!({ "revision": revision }).to_string()),
         _ => Ok("{}".to_owned()),
     }
@@ -76,9 +69,7 @@ pub(super) async fn execute(frontend: &Frontend, command: Command) -> Result<Str
 /// Waits until the cluster has reached `level`, from which on `feature` holds. Below it, the command must not enter the log: nodes of the
 /// previous release cannot read it.
 pub(super) async fn reach_level(frontend: &Frontend, level: u32, feature: &str) -> Result<(), Refused> {
-    let mut directory = frontend.mounts.directory();
-    let reached = timeout(LEVEL_WAIT_MAX, directory.wait_for(|directory| directory.state.level >= level));
-    if reached.await.is_ok_and(|reached| reached.is_ok()) {
+    if frontend.topology.reaches_level(level).await {
         return Ok(());
     }
     let advice = "upgrade all nodes, and take `feature_level_max` out of their files";
@@ -112,12 +103,9 @@ pub(super) fn unexpected_answer() -> Refused {
     Refused(StatusCode::INTERNAL_SERVER_ERROR, "an answer to another question".into())
 }
 
-/// Has the `_system` log decide a command or answer a query.
-pub(super) async fn submit(
-    frontend: &Frontend,
-    request: SystemRequest<Command, swami::Query>,
-) -> Result<Answer, Refused> {
-    match frontend.topology.decide(request).await? {
+/// Has the `_system` log decide a command.
+pub(super) async fn submit(frontend: &Frontend, command: Command) -> Result<Answer, Refused> {
+    match frontend.topology.decide(command).await? {
         Answer::Refused(refusal) => Err(refused(&refusal)),
         answer => Ok(answer),
     }

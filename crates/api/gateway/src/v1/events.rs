@@ -62,9 +62,7 @@ impl Watcher {
     pub async fn open(services: &Services, wish: WatchSpec) -> Result<Self, Refused> {
         let frontend = services.frontend();
         services.authorize(Action::Read(&wish.span)).await?; // so that a refusal is the status of the answer
-        frontend.metrics.started(Rpc::Watch);
-        let permit = services.admit(Rpc::Watch).ok_or(Error::TooManyRequests)?;
-        let outcome = CallOutcome::of(permit, Rpc::Watch);
+        let outcome = services.admit(Rpc::Watch)?;
         // Only in the default keyspace is it known whether any node orders writes.
         let requires_leader = frontend.watches.keyspace_of(&wish.span)? == 0;
         let (requests, asked) = mpsc::channel(2);

@@ -20,7 +20,6 @@ use quorate_control::swami::{self, Answer, Command, DEFAULT, NewKeyspace, Replic
 use quorate_kv::{Command as KvCommand, Range, Span};
 use quorate_model::NodeId;
 use quorate_protocols::abd::Quorums;
-use quorate_protocols::paxos::log::Request as SystemRequest;
 use serde::{Deserialize, Serialize};
 
 use super::admin::submit;
@@ -316,7 +315,7 @@ pub(super) async fn create(frontend: &Frontend, wish: KeyspaceWish) -> Result<St
     let name = wish.name;
     let wish =
         NewKeyspace { nodes, shard_count, quorums, ..NewKeyspace::new(&*name, wish.prefix, replication, node_count) };
-    let Answer::Created { keyspace } = submit(frontend, SystemRequest::Command(Command::Create(wish))).await? else {
+    let Answer::Created { keyspace } = submit(frontend, Command::Create(wish)).await? else {
         return Err(super::admin::unexpected_answer());
     };
     let is_ready = async {
@@ -417,7 +416,7 @@ async fn is_ready(frontend: &Frontend, number: u32) -> bool {
 /// Changes the number of shards of a hashed keyspace, and waits for a while until all keys have moved.
 pub(super) async fn reshard(frontend: &Frontend, name: &str, shards: u32) -> Result<String, Refused> {
     let wish = Command::Reshard(name.to_owned(), ReshardStep::Wish(shard_count(shards)?));
-    let Answer::Done { revision } = submit(frontend, SystemRequest::Command(wish)).await? else {
+    let Answer::Done { revision } = submit(frontend, wish).await? else {
         return Err(super::admin::unexpected_answer());
     };
     let is_done = async {
@@ -439,7 +438,7 @@ pub(super) async fn delete(frontend: &Frontend, name: String) -> Result<String, 
         return Err(Refused::bad_request("the default keyspace has all keys that no other has: it stays".to_owned()));
     }
     check_not_internal(&name)?;
-    submit(frontend, SystemRequest::Command(Command::Delete(name.clone()))).await?;
+    submit(frontend, Command::Delete(name.clone())).await?;
     let is_gone = async {
         while frontend.mounts.all().iter().any(|mount| mount.called() == name) {
             tokio::time::sleep(POLL_INTERVAL).await;

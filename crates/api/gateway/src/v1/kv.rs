@@ -36,7 +36,7 @@ use super::fence::{FENCE, fence};
 use super::request::{Form, Query, Tags, call, conditions, read_body};
 use crate::offload::hold_share;
 use crate::pages::{JSON, response};
-use crate::service::{CallOutcome, Services};
+use crate::service::Services;
 use quorate_etcd::errors;
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::compare_and_set::{self, Conditions};
@@ -456,13 +456,7 @@ pub(super) async fn counted<T>(
     rpc: Rpc,
     call: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Refused> {
-    let metrics = &services.frontend().metrics;
-    metrics.started(rpc);
-    let Some(permit) = services.admit(rpc) else {
-        metrics.handled(rpc, Code::ResourceExhausted);
-        return Err(Error::TooManyRequests.into());
-    };
-    let mut outcome = CallOutcome::of(permit, rpc);
+    let mut outcome = services.admit(rpc)?;
     let done = call.await;
     outcome.record(done.as_ref().map_or_else(errors::code, |_| Code::Ok));
     Ok(done.map_err(|error| if matches!(rpc, Rpc::Range) { error.of_read() } else { error })?)

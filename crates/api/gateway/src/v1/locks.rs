@@ -29,7 +29,7 @@ use crate::pages::{JSON, response};
 use crate::service::Services;
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::auth::Action;
-use quorate_frontend::{Call, Error, LockRequest, TERM_MS_MIN};
+use quorate_frontend::{Call, Error, Granted, LockRequest, Request, TERM_MS_MIN};
 use quorate_node::mounts::Mount;
 use quorate_node::parse;
 
@@ -46,7 +46,7 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
     let body = read_body(body, WISH_BYTES_MAX).await?;
     let wish: LockWish = match &body[..] {
         b"" => LockWish::default(),
-        wish => crate::unary::from_json(wish)
+        wish => quorate_etcd::unary::from_json(wish)
             .map_err(|error| Refused::bad_request(format!("the request is not understood: {error}")))?,
     };
     let duration_ms = wish.duration_ms.unwrap_or(DURATION_MS);
@@ -72,7 +72,7 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
     // Whether somebody else holds the lock. The status alone does not say so.
     let mut is_held = false;
     let locking = async {
-        let locked = services.frontend().locks.lock(&services.call(), request).await;
+        let locked = services.frontend().gate.ask::<(Revision, Place)>(&services.call(), Request::Lock(request)).await;
         is_held = matches!(locked, Err(Error::LockHeld));
         locked
     };
@@ -99,14 +99,14 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
 
 /// Makes a lease, or sets how long it lasts from each renewal on.
 async fn grant(services: &Services, lease: LeaseId, term_ms: i64) -> Result<LeaseId, Refused> {
-    let call = services.call();
-    let granting = services.frontend().leases.grant(&call, lease, term_ms, lease != LeaseId(0));
-    Ok(counted(services, Rpc::LeaseGrant, granting).await?.1)
+    let grant = Request::GrantLease { id: lease, term_ms, prolongs: lease != LeaseId(0) };
+    Ok(counted(services, Rpc::LeaseGrant, services.frontend().gate.ask::<Granted>(&services.call(), grant)).await?.1)
 }
 
 /// Ends a lease. Succeeds also if it has ended before.
 async fn end(services: &Services, lease: LeaseId) -> Result<(), Refused> {
-    match counted(services, Rpc::LeaseRevoke, services.frontend().leases.revoke(&services.call(), lease)).await {
+    let revoke = Request::RevokeLease(lease);
+    match counted(services, Rpc::LeaseRevoke, services.frontend().gate.answer(&services.call(), revoke)).await {
         Ok(_) | Err(Refused(StatusCode::NOT_FOUND, _)) => Ok(()),
         Err(refused) => Err(refused),
     }
@@ -142,7 +142,7 @@ pub(super) async fn renew(services: &Services, name: &Bytes, head: &Parts) -> Re
     let (lease, fence) = (lease(&query)?, query.number("fence", 1..=i64::MAX)?);
     let fence = fence.ok_or_else(|| Refused::bad_request("say which lock: `&fence=`".to_owned()))?;
     let fence = Revision(fence.unsigned_abs());
-    let term_ms = services.frontend().leases.keep_alive(&services.call(), lease).await?;
+    let term_ms = services.frontend().gate.keep_alive(&services.call(), lease).await?;
     let place = match term_ms {
         Some(_) => held_key(services, name, lease, fence).await?,
         None => None,

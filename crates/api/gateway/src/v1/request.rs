@@ -16,7 +16,7 @@ use tonic::body::Body;
 
 use super::error::Refused;
 use crate::service::{BODY_TIMEOUT, Services, TOO_SLOW};
-use crate::unary::from_json;
+use quorate_etcd::unary::from_json;
 use quorate_frontend::Call;
 use quorate_frontend::compare_and_set::{self, Conditions};
 

@@ -3,35 +3,36 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use quorate_control::auth::{Resource, Verb};
+use quorate_kv::LeaseId;
 use quorate_model::Wire as _;
 use quorate_runtime::clock;
 use ring::digest;
 
 use crate::auth::{Action, Auth, Event, Need, describe_need, needs};
 use crate::cluster::Topology;
-use crate::error::Error;
-use crate::request::{Call, Caller, Credentials, Fits, Reply, Request, typed};
+use crate::error::{Error, Pending};
+use crate::request::{Call, Caller, Credentials, Fits, Granted, LockRequest, Reply, Request, typed};
 use crate::route::Router;
 
+/// The shortest term of a lease in milliseconds. Its owner must be able to renew it several times within the term.
+pub const TERM_MS_MIN: i64 = 200;
+/// The term of a lease that the node grants because the client named none. The same as etcd's.
+const LEASE_TERM_MS: i64 = 60_000;
+/// How many keys are checked against a user's permissions before other tasks get a turn.
+const AUTHORIZED_AT_ONCE: usize = 8_192;
 /// The first byte of the operation ids of users. No header can contain it, and the ids of nodes begin with 0.
 const ID_OF_USER: u8 = 1;
 
 /// The one place in which the permissions for a request are checked. The requests of clients reach the router only with the [`Call`] that
 /// [`Gate::authorize`] returns.
 pub struct Gate {
-    pub(super) auth: Arc<Auth>,
-    pub(super) topology: Arc<Topology>,
-    pub(super) router: Arc<Router>,
+    pub(crate) auth: Arc<Auth>,
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) router: Arc<Router>,
 }
 
 impl Gate {
-    pub(crate) fn new(auth: Arc<Auth>, topology: Arc<Topology>, router: Arc<Router>) -> Self {
-        Self { auth, topology, router }
-    }
-
     /// Checks that the caller may do this. Returns the call with which the node carries the action out, and which is not checked again.
     ///
     /// # Errors
@@ -42,24 +43,39 @@ impl Gate {
         Ok(Call { caller: Caller::NODE, operation_id, ..*call })
     }
 
-    /// Checks a request, and answers it at this node or at a member of its keyspace.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn answer<'a>(&'a self, call: &'a Call, request: Request) -> BoxFuture<'a, Result<Reply, Error>> {
+    /// Checks a request, and answers it at this node or at a member of its keyspace. A lock or a campaign without a lease gets a new one.
+    pub fn answer<'a>(&'a self, call: &'a Call, mut request: Request) -> Pending<'a, Reply> {
         Box::pin(async move {
-            let call = self.authorize(call, Action::Request(&request)).await?;
-            self.router.answer(&call, &request).await
+            if let Request::Lock(LockRequest { lease, .. }) | Request::Campaign { lease, .. } = &mut request
+                && *lease == LeaseId(0)
+            {
+                let grant = Request::GrantLease { id: LeaseId(0), term_ms: LEASE_TERM_MS, prolongs: false };
+                (_, *lease, _) = self.ask::<Granted>(call, grant).await?;
+            }
+            let checked = self.authorize(call, Action::Request(&request)).await?;
+            let reply = self.router.answer(&checked, &request).await?;
+            if let Reply::TimeToLive(_, _, keys) = &reply {
+                // The lease may have got more keys since the check.
+                for piece in keys.chunks(AUTHORIZED_AT_ONCE) {
+                    self.authorize(call, Action::ReadKeys(piece)).await?;
+                    tokio::task::yield_now().await;
+                }
+            }
+            Ok(reply)
         })
     }
 
     /// The same, with the type of reply that the request has.
-    pub(crate) fn ask<'a, T: Fits<Reply> + 'a>(
-        &'a self,
-        call: &'a Call,
-        request: Request,
-    ) -> BoxFuture<'a, Result<T, Error>> {
-        Box::pin(self.answer(call, request).map(|reply| typed(reply?)))
+    pub async fn ask<T: Fits<Reply>>(&self, call: &Call, request: Request) -> Result<T, Error> {
+        typed(self.answer(call, request).await?)
+    }
+
+    /// Renews a lease, and returns its term in milliseconds; `None` if it does not exist.
+    pub fn keep_alive<'a>(&'a self, call: &'a Call, lease: LeaseId) -> Pending<'a, Option<i64>> {
+        Box::pin(async move {
+            self.authorize(call, Action::KeepAlive(lease)).await?;
+            Ok(self.topology.keyspace.keep_alive(lease).await?)
+        })
     }
 
     /// Waits until the caller may not do this any more, and returns why.
@@ -74,7 +90,7 @@ impl Gate {
     }
 
     /// Returns the operation id under which the store remembers the answer.
-    fn check<'a>(&'a self, call: &'a Call, action: Action<'a>) -> BoxFuture<'a, Result<Option<Bytes>, Error>> {
+    fn check<'a>(&'a self, call: &'a Call, action: Action<'a>) -> Pending<'a, Option<Bytes>> {
         Box::pin(async move {
             if matches!(action, Action::ListMembers) && self.auth.is_member_list_public {
                 return Ok(None);

@@ -12,6 +12,6 @@ mod leased;
 mod reset;
 mod users;
 
-pub use gate::Gate;
+pub use gate::{Gate, TERM_MS_MIN};
 pub use reset::reset_root_password;
 pub use users::Users;

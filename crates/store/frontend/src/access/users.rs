@@ -10,13 +10,12 @@ use quorate_control::auth::{Change, LEVEL, Refusal, Secret, Status, Table};
 use quorate_control::swami::{Answer, Command, State};
 use quorate_model::NodeId;
 use quorate_node::membership::{Membership, Standing};
-use quorate_protocols::paxos::log::Request as LogRequest;
 use quorate_runtime::clock;
 use tokio::time::{sleep, timeout};
 
 use crate::auth::{Auth, Event, Need, TERM_WITH_DRIFT, describe_change, random};
 use crate::cluster::Topology;
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::peers::{Outcome, Peers};
 use crate::request::{Call, Caller, Request};
 
@@ -30,16 +29,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The users and roles of the cluster. Changes are for root alone, which each change checks.
 #[derive(Clone)]
 pub struct Users {
-    pub(super) auth: Arc<Auth>,
-    topology: Arc<Topology>,
-    peers: Arc<Peers>,
+    pub(crate) auth: Arc<Auth>,
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) peers: Arc<Peers>,
 }
 
 impl Users {
-    pub(crate) fn new(auth: Arc<Auth>, topology: Arc<Topology>, peers: Arc<Peers>) -> Self {
-        Self { auth, topology, peers }
-    }
-
     /// Keeps this node's copy of the users and roles valid. One gateway of each node runs this, for as long as the node runs.
     pub fn follow(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
@@ -50,7 +45,7 @@ impl Users {
     ///
     /// # Errors
     /// When the `_system` log does not answer.
-    pub fn table(&self) -> BoxFuture<'_, Result<Arc<Table>, Error>> {
+    pub fn table(&self) -> Pending<'_, Arc<Table>> {
         Box::pin(async move { Ok(Arc::clone(&self.auth.replica.refresh(&self.topology.keyspace).await?.auth)) })
     }
 
@@ -58,7 +53,7 @@ impl Users {
     ///
     /// # Errors
     /// [`Error::NoLeader`] if this node cannot tell.
-    pub fn status(&self) -> BoxFuture<'_, Result<(bool, u64), Error>> {
+    pub fn status(&self) -> Pending<'_, (bool, u64)> {
         Box::pin(async move {
             if self.auth.is_off() {
                 let _ = timeout(STATUS_WAIT_MAX + self.auth.replica.allowance(), self.table()).await; // without a majority, the revision may be old
@@ -72,26 +67,22 @@ impl Users {
     ///
     /// # Errors
     /// [`Error::Users`] if the change is refused; see [`Error`].
-    pub fn change<'a>(&'a self, caller: &'a Caller, change: Change) -> BoxFuture<'a, Result<(), Error>> {
+    pub fn change<'a>(&'a self, caller: &'a Caller, change: Change) -> Pending<'a, ()> {
         Box::pin(async move {
             let this = self.clone();
             let what = describe_change(&change);
-            self.audited(
-                caller,
-                what,
-                Box::pin(async move {
-                    let disables = change == Change::Disable;
-                    if disables && this.table().await?.status == Status::Off {
-                        return Ok(()); // at any feature level
-                    }
-                    let state = this.commit(change).await?;
-                    if disables || state.auth.status != Status::Off {
-                        this.spread(&state).await;
-                    }
-                    Ok(())
-                }),
-            )
-            .await
+            let changing = async move {
+                let disables = change == Change::Disable;
+                if disables && this.table().await?.status == Status::Off {
+                    return Ok(()); // at any feature level
+                }
+                let state = this.commit(change).await?;
+                if disables || state.auth.status != Status::Off {
+                    this.spread(&state).await;
+                }
+                Ok(())
+            };
+            self.audited(caller, what, Box::pin(changing)).await
         })
     }
 
@@ -99,7 +90,7 @@ impl Users {
     ///
     /// # Errors
     /// [`Error::NodeSilent`] if a node does not answer, [`Error::Users`] if there is no root user; see [`Error`].
-    pub fn enable_auth<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Result<(), Error>> {
+    pub fn enable_auth<'a>(&'a self, caller: &'a Caller) -> Pending<'a, ()> {
         Box::pin(async move {
             let this = self.clone();
             let prepare = Change::Prepare(u64::from_le_bytes(random()?));
@@ -111,11 +102,7 @@ impl Users {
     ///
     /// # Errors
     /// As for [`Users::change`].
-    pub fn add_access_key<'a>(
-        &'a self,
-        caller: &'a Caller,
-        user: String,
-    ) -> BoxFuture<'a, Result<(String, String), Error>> {
+    pub fn add_access_key<'a>(&'a self, caller: &'a Caller, user: String) -> Pending<'a, (String, String)> {
         Box::pin(async move {
             let id = format!("QKEY{:016X}", u64::from_le_bytes(random()?));
             let secret = URL_SAFE_NO_PAD.encode(random::<30>()?);
@@ -145,41 +132,35 @@ impl Users {
     }
 
     /// Returns a state that has the change.
-    pub(super) fn commit(&self, change: Change) -> BoxFuture<'_, Result<Arc<State>, Error>> {
-        Box::pin(async move {
-            let level = match &change {
-                Change::AddGrant(_, grant) | Change::RemoveGrant(_, grant) => grant.level(),
-                _ => LEVEL,
-            };
-            if !self.topology.reaches_level(level).await {
-                return Err(Refusal::Level.into());
-            }
-            if let Answer::AuthRefused(refusal) =
-                self.topology.decide(LogRequest::Command(Command::Auth(Box::new(change)))).await?
-            {
-                return Err(refusal.into());
-            }
-            // Any other error would say that nothing was done.
-            self.auth.replica.refresh(&self.topology.keyspace).await.map_err(|_| Error::TimedOut)
-        })
+    pub(super) async fn commit(&self, change: Change) -> Result<Arc<State>, Error> {
+        let level = match &change {
+            Change::AddGrant(_, grant) | Change::RemoveGrant(_, grant) => grant.level(),
+            _ => LEVEL,
+        };
+        if !self.topology.reaches_level(level).await {
+            return Err(Refusal::Level.into());
+        }
+        if let Answer::AuthRefused(refusal) = self.topology.decide(Command::Auth(Box::new(change))).await? {
+            return Err(refusal.into());
+        }
+        // Any other error would say that nothing was done.
+        self.auth.replica.refresh(&self.topology.keyspace).await.map_err(|_| Error::TimedOut)
     }
 
     /// Returns when no node of `state` has a lease on an older table. Lists the nodes that may still have the mark "off".
-    pub(super) fn spread<'a>(&'a self, state: &'a State) -> BoxFuture<'a, Vec<NodeId>> {
-        Box::pin(async move {
-            let mut asked = Vec::new();
-            for (&node, registered) in &state.nodes {
-                let has_begun = registered.has_begun();
-                asked.push(async move {
-                    let is_silent = tokio::select! {
-                        () = self.until_refreshed(node) => false,
-                        () = self.until_given_up(node, &state.auth.status) => true,
-                    };
-                    (is_silent && has_begun).then_some(node)
-                });
-            }
-            join_all(asked).await.into_iter().flatten().collect()
-        })
+    pub(super) async fn spread(&self, state: &State) -> Vec<NodeId> {
+        let mut asked = Vec::new();
+        for (&node, registered) in &state.nodes {
+            let has_begun = registered.has_begun();
+            asked.push(async move {
+                let is_silent = tokio::select! {
+                    () = self.until_refreshed(node) => false,
+                    () = self.until_given_up(node, &state.auth.status) => true,
+                };
+                (is_silent && has_begun).then_some(node)
+            });
+        }
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Returns when the lease of `node` is over. But enabling fails without the node's answer, which needs a sync of its disk. So it waits
@@ -228,12 +209,7 @@ impl Users {
     }
 
     /// Completes a change and records it, even if its client disconnects.
-    async fn audited(
-        &self,
-        caller: &Caller,
-        what: String,
-        change: BoxFuture<'static, Result<(), Error>>,
-    ) -> Result<(), Error> {
+    async fn audited(&self, caller: &Caller, what: String, change: Pending<'static, ()>) -> Result<(), Error> {
         static RUNNING: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(CHANGES_AT_ONCE_MAX);
         let permit = RUNNING.acquire().await.expect("it is never closed");
         let (auth, caller) = (Arc::clone(&self.auth), caller.clone());

@@ -2,14 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use futures_util::future::BoxFuture;
 use quorate_control::auth::Refusal;
 
 use super::Auth;
 use super::audit::{Event, describe_need};
 use super::needs::Need;
 use super::policy::{Policy, Subject};
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::request::{Caller, Credentials};
 
 impl Auth {
@@ -17,7 +16,7 @@ impl Auth {
     ///
     /// # Errors
     /// When the credentials prove no user, and [`Error::NoLeader`] if this node cannot tell.
-    pub fn user_of<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Result<Option<String>, Error>> {
+    pub fn user_of<'a>(&'a self, caller: &'a Caller) -> Pending<'a, Option<String>> {
         Box::pin(async move {
             if self.is_off() {
                 return Ok(None);

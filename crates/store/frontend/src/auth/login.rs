@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use quorate_control::auth::Secret;
 use quorate_runtime::clock;
 use quorate_sigv4 as sigv4;
@@ -13,7 +12,7 @@ use super::audit::Event;
 use super::needs::Need;
 use super::passwords::parse_hash;
 use super::policy::Policy;
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::request::{Caller, Credentials};
 
 /// How long a login may wait for its turn and its hash.
@@ -28,12 +27,7 @@ impl Auth {
     ///
     /// # Errors
     /// [`Error::AuthNotEnabled`], [`Error::AuthFailed`], [`Error::TooManyLogins`]; see [`Error`].
-    pub fn log_in<'a>(
-        &'a self,
-        caller: &'a Caller,
-        name: &'a str,
-        password: &'a [u8],
-    ) -> BoxFuture<'a, Result<String, Error>> {
+    pub fn log_in<'a>(&'a self, caller: &'a Caller, name: &'a str, password: &'a [u8]) -> Pending<'a, String> {
         Box::pin(async move {
             if let Some(policy) = self.last_known_policy().await {
                 match self.log_in_under(&policy, caller, name, password).await {
@@ -87,7 +81,7 @@ impl Auth {
     ///
     /// # Errors
     /// [`Error::InvalidHash`], and [`Error::TooManyLogins`] if too many hashes wait.
-    pub fn hash_password<'a>(&'a self, password: &'a str, hashed: &'a str) -> BoxFuture<'a, Result<Secret, Error>> {
+    pub fn hash_password<'a>(&'a self, password: &'a str, hashed: &'a str) -> Pending<'a, Secret> {
         Box::pin(async move {
             if password.is_empty() && !hashed.is_empty() {
                 return parse_hash(hashed).ok_or(Error::InvalidHash);
@@ -105,7 +99,7 @@ impl Auth {
         caller: &'a Caller,
         authorization: &'a str,
         request: &'a sigv4::Request<'a>,
-    ) -> BoxFuture<'a, Result<Caller, Error>> {
+    ) -> Pending<'a, Caller> {
         Box::pin(async move {
             let policy = self.replica.current().await?;
             if !policy.table.is_enabled() {

@@ -27,7 +27,6 @@ mod tokens;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_metrics::Page;
 use quorate_node::config::AuthConfig;
@@ -107,10 +106,6 @@ impl Auth {
         page.counter("quorate_auth_refusals_total", help, &self.refusals);
         page.counter("quorate_audit_lines_dropped_total", "Lines that the audit log lost.", &*self.audit.dropped);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {

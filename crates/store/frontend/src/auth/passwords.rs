@@ -14,8 +14,9 @@ use quorate_runtime::background::{Priority, lower_priority};
 use ring::hmac;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
-use super::{lock, random};
+use super::random;
 use crate::error::Error;
+use crate::lock;
 
 /// etcd's default cost, and the costs that a node accepts. Each step doubles the time.
 const COST: u32 = 10;

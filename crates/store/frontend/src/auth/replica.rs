@@ -27,7 +27,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use quorate_control::auth::Status;
 use quorate_control::swami::{Answer, Query, Registered, State};
 use quorate_model::{Instant, NodeId};
@@ -37,11 +36,12 @@ use quorate_runtime::clock;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::Auth;
 use super::policy::Policy;
-use super::{Auth, lock};
 use crate::cluster::Topology;
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::limits::ReadTimes;
+use crate::lock;
 
 /// How long a node may use the table that it read. It outlasts a change of the log's leader.
 const TERM: Duration = Duration::from_secs(2);
@@ -104,7 +104,7 @@ impl Replica {
     }
 
     /// Waits for a valid policy.
-    pub fn current(&self) -> BoxFuture<'_, Result<Arc<Policy>, Error>> {
+    pub fn current(&self) -> Pending<'_, Arc<Policy>> {
         Box::pin(async move {
             if let Some(policy) = self.valid() {
                 return Ok(policy);
@@ -116,27 +116,25 @@ impl Replica {
     }
 
     /// Reads the `_system` log, which renews the lease.
-    pub fn refresh<'a>(&'a self, system: &'a Keyspace) -> BoxFuture<'a, Result<Arc<State>, Error>> {
-        Box::pin(async move {
-            if self.data.is_none() {
-                return Ok(Arc::default());
+    pub async fn refresh(&self, system: &Keyspace) -> Result<Arc<State>, Error> {
+        if self.data.is_none() {
+            return Ok(Arc::default());
+        }
+        let (asked, known) = (clock::now(), lock(&self.state).revision);
+        let answer = system.system(log::Request::Query(Query::Since(known))).await?;
+        lock(&self.read_times).record(clock::now().since(asked));
+        let mut state = lock(&self.state);
+        if let log::Outcome::Answer(Answer::Everything(read)) = answer
+            && read.revision > state.revision
+        {
+            self.is_off.fetch_and(read.auth.status == Status::Off, Ordering::SeqCst);
+            if read.auth != state.auth {
+                self.policy.send_replace(Arc::new(Policy::new(Arc::clone(&read.auth))));
             }
-            let (asked, known) = (clock::now(), lock(&self.state).revision);
-            let answer = system.system(log::Request::Query(Query::Since(known))).await?;
-            lock(&self.read_times).record(clock::now().since(asked));
-            let mut state = lock(&self.state);
-            if let log::Outcome::Answer(Answer::Everything(read)) = answer
-                && read.revision > state.revision
-            {
-                self.is_off.fetch_and(read.auth.status == Status::Off, Ordering::SeqCst);
-                if read.auth != state.auth {
-                    self.policy.send_replace(Arc::new(Policy::new(Arc::clone(&read.auth))));
-                }
-                *state = Arc::from(read);
-            }
-            self.until.send_modify(|until| *until = (asked + TERM).max(*until));
-            Ok(Arc::clone(&state))
-        })
+            *state = Arc::from(read);
+        }
+        self.until.send_modify(|until| *until = (asked + TERM).max(*until));
+        Ok(Arc::clone(&state))
     }
 
     /// Takes the mark if the newest read allows it, and makes the file say the same.
@@ -196,12 +194,10 @@ impl Auth {
     }
 
     /// Reads the users and roles again, and makes the mark "off" agree with them.
-    pub(crate) fn read_again<'a>(self: &'a Arc<Self>, topology: &'a Topology) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            if !self.replica.refresh(&topology.keyspace).await?.auth.is_enabled() {
-                self.update_mark(topology.me()).await?;
-            }
-            Ok(())
-        })
+    pub(crate) async fn read_again(self: &Arc<Self>, topology: &Topology) -> Result<(), Error> {
+        if !self.replica.refresh(&topology.keyspace).await?.auth.is_enabled() {
+            self.update_mark(topology.me()).await?;
+        }
+        Ok(())
     }
 }

@@ -17,8 +17,8 @@ use quorate_model::Instant;
 use quorate_runtime::clock;
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
 
-use super::lock;
 use crate::error::Error;
+use crate::lock;
 
 const FREE_FAILURES: u32 = 5;
 const FAILURE_INTERVAL: Duration = Duration::from_secs(1);

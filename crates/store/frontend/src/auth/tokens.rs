@@ -17,9 +17,9 @@ use quorate_runtime::clock;
 use ring::hmac;
 
 use super::jwt::Jwt;
-use super::lock;
 use super::policy::{Policy, Subject};
 use crate::error::Error;
+use crate::lock;
 use crate::request::Token;
 
 const TTL_S: u64 = 3_600;

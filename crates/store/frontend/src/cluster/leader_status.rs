@@ -9,13 +9,13 @@
 //! counts as cut off when none is answered for [`DOUBT_MAX`], or for longer if recent probes were slow. A node that is not a
 //! member forwards its requests, and counts as cut off when gossip reaches no member.
 
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_core::Stream;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use quorate_kv::Span;
 use quorate_model::NodeId;
 use quorate_node::keyspace::{Refusal, Status};
@@ -25,8 +25,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::topology::Topology;
-use crate::error::Error;
-use crate::limits::ReadTimes;
+use crate::error::{Error, Pending};
+use crate::limits::{Answers, ReadTimes};
+use crate::lock;
 use crate::request::Call;
 
 /// How often to request the keyspace's status.
@@ -70,10 +71,7 @@ impl LeaderStatus {
     }
 
     /// Requests the status of the keyspace.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
-    pub fn status(&self) -> BoxFuture<'_, Result<Status, Error>> {
+    pub fn status(&self) -> Pending<'_, Status> {
         Box::pin(async move {
             let status = self.topology.keyspace.status().await?;
             self.on_status(&status);
@@ -150,6 +148,23 @@ impl LeaderStatus {
             }
         })
     }
+
+    /// The same answers, which end with [`Error::NoLeader`] when there is no leader, if the client of `call` requires one.
+    pub fn required_for<T>(
+        &self,
+        call: &Call,
+        answers: Answers<T, Error>,
+    ) -> impl Stream<Item = Result<T, Error>> + use<T> {
+        let mut leaderless = call.requires_leader.then(|| self.leaderless());
+        let mut answers = Some(answers);
+        stream::poll_fn(move |cx| {
+            if leaderless.take_if(|leaderless| leaderless.poll_unpin(cx).is_ready()).is_some() {
+                answers = None;
+                return Poll::Ready(Some(Err(Error::NoLeader)));
+            }
+            answers.as_mut().map_or(Poll::Ready(None), |answers| answers.poll_next_unpin(cx))
+        })
+    }
 }
 
 /// The leader, as of the last status of the default keyspace.
@@ -179,7 +194,7 @@ impl Detector {
     /// Handles a status. `reaches_member` is whether this node reaches a member of the chain; it matters only if this node is
     /// not a member itself.
     fn on_status(&self, status: &Status, reaches_member: bool, now: Instant) {
-        let mut doubt = self.doubt();
+        let mut doubt = lock(&self.doubt);
         if status.head == 0 || !status.has_part {
             doubt.since = None;
             return self.set_leader(status.head != 0 && reaches_member, status.leaseless_for.min(LEADERLESS_MAX));
@@ -198,15 +213,11 @@ impl Detector {
 
     /// Handles the answer to a probe.
     fn on_probe(&self, asked_at: Instant, now: Instant) {
-        let mut doubt = self.doubt();
+        let mut doubt = lock(&self.doubt);
         if doubt.since.take().is_some() {
             doubt.probe_times.record(now - asked_at);
             self.set_leader(true, Duration::ZERO);
         }
-    }
-
-    fn doubt(&self) -> MutexGuard<'_, Doubt> {
-        self.doubt.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn on_no_status(&self, metrics: &Metrics) {
@@ -228,35 +239,7 @@ impl Detector {
 }
 
 /// Completes when a stream has to end because there is no leader.
-pub type Leaderless = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-/// A stream that ends with [`Error::NoLeader`] when there is no leader, if its client requires one.
-pub struct LeaderRequired<S> {
-    /// `None` after the end for want of a leader.
-    stream: Option<S>,
-    leaderless: Option<Leaderless>,
-}
-
-impl<S> LeaderRequired<S> {
-    /// Wraps the stream that answers `call`.
-    pub fn new(leader: &LeaderStatus, call: &Call, stream: S) -> Self {
-        Self { stream: Some(stream), leaderless: call.requires_leader.then(|| leader.leaderless()) }
-    }
-}
-
-impl<T, S: Stream<Item = Result<T, Error>> + Unpin> Stream for LeaderRequired<S> {
-    type Item = Result<T, Error>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if let Some(leaderless) = &mut self.leaderless
-            && leaderless.as_mut().poll(cx).is_ready()
-        {
-            (self.stream, self.leaderless) = (None, None);
-            return Poll::Ready(Some(Err(Error::NoLeader)));
-        }
-        self.stream.as_mut().map_or(Poll::Ready(None), |stream| Pin::new(stream).poll_next(cx))
-    }
-}
+pub type Leaderless = BoxFuture<'static, ()>;
 
 #[cfg(test)]
 mod tests {

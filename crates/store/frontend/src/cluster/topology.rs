@@ -16,7 +16,7 @@ use quorate_protocols::paxos::log::{Outcome, Request as LogRequest};
 use tokio::time::timeout;
 
 use super::Cluster;
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::request::typed;
 
 /// How long a request waits for this node to learn to which keyspace its keys were moved, and how often it checks. The
@@ -66,7 +66,7 @@ impl Topology {
     }
 
     /// Whether the cluster has this feature level. Waits a moment, since a cluster raises its level soon after it was founded or upgraded.
-    pub(crate) async fn reaches_level(&self, level: u32) -> bool {
+    pub async fn reaches_level(&self, level: u32) -> bool {
         let mut directory = self.mounts.directory();
         let reached = timeout(REROUTE_WAIT_MAX, directory.wait_for(|directory| directory.state.level >= level));
         reached.await.is_ok_and(|reached| reached.is_ok())
@@ -77,11 +77,15 @@ impl Topology {
         self.level() < NODE_PORTS_LEVEL
     }
 
-    /// Sends a command or a query about nodes, chains and keyspaces to the configuration master.
+    /// Sends a command about nodes, chains and keyspaces to the configuration master.
     ///
     /// # Errors
     /// See [`Refusal`]. When the configuration master itself refuses a command, that is an [`Answer`], not an error.
-    pub fn decide(&self, request: LogRequest<swami::Command, swami::Query>) -> BoxFuture<'_, Result<Answer, Refusal>> {
+    pub fn decide(&self, command: swami::Command) -> Pending<'_, Answer, Refusal> {
+        self.ask_system(LogRequest::Command(command))
+    }
+
+    fn ask_system(&self, request: LogRequest<swami::Command, swami::Query>) -> Pending<'_, Answer, Refusal> {
         Box::pin(async move {
             match self.keyspace.system(request).await? {
                 Outcome::Answer(answer) => Ok(answer),
@@ -91,16 +95,13 @@ impl Topology {
     }
 
     /// The state of the configuration master as this node knows it.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
-    pub fn decided(&self) -> BoxFuture<'_, Result<Box<Decided>, Refusal>> {
+    pub fn decided(&self) -> Pending<'_, Box<Decided>, Refusal> {
         Box::pin(async move { self.keyspace.cluster().await })
     }
 
     /// A linearizable read of the `_system` log: this node's own copy may lack a new keyspace.
-    pub(crate) async fn newest_state(&self) -> Result<Box<State>, Error> {
-        typed(self.decide(LogRequest::Query(swami::Query::Since(u64::MAX))).await?)
+    pub async fn newest_state(&self) -> Result<Box<State>, Error> {
+        typed(self.ask_system(LogRequest::Query(swami::Query::Since(u64::MAX))).await?)
     }
 
     /// The number of the keyspace that has all keys of `span`, whichever nodes it runs on.

@@ -24,16 +24,16 @@ mod span_index;
 mod subscription;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use quorate_kv::{Revision, Span};
 use quorate_node::keyspace::{Keyspace, View, is_of_replica};
 use quorate_node::metrics::Metrics;
 
 use crate::declined::Declined;
 use crate::error::Error;
+use crate::lock;
 use crate::request::{Events, NO_WATCH_ID, WatchAnswer, WatchEnd, WatchSpec};
 use fan_out::FanOut;
 use outbox::{Outbox, WATCHERS_MAX, Watcher};
@@ -154,26 +154,24 @@ impl Hub {
 
     /// Registers a stream, which has no watchers at first. While a stream is registered, the keyspace publishes its
     /// views. If this node is a member of the keyspace, the hub has a current view when this function returns.
-    pub(crate) fn open(self: &Arc<Self>) -> BoxFuture<'_, Result<Subscription, Declined>> {
-        Box::pin(async move {
-            let views = self.keyspace.observe();
-            let view = self.keyspace.peek().await;
-            let is_known = |state: &HubState| state.knows_status && state.is_member;
-            if view.is_err() || !is_known(&self.state()) {
-                self.update_status().await?; // the node may have just joined or left the keyspace
-            }
-            let mut state = self.state();
-            match view {
-                Ok(view) => state.advance_to(view),
-                Err(_) if !state.is_member => {}
-                Err(refusal) => return Err(refusal.into()),
-            }
-            let stream = state.next_stream;
-            state.next_stream += 1;
-            state.streams.insert(stream, Outbox::default());
-            self.metrics.watch_streams.inc();
-            Ok(Subscription { hub: self.clone(), stream, _views: views })
-        })
+    pub(crate) async fn open(self: &Arc<Self>) -> Result<Subscription, Declined> {
+        let views = self.keyspace.observe();
+        let view = self.keyspace.peek().await;
+        let is_known = |state: &HubState| state.knows_status && state.is_member;
+        if view.is_err() || !is_known(&self.state()) {
+            self.update_status().await?; // the node may have just joined or left the keyspace
+        }
+        let mut state = self.state();
+        match view {
+            Ok(view) => state.advance_to(view),
+            Err(_) if !state.is_member => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+        let stream = state.next_stream;
+        state.next_stream += 1;
+        state.streams.insert(stream, Outbox::default());
+        self.metrics.watch_streams.inc();
+        Ok(Subscription { hub: self.clone(), stream, _views: views })
     }
 
     /// Ends all watches, because the keyspace does not run here any more.
@@ -200,7 +198,7 @@ impl Hub {
     fn state(&self) -> MutexGuard<'_, HubState> {
         // After a panic under the lock, at worst a watcher lacks an event in its batch, and the task of that watcher's
         // stream is gone, too.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Locks the state after reading the newest published view.

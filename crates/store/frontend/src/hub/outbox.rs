@@ -118,9 +118,7 @@ impl Outbox {
         self.queued_bytes += bytes;
         WAITING_BYTES.fetch_add(bytes, Ordering::Relaxed);
         self.queue.push_back((answer, bytes));
-        if let Some(waker) = self.waker.take() {
-            waker.wake();
-        }
+        self.wake();
     }
 
     /// Queues a watcher's batch, as all of its events up to `revision`.

@@ -37,6 +37,15 @@ enum End {
 }
 
 impl End {
+    /// `None` for a single key.
+    fn of(span: &Span) -> Option<Self> {
+        match span {
+            Span::Key(_) => None,
+            Span::Range(_, end) => Some(Self::Before(end.clone())),
+            Span::From(_) => Some(Self::Never),
+        }
+    }
+
     fn is_past(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => end > key,
@@ -55,41 +64,32 @@ impl<T: Ord + Copy> SpanIndex<T> {
     }
 
     pub fn insert(&mut self, span: &Span, member: T) {
-        match bounds(span) {
-            Bounds::Key(key) => {
-                self.keys.entry(key.clone()).or_default().insert(member);
-            }
-            Bounds::Range(start, end) => match self.position(start, &end) {
-                Ok(at) => {
-                    self.ranges[at].members.insert(member);
-                }
-                Err(at) => {
-                    let entry = Entry { start: start.clone(), end, members: BTreeSet::from([member]) };
-                    self.ranges.insert(at, entry);
-                    self.furthest.clear();
-                }
-            },
-        }
+        let start = span.start();
+        let Some(end) = End::of(span) else {
+            self.keys.entry(start.clone()).or_default().insert(member);
+            return;
+        };
+        let at = self.position(start, &end).unwrap_or_else(|at| {
+            self.ranges.insert(at, Entry { start: start.clone(), end, members: BTreeSet::new() });
+            self.furthest.clear();
+            at
+        });
+        self.ranges[at].members.insert(member);
     }
 
     pub fn remove(&mut self, span: &Span, member: T) {
-        match bounds(span) {
-            Bounds::Key(key) => {
-                if let Some(members) = self.keys.get_mut(key) {
-                    members.remove(&member);
-                    if members.is_empty() {
-                        self.keys.remove(key);
-                    }
-                }
+        let start = span.start();
+        if let Some(end) = End::of(span) {
+            let Ok(at) = self.position(start, &end) else { return };
+            self.ranges[at].members.remove(&member);
+            if self.ranges[at].members.is_empty() {
+                self.ranges.remove(at);
+                self.furthest.clear();
             }
-            Bounds::Range(start, end) => {
-                if let Ok(at) = self.position(start, &end) {
-                    self.ranges[at].members.remove(&member);
-                    if self.ranges[at].members.is_empty() {
-                        self.ranges.remove(at);
-                        self.furthest.clear();
-                    }
-                }
+        } else if let Some(members) = self.keys.get_mut(start) {
+            members.remove(&member);
+            if members.is_empty() {
+                self.keys.remove(start);
             }
         }
     }
@@ -142,19 +142,6 @@ fn reach<T>(ranges: &[Entry<T>], furthest: &mut [usize], low: usize, high: usize
     let best = sides.into_iter().flatten().chain([root]).max_by_key(|at| &ranges[*at].end)?;
     furthest[root] = best;
     Some(best)
-}
-
-enum Bounds<'a> {
-    Key(&'a Bytes),
-    Range(&'a Bytes, End),
-}
-
-fn bounds(span: &Span) -> Bounds<'_> {
-    match span {
-        Span::Key(key) => Bounds::Key(key),
-        Span::Range(start, end) => Bounds::Range(start, End::Before(end.clone())),
-        Span::From(start) => Bounds::Range(start, End::Never),
-    }
 }
 
 #[cfg(test)]

@@ -13,14 +13,13 @@ mod shards;
 use std::slice;
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
-use quorate_kv::{Command, Delete, Done, KeyValue, Put, Range, Revision, Span, Txn};
+use quorate_kv::{Command, Delete, KeyValue, Put, Range, Span, Txn};
 use quorate_node::keyspace::{InUse, View};
 
 use crate::access::Gate;
 use crate::auth::Action;
 use crate::cluster::{LeaderStatus, Topology};
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::request::{Call, Deleted, RangeReply, RangeRequest, Request, TxnReply, WholeRange, Written, typed};
 use crate::route::Router;
 use crate::stores::{Stores, count_keys};
@@ -38,9 +37,6 @@ pub struct Keys {
 
 impl Keys {
     /// Reads keys.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn range(&self, call: &Call, request: RangeRequest) -> Result<RangeReply, Error> {
         let call = &self.gate.authorize(call, Action::Read(&request.range.span)).await?;
         let is_single_store = matches!(request.range.span, Span::Key(_)) || request.shard.is_some();
@@ -48,25 +44,19 @@ impl Keys {
     }
 
     /// Reads keys, and waits for the whole answer.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn range_whole(&self, call: &Call, request: RangeRequest) -> Result<WholeRange, Error> {
-        let reply = self.range(call, RangeRequest { accepts_stream: false, ..request }).await?;
-        reply.whole().await
+    pub fn range_whole<'a>(&'a self, call: &'a Call, request: RangeRequest) -> Pending<'a, WholeRange> {
+        let request = RangeRequest { accepts_stream: false, ..request };
+        Box::pin(async move { self.range(call, request).await?.whole().await })
     }
 
     /// A view from which the keys of `range` can be read piece by piece, and the number of these keys. The keyspace
     /// does not go to sleep while the returned [`InUse`] exists.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub fn view_to_walk<'a>(
         &'a self,
         call: &'a Call,
         range: &'a Range,
         serializable: bool,
-    ) -> BoxFuture<'a, Result<(View, InUse, u64), Error>> {
+    ) -> Pending<'a, (View, InUse, u64)> {
         Box::pin(async move {
             self.gate.authorize(call, Action::Read(&range.span)).await?;
             let spans = slice::from_ref(&range.span);
@@ -79,9 +69,6 @@ impl Keys {
     }
 
     /// Writes a key. Returns the previous version if the request asks for it.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn put(&self, call: &Call, put: Put) -> Result<Written<Option<KeyValue>>, Error> {
         let command = Command::Put(put);
         let call = self.gate.authorize(call, Action::Command(&command)).await?;
@@ -90,10 +77,7 @@ impl Keys {
     }
 
     /// Deletes keys. Returns how many were deleted, and their previous versions if the request asks for them.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn delete<'a>(&'a self, call: &'a Call, delete: Delete) -> BoxFuture<'a, Result<Deleted, Error>> {
+    pub fn delete<'a>(&'a self, call: &'a Call, delete: Delete) -> Pending<'a, Deleted> {
         Box::pin(async move {
             let call = &self.gate.authorize(call, Action::Command(&Command::Delete(delete.clone()))).await?;
             match delete.span {
@@ -113,10 +97,7 @@ impl Keys {
     /// Runs a transaction: reads and writes several keys at one revision. If the transaction writes nothing,
     /// `serializable` lets this node answer from its own copy, which may be stale. Keys of several keyspaces
     /// take [two-phase commit](crate::two_phase_commit).
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn txn<'a>(&'a self, call: &'a Call, txn: Txn, serializable: bool) -> BoxFuture<'a, Result<TxnReply, Error>> {
+    pub fn txn<'a>(&'a self, call: &'a Call, txn: Txn, serializable: bool) -> Pending<'a, TxnReply> {
         Box::pin(async move {
             let is_read = txn.is_read_only() && call.operation_id.is_none();
             let request = if is_read { Request::Read(txn, serializable) } else { Request::Change(Command::Txn(txn)) };
@@ -136,17 +117,5 @@ impl Keys {
         let Request::Change(command) = request else { return typed(self.router.answer(call, request).await?) };
         let (revision, done, permit) = self.router.change(call, command).await?;
         Ok(TxnReply::written(revision, typed(done)?, permit))
-    }
-
-    /// Compacts the default keyspace: removes all versions that were superseded at or before `revision`.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn compact<'a>(&'a self, call: &'a Call, revision: Revision) -> BoxFuture<'a, Result<Revision, Error>> {
-        Box::pin(async move {
-            let (revision, ..): Written<Done> =
-                self.gate.ask(call, Request::Change(Command::Compact(revision))).await?;
-            Ok(revision)
-        })
     }
 }

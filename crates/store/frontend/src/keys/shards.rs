@@ -17,14 +17,14 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all, try_join_all};
+use futures_util::future::{join_all, try_join_all};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_control::swami::DEFAULT;
 use quorate_kv::{Delete, Found, KeyValue, Range, Revision, SortOrder, SortTarget, Span};
 
 use super::Keys;
 use crate::cluster::{REROUTE_INTERVAL, REROUTE_WAIT_MAX};
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::limits::{MemoryPermit, offload};
 use crate::request::{Call, Deleted, RangeReply, RangeRequest, Shard, WholeRange};
 
@@ -33,34 +33,21 @@ const DELETIONS_MAX: usize = 256;
 /// How many pieces of a range over several keyspaces are read concurrently.
 const PIECES_MAX: usize = 16;
 
-/// Whether to repeat a request soon: its keys were moved to other keyspaces, which this node will learn of shortly.
-fn is_worth_repeating<T>(done: &Result<T, Error>, asked_at: Instant) -> bool {
-    asked_at.elapsed() < REROUTE_WAIT_MAX && matches!(done, Err(Error::KeysMoved))
+/// Repeats a request whose keys were moved to other keyspaces, which this node will learn of shortly.
+async fn following_moves<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> Result<T, Error> {
+    let asked_at = Instant::now();
+    loop {
+        match attempt().await {
+            Err(Error::KeysMoved) if asked_at.elapsed() < REROUTE_WAIT_MAX => {}
+            done => return done,
+        }
+        tokio::time::sleep(REROUTE_INTERVAL).await;
+    }
 }
 
 /// Reads many keys, from all keyspaces and shards that have some of them.
-pub(super) fn range<'a>(
-    keys: &'a Keys,
-    call: &'a Call,
-    request: RangeRequest,
-) -> BoxFuture<'a, Result<RangeReply, Error>> {
-    Box::pin(async move {
-        let asked_at = Instant::now();
-        loop {
-            // A revision belongs to one keyspace, so a read of several at a revision is left whole, and is refused.
-            let pieces =
-                if request.range.revision == Revision(0) { pieces(keys, &request.range.span) } else { Vec::new() };
-            let done = if pieces.len() > 1 {
-                Box::pin(range_in_pieces(keys, call, &request, pieces)).await
-            } else {
-                range_once(keys, call, &request).await
-            };
-            if !is_worth_repeating(&done, asked_at) {
-                return done;
-            }
-            tokio::time::sleep(REROUTE_INTERVAL).await;
-        }
-    })
+pub(super) fn range<'a>(keys: &'a Keys, call: &'a Call, request: RangeRequest) -> Pending<'a, RangeReply> {
+    Box::pin(async move { following_moves(|| range_in_pieces(keys, call, &request)).await })
 }
 
 /// Cuts a span wherever the keys of a keyspace begin or end, so that each piece is in one keyspace. Nothing is asked for the keys that a
@@ -85,12 +72,12 @@ fn end_of(span: &Span) -> Option<&Bytes> {
     if let Span::Range(_, end) = span { Some(end) } else { None }
 }
 
-async fn range_in_pieces(
-    keys: &Keys,
-    call: &Call,
-    request: &RangeRequest,
-    pieces: Vec<Span>,
-) -> Result<RangeReply, Error> {
+async fn range_in_pieces(keys: &Keys, call: &Call, request: &RangeRequest) -> Result<RangeReply, Error> {
+    // A revision belongs to one keyspace, so a read of several at a revision is left whole, and is refused.
+    let pieces = if request.range.revision == Revision(0) { pieces(keys, &request.range.span) } else { Vec::new() };
+    if pieces.len() <= 1 {
+        return range_once(keys, call, request).await;
+    }
     let read = |span: Span| {
         let first_key = Span::Key(span.start().clone());
         let range = Range { span, ..request_to_shard(&request.range) };
@@ -120,25 +107,19 @@ fn with_keyspace(keys: &Keys, call: &Call, key: &Span, error: Error) -> Error {
 }
 
 /// Reads many keys of one keyspace, from all of its shards if it is hashed.
-fn range_once<'a>(
-    keys: &'a Keys,
-    call: &'a Call,
-    request: &'a RangeRequest,
-) -> BoxFuture<'a, Result<RangeReply, Error>> {
-    Box::pin(async move {
-        let shards = keys.topology.mounts.shards(&request.range.span);
-        if shards.is_empty() {
-            return keys.router.range(call, request.clone()).await;
-        }
-        if request.range.revision > Revision(0) {
-            return Err(Error::ShardsHaveNoRevision);
-        }
-        let count = shards.len() as u32;
-        let part = RangeRequest { range: request_to_shard(&request.range), accepts_stream: false, ..request.clone() };
-        let one = |number| RangeRequest { shard: Some(Shard { number, count }), ..part.clone() };
-        let asked = shards.into_iter().map(async |number| keys.router.range(call, one(number)).await?.whole().await);
-        merged(&request.range, try_join_all(asked).await?).await
-    })
+async fn range_once(keys: &Keys, call: &Call, request: &RangeRequest) -> Result<RangeReply, Error> {
+    let shards = keys.topology.mounts.shards(&request.range.span);
+    if shards.is_empty() {
+        return keys.router.range(call, request.clone()).await;
+    }
+    if request.range.revision > Revision(0) {
+        return Err(Error::ShardsHaveNoRevision);
+    }
+    let count = shards.len() as u32;
+    let part = RangeRequest { range: request_to_shard(&request.range), accepts_stream: false, ..request.clone() };
+    let one = |number| RangeRequest { shard: Some(Shard { number, count }), ..part.clone() };
+    let asked = shards.into_iter().map(async |number| keys.router.range(call, one(number)).await?.whole().await);
+    merged(&request.range, try_join_all(asked).await?).await
 }
 
 async fn merged(range: &Range, wholes: Vec<WholeRange>) -> Result<RangeReply, Error> {
@@ -157,14 +138,7 @@ async fn merged(range: &Range, wholes: Vec<WholeRange>) -> Result<RangeReply, Er
 /// Deletes many keys of one keyspace. If it is hashed, this first lists the keys in all shards, and then deletes them
 /// one by one. If one deletion fails, others may have succeeded. It is safe to repeat the request.
 pub(super) async fn delete(keys: &Keys, call: &Call, delete: Delete) -> Result<Deleted, Error> {
-    let asked_at = Instant::now();
-    loop {
-        let done = delete_once(keys, call, &delete).await;
-        if !is_worth_repeating(&done, asked_at) {
-            return done;
-        }
-        tokio::time::sleep(REROUTE_INTERVAL).await;
-    }
+    following_moves(|| delete_once(keys, call, &delete)).await
 }
 
 async fn delete_once(keys: &Keys, call: &Call, delete: &Delete) -> Result<Deleted, Error> {

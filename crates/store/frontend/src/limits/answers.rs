@@ -20,10 +20,6 @@ pub struct Answers<T, E>(mpsc::Receiver<Result<T, E>>);
 #[derive(Clone, Debug)]
 pub struct AnswerSender<T, E>(mpsc::Sender<Result<T, E>>);
 
-/// The client has disconnected, so nobody receives further answers.
-#[derive(Clone, Copy, Debug)]
-pub struct Gone;
-
 impl<T: Send + 'static, E: Send + 'static> Answers<T, E> {
     /// Runs `make` until it completes or the client disconnects. If it returns an error, that error is the stream's
     /// last item.
@@ -57,9 +53,9 @@ impl<T, E> AnswerSender<T, E> {
     /// Sends an answer to the client.
     ///
     /// # Errors
-    /// `Gone`.
-    pub async fn send(&self, answer: T) -> Result<(), Gone> {
-        self.0.send(Ok(answer)).await.map_err(|_| Gone)
+    /// [`Error::Stopped`] if the client has disconnected, so that nobody receives further answers.
+    pub async fn send(&self, answer: T) -> Result<(), Error> {
+        self.0.send(Ok(answer)).await.map_err(|_| Error::Stopped)
     }
 }
 
@@ -68,11 +64,5 @@ impl<T, E> Stream for Answers<T, E> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.poll_recv(cx)
-    }
-}
-
-impl From<Gone> for Error {
-    fn from(_: Gone) -> Self {
-        Self::Stopped
     }
 }

@@ -4,10 +4,9 @@
 
 use std::any::Any;
 
-use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-use crate::error::Error;
+use crate::error::{Error, Pending};
 
 /// How many long reads run at once. More would only occupy the memory of more answers.
 static READS: Semaphore = Semaphore::const_new(2);
@@ -42,7 +41,7 @@ type Erased = Box<dyn Any + Send>;
 type ErasedWork = Box<dyn FnOnce() -> Erased + Send>;
 
 /// Knows no type of the work, so that tokio's task is compiled once, and not for each caller.
-fn run_erased(bound: &Semaphore, work: ErasedWork) -> BoxFuture<'_, Result<Erased, Error>> {
+fn run_erased(bound: &Semaphore, work: ErasedWork) -> Pending<'_, Erased> {
     Box::pin(async move {
         let _permit = bound.acquire().await.expect("it is never closed");
         match tokio::task::spawn_blocking(work).await {

@@ -9,14 +9,13 @@ use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use quorate_kv::{Command, Delete, Done, Put, Range, Revision, Span, Txn};
+use quorate_kv::{Command, Done, Op, Revision, Span, Txn};
 
 use super::Local;
 use crate::declined::Declined;
 use crate::error::Error;
-use crate::request::{Call, RangeReply, RangeRequest, TxnReply, WholeRange, Written, spans_of};
-use crate::stores::{Backend, RegisterStore, read_page, read_range, read_txn};
+use crate::request::{Call, RangeReply, RangeRequest, TxnReply, Written, spans_of};
+use crate::stores::{Backend, read_page, read_range, read_txn};
 
 impl Local {
     /// Reads keys of one keyspace or one shard.
@@ -25,7 +24,7 @@ impl Local {
         let RangeRequest { range, serializable, page_bytes, accepts_stream, shard } = request;
         let store = match self.stores.backend_in(*shard, &range.span)? {
             Backend::Store(store) => store,
-            Backend::Registers(registers) => return read_registers(&registers, range).await,
+            Backend::Registers(registers) => return registers.range(range).await,
         };
         self.topology.check_revision_is_local(&range.span, range.revision)?;
         let freshness = self.stores.freshness(*serializable, range.revision);
@@ -60,11 +59,11 @@ impl Local {
         let store = match command {
             Command::Put(put) => match self.stores.backend(&[Span::Key(put.key.clone())])? {
                 Backend::Store(store) => store,
-                Backend::Registers(registers) => return put_register(&registers, id, put).await,
+                Backend::Registers(registers) => return registers.put(id, put).await,
             },
             Command::Delete(delete) => match self.stores.backend(slice::from_ref(&delete.span))? {
                 Backend::Store(store) => store,
-                Backend::Registers(registers) => return delete_registers(&registers, id, delete).await,
+                Backend::Registers(registers) => return registers.delete(id, delete).await,
             },
             Command::Txn(txn) => self.stores.store_of(&spans_of(txn))?,
             _ => Arc::clone(self.stores.default_store()),
@@ -74,36 +73,6 @@ impl Local {
         let (written, _) = self.stores.propose_with_permit(store, &command).await?;
         Ok(written)
     }
-}
-
-fn read_registers<'a>(registers: &'a RegisterStore, range: &'a Range) -> BoxFuture<'a, Result<RangeReply, Declined>> {
-    Box::pin(async move {
-        let (revision, found) = registers.find(range).await?;
-        Ok(RangeReply::Whole(WholeRange { revision, found, ..WholeRange::default() }))
-    })
-}
-
-fn put_register<'a>(
-    registers: &'a RegisterStore,
-    id: Option<&'a Bytes>,
-    put: &'a Put,
-) -> BoxFuture<'a, Result<Written<Done>, Declined>> {
-    Box::pin(async move {
-        registers.check_id(id)?;
-        Ok((registers.put(put).await?, Done::Put(None), None))
-    })
-}
-
-fn delete_registers<'a>(
-    registers: &'a RegisterStore,
-    id: Option<&'a Bytes>,
-    delete: &'a Delete,
-) -> BoxFuture<'a, Result<Written<Done>, Declined>> {
-    Box::pin(async move {
-        registers.check_id(id)?;
-        let (revision, count) = registers.delete(delete).await?;
-        Ok((revision, Done::Delete(count, Vec::new()), None))
-    })
 }
 
 /// Wraps a command so that it is applied only once, if it has an operation id. Only writes of keys take an id.
@@ -118,7 +87,6 @@ fn with_id(id: Option<&Bytes>, command: Command) -> Command {
 
 /// The newest revision that a transaction asks to read at.
 fn newest_revision_of(txn: &Txn) -> Revision {
-    use quorate_kv::Op;
     let revisions = txn.success.iter().chain(&txn.failure).map(|op| match op {
         Op::Range(range) => range.revision,
         Op::Txn(txn) => newest_revision_of(txn),

@@ -6,6 +6,7 @@ use quorate_kv::{Command, LeaseId, Refused};
 use quorate_node::keyspace::{Keyspace, Refusal, View};
 use quorate_node::mounts::Mount;
 
+use crate::auth::random;
 use crate::cluster::Topology;
 use crate::declined::Declined;
 use crate::error::Error;
@@ -92,7 +93,6 @@ async fn keys_of(view: &View, lease: LeaseId) -> Result<Vec<Bytes>, Error> {
 
 /// A random positive id.
 fn fresh_id() -> Result<LeaseId, Error> {
-    // The machine has no randomness at present; the client may try again.
-    let chance = getrandom::u64().map_err(|_| Error::TooManyRequests)?;
+    let chance = u64::from_le_bytes(random()?);
     Ok(LeaseId(i64::try_from(chance >> 1).expect("63 bits fit").max(1)))
 }

@@ -17,12 +17,12 @@ mod users;
 use std::future::ready;
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
 
 use crate::auth::Auth;
 use crate::cluster::{LeaderStatus, Topology};
 use crate::declined::Declined;
+use crate::error::Pending;
 use crate::request::{Call, Reply, Request};
 use crate::stores::Stores;
 pub(crate) use queue::Queue;
@@ -39,7 +39,7 @@ pub(crate) struct Local {
 
 impl Local {
     /// Carries out any request.
-    pub fn answer<'a>(&'a self, call: &'a Call, request: &'a Request) -> BoxFuture<'a, Result<Reply, Declined>> {
+    pub fn answer<'a>(&'a self, call: &'a Call, request: &'a Request) -> Pending<'a, Reply, Declined> {
         if let Err(declined) = self.check_leader(call) {
             return ready(Err(declined)).boxed();
         }

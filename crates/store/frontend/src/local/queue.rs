@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use quorate_kv::lock::{Place, QueueRequest, holder, queue_of};
 use quorate_kv::{Command, KeyValue, LeaseId, Revision, Span};
 
@@ -54,17 +53,12 @@ impl Queue {
     ///
     /// If a client disconnects before it learns of its place, the place stays until the lease ends, as in etcd: the
     /// client may have repeated its request at another node, and hold the lock there.
-    pub(super) fn join<'a>(
-        &'a mut self,
-        claim: &'a QueueRequest,
-    ) -> BoxFuture<'a, Result<(Place, Option<Bytes>), Declined>> {
-        Box::pin(async move {
-            let join = Command::Txn(claim.join());
-            self.store.check_kind(&join)?;
-            let ((revision, done, _), store) = self.stores.propose_with_permit(Arc::clone(&self.store), &join).await?;
-            self.store = store;
-            Ok(expected(claim.joined(revision, &typed(done)?))?)
-        })
+    pub(super) async fn join(&mut self, claim: &QueueRequest) -> Result<(Place, Option<Bytes>), Declined> {
+        let join = Command::Txn(claim.join());
+        self.store.check_kind(&join)?;
+        let ((revision, done, _), store) = self.stores.propose_with_permit(Arc::clone(&self.store), &join).await?;
+        self.store = store;
+        Ok(expected(claim.joined(revision, &typed(done)?))?)
     }
 
     /// Waits until `place` is the first of its queue, and renews its lease meanwhile, as etcd does. Returns the store's
@@ -72,13 +66,11 @@ impl Queue {
     ///
     /// # Errors
     /// [`Error::SessionExpired`] if the place's key is gone.
-    pub(super) fn wait_for_turn<'a>(&'a self, place: &'a Place) -> BoxFuture<'a, Result<Revision, Declined>> {
-        Box::pin(async move {
-            tokio::select! {
-                turned = self.wait_until_first(place) => turned,
-                expired = self.renew_until_gone(place.lease) => Err(expired.into()),
-            }
-        })
+    pub(super) async fn wait_for_turn(&self, place: &Place) -> Result<Revision, Declined> {
+        tokio::select! {
+            turned = self.wait_until_first(place) => turned,
+            expired = self.renew_until_gone(place.lease) => Err(expired.into()),
+        }
     }
 
     /// Renews a lease until the lease is gone.
@@ -160,14 +152,5 @@ const OWN: i64 = 1;
 const AHEAD: i64 = 2;
 
 fn deletion(watch_id: i64, key: Bytes, seen: Revision) -> WatchSpec {
-    WatchSpec {
-        span: Span::Key(key),
-        start: Some(Revision(seen.0 + 1)),
-        watch_id,
-        prev_kv: false,
-        puts: false,
-        deletes: true,
-        progress_notify: false,
-        splits: false,
-    }
+    WatchSpec { watch_id, puts: false, ..WatchSpec::after(Span::Key(key), seen) }
 }

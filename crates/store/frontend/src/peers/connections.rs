@@ -2,9 +2,12 @@
 //!
 //! A request waits only briefly for a new connection, so that it soon turns to the next member if the first one is gone. But the dial runs
 //! in a task of its own and outlasts that wait, so a distant node is reached, too: by the request's next attempt.
+//!
+//! Rejected: the dialer of `quorate-http-client`. It opens a socket for gRPC by address, while only the [`Exchange`] can greet and verify a
+//! node on its port for nodes. And its channels do not hand back a request that they never sent.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
@@ -18,6 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::messages::Body;
 use crate::limits::http2::client_of_nodes;
+use crate::lock;
 
 /// For how long after a dial began requests wait for it. With TLS they wait for the whole dial, since each renewal of a certificate replaces
 /// the connections to healthy nodes.
@@ -42,7 +46,7 @@ impl Connections {
     /// The connection to a node; `None` if there is none soon. Dials if need be.
     pub async fn to(&self, node: NodeId, exchange: &Exchange<Message>) -> Option<SendRequest<Body>> {
         let (connection, wait_until) = {
-            let mut dials = self.dials();
+            let mut dials = lock(&self.0);
             if !dials.get(&node).is_some_and(Dial::is_usable) {
                 dials.insert(node, Dial::begin(node, exchange.clone()));
             }
@@ -53,11 +57,7 @@ impl Connections {
 
     /// Whether the connection to a node is open, or its dial still runs.
     pub fn may_reach(&self, node: NodeId) -> bool {
-        self.dials().get(&node).is_some_and(Dial::is_usable)
-    }
-
-    fn dials(&self) -> MutexGuard<'_, BTreeMap<NodeId, Dial>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).get(&node).is_some_and(Dial::is_usable)
     }
 }
 

@@ -24,6 +24,7 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Incoming;
 use quorate_model::{Wire, wire_enum};
 
+use super::AnswerStream;
 use crate::error::Error;
 use crate::limits::offload_message;
 
@@ -41,30 +42,23 @@ const SHORT_MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// An HTTP/2 body that consists of such messages.
 pub type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// An answer, or the reason why the request was refused.
-#[derive(Debug)]
-pub enum WireResult<T> {
+/// An answer, or the reason why the request was refused. Its tags are not those of an encoded `Result`.
+enum WireResult<T> {
     Answer(T),
     Refused(Error),
 }
 
-impl<T: Wire> Wire for WireResult<T> {
-    wire_enum! { "answer of a frontend", 0 => Answer(answer), 1 => Refused(error), }
-}
-
-impl<T> From<Result<T, Error>> for WireResult<T> {
-    fn from(done: Result<T, Error>) -> Self {
-        done.map_or_else(Self::Refused, Self::Answer)
-    }
-}
-
-impl<T> From<WireResult<T>> for Result<T, Error> {
-    fn from(result: WireResult<T>) -> Self {
-        match result {
-            WireResult::Answer(answer) => Ok(answer),
-            WireResult::Refused(error) => Err(error),
+impl<T> WireResult<T> {
+    fn into_result(self) -> Result<T, Error> {
+        match self {
+            Self::Answer(answer) => Ok(answer),
+            Self::Refused(error) => Err(error),
         }
     }
+}
+
+impl<T: Wire> Wire for WireResult<T> {
+    wire_enum! { "answer of a frontend", 0 => Answer(answer), 1 => Refused(error), }
 }
 
 /// Encodes a message, with its length before it.
@@ -76,18 +70,18 @@ pub fn encode_message(message: &impl Wire) -> Bytes {
     bytes.into()
 }
 
-/// A body of one message.
-pub fn single_message(result: &impl Wire) -> Body {
-    Full::new(encode_message(result)).boxed_unsync()
+/// Encodes an answer, or the reason why the request was refused.
+pub fn encode_answer<T: Wire>(answer: Result<T, Error>) -> Bytes {
+    encode_message(&answer.map_or_else(WireResult::Refused, WireResult::Answer))
 }
 
-/// A body that begins with the encoded messages in `first`, and continues with `messages` as they arrive.
-pub fn message_stream<M: Wire>(first: Option<Bytes>, messages: impl Stream<Item = M> + Send + 'static) -> Body {
-    encoded_stream(stream::iter(first).chain(messages.map(|result| encode_message(&result))))
+/// A body of one encoded message.
+pub fn single_message(message: Bytes) -> Body {
+    Full::new(message).boxed_unsync()
 }
 
-/// A body of messages that are encoded already.
-pub fn encoded_stream(messages: impl Stream<Item = Bytes> + Send + 'static) -> Body {
+/// A body of encoded messages, which are sent as they arrive.
+pub fn message_stream(messages: impl Stream<Item = Bytes> + Send + 'static) -> Body {
     StreamBody::new(messages.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync()
 }
 
@@ -133,6 +127,11 @@ impl Messages {
         if length > SHORT_MESSAGE_BYTES_MAX { offload_message(decode).await.map_err(|_| Broken)? } else { decode() }
     }
 
+    /// The next answer; `None` after the last one.
+    pub async fn next_answer<T: Wire + Send + 'static>(&mut self) -> Result<Option<Result<T, Error>>, Broken> {
+        Ok(self.next().await?.map(WireResult::into_result))
+    }
+
     /// Returns whether there was another frame. A body that ends within a message is broken.
     async fn read_frame(&mut self) -> Result<bool, Broken> {
         match self.body.frame().await {
@@ -149,5 +148,10 @@ impl Messages {
             let message = messages.next().await.ok().flatten()?;
             Some((message, messages))
         })
+    }
+
+    /// The same for answers.
+    pub fn answers<T: Wire + Send + 'static>(self) -> AnswerStream<T> {
+        self.stream().map(WireResult::into_result).boxed()
     }
 }

@@ -11,36 +11,34 @@ mod connections;
 mod messages;
 mod term;
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_core::Stream;
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
 use http::{Request as HttpRequest, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
+use quorate_backup::Piece;
 use quorate_kv::KeyValue;
-use quorate_model::NodeId;
+use quorate_model::{NodeId, Wire};
 use quorate_node::keyspace::Message;
 use quorate_runtime::net::{Exchange, Tls};
 
 use crate::cluster::Topology;
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::limits::http2::UNREAD_BYTES;
 use crate::limits::{LONG, MemoryPermit};
 use crate::request::{
-    Call, LeaderEvent, Listener, RangeReply, Reply, Request, Retry, Shard, StreamedRange, TxnReply, WatchAnswer,
-    WatchRequest, WholeRange,
+    Call, LeaderEvent, Listener, RangeReply, Reply, Request, Retry, Shard, WatchAnswer, WatchRequest,
 };
 use connections::Connections;
 pub(crate) use connections::DIAL_MAX;
-use messages::Broken;
 pub(crate) use messages::{
-    Body, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, WireResult, encode_message, encoded_stream,
-    message_stream, single_message,
+    Body, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, encode_answer, message_stream, single_message,
 };
+use messages::{Broken, encode_message};
 pub use term::Term;
 
 pub use crate::cluster::Peer;
@@ -51,24 +49,19 @@ const ANSWER_BYTES_MAX: usize = u32::MAX as usize;
 const COPIES_IN_MEMORY: usize = 2;
 
 /// A stream of answers from another node.
-pub type AnswerStream<T> = Pin<Box<dyn Stream<Item = Result<T, Error>> + Send>>;
-/// A stream of requests to another node.
-pub type RequestStream<T> = Pin<Box<dyn Stream<Item = T> + Send>>;
-type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub type AnswerStream<T> = BoxStream<'static, Result<T, Error>>;
+/// The requests of a watch stream at another node.
+pub type RequestStream = BoxStream<'static, WatchRequest>;
 
 /// Sends requests to the client port of another node.
 pub trait ClientPorts: Send + Sync {
     /// Sends one request, and waits for its outcome.
-    fn send(&self, peer: &Peer, call: &Call, request: &Request) -> Pending<Outcome>;
+    fn send<'a>(&'a self, peer: &'a Peer, call: &'a Call, request: &'a Request) -> BoxFuture<'a, Outcome>;
     /// Opens a watch stream.
-    fn watch(
-        &self,
-        peer: &Peer,
-        listener: Listener,
-        requests: RequestStream<WatchRequest>,
-    ) -> Pending<Result<AnswerStream<WatchAnswer>, Error>>;
+    fn watch(&self, peer: &Peer, listener: Listener, requests: RequestStream)
+    -> Pending<'_, AnswerStream<WatchAnswer>>;
     /// Observes an election.
-    fn observe(&self, peer: &Peer, call: &Call, name: &Bytes) -> Pending<Result<AnswerStream<LeaderEvent>, Error>>;
+    fn observe(&self, peer: &Peer, call: &Call, name: &Bytes) -> Pending<'_, AnswerStream<LeaderEvent>>;
 }
 
 /// This gateway's connections to the frontends of other nodes.
@@ -101,46 +94,35 @@ impl Peers {
     }
 
     /// Sends a request to another node, and waits for its outcome.
-    pub(crate) fn send<'a>(&'a self, peer: &Peer, call: &'a Call, request: &'a Request) -> BoxFuture<'a, Outcome> {
+    pub(crate) async fn send(&self, peer: &Peer, call: &Call, request: &Request) -> Outcome {
         match self.client_ports() {
-            Some(client) => client.send(peer, call, request),
-            None => self.send_to_node_port(peer.node, call, request),
+            Some(client) => client.send(peer, call, request).await,
+            None => self.send_to_node_port(peer.node, call, request).await,
         }
     }
 
     /// The same for a request that the port for clients does not have.
-    pub(crate) fn send_to_node_port<'a>(
-        &'a self,
-        node: NodeId,
-        call: &'a Call,
-        request: &'a Request,
-    ) -> BoxFuture<'a, Outcome> {
-        Box::pin(async move {
-            let Some(mut connection) = self.connection(node).await else { return Outcome::Unsent };
-            let retry = request.retry();
-            let request = HttpRequest::post(REQUEST)
-                .body(single_message(&(call.clone(), request.clone())))
-                .expect("its parts are constants");
-            match connection.try_send_request(request).await {
-                Ok(response) => {
-                    let term = response.headers().get(TERM_HEADER).and_then(|term| term.to_str().ok()?.parse().ok());
-                    self.topology.keyspace.on_announced_term(term.unwrap_or(0));
-                    answer(response, retry).await.map_or(Outcome::Unknown, Outcome::Answered)
-                }
-                Err(mut error) => {
-                    // The error still contains the request if it was never sent.
-                    if error.take_message().is_some() { Outcome::Unsent } else { Outcome::Unknown }
-                }
+    pub(crate) async fn send_to_node_port(&self, node: NodeId, call: &Call, request: &Request) -> Outcome {
+        let Some(mut connection) = self.connection(node).await else { return Outcome::Unsent };
+        let retry = request.retry();
+        let body = single_message(encode_message(&(call.clone(), request.clone())));
+        match connection.try_send_request(post(REQUEST, body)).await {
+            Ok(response) => {
+                let term = response.headers().get(TERM_HEADER).and_then(|term| term.to_str().ok()?.parse().ok());
+                self.topology.keyspace.on_announced_term(term.unwrap_or(0));
+                answer(response, retry).await.map_or(Outcome::Unknown, Outcome::Answered)
             }
-        })
+            Err(mut error) => {
+                // The error still contains the request if it was never sent.
+                if error.take_message().is_some() { Outcome::Unsent } else { Outcome::Unknown }
+            }
+        }
     }
 
     /// Tells a node the term that this node knows, and returns the term that the other node knows.
-    pub(crate) fn exchange_terms(&self, node: NodeId, term: u64) -> BoxFuture<'_, Option<u64>> {
-        Box::pin(async move {
-            let mut answers = self.open_stream(node, TERM, single_message(&term)).await.ok()?;
-            Some(answers.next().await?.unwrap_or(0)) // a node that refuses this node tells it nothing
-        })
+    pub(crate) async fn exchange_terms(&self, node: NodeId, term: u64) -> Option<u64> {
+        let mut answers = self.open_stream(node, TERM, single_message(encode_message(&term))).await.ok()?;
+        Some(answers.next().await?.unwrap_or(0)) // a node that refuses this node tells it nothing
     }
 
     /// Whether a request that could not be sent to a node may be sent a moment later, because the dial still runs.
@@ -161,44 +143,36 @@ impl Peers {
     }
 
     /// Opens a watch stream at another node.
-    pub(crate) fn watch_at<'a>(
-        &'a self,
-        peer: &'a Peer,
+    pub(crate) async fn watch_at(
+        &self,
+        peer: &Peer,
         listener: Listener,
-        requests: RequestStream<WatchRequest>,
-    ) -> BoxFuture<'a, Result<AnswerStream<WatchAnswer>, Error>> {
-        Box::pin(async move {
-            match self.client_ports() {
-                Some(client) => client.watch(peer, listener, requests).await,
-                None => {
-                    self.open_stream(peer.node, WATCH, message_stream(Some(encode_message(&listener)), requests)).await
-                }
-            }
-        })
+        requests: RequestStream,
+    ) -> Result<AnswerStream<WatchAnswer>, Error> {
+        if let Some(client) = self.client_ports() {
+            return client.watch(peer, listener, requests).await;
+        }
+        let requests = requests.map(|request| encode_message(&request));
+        let body = message_stream(stream::iter([encode_message(&listener)]).chain(requests));
+        self.open_stream(peer.node, WATCH, body).await
     }
 
     /// Asks another node for the pieces of a keyspace.
-    pub(crate) fn export_at<'a>(
-        &'a self,
-        peer: &'a Peer,
-        shard: Shard,
-    ) -> BoxFuture<'a, Result<AnswerStream<quorate_backup::Piece>, Error>> {
-        Box::pin(async move { self.open_stream(peer.node, EXPORT, single_message(&shard)).await })
+    pub(crate) async fn export_at(&self, peer: &Peer, shard: Shard) -> Result<AnswerStream<Piece>, Error> {
+        self.open_stream(peer.node, EXPORT, single_message(encode_message(&shard))).await
     }
 
     /// Observes an election at another node.
-    pub(crate) fn observe_at<'a>(
-        &'a self,
-        peer: &'a Peer,
-        call: &'a Call,
-        name: &'a Bytes,
-    ) -> BoxFuture<'a, Result<AnswerStream<LeaderEvent>, Error>> {
-        Box::pin(async move {
-            match self.client_ports() {
-                Some(client) => client.observe(peer, call, name).await,
-                None => self.open_stream(peer.node, OBSERVE, single_message(&(call.clone(), name.clone()))).await,
-            }
-        })
+    pub(crate) async fn observe_at(
+        &self,
+        peer: &Peer,
+        call: &Call,
+        name: &Bytes,
+    ) -> Result<AnswerStream<LeaderEvent>, Error> {
+        if let Some(client) = self.client_ports() {
+            return client.observe(peer, call, name).await;
+        }
+        self.open_stream(peer.node, OBSERVE, single_message(encode_message(&(call.clone(), name.clone())))).await
     }
 
     /// The client ports of other nodes, if this node sends requests there instead of to their node ports. It does so
@@ -217,18 +191,20 @@ impl Peers {
         self.connections.to(node, self.exchange.as_ref()?).await
     }
 
-    async fn open_stream<T: quorate_model::Wire + Send + 'static>(
+    async fn open_stream<T: Wire + Send + 'static>(
         &self,
         node: NodeId,
-        path: &'static str,
+        path: &str,
         body: Body,
     ) -> Result<AnswerStream<T>, Error> {
         let mut connection = self.connection(node).await.ok_or(Error::NoLeader)?;
-        let request = HttpRequest::post(path).body(body).expect("its parts are constants");
-        let response = connection.send_request(request).await.map_err(|_| Error::NoLeader)?;
-        let messages = Messages::of(response.into_body(), ANSWER_BYTES_MAX);
-        Ok(messages.stream::<WireResult<T>>().map(Result::from).boxed())
+        let response = connection.send_request(post(path, body)).await.map_err(|_| Error::NoLeader)?;
+        Ok(Messages::of(response.into_body(), ANSWER_BYTES_MAX).answers())
     }
+}
+
+fn post(path: &str, body: Body) -> HttpRequest<Body> {
+    HttpRequest::post(path).body(body).expect("its parts are constants")
 }
 
 /// Reserves memory for another node's answer, before this node receives the answer. Short answers need no permit.
@@ -250,17 +226,14 @@ async fn answer(response: Response<Incoming>, retry: Retry) -> Option<Result<Rep
         Err(error) if retry == Retry::Freely => return Some(Err(error)),
         Err(_) => return Some(Err(Error::TimedOut)), // a refusal would say that the write was not done
     };
-    let reply = messages.next::<WireResult<Reply>>().await.ok().flatten()?;
-    Some(match reply {
-        WireResult::Answer(Reply::Range(RangeReply::Streamed(StreamedRange { outline, .. }))) => {
-            Ok(Reply::Range(RangeReply::Streamed(StreamedRange { outline, pages: pages(messages) })))
-        }
-        WireResult::Answer(Reply::Range(RangeReply::Whole(whole))) => {
-            Ok(Reply::Range(RangeReply::Whole(WholeRange { permit, ..whole })))
-        }
-        WireResult::Answer(Reply::Read(read)) => Ok(Reply::Read(TxnReply { permit, ..read })),
-        reply => reply.into(),
-    })
+    let mut reply = messages.next_answer().await.ok()??;
+    match &mut reply {
+        Ok(Reply::Range(RangeReply::Streamed(streamed))) => streamed.pages = pages(messages),
+        Ok(Reply::Range(RangeReply::Whole(whole))) => whole.permit = permit,
+        Ok(Reply::Read(read)) => read.permit = permit,
+        _ => {}
+    }
+    Some(reply)
 }
 
 /// The pages of a streamed answer. If the connection breaks, the stream ends with an error, so that the client learns
@@ -268,8 +241,8 @@ async fn answer(response: Response<Incoming>, retry: Retry) -> Option<Result<Rep
 fn pages(messages: Messages) -> AnswerStream<Vec<KeyValue>> {
     stream::unfold(Some(messages), |messages| async move {
         let mut messages = messages?;
-        match messages.next::<WireResult<Vec<KeyValue>>>().await {
-            Ok(Some(page)) => Some((page.into(), Some(messages))),
+        match messages.next_answer().await {
+            Ok(Some(page)) => Some((page, Some(messages))),
             Ok(None) => None,
             Err(Broken) => Some((Err(Error::TimedOut), None)),
         }

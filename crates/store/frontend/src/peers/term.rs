@@ -55,12 +55,6 @@ impl Term {
         self.topology.keyspace.announced_term()
     }
 
-    /// Whether [`Term::announce`] has nothing to do.
-    #[must_use]
-    pub fn is_announced(&self) -> bool {
-        self.topology.keyspace.term() <= self.announced()
-    }
-
     /// Returns when this node has announced the term that it knows now.
     pub async fn announce(&self) {
         let known = self.topology.keyspace.term();

@@ -9,7 +9,16 @@ use http::HeaderMap;
 use quorate_control::auth::Secret;
 use quorate_model::{DecodeError, Reader, Wire};
 
-use super::connection::Connection;
+/// A client's connection. The server adds it to each HTTP request as an extension, which no client can forge.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Connection {
+    /// The client's address.
+    pub address: SocketAddr,
+    /// Whether TLS protects the connection.
+    pub is_tls: bool,
+    /// The common name of the client's verified certificate, if certificates identify users on this node.
+    pub common_name: Option<Arc<str>>,
+}
 
 /// The sender of a request. The default is a client without credentials, so code that forgets to name one is refused.
 #[derive(Clone, Debug, Default)]

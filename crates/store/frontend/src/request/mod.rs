@@ -4,12 +4,11 @@
 //! | file | what |
 //! |------|------|
 //! | `reply`, `typed` | all replies; the type in which each reaches the code that asked |
-//! | `caller`, `connection` | who a request claims to come from |
+//! | `caller` | who a request claims to come from |
 //! | `of_nodes` | requests that only nodes send |
 //! | `watch`, `events` | the requests and answers of streams |
 
 mod caller;
-mod connection;
 mod events;
 mod of_nodes;
 mod reply;
@@ -25,16 +24,15 @@ use quorate_kv::{Alarm, Command, LeaseId, Op, Range, Reshard, Span, Txn};
 use quorate_model::{Wire, wire_enum, wire_struct};
 use quorate_node::keyspace::View;
 
-pub use caller::Caller;
+pub use caller::{Caller, Connection};
 pub(crate) use caller::{Credentials, Token};
-pub use connection::Connection;
 pub use events::Events;
 pub(crate) use events::event_bytes;
 pub use of_nodes::{BranchRequest, InternalRequest};
 pub(crate) use of_nodes::{LeaseCheck, Right};
 pub(crate) use reply::{Deleted, Outline, Written, is_txn_slow_to_encode, kvs_bytes, txn_bytes};
 pub use reply::{
-    LeaderEvent, Pages, RangeReply, Reply, StreamedRange, TimeToLive, TxnReply, WholeRange, are_slow_to_encode,
+    Granted, LeaderEvent, Pages, RangeReply, Reply, StreamedRange, TxnReply, WholeRange, are_slow_to_encode,
 };
 pub use typed::{Fits, typed};
 pub(crate) use typed::{Locked, expected};
@@ -87,7 +85,7 @@ pub enum Request {
     TimeToLive(LeaseId, bool),
     /// All leases.
     Leases,
-    /// Waits until the client holds a lock.
+    /// Waits until the client holds a lock. Ends with `LockHeld` if it may wait no longer, and with `Deadlock` if it would wait for ever.
     Lock(LockRequest),
     /// Releases a lock, or leaves its queue; names the key of the client's place in the queue.
     Unlock(Bytes),
@@ -224,8 +222,9 @@ impl Request {
             | Self::RefreshUsers
             | Self::CheckLease(_)
             | Self::CorruptAlarms(_) => Retry::Freely,
-            Self::Internal(_, request) => request.retry(),
-            Self::Branch(_, request) => request.retry(),
+            // A second copy of a Prepare could arrive after the commit, and be committed again.
+            Self::Branch(_, BranchRequest::Prepare(_)) | Self::Internal(_, InternalRequest::Change(_)) => Retry::Never,
+            Self::Branch(..) | Self::Internal(..) => Retry::Freely,
             Self::Change(Command::Put(_) | Command::Delete(_) | Command::Txn(_)) => Retry::WithId,
             Self::Change(_)
             | Self::GrantLease { .. }
@@ -247,17 +246,16 @@ impl Request {
     pub fn key(&self) -> Bytes {
         match self {
             Self::Range(request) => request.range.span.start().clone(),
-            Self::Read(txn, _) => key_of(txn).unwrap_or_default(),
-            Self::Change(command) => key_of_command(command),
+            Self::Read(txn, _) => first_key(&spans_of(txn)),
+            Self::Change(command) => first_key(&spans_of_command(command)),
             Self::GrantLease { .. } | Self::RevokeLease(_) | Self::TimeToLive(..) | Self::Leases => Bytes::new(),
             Self::Lock(LockRequest { name, .. }) | Self::Campaign { name, .. } | Self::Leader(name) => {
                 quorate_kv::lock::queue_of(name)
             }
             Self::Unlock(key) => key.clone(),
-            Self::Branch(..) => Bytes::new(),
             Self::Proclaim(place, _) | Self::Resign(place) => place.key.clone(),
             Self::Reshard(..) | Self::CorruptAlarms(_) | Self::LowerAlarm(..) => Bytes::new(),
-            Self::RefreshUsers | Self::CheckLease(_) | Self::Internal(..) => Bytes::new(),
+            Self::RefreshUsers | Self::CheckLease(_) | Self::Branch(..) | Self::Internal(..) => Bytes::new(),
         }
     }
 
@@ -272,26 +270,8 @@ impl Request {
     }
 }
 
-fn key_of_command(command: &Command) -> Bytes {
-    match command {
-        Command::Put(put) => put.key.clone(),
-        Command::Delete(delete) => delete.span.start().clone(),
-        Command::Txn(txn) => key_of(txn).unwrap_or_default(),
-        Command::Once { command, .. } => key_of_command(command),
-        _ => Bytes::new(),
-    }
-}
-
-fn key_of(txn: &Txn) -> Option<Bytes> {
-    let compared = txn.compare.first().map(|compare| compare.span.start().clone());
-    compared.or_else(|| {
-        txn.success.iter().chain(&txn.failure).find_map(|op| match op {
-            Op::Range(range) => Some(range.span.start().clone()),
-            Op::Put(put) => Some(put.key.clone()),
-            Op::Delete(delete) => Some(delete.span.start().clone()),
-            Op::Txn(txn) => key_of(txn),
-        })
-    })
+fn first_key(spans: &[Span]) -> Bytes {
+    spans.first().map(|span| span.start().clone()).unwrap_or_default()
 }
 
 /// All keys that a transaction compares, reads or writes.

@@ -5,8 +5,6 @@ use quorate_kv::prepared::{Branch, Commit};
 use quorate_kv::{Command, LeaseId, Revision, Span, Txn};
 use quorate_model::{Wire, wire_enum, wire_struct};
 
-use super::Retry;
-
 /// A request to an internal keyspace.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum InternalRequest {
@@ -16,12 +14,6 @@ pub enum InternalRequest {
     Change(Command),
     /// The changes of these keys from this revision on.
     Changes(Span, Revision),
-}
-
-impl InternalRequest {
-    pub(super) fn retry(&self) -> Retry {
-        if matches!(self, Self::Change(_)) { Retry::Never } else { Retry::Freely }
-    }
 }
 
 /// A request of a coordinator to a keyspace. From feature level 4 on.
@@ -45,13 +37,6 @@ pub enum BranchRequest {
     },
     /// Lists the runs that are prepared.
     List,
-}
-
-impl BranchRequest {
-    /// A second copy of a Prepare could arrive after the commit, and be committed again.
-    pub(crate) fn retry(&self) -> Retry {
-        if matches!(self, Self::Prepare(_)) { Retry::Never } else { Retry::Freely }
-    }
 }
 
 /// Asks whether a user has a right on all keys that a lease has in one keyspace.

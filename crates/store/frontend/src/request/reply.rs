@@ -1,16 +1,12 @@
 //! Replies in the store's own types, and their encoding between nodes.
 
-use std::pin::Pin;
-
 use bytes::Bytes;
-use futures_core::Stream;
 use futures_util::TryStreamExt as _;
-use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use quorate_kv::lock::Place;
 use quorate_kv::share::Page;
 use quorate_kv::{Alarm, Answer, Done, Event, Found, KeyValue, LeaseId, OpDone, Revision, TxnDone};
 use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
-use quorate_node::keyspace::LeaseTime;
 
 use crate::error::Error;
 use crate::limits::MemoryPermit;
@@ -95,16 +91,8 @@ pub type Written<T> = (Revision, T, Option<MemoryPermit>);
 /// The same for a deletion, whose result is the number of keys and their previous versions.
 pub type Deleted = (Revision, u64, Vec<KeyValue>, Option<MemoryPermit>);
 
-/// The time of a lease, and its keys if they were requested.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TimeToLive {
-    /// The store's revision.
-    pub revision: Revision,
-    /// `None` if the lease does not exist.
-    pub time: Option<LeaseTime>,
-    /// The keys that are deleted when the lease ends.
-    pub keys: Vec<Bytes>,
-}
+/// The store's revision, the granted lease, and its term in milliseconds.
+pub type Granted = (Revision, LeaseId, i64);
 
 /// A new leader, or a new value that the leader proclaims.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -116,7 +104,7 @@ pub struct LeaderEvent {
 }
 
 /// The keys of a streamed answer, page by page.
-pub type Pages = Pin<Box<dyn Stream<Item = Result<Vec<KeyValue>, Error>> + Send>>;
+pub type Pages = BoxStream<'static, Result<Vec<KeyValue>, Error>>;
 
 /// An answer that is read from the store while the client receives it.
 pub struct StreamedRange {
@@ -144,19 +132,11 @@ impl RangeReply {
     pub(crate) async fn whole(self) -> Result<WholeRange, Error> {
         match self {
             Self::Whole(whole) => Ok(whole),
-            Self::Streamed(streamed) => streamed.whole().await,
+            Self::Streamed(StreamedRange { outline: Outline { revision, count, more, .. }, pages }) => {
+                let kvs = pages.try_concat().await?;
+                Ok(WholeRange::held(revision, Found { kvs, more, count }, None))
+            }
         }
-    }
-}
-
-impl StreamedRange {
-    /// Collects the whole answer in memory, for a caller that does not accept a stream.
-    fn whole(self) -> BoxFuture<'static, Result<WholeRange, Error>> {
-        Box::pin(async move {
-            let Outline { revision, count, more, .. } = self.outline;
-            let kvs = self.pages.try_concat().await?;
-            Ok(WholeRange::held(revision, Found { kvs, more, count }, None))
-        })
     }
 }
 

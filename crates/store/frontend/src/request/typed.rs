@@ -6,10 +6,10 @@ use quorate_control::swami::{self, State};
 use quorate_kv::lock::Place;
 use quorate_kv::share::Page;
 use quorate_kv::{Alarm, Answer, Done, Event, KeyValue, LeaseId, Revision, TxnDone};
-use quorate_node::keyspace::{LeaseTime, RegisterAnswer};
+use quorate_node::keyspace::RegisterAnswer;
 use quorate_protocols::abd::{self, Version, Versioned};
 
-use super::reply::{LeaderEvent, RangeReply, Reply, TimeToLive, TxnReply, Written};
+use super::reply::{Granted, LeaderEvent, RangeReply, Reply, TxnReply, Written};
 use crate::error::Error;
 
 /// The type of some of the variants of the reply `R`.
@@ -60,14 +60,9 @@ table! { Reply:
     }
     Written<Done> { Reply::Changed(revision, done) => (revision, done, None) }
     Revision { Reply::At(revision) => revision }
-    (Revision, LeaseId, i64) { Reply::Granted(revision, lease, term_ms) => (revision, lease, term_ms) }
+    Granted { Reply::Granted(revision, lease, term_ms) => (revision, lease, term_ms) }
     (Revision, Vec<LeaseId>) { Reply::Leases(revision, leases) => (revision, leases) }
-    TimeToLive {
-        Reply::TimeToLive(revision, time, keys) => {
-            let time = time.map(|(granted_ms, remaining_ms)| LeaseTime { granted_ms, remaining_ms });
-            TimeToLive { revision, time, keys }
-        }
-    }
+    (Revision, Option<(i64, i64)>, Vec<Bytes>) { Reply::TimeToLive(revision, time, keys) => (revision, time, keys) }
     (Revision, Place) { Reply::Holds(revision, place) => (revision, place) }
     LeaderEvent { Reply::Leader(revision, leader) => LeaderEvent { revision, leader } }
     Answer { Reply::Resharded(answer) => answer }

@@ -62,6 +62,12 @@ impl WatchSpec {
         let (prev_kv, progress_notify, splits) = (false, false, false);
         Self { span, start: None, watch_id: 0, prev_kv, puts, deletes, progress_notify, splits }
     }
+
+    /// The same for all changes after the revision `seen`.
+    #[must_use]
+    pub fn after(span: Span, seen: Revision) -> Self {
+        Self { start: Some(Revision(seen.0.saturating_add(1))), ..Self::new(span) }
+    }
 }
 
 /// An answer that a watch stream sends to its client.

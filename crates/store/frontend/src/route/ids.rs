@@ -2,10 +2,12 @@
 //! to another member when the first one crashes: the store applies a write with a known id only once (`kv::once`).
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use quorate_kv::once::ForwardedId;
+
+use crate::lock;
 
 /// The writes that one gateway has forwarded, and that are still unanswered.
 #[derive(Debug)]
@@ -28,18 +30,14 @@ impl Default for InFlight {
 }
 
 impl InFlight {
-    fn change<R>(&self, change: impl FnOnce(&mut Writes) -> R) -> R {
-        change(&mut self.writes.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
     /// Assigns an id to a new write.
     pub fn begin(self: &Arc<Self>) -> Option<WriteId> {
         let session = self.session?;
-        let (number, finished_below) = self.change(|writes| {
-            writes.newest += 1;
-            writes.numbers.insert(writes.newest);
-            (writes.newest, *writes.numbers.first().expect("one was put in"))
-        });
+        let mut writes = lock(&self.writes);
+        writes.newest += 1;
+        let number = writes.newest;
+        writes.numbers.insert(number);
+        let finished_below = *writes.numbers.first().expect("one was put in");
         Some(WriteId { in_flight: Arc::clone(self), id: ForwardedId { session, number, finished_below } })
     }
 }
@@ -59,6 +57,6 @@ impl WriteId {
 
 impl Drop for WriteId {
     fn drop(&mut self) {
-        self.in_flight.change(|writes| writes.numbers.remove(&self.id.number));
+        lock(&self.in_flight.writes).numbers.remove(&self.id.number);
     }
 }

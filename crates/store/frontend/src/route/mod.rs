@@ -10,12 +10,11 @@ mod ids;
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use quorate_kv::{Command, Done, Span};
 
 use crate::cluster::Topology;
 use crate::declined::Declined;
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::local::Local;
 use crate::peers::Peers;
 use crate::request::{Call, Fits, RangeReply, RangeRequest, Reply, Request, Written, typed};
@@ -37,13 +36,11 @@ impl Router {
     }
 
     /// Answers any request.
-    pub fn answer<'a>(&'a self, call: &'a Call, request: &'a Request) -> BoxFuture<'a, Result<Reply, Error>> {
-        Box::pin(async move {
-            match self.local.answer(call, request).await {
-                Err(Declined::NotHere) => self.forward(call, request.clone()).await,
-                done => Ok(done?),
-            }
-        })
+    pub async fn answer(&self, call: &Call, request: &Request) -> Result<Reply, Error> {
+        match self.local.answer(call, request).await {
+            Err(Declined::NotHere) => self.forward(call, request.clone()).await,
+            done => Ok(done?),
+        }
     }
 
     /// Answers a request of this node itself, with the type of reply that the request has.
@@ -68,7 +65,7 @@ impl Router {
     }
 
     /// Forwards a request that this node has declined, unless another node has forwarded it here.
-    fn forward<'a>(&'a self, call: &'a Call, request: Request) -> BoxFuture<'a, Result<Reply, Error>> {
+    fn forward<'a>(&'a self, call: &'a Call, request: Request) -> Pending<'a, Reply> {
         Box::pin(async move {
             if let Some(expected_number) = call.forwarded_for {
                 let is_moved = request.shard().is_none()
@@ -81,14 +78,12 @@ impl Router {
 
     /// The number of the keyspace that a request addresses.
     fn number_for(&self, request: &Request) -> Result<u32, Error> {
-        match (request, request.shard()) {
-            (Request::CorruptAlarms(number) | Request::LowerAlarm(number, _) | Request::Internal(number, _), _) => {
-                Ok(*number)
-            }
-            (Request::Branch(number, _), _) => Ok(*number),
-            (Request::CheckLease(check), _) => Ok(check.keyspace),
-            (_, Some(shard)) => Ok(shard.number),
-            (_, None) => self.topology.number_of(&Span::Key(request.key())),
+        match request {
+            Request::CorruptAlarms(number) | Request::LowerAlarm(number, _) => Ok(*number),
+            Request::Internal(number, _) | Request::Branch(number, _) => Ok(*number),
+            Request::CheckLease(check) => Ok(check.keyspace),
+            Request::Range(RangeRequest { shard: Some(shard), .. }) | Request::Reshard(shard, _) => Ok(shard.number),
+            _ => self.topology.number_of(&Span::Key(request.key())),
         }
     }
 }

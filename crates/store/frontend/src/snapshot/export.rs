@@ -4,7 +4,6 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use quorate_backup::{Piece, export_history, export_values};
 use quorate_node::keyspace::{Keyspace, RegisterRequest, Registers};
@@ -44,19 +43,17 @@ impl Snapshots {
     }
 
     /// The pieces of a keyspace that this node has.
-    pub(crate) fn export_locally(&self, shard: Shard) -> BoxFuture<'_, Result<AnswerStream<Piece>, Error>> {
-        Box::pin(async move {
-            if shard.number == 0 {
-                return self.export_store(&self.topology.keyspace, shard).await;
-            }
-            self.topology.awake(shard.number).await;
-            let mounts = self.topology.mounts.all();
-            match mounts.iter().find(|mount| mount.number == shard.number).and_then(|mount| mount.backend.clone()) {
-                Some(LocalBackend::Store(keyspace)) => self.export_store(&keyspace, shard).await,
-                Some(LocalBackend::Registers(registers)) => Ok(export_registers(registers)),
-                None => Err(Error::NoLeader),
-            }
-        })
+    pub(crate) async fn export_locally(&self, shard: Shard) -> Result<AnswerStream<Piece>, Error> {
+        if shard.number == 0 {
+            return self.export_store(&self.topology.keyspace, shard).await;
+        }
+        self.topology.awake(shard.number).await;
+        let mounts = self.topology.mounts.all();
+        match mounts.iter().find(|mount| mount.number == shard.number).and_then(|mount| mount.backend.clone()) {
+            Some(LocalBackend::Store(keyspace)) => self.export_store(&keyspace, shard).await,
+            Some(LocalBackend::Registers(registers)) => Ok(export_registers(registers)),
+            None => Err(Error::NoLeader),
+        }
     }
 
     async fn export_store(&self, keyspace: &Keyspace, shard: Shard) -> Result<AnswerStream<Piece>, Error> {

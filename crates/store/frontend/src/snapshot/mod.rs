@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::future::BoxFuture;
 use quorate_backup::{Piece, SavedKeyspace, SavedSettings, SnapshotWriter, check_space};
 use quorate_control::swami::{NewKeyspace, State};
 use quorate_kv::Revision;
@@ -23,7 +22,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 
 use crate::cluster::Topology;
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::limits::offload;
 use crate::peers::Peers;
 use crate::request::Shard;
@@ -110,10 +109,7 @@ pub struct Snapshots {
 
 impl Snapshots {
     /// Takes a snapshot, without the keys of the keyspaces with these names.
-    ///
-    /// # Errors
-    /// See [`SnapshotError`].
-    pub fn take<'a>(&'a self, without: &'a [String]) -> BoxFuture<'a, Result<SnapshotFile, SnapshotError>> {
+    pub fn take<'a>(&'a self, without: &'a [String]) -> Pending<'a, SnapshotFile, SnapshotError> {
         Box::pin(async move {
             let permit = timeout(STALL_MAX, SNAPSHOTS.acquire()).await.map_err(|_| Error::TooManyRequests)?;
             let permit = permit.expect("it is never closed");

@@ -3,7 +3,7 @@
 //! So restarts do not shift the schedule, and nodes that share a destination need no election. Each waits a little longer than the node
 //! before it, and then usually finds that node's backup. If two nodes save at once, there is one backup more.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -14,6 +14,7 @@ use quorate_runtime::clock;
 use quorate_timing::Backoff;
 
 use super::{Snapshots, on_thread};
+use crate::lock;
 
 /// The pauses after failures.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
@@ -50,8 +51,7 @@ impl Snapshots {
             let interval = Duration::from_millis(config.interval_ms);
             let counters = Arc::<Mutex<Counters>>::default();
             let shown = Arc::clone(&counters);
-            self.metrics
-                .also(move |page| shown.lock().unwrap_or_else(PoisonError::into_inner).put_metrics(interval, page));
+            self.metrics.also(move |page| lock(&shown).put_metrics(interval, page));
             // A node that is starting would only count failures.
             let _ = self.topology.mounts.directory().wait_for(|directory| directory.state.revision > 0).await.map(drop);
             let schedule = Schedule { snapshots: self, config, destination, interval, begun_s, counters };
@@ -68,7 +68,7 @@ impl Snapshots {
                             "the scheduled backup to {} failed, and will be tried again: {error}",
                             to.display()
                         );
-                        schedule.count(|counters| counters.failures += 1);
+                        lock(&schedule.counters).failures += 1;
                         backoff.next_pause().min(interval)
                     }
                 };
@@ -88,7 +88,7 @@ impl Schedule {
         let newest = backups.into_iter().rfind(|backup| backup.time_s <= (now + self.interval).as_secs());
         let due = newest.as_ref().map_or(now, |newest| Duration::from_secs(newest.time_s) + self.period());
         let saved_revision = newest.as_ref().map_or(0, |newest| newest.revision);
-        self.count(|counters| counters.newest = newest);
+        lock(&self.counters).newest = newest;
         if due > now {
             return Ok(due - now);
         }
@@ -104,10 +104,7 @@ impl Schedule {
         }
         let backup = on_thread(move || destination.store(now.as_secs(), revision, &file)).await?;
         tracing::info!("saved the backup {}: revision {}, {} bytes", backup.name, snapshot.revision.0, backup.bytes);
-        self.count(|counters| {
-            (counters.newest, counters.duration) = (Some(backup.clone()), began.elapsed());
-            counters.successes += 1;
-        });
+        lock(&self.counters).on_success(backup.clone(), began.elapsed());
         let (destination, keep, begun_s) = (self.destination.clone(), self.config.keep.get(), self.begun_s);
         on_thread(move || destination.prune(&backup, keep, begun_s))
             .await
@@ -120,13 +117,15 @@ impl Schedule {
         let before = self.snapshots.topology.state().nodes.range(..self.snapshots.topology.me()).count();
         self.interval + self.interval / STAGGER_PARTS * (before as u32).min(STAGGER_PARTS / 2)
     }
-
-    fn count(&self, change: impl FnOnce(&mut Counters)) {
-        change(&mut self.counters.lock().unwrap_or_else(PoisonError::into_inner));
-    }
 }
 
 impl Counters {
+    fn on_success(&mut self, backup: Backup, duration: Duration) {
+        self.newest = Some(backup);
+        self.duration = duration;
+        self.successes += 1;
+    }
+
     fn put_metrics(&self, interval: Duration, page: &mut Page) {
         let (time_s, bytes) = self.newest.as_ref().map_or((0, 0), |newest| (newest.time_s, newest.bytes));
         page.gauge("quorate_backup_last_success_timestamp_seconds", "When the newest backup began; 0 is none.", time_s);

@@ -18,10 +18,9 @@ mod streamed_range;
 
 use std::collections::BTreeMap;
 use std::slice;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use futures_util::future::BoxFuture;
 use quorate_control::swami::Replication;
 use quorate_kv::{Answer, Command, Done, Refused, Revision, Span, check};
 use quorate_node::keyspace::View;
@@ -30,7 +29,8 @@ use quorate_node::mounts::{LocalBackend, Mount, RoutingError};
 
 use crate::cluster::{REROUTE_INTERVAL, REROUTE_WAIT_MAX, Topology};
 use crate::declined::Declined;
-use crate::error::Error;
+use crate::error::{Error, Pending};
+use crate::lock;
 use crate::request::{Shard, Written, spans_of_command};
 use capabilities::REGISTERS_CAN;
 pub(crate) use capabilities::{Others, leases_of, unsupported};
@@ -82,7 +82,7 @@ impl Stores {
             self.topology.mounts.wake(mount.number);
             return Err(Declined::NotHere);
         };
-        let mut others = self.others();
+        let mut others = lock(&self.others);
         if let Some(known) = others.get(&mount.number).filter(|known| known.keyspace.is(keyspace)) {
             return Ok(Arc::clone(known));
         }
@@ -133,7 +133,7 @@ impl Stores {
     fn backend_of(&self, mount: &Mount) -> Result<Backend, Declined> {
         Ok(match &mount.backend {
             Some(LocalBackend::Registers(registers)) => {
-                Backend::Registers(RegisterStore::new(mount.name.clone(), registers.clone()))
+                Backend::Registers(RegisterStore { name: mount.name.clone(), registers: registers.clone() })
             }
             _ => Backend::Store(self.for_mount(mount)?),
         })
@@ -155,14 +155,7 @@ impl Stores {
     }
 
     /// Proposes a command to `store`, or to the store to which its keys were moved.
-    ///
-    /// # Errors
-    /// See [`Declined`].
-    pub fn propose<'a>(
-        &'a self,
-        store: &'a Arc<Store>,
-        command: Command,
-    ) -> BoxFuture<'a, Result<(Revision, Done), Declined>> {
+    pub fn propose<'a>(&'a self, store: &'a Arc<Store>, command: Command) -> Pending<'a, (Revision, Done), Declined> {
         Box::pin(async move {
             let ((revision, done, _), _) = self.propose_with_permit(Arc::clone(store), &command).await?;
             Ok((revision, done))
@@ -189,10 +182,7 @@ impl Stores {
     }
 
     /// Waits until this node knows to which keyspace the keys of a command were moved, and proposes the command there.
-    fn propose_after_move<'a>(
-        &'a self,
-        command: &'a Command,
-    ) -> BoxFuture<'a, Result<(Proposed, Arc<Store>), Declined>> {
+    fn propose_after_move<'a>(&'a self, command: &'a Command) -> Pending<'a, (Proposed, Arc<Store>), Declined> {
         Box::pin(async move {
             let spans = spans_of_command(command);
             let refused_at = Instant::now();
@@ -207,10 +197,7 @@ impl Stores {
     }
 
     /// A linearizable view of `spans`, from `store` or from the store to which they were moved.
-    ///
-    /// # Errors
-    /// See [`Declined`].
-    pub fn view<'a>(&'a self, store: &'a Store, spans: &'a [Span]) -> BoxFuture<'a, Result<View, Declined>> {
+    pub fn view<'a>(&'a self, store: &'a Store, spans: &'a [Span]) -> Pending<'a, View, Declined> {
         Box::pin(async move { self.view_for(store, self.freshness(false, Revision(0)), spans).await })
     }
 
@@ -232,7 +219,7 @@ impl Stores {
         if has_keys(&view, spans) { Ok(view) } else { self.view_after_move(freshness, spans).await }
     }
 
-    fn view_after_move<'a>(&'a self, freshness: Freshness, spans: &'a [Span]) -> BoxFuture<'a, Result<View, Declined>> {
+    fn view_after_move<'a>(&'a self, freshness: Freshness, spans: &'a [Span]) -> Pending<'a, View, Declined> {
         Box::pin(async move {
             let asked_at = Instant::now();
             loop {
@@ -276,7 +263,7 @@ impl Stores {
         let mut changes = self.topology.mounts.changes();
         while changes.changed().await.is_ok() {
             let mounts = changes.borrow_and_update().clone();
-            let mut others = self.others();
+            let mut others = lock(&self.others);
             others.retain(|number, store| {
                 let mount = mounts.iter().find(|mount| mount.number == *number);
                 let runs = mount.and_then(Mount::keyspace).is_some_and(|running| running.is(&store.keyspace));
@@ -292,10 +279,6 @@ impl Stores {
                 store.hub.end_moved(|span| self.topology.number_of(span) == Ok(store.number));
             }
         }
-    }
-
-    fn others(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<Store>>> {
-        self.others.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,28 +6,27 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use quorate_kv::{Answer, Command, Refused, Span};
 use quorate_node::keyspace::{Keyspace, View};
 use quorate_timing::Backoff;
 use tokio::time::{Instant, sleep};
 
 use crate::declined::Declined;
-use crate::error::Error;
+use crate::error::{Error, Pending};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(32)).growing_by(25);
 
 /// A linearizable view of everything. It does not wait for prepared branches.
-pub(super) fn view_of_all(keyspace: &Keyspace) -> BoxFuture<'_, Result<View, Declined>> {
+pub(super) fn view_of_all(keyspace: &Keyspace) -> Pending<'_, View, Declined> {
     Box::pin(async move { Ok(keyspace.read(vec![Span::all()]).await?) })
 }
 
 /// Waits until no prepared branch may write a key of `spans`, and returns a view from then. `view` is linearizable.
 pub(crate) fn view_without_doubt<'a>(
     keyspace: &'a Keyspace,
-    mut view: View,
+    view: View,
     spans: &'a [Span],
-) -> BoxFuture<'a, Result<View, Declined>> {
+) -> Pending<'a, View, Declined> {
     Box::pin(async move {
         // A branch that is prepared after the read began may come after it. For several keys that does not help: the view could show a
         // write that followed this branch's transaction.
@@ -37,14 +36,7 @@ pub(crate) fn view_without_doubt<'a>(
             Some(first) => view.prepared_runs().any(|run| first.contains(run)),
             None => spans.iter().any(|span| view.is_in_doubt(span)),
         };
-        let mut pauses = Pauses::within(keyspace.patience());
-        while is_in_doubt(&view) {
-            if !pauses.next().await {
-                return Err(Error::KeysPrepared.into());
-            }
-            view = view_of_all(keyspace).await?;
-        }
-        Ok(view)
+        view_after_doubt(keyspace, view, is_in_doubt).await
     })
 }
 
@@ -61,10 +53,18 @@ pub(crate) async fn view_to_copy(keyspace: &Keyspace) -> Result<View, Declined> 
 
 /// A linearizable view from after the end of the branches that are prepared now, whose transactions may be acknowledged already.
 pub(crate) async fn view_after_prepared(keyspace: &Keyspace) -> Result<View, Declined> {
-    let mut view = view_of_all(keyspace).await?;
+    let view = view_of_all(keyspace).await?;
     let first: Vec<_> = view.prepared_runs().cloned().collect();
+    view_after_doubt(keyspace, view, |view| view.prepared_runs().any(|run| first.contains(run))).await
+}
+
+async fn view_after_doubt(
+    keyspace: &Keyspace,
+    mut view: View,
+    is_in_doubt: impl Fn(&View) -> bool,
+) -> Result<View, Declined> {
     let mut pauses = Pauses::within(keyspace.patience());
-    while view.prepared_runs().any(|run| first.contains(run)) {
+    while is_in_doubt(&view) {
         if !pauses.next().await {
             return Err(Error::KeysPrepared.into());
         }
@@ -74,15 +74,13 @@ pub(crate) async fn view_after_prepared(keyspace: &Keyspace) -> Result<View, Dec
 }
 
 /// Proposes a command, and again whenever a prepared branch that held it up has ended, for at most `wait_max`.
-pub(crate) fn propose_in_turn<'a>(
-    keyspace: &'a Keyspace,
-    command: &'a Command,
+pub(crate) async fn propose_in_turn(
+    keyspace: &Keyspace,
+    command: &Command,
     wait_max: Duration,
-) -> BoxFuture<'a, Result<Answer, Declined>> {
-    Box::pin(async move {
-        let answer = keyspace.propose(command.clone()).await?;
-        repeat_while_prepared(keyspace, command, answer, wait_max).await
-    })
+) -> Result<Answer, Declined> {
+    let answer = keyspace.propose(command.clone()).await?;
+    repeat_while_prepared(keyspace, command, answer, wait_max).await
 }
 
 /// The same for a command that was proposed once, and got this answer.

@@ -1,13 +1,12 @@
 //! Reads from views of the store. A gateway may share its thread with the event loop of a keyspace, which must renew
 //! its leases in time. So every read that may take long runs on another thread.
 
-use futures_util::future::BoxFuture;
 use quorate_kv::budget::{Budget, COST_MAX};
 use quorate_kv::{Done, Found, Range, SortTarget, Txn};
 use quorate_node::keyspace::{Keyspace, View};
 
 use super::streamed_range::{LONG_BYTES, Measured, piece, sorting_bytes};
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::limits::{LONG, MemoryPermit, SHORT, offload};
 use crate::request::{RangeReply, TxnReply, WholeRange, kvs_bytes, txn_bytes};
 
@@ -46,7 +45,7 @@ pub(crate) async fn read_range(
     Ok(RangeReply::Whole(WholeRange { revision: view.revision(), found, permit, is_slow_to_encode: false }))
 }
 
-fn read_when_memory_is_free(view: &View, range: Range, bytes: usize) -> BoxFuture<'_, Result<RangeReply, Error>> {
+fn read_when_memory_is_free(view: &View, range: Range, bytes: usize) -> Pending<'_, RangeReply> {
     Box::pin(async move {
         let permit = Some(SHORT.take(bytes).await?);
         let found = read_offloaded(view, move |view| view.range(&range)).await??;
@@ -60,7 +59,7 @@ fn read_long_range<'a>(
     view: &'a View,
     range: Range,
     accepts_stream: bool,
-) -> BoxFuture<'a, Result<RangeReply, Error>> {
+) -> Pending<'a, RangeReply> {
     Box::pin(async move {
         let revision = view.revision();
         if range.count_only {
@@ -106,28 +105,26 @@ pub(crate) fn needed_for(done: &Done, permit: MemoryPermit) -> Option<MemoryPerm
 }
 
 /// Runs a transaction that writes nothing on the view.
-pub(crate) fn read_txn(view: &View, txn: Txn) -> BoxFuture<'_, Result<TxnReply, Error>> {
-    Box::pin(async move {
-        let revision = view.revision();
-        if let Some(done) = view.txn_read(&txn, Budget::of(SHORT_READ_BYTES))? {
-            let permit = SHORT.try_take(COPIES_IN_MEMORY * txn_bytes(&done)).ok_or(Error::TooManyRequests)?;
-            return Ok(TxnReply { revision, done, permit: Some(permit), is_slow_to_encode: false });
-        }
-        // The size of the answer is unknown until it was read, so reserve memory for the largest one.
-        let room = LONG.take(READ_COST_MAX.min(LONG.bytes_max())).await?;
-        let done = read_offloaded(view, move |view| view.txn_read(&txn, Budget::of(READ_COST_MAX))).await??;
-        let done = done.ok_or(Error::ReadsTooMuch)?;
-        drop(room);
-        let permit = LONG.take(COPIES_IN_MEMORY * txn_bytes(&done)).await?;
-        Ok(TxnReply { revision, done, permit: Some(permit), is_slow_to_encode: true })
-    })
+pub(crate) async fn read_txn(view: &View, txn: Txn) -> Result<TxnReply, Error> {
+    let revision = view.revision();
+    if let Some(done) = view.txn_read(&txn, Budget::of(SHORT_READ_BYTES))? {
+        let permit = SHORT.try_take(COPIES_IN_MEMORY * txn_bytes(&done)).ok_or(Error::TooManyRequests)?;
+        return Ok(TxnReply { revision, done, permit: Some(permit), is_slow_to_encode: false });
+    }
+    // The size of the answer is unknown until it was read, so reserve memory for the largest one.
+    let room = LONG.take(READ_COST_MAX.min(LONG.bytes_max())).await?;
+    let done = read_offloaded(view, move |view| view.txn_read(&txn, Budget::of(READ_COST_MAX))).await??;
+    let done = done.ok_or(Error::ReadsTooMuch)?;
+    drop(room);
+    let permit = LONG.take(COPIES_IN_MEMORY * txn_bytes(&done)).await?;
+    Ok(TxnReply { revision, done, permit: Some(permit), is_slow_to_encode: true })
 }
 
 /// The largest page that a request may ask for.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// Reads the first keys of a range, up to about `bytes_max` bytes.
-pub(crate) fn read_page(view: &View, range: Range, bytes_max: usize) -> BoxFuture<'_, Result<WholeRange, Error>> {
+pub(crate) fn read_page(view: &View, range: Range, bytes_max: usize) -> Pending<'_, WholeRange> {
     Box::pin(async move {
         let (revision, bytes_max) = (view.revision(), bytes_max.min(PAGE_BYTES_MAX));
         let keys_max = usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);

@@ -3,98 +3,102 @@
 //! seen when it was written.
 
 use bytes::Bytes;
-use quorate_kv::{Delete, Found, KeyValue, LeaseId, Put, Range, Revision, SortOrder, SortTarget, Span};
+use quorate_kv::{Delete, Done, Found, KeyValue, LeaseId, Put, Range, Revision, Span};
 use quorate_node::keyspace::{RegisterRequest, Registers};
 use quorate_protocols::abd::{Page, Version, Versioned};
 
 use super::capabilities::{Others, REGISTERS_CAN, takes_no_operation_ids, unsupported};
 use crate::declined::Declined;
-use crate::error::Error;
-use crate::request::typed;
+use crate::error::{Error, Pending};
+use crate::request::{RangeReply, WholeRange, Written, typed};
 
 /// How many keys are read in one request.
 pub(crate) const PAGE_LEN: u64 = 1_000;
 
 /// The registers of one keyspace; see the module.
 pub(crate) struct RegisterStore {
-    name: String,
-    registers: Registers,
+    pub(super) name: String,
+    pub(super) registers: Registers,
 }
 
 impl RegisterStore {
-    pub fn new(name: String, registers: Registers) -> Self {
-        Self { name, registers }
-    }
-
     /// The error for a request that registers do not support.
     pub fn unsupported(&self, others: Others) -> Error {
         unsupported(&self.name, "quorum", REGISTERS_CAN, others)
     }
 
     /// Refuses a request that has an operation id.
-    pub fn check_id(&self, id: Option<&Bytes>) -> Result<(), Error> {
+    fn check_id(&self, id: Option<&Bytes>) -> Result<(), Error> {
         if id.is_some() { Err(takes_no_operation_ids(&self.name, "quorum")) } else { Ok(()) }
     }
 
     /// Reads the keys of a range.
-    pub async fn find(&self, range: &Range) -> Result<(Revision, Found), Declined> {
-        let bounds = [
-            range.revision,
-            range.min_mod_revision,
-            range.max_mod_revision,
-            range.min_create_revision,
-            range.max_create_revision,
-        ];
-        let is_sorted = range.sort_target != SortTarget::Key || range.sort_order == SortOrder::Descend;
-        if bounds.iter().any(|bound| *bound != Revision(0)) || is_sorted {
-            return Err(self.unsupported(Others::All).into());
-        }
-        let limit = usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        let mut found = Found::default();
-        let mut newest = 1;
-        self.visit(&range.span, |key, held| {
-            newest = newest.max(held.version.counter);
-            found.count += 1;
-            if range.count_only {
-                return;
+    pub fn range<'a>(&'a self, range: &'a Range) -> Pending<'a, RangeReply, Declined> {
+        Box::pin(async move {
+            let bounds = [
+                range.revision,
+                range.min_mod_revision,
+                range.max_mod_revision,
+                range.min_create_revision,
+                range.max_create_revision,
+            ];
+            if bounds.iter().any(|bound| *bound != Revision(0)) || range.is_sorted() {
+                return Err(self.unsupported(Others::All).into());
             }
-            if found.kvs.len() < limit {
-                let value = if range.keys_only { Bytes::new() } else { held.value.unwrap_or_default() };
-                found.kvs.push(key_value(key, held.version, value));
-            } else {
-                found.more = true;
-            }
+            let limit = usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+            let mut found = Found::default();
+            let mut newest = 1;
+            self.visit(&range.span, |key, held| {
+                newest = newest.max(held.version.counter);
+                found.count += 1;
+                if range.count_only {
+                    return;
+                }
+                if found.kvs.len() < limit {
+                    let value = if range.keys_only { Bytes::new() } else { held.value.unwrap_or_default() };
+                    found.kvs.push(key_value(key, held.version, value));
+                } else {
+                    found.more = true;
+                }
+            })
+            .await?;
+            Ok(RangeReply::Whole(WholeRange { revision: Revision(newest), found, ..WholeRange::default() }))
         })
-        .await?;
-        Ok((Revision(newest), found))
     }
 
-    pub async fn put(&self, put: &Put) -> Result<Revision, Declined> {
-        if put.lease != LeaseId(0) || put.ignore_value || put.ignore_lease {
-            return Err(self.unsupported(Others::OnLogs).into());
-        }
-        if put.prev_kv {
-            return Err(self.unsupported(Others::All).into());
-        }
-        self.write(put.key.clone(), Some(put.value.clone())).await
+    pub fn put<'a>(&'a self, id: Option<&'a Bytes>, put: &'a Put) -> Pending<'a, Written<Done>, Declined> {
+        Box::pin(async move {
+            self.check_id(id)?;
+            if put.lease != LeaseId(0) || put.ignore_value || put.ignore_lease {
+                return Err(self.unsupported(Others::OnLogs).into());
+            }
+            if put.prev_kv {
+                return Err(self.unsupported(Others::All).into());
+            }
+            let revision = self.write(put.key.clone(), Some(put.value.clone())).await?;
+            Ok((revision, Done::Put(None), None))
+        })
     }
 
     /// Deletes keys one by one. Returns how many of them had a value when this began.
-    pub async fn delete(&self, delete: &Delete) -> Result<(Revision, u64), Declined> {
-        if delete.prev_kv {
-            return Err(self.unsupported(Others::All).into());
-        }
-        let mut keys = Vec::new();
-        self.visit(&delete.span, |key, _| keys.push(key)).await?;
-        let (mut newest, count) = (Revision(1), keys.len() as u64);
-        for (done, key) in (0..).zip(keys) {
-            newest = newest.max(match self.write(key, None).await {
-                // Some keys are deleted, so an error that promises "nothing was done" would be wrong.
-                Err(_) if done > 0 => return Err(Error::TimedOut.into()),
-                written => written?,
-            });
-        }
-        Ok((newest, count))
+    pub fn delete<'a>(&'a self, id: Option<&'a Bytes>, delete: &'a Delete) -> Pending<'a, Written<Done>, Declined> {
+        Box::pin(async move {
+            self.check_id(id)?;
+            if delete.prev_kv {
+                return Err(self.unsupported(Others::All).into());
+            }
+            let mut keys = Vec::new();
+            self.visit(&delete.span, |key, _| keys.push(key)).await?;
+            let (mut newest, count) = (Revision(1), keys.len() as u64);
+            for (done, key) in (0..).zip(keys) {
+                newest = newest.max(match self.write(key, None).await {
+                    // Some keys are deleted, so an error that promises "nothing was done" would be wrong.
+                    Err(_) if done > 0 => return Err(Error::TimedOut.into()),
+                    written => written?,
+                });
+            }
+            Ok((newest, Done::Delete(count, Vec::new()), None))
+        })
     }
 
     async fn write(&self, key: Bytes, value: Option<Bytes>) -> Result<Revision, Declined> {

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures_util::future::BoxFuture;
 use quorate_control::swami::Replication;
 use quorate_kv::budget::{Budget, COST_MAX};
 use quorate_kv::{Answer, Command, LeaseId, Refused, Revision, Span};
@@ -19,7 +18,7 @@ use super::prepared::{propose_in_turn, repeat_while_prepared, view_of_all, view_
 use super::reads::{COPIES_IN_MEMORY, FREE_BYTES, SHORT_READ_BYTES, read_offloaded};
 use crate::cluster::{REROUTE_INTERVAL, REROUTE_WAIT_MAX, Topology};
 use crate::declined::Declined;
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::hub::Hub;
 use crate::limits::{LONG, MemoryPermit, SHORT};
 
@@ -107,7 +106,7 @@ impl Store {
         self.admit_by_reading(command).await
     }
 
-    fn admit_by_reading<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Option<MemoryPermit>, Declined>> {
+    fn admit_by_reading<'a>(&'a self, command: &'a Command) -> Pending<'a, Option<MemoryPermit>, Declined> {
         Box::pin(async move {
             let bytes = COPIES_IN_MEMORY * (self.answer_bytes(command).await? + command.read_back_bytes_max());
             if bytes <= FREE_BYTES {
@@ -130,7 +129,7 @@ impl Store {
     }
 
     /// Proposes a command that may return many deleted keys. If it does, another thread reads them, and not the keyspace's loop.
-    fn propose_long<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Answer, Declined>> {
+    fn propose_long<'a>(&'a self, command: &'a Command) -> Pending<'a, Answer, Declined> {
         Box::pin(async move {
             let Some(quiet) = command.without_previous() else { return self.propose_once(command).await };
             let is_short = |view: View| view.answer_bytes(command, Budget::of(DELETED_COST_MAX)).is_some();
@@ -159,7 +158,7 @@ impl Store {
 
     /// Proposes a refused command again if its obstacle can be removed: a prepared branch ends, or a lease gets a copy (a shadow) in this
     /// keyspace. All leases live in the default keyspace.
-    fn propose_again<'a>(&'a self, command: &'a Command, refused: Answer) -> BoxFuture<'a, Result<Answer, Declined>> {
+    fn propose_again<'a>(&'a self, command: &'a Command, refused: Answer) -> Pending<'a, Answer, Declined> {
         Box::pin(async move {
             let patience = self.keyspace.patience();
             let answer = repeat_while_prepared(&self.keyspace, command, refused, patience).await?;
@@ -176,15 +175,13 @@ impl Store {
     }
 
     /// Creates a shadow of a lease in this keyspace. Returns whether the lease exists.
-    pub(crate) fn create_lease_shadow(&self, lease: LeaseId) -> BoxFuture<'_, Result<bool, Declined>> {
-        Box::pin(async move {
-            let Some(time) = self.topology.keyspace.remaining(lease).await? else { return Ok(false) };
-            let shadow = Command::LeaseGrant { id: lease, term_ms: time.granted_ms };
-            match self.keyspace.propose(shadow).await?.outcome {
-                Ok(_) | Err(Refused::LeaseExists) => Ok(true),
-                Err(refused) => Err(refused.into()),
-            }
-        })
+    pub(crate) async fn create_lease_shadow(&self, lease: LeaseId) -> Result<bool, Declined> {
+        let Some(time) = self.topology.keyspace.remaining(lease).await? else { return Ok(false) };
+        let shadow = Command::LeaseGrant { id: lease, term_ms: time.granted_ms };
+        match self.keyspace.propose(shadow).await?.outcome {
+            Ok(_) | Err(Refused::LeaseExists) => Ok(true),
+            Err(refused) => Err(refused.into()),
+        }
     }
 
     /// A view of this keyspace alone, even if some keys of `spans` were moved to another one.
@@ -209,7 +206,7 @@ impl Store {
         }
     }
 
-    fn view_when_caught_up(&self) -> BoxFuture<'_, Result<View, Declined>> {
+    fn view_when_caught_up(&self) -> Pending<'_, View, Declined> {
         Box::pin(async move {
             let asked_at = Instant::now();
             while asked_at.elapsed() < REROUTE_WAIT_MAX && self.topology.others_with(self.number).is_empty() {
@@ -224,16 +221,14 @@ impl Store {
     }
 
     /// Waits until this node has applied `revision`, and returns its view.
-    pub(crate) fn view_from(&self, revision: Revision) -> BoxFuture<'_, Result<View, Declined>> {
-        Box::pin(async move {
-            let mut revisions = self.keyspace.revisions();
-            revisions.wait_for(|reached| *reached >= revision).await.map_err(|_| Error::Stopped)?;
-            self.local_view().await
-        })
+    pub(crate) async fn view_from(&self, revision: Revision) -> Result<View, Declined> {
+        let mut revisions = self.keyspace.revisions();
+        revisions.wait_for(|reached| *reached >= revision).await.map_err(|_| Error::Stopped)?;
+        self.local_view().await
     }
 
     /// A linearizable view of everything. It does not wait for prepared branches.
-    pub(crate) fn view_of_all(&self) -> BoxFuture<'_, Result<View, Declined>> {
+    pub(crate) fn view_of_all(&self) -> Pending<'_, View, Declined> {
         view_of_all(&self.keyspace)
     }
 }

@@ -7,7 +7,7 @@
 //! see [`sorting_bytes`].
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use quorate_node::keyspace::{InUse, View};
 
 use crate::error::Error;
 use crate::limits::{MemoryPermit, offload};
+use crate::lock;
 use crate::request::{Outline, Pages, StreamedRange};
 
 /// A page ends after about this many bytes.
@@ -144,7 +145,7 @@ fn pages(walk: Walk) -> Pages {
     Box::pin(stream::unfold(Some(remainder), |remainder| async move {
         let remainder = remainder?;
         let walk = {
-            let mut remainder = remainder.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut remainder = lock(&remainder);
             remainder.turn += 1;
             remainder.walk.take()
         };
@@ -156,7 +157,7 @@ fn pages(walk: Walk) -> Pages {
         match read.await {
             Ok((_, page)) if page.is_empty() => None,
             Ok((walk, page)) => {
-                remainder.lock().unwrap_or_else(PoisonError::into_inner).walk = Some(walk);
+                lock(&remainder).walk = Some(walk);
                 Some((Ok(page), Some(remainder)))
             }
             Err(error) => Some((Err(error), None)),
@@ -170,7 +171,7 @@ async fn abandon_if_unread(remainder: Weak<Mutex<Remainder>>) {
     loop {
         tokio::time::sleep(UNREAD_MAX).await;
         let Some(remainder) = remainder.upgrade() else { return };
-        let mut remainder = remainder.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut remainder = lock(&remainder);
         if remainder.turn == seen && remainder.walk.take().is_some() {
             tracing::debug!("a client does not read its answer");
             return;

@@ -14,9 +14,10 @@ use quorate_model::Wire as _;
 
 use super::plan::{ByKeyspace, Plan};
 use super::runs::Run;
-use super::{Outcome, Transactions, lock};
-use crate::error::Error;
+use super::{Outcome, Transactions};
+use crate::error::{Error, Pending};
 use crate::limits::MemoryPermit;
+use crate::lock;
 use crate::request::{BranchRequest, Fits, Locked, Reply, Request, TxnReply, Written, expected, spans_of};
 use crate::stores::{Others, unsupported};
 
@@ -105,7 +106,7 @@ impl KeyBranches {
     ///
     /// # Errors
     /// When a keyspace refuses or does not answer. Unless all branches are locked, the run has to be aborted.
-    pub fn lock<'a>(&'a mut self, run: &'a Run) -> BoxFuture<'a, Result<Option<TxnDone>, Error>> {
+    pub fn lock<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<TxnDone>> {
         Box::pin(async move {
             self.run = run.id.clone();
             self.wake().await;
@@ -144,7 +145,7 @@ impl KeyBranches {
     ///
     /// # Errors
     /// Why it cannot.
-    pub fn rehearse(&self, index: usize) -> BoxFuture<'_, Result<(), Error>> {
+    pub fn rehearse(&self, index: usize) -> Pending<'_, ()> {
         Box::pin(async move {
             let number = self.numbers[index];
             let Some(chosen) = self.chosen.get(&number) else { return Ok(()) }; // it only keeps its conditions true

@@ -22,7 +22,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use quorate_control::swami::Replication;
 use quorate_kv::prepared::Commit;
 use quorate_kv::{
@@ -33,7 +32,7 @@ use quorate_node::recovery::decisions::{IDENTITY, KEYSPACE, LOST};
 
 use super::runs::{Run, random_name};
 use super::{Outcome, Transactions};
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::internal::Internal;
 use crate::request::expected;
 use crate::stores::after;
@@ -45,23 +44,23 @@ const VALUES_AT_ONCE: usize = 32;
 /// A linearizable store for decisions.
 pub trait Store: Send + Sync {
     /// Runs a transaction.
-    fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>>;
+    fn txn(&self, txn: Txn) -> Pending<'_, (Revision, TxnDone)>;
 
     /// Forgets old versions.
-    fn compact(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>>;
+    fn compact(&self, revision: Revision) -> Pending<'_, ()>;
 }
 
 impl Store for Internal {
-    fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
+    fn txn(&self, txn: Txn) -> Pending<'_, (Revision, TxnDone)> {
         Self::txn(self, txn)
     }
 
-    fn compact(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>> {
+    fn compact(&self, revision: Revision) -> Pending<'_, ()> {
         Self::compact(self, revision)
     }
 }
 
-/// The registers of all runs.
+/// The registers of all runs. Each method fails if the store does not answer.
 #[derive(Clone)]
 pub struct Decisions(pub Arc<dyn Store>);
 
@@ -153,7 +152,7 @@ impl Transactions {
     ///
     /// # Errors
     /// See [`Internals::open`](crate::Internals::open).
-    pub fn decisions(&self) -> BoxFuture<'_, Result<Decisions, Error>> {
+    pub fn decisions(&self) -> Pending<'_, Decisions> {
         Box::pin(async move { Ok(Decisions(Arc::new(self.internals.open(KEYSPACE, Replication::Consensus).await?))) })
     }
 
@@ -171,14 +170,7 @@ impl Transactions {
 
 impl Decisions {
     /// Begins a run, and returns the value of a claim. Only the first run of a cluster writes something: the identity.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn begin<'a>(
-        &'a self,
-        kind: Kind,
-        claim: Option<&'a Bytes>,
-    ) -> BoxFuture<'a, Result<(Run, Option<Bytes>), Error>> {
+    pub fn begin<'a>(&'a self, kind: Kind, claim: Option<&'a Bytes>) -> Pending<'a, (Run, Option<Bytes>)> {
         Box::pin(async move {
             let (since, done) = self.0.txn(all([get(&IDENTITY)].into_iter().chain(claim.map(get)))).await?;
             let mut values = values(done);
@@ -199,7 +191,7 @@ impl Decisions {
         run: &'a Run,
         proposal: &'a Decision,
         claim: Option<&'a ClaimedKey>,
-    ) -> BoxFuture<'a, Result<Decided, Error>> {
+    ) -> Pending<'a, Decided> {
         Box::pin(async move {
             let propose = put(&run.id, proposal.to_bytes());
             let write = match claim {
@@ -224,10 +216,7 @@ impl Decisions {
     }
 
     /// The decision of the run with this id. A run without one is aborted, unless its decision may be lost: then this returns `None`.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn resolve<'a>(&'a self, run: &'a Bytes) -> BoxFuture<'a, Result<Option<Decision>, Error>> {
+    pub fn resolve<'a>(&'a self, run: &'a Bytes) -> Pending<'a, Option<Decision>> {
         Box::pin(async move {
             if let Some(known) = self.known(run).await? {
                 return Ok(Some(known));
@@ -241,10 +230,7 @@ impl Decisions {
     }
 
     /// The decision of the run with this id, if a coordinator or a person has made one.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn known<'a>(&'a self, run: &'a Bytes) -> BoxFuture<'a, Result<Option<Decision>, Error>> {
+    pub fn known<'a>(&'a self, run: &'a Bytes) -> Pending<'a, Option<Decision>> {
         Box::pin(async move {
             let by_hand = Kind::ByHand.key(Run::name_in(run).as_bytes());
             let (_, done) = self.0.txn(all([get(run), get(&by_hand)])).await?;
@@ -253,18 +239,12 @@ impl Decisions {
     }
 
     /// The value of a key.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn read<'a>(&'a self, key: &'a Bytes) -> BoxFuture<'a, Result<Option<Bytes>, Error>> {
+    pub fn read<'a>(&'a self, key: &'a Bytes) -> Pending<'a, Option<Bytes>> {
         Box::pin(async move { Ok(values(self.0.txn(all([get(key)])).await?.1).next().flatten()) })
     }
 
     /// 16 letters and digits that tell these decisions from those of any other cluster, even of the one that they were restored from.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn identity(&self) -> BoxFuture<'_, Result<String, Error>> {
+    pub fn identity(&self) -> Pending<'_, String> {
         Box::pin(async move {
             let identity = self.write_once(&IDENTITY, random_name()?.into()).await?;
             expected(String::from_utf8(identity.into()).ok())
@@ -272,10 +252,7 @@ impl Decisions {
     }
 
     /// When these decisions were last restored or recovered, in milliseconds since 1970.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn lost_at_ms(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+    pub fn lost_at_ms(&self) -> Pending<'_, Option<u64>> {
         Box::pin(async move {
             let parse = |text: Bytes| expected(String::from_utf8_lossy(&text).parse().ok());
             self.read(&LOST).await?.map(parse).transpose()
@@ -283,10 +260,7 @@ impl Decisions {
     }
 
     /// Writes a key unless it has a value, and returns the value that it then has.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn write_once<'a>(&'a self, key: &'a Bytes, value: Bytes) -> BoxFuture<'a, Result<Bytes, Error>> {
+    pub fn write_once<'a>(&'a self, key: &'a Bytes, value: Bytes) -> Pending<'a, Bytes> {
         Box::pin(async move {
             // A store over its quota refuses every transaction with a put, and still has to tell what it holds.
             if let Some(held) = self.read(key).await? {
@@ -299,15 +273,7 @@ impl Decisions {
     }
 
     /// Writes or deletes a key if it has the value `old`, or is missing for `None`. Returns whether that was so.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn replace<'a>(
-        &'a self,
-        key: &'a Bytes,
-        old: Option<Bytes>,
-        new: Option<Bytes>,
-    ) -> BoxFuture<'a, Result<bool, Error>> {
+    pub fn replace<'a>(&'a self, key: &'a Bytes, old: Option<Bytes>, new: Option<Bytes>) -> Pending<'a, bool> {
         Box::pin(async move {
             let is_old =
                 old.map_or_else(|| is_missing(key), |old| Compare { operand: Operand::Value(old), ..is_missing(key) });
@@ -317,10 +283,7 @@ impl Decisions {
     }
 
     /// The keys of a kind whose names begin with `prefix`, with their values.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn entries<'a>(&'a self, kind: Kind, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Entry>, Error>> {
+    pub fn entries<'a>(&'a self, kind: Kind, prefix: &'a str) -> Pending<'a, Vec<Entry>> {
         Box::pin(async move {
             let (mut span, mut entries) = (Span::prefix(kind.key(prefix.as_bytes())), Vec::new());
             loop {
@@ -335,9 +298,6 @@ impl Decisions {
     }
 
     /// Forgets the keys of a kind that were written up to a revision, as far as `unneeded` returns them. It gets them page by page.
-    ///
-    /// # Errors
-    /// When the store does not answer.
     pub async fn forget<F>(&self, kind: Kind, up_to: Revision, unneeded: impl Fn(Vec<Entry>) -> F) -> Result<(), Error>
     where
         F: Future<Output = Vec<Bytes>>,
@@ -347,9 +307,6 @@ impl Decisions {
     }
 
     /// The same without a compaction, and so not for decisions.
-    ///
-    /// # Errors
-    /// When the store does not answer.
     pub async fn sweep<F>(&self, kind: Kind, up_to: Revision, unneeded: impl Fn(Vec<Entry>) -> F) -> Result<(), Error>
     where
         F: Future<Output = Vec<Bytes>>,
@@ -417,14 +374,14 @@ pub(super) mod tests {
     use super::*;
 
     impl Store for Mutex<Kv<MemoryTable>> {
-        fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
-            let Reply::Done(answer) = super::super::lock(self).apply(0, &Command::Txn(txn)) else { panic!("a view") };
+        fn txn(&self, txn: Txn) -> Pending<'_, (Revision, TxnDone)> {
+            let Reply::Done(answer) = crate::lock(self).apply(0, &Command::Txn(txn)) else { panic!("a view") };
             let done = answer.outcome.map(|done| if let Done::Txn(done) = done { done } else { panic!("{done:?}") });
             async move { Ok((answer.revision, done?)) }.boxed()
         }
 
-        fn compact(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>> {
-            super::super::lock(self).apply(0, &Command::Compact(revision));
+        fn compact(&self, revision: Revision) -> Pending<'_, ()> {
+            crate::lock(self).apply(0, &Command::Compact(revision));
             async { Ok(()) }.boxed()
         }
     }

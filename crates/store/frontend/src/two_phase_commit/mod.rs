@@ -24,11 +24,10 @@ mod reports;
 mod runs;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use quorate_kv::{Command, Revision, Txn, prepared};
 use quorate_node::metrics::Metrics;
 use tokio::sync::Semaphore;
@@ -37,7 +36,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::cluster::Topology;
 use crate::error::Error;
 use crate::internal::Internals;
-use crate::limits::Limits;
 use crate::request::{Call, TxnReply};
 use crate::route::Router;
 pub use branches::KeyBranches;
@@ -57,24 +55,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Coordinates transactions over several keyspaces, and finishes those whose coordinator is gone. Its callers have checked permissions.
 #[derive(Clone)]
 pub struct Transactions {
-    topology: Arc<Topology>,
-    router: Arc<Router>,
-    internals: Internals,
-    metrics: Arc<Metrics>,
-    request_bytes_max: usize,
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) router: Arc<Router>,
+    pub(crate) internals: Internals,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) request_bytes_max: usize,
 }
 
 impl Transactions {
-    pub(crate) fn new(
-        topology: Arc<Topology>,
-        router: Arc<Router>,
-        internals: Internals,
-        metrics: Arc<Metrics>,
-        limits: &Limits,
-    ) -> Self {
-        Self { topology, router, internals, metrics, request_bytes_max: limits.request_bytes_max }
-    }
-
     /// The feature level of the cluster, as far as this node knows.
     #[must_use]
     pub fn level(&self) -> u32 {
@@ -88,42 +76,35 @@ impl Transactions {
     }
 
     /// Runs an authorized transaction over several keyspaces. Returns `refusal` if its keys, or the cluster's level, do not allow that.
-    pub(crate) fn coordinate<'a>(
-        &'a self,
-        call: &'a Call,
-        txn: Txn,
-        refusal: Error,
-    ) -> BoxFuture<'a, Result<TxnReply, Error>> {
-        Box::pin(async move {
-            if !self.key_branches(&txn, None).is_ok_and(|branches| branches.count() > 1) {
-                return Err(refusal);
-            }
-            if !self.topology.reaches_level(prepared::LEVEL).await {
-                return Err(refusal);
-            }
-            if Command::Txn(txn.clone()).payload_bytes() > self.request_bytes_max {
-                return Err(Error::RequestTooLarge);
-            }
-            let permit = COORDINATED.try_acquire().map_err(|_| Error::TooManyRequests)?;
-            let transactions = self.clone();
-            let id = call.operation_id.clone();
-            let patience = self.topology.patience();
-            // A task of its own releases the keys at once, even if the client leaves.
-            let runs = tokio::spawn(async move {
-                let _permit = permit;
-                let last_start = Instant::now() + patience * 3 / 4;
-                loop {
-                    match transactions.run_once(&txn, id.as_ref()).await {
-                        Ended::Aborted(error) if is_passing(&error) && Instant::now() < last_start => {}
-                        Ended::Aborted(error) => return Err(error),
-                        Ended::Answered(reply) => return Ok(reply),
-                        Ended::Unknown => return Err(Error::TimedOut),
-                    }
-                    sleep(RETRY_INTERVAL).await;
+    pub(crate) async fn coordinate(&self, call: &Call, txn: Txn, refusal: Error) -> Result<TxnReply, Error> {
+        if !self.key_branches(&txn, None).is_ok_and(|branches| branches.count() > 1) {
+            return Err(refusal);
+        }
+        if !self.topology.reaches_level(prepared::LEVEL).await {
+            return Err(refusal);
+        }
+        if Command::Txn(txn.clone()).payload_bytes() > self.request_bytes_max {
+            return Err(Error::RequestTooLarge);
+        }
+        let permit = COORDINATED.try_acquire().map_err(|_| Error::TooManyRequests)?;
+        let transactions = self.clone();
+        let id = call.operation_id.clone();
+        let patience = self.topology.patience();
+        // A task of its own releases the keys at once, even if the client leaves.
+        let runs = tokio::spawn(async move {
+            let _permit = permit;
+            let last_start = Instant::now() + patience * 3 / 4;
+            loop {
+                match transactions.run_once(&txn, id.as_ref()).await {
+                    Ended::Aborted(error) if is_passing(&error) && Instant::now() < last_start => {}
+                    Ended::Aborted(error) => return Err(error),
+                    Ended::Answered(reply) => return Ok(reply),
+                    Ended::Unknown => return Err(Error::TimedOut),
                 }
-            });
-            timeout(patience, runs).await.ok().and_then(Result::ok).unwrap_or(Err(Error::TimedOut))
-        })
+                sleep(RETRY_INTERVAL).await;
+            }
+        });
+        timeout(patience, runs).await.ok().and_then(Result::ok).unwrap_or(Err(Error::TimedOut))
     }
 
     async fn run_once(&self, txn: &Txn, id: Option<&Bytes>) -> Ended {
@@ -221,8 +202,4 @@ impl Branches for KeysRun {
     async fn finish(&self, index: usize, outcome: Outcome) -> bool {
         self.keys.finish(index, outcome).await
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

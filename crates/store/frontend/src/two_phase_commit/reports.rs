@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use quorate_kv::prepared::Commit;
 use quorate_model::Wire as _;
 use serde::{Deserialize, Serialize};
@@ -23,7 +22,7 @@ use tokio::time::sleep;
 use super::decisions::{Decision, Decisions, Kind};
 use super::runs::Run;
 use super::{Outcome, Transactions};
-use crate::error::Error;
+use crate::error::{Error, Pending};
 
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -178,10 +177,7 @@ impl Report {
 
 impl Decisions {
     /// Lists and logs a branch, unless it is listed for a reason that does not pass by itself, or was repaired.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn report(&self, mut report: Report) -> BoxFuture<'_, Result<(), Error>> {
+    pub fn report(&self, mut report: Report) -> Pending<'_, ()> {
         Box::pin(async move {
             let key = Kind::Reports.key(report.id.as_bytes());
             let held = self.read(&key).await?;
@@ -203,10 +199,7 @@ impl Decisions {
     }
 
     /// Takes a branch that has ended off the list, unless it is listed for a reason that does not pass by itself.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn withdraw<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+    pub fn withdraw<'a>(&'a self, id: &'a str) -> Pending<'a, ()> {
         Box::pin(async move {
             let key = Kind::Reports.key(id.as_bytes());
             let held = self.read(&key).await?;
@@ -219,10 +212,7 @@ impl Decisions {
     }
 
     /// The reports whose ids begin with `prefix`, also of repaired branches.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub fn reports<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Report>, Error>> {
+    pub fn reports<'a>(&'a self, prefix: &'a str) -> Pending<'a, Vec<Report>> {
         Box::pin(async move {
             let entries = self.entries(Kind::Reports, prefix).await?;
             Ok(entries.iter().filter_map(|(_, value)| Report::decode(value)).collect())
@@ -298,7 +288,7 @@ impl Transactions {
     ///
     /// # Errors
     /// When the decisions do not answer.
-    pub fn branches_in_doubt<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Report>, Error>> {
+    pub fn branches_in_doubt<'a>(&'a self, prefix: &'a str) -> Pending<'a, Vec<Report>> {
         Box::pin(async move {
             let Some(decisions) = self.existing_decisions() else { return Ok(Vec::new()) };
             let mut reports = decisions.reports(prefix).await?;
@@ -308,14 +298,7 @@ impl Transactions {
     }
 
     /// Records and logs what a person says about a branch. The caller has checked permissions.
-    ///
-    /// # Errors
-    /// See [`Unresolved`].
-    pub fn resolve_by_hand<'a>(
-        &'a self,
-        report: &'a Report,
-        resolution: Resolution,
-    ) -> BoxFuture<'a, Result<(), Unresolved>> {
+    pub fn resolve_by_hand<'a>(&'a self, report: &'a Report, resolution: Resolution) -> Pending<'a, (), Unresolved> {
         Box::pin(async move {
             self.decisions().await?.take(report, resolution.clone()).await?;
             tracing::warn!(

@@ -7,13 +7,12 @@
 //! | `TRANSACTIONRANDOM.MARK` | that writes a roster before it prepares a branch in a database |
 //! | `RANDOM` | of a release without marks |
 
-use std::fmt::Write as _;
-
 use bytes::Bytes;
 use quorate_kv::Revision;
 use quorate_node::recovery::decisions::AFTER_LOSS;
 
 use super::decisions::Kind;
+use crate::auth::random;
 use crate::error::Error;
 
 const MARK_LEN: usize = 8;
@@ -48,11 +47,7 @@ impl Run {
     /// What the names of a transaction's runs begin with, if they have rosters. Other transactions may have the same prefix.
     #[must_use]
     pub fn prefix_of(transaction_hash: &[u8]) -> String {
-        let mut prefix = String::new();
-        for byte in transaction_hash.iter().take(TRANSACTION_BYTES) {
-            write!(prefix, "{byte:02x}").expect("a String takes all");
-        }
-        prefix
+        transaction_hash.iter().take(TRANSACTION_BYTES).map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// Whether the run with this name writes a roster.
@@ -79,6 +74,5 @@ impl Run {
 
 /// 16 random hexadecimal digits.
 pub(super) fn random_name() -> Result<String, Error> {
-    // The machine has no randomness at present; the client may try again.
-    Ok(format!("{:016x}", getrandom::u64().map_err(|_| Error::TooManyRequests)?))
+    Ok(format!("{:016x}", u64::from_le_bytes(random()?)))
 }

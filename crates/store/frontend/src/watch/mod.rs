@@ -14,13 +14,12 @@ mod stream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use quorate_kv::Span;
 
 use crate::auth::Auth;
 use crate::cluster::{LeaderStatus, Topology};
-use crate::error::Error;
+use crate::error::{Error, Pending};
 use crate::peers::Peers;
 use crate::request::{Call, Listener, WatchRequest};
 use crate::stores::Stores;
@@ -46,12 +45,7 @@ impl Watches {
     ///
     /// # Errors
     /// When the default keyspace does not answer.
-    pub fn open<'a>(
-        &self,
-        call: &'a Call,
-        requests: WatchRequests,
-        listener: Listener,
-    ) -> BoxFuture<'a, Result<WatchStream, Error>> {
+    pub fn open<'a>(&self, call: &'a Call, requests: WatchRequests, listener: Listener) -> Pending<'a, WatchStream> {
         Box::pin(WatchStream::open(self.clone(), call, requests, listener))
     }
 

@@ -10,11 +10,9 @@
 //! The client notices nothing: it keeps its own watch ids, and is told only once that a watcher was created.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures_core::Stream;
 use futures_util::{StreamExt as _, stream};
 use quorate_control::swami::Replication;
 use quorate_kv::Revision;
@@ -27,6 +25,7 @@ use super::Watches;
 use crate::cluster::LEADERLESS_MAX;
 use crate::error::Error;
 use crate::limits::{AnswerSender, Answers};
+use crate::peers::AnswerStream;
 use crate::request::{Call, Listener, NO_WATCH_ID, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
 
 /// The pause before the next member is tried.
@@ -40,8 +39,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How many requests may wait to be sent.
 const REQUESTS_MAX: usize = 64;
 
-/// A request of the client's stream.
-pub(super) enum RemoteRequest {
+/// What a client's stream asks of a source of its events.
+pub(super) enum SourceRequest {
     Create(WatchSpec),
     Cancel(i64),
     /// Asks for the progress of all watchers. Each watcher gets an answer of its own if the client also watches other
@@ -55,7 +54,7 @@ pub(super) enum RemoteRequest {
 
 /// The client's side of a relayed watch stream.
 pub(super) struct Remote {
-    requests: mpsc::Sender<RemoteRequest>,
+    requests: mpsc::Sender<SourceRequest>,
     answers: Answers<WatchAnswer, Error>,
     watcher_count: usize,
 }
@@ -87,8 +86,8 @@ impl Remote {
         Self { requests, answers, watcher_count }
     }
 
-    pub fn send(&mut self, request: RemoteRequest) {
-        self.watcher_count += usize::from(matches!(request, RemoteRequest::Create(_)));
+    pub fn send(&mut self, request: SourceRequest) {
+        self.watcher_count += usize::from(matches!(request, SourceRequest::Create(_)));
         // Requests are read only while this channel has capacity, so only a progress notice can be dropped here. If the
         // relay has ended, the answers report that.
         let _ = self.requests.try_send(request);
@@ -104,7 +103,7 @@ impl Remote {
     }
 
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<WatchAnswer, Error>> {
-        let answer = ready!(Pin::new(&mut self.answers).poll_next(cx));
+        let answer = ready!(self.answers.poll_next_unpin(cx));
         let answer = answer.unwrap_or_else(|| Err(Error::Stopped));
         if let Ok(answer) = &answer {
             self.watcher_count -= usize::from(answer.end.is_some());
@@ -149,7 +148,7 @@ struct Upstream {
     /// The member's id; `None` if it is this node.
     node: Option<NodeId>,
     requests: mpsc::Sender<WatchRequest>,
-    answers: Pin<Box<dyn Stream<Item = Result<WatchAnswer, Error>> + Send>>,
+    answers: AnswerStream<WatchAnswer>,
 }
 
 struct Relay {
@@ -172,7 +171,7 @@ struct Relay {
 }
 
 impl Relay {
-    async fn run(mut self, mut incoming: mpsc::Receiver<RemoteRequest>) -> Result<(), Error> {
+    async fn run(mut self, mut incoming: mpsc::Receiver<SourceRequest>) -> Result<(), Error> {
         let mut answered_at = Instant::now();
         for attempt in 0.. {
             while let Ok(request) = incoming.try_recv() {
@@ -223,8 +222,8 @@ impl Relay {
             if self.listener.requires_leader && !self.watches.leader.has_leader() {
                 return None;
             }
-            let call = Call::of_node();
-            let answers = self.watches.open(&call, outgoing.map(Ok).boxed(), self.upstream_listener()).await.ok()?;
+            let listener = Listener { forwarded_for: Some(self.number), ..self.listener };
+            let answers = self.watches.open(&Call::of_node(), outgoing.map(Ok).boxed(), listener).await.ok()?;
             return Some(Upstream { node: None, requests, answers: Box::pin(answers) });
         }
         let mut others = self.watches.topology.others_with(self.number);
@@ -235,10 +234,6 @@ impl Relay {
         Some(Upstream { node: Some(peer.node), requests, answers })
     }
 
-    fn upstream_listener(&self) -> Listener {
-        Listener { forwarded_for: Some(self.number), ..self.listener }
-    }
-
     /// Whether this node is a member of the keyspace.
     fn is_member_here(&self) -> bool {
         let watched = self.watchers.values().next().map(|watcher| self.watches.stores.watched(&watcher.spec.span));
@@ -247,7 +242,7 @@ impl Relay {
 
     /// Whether `node` is still the right member to relay from. The member itself may not know yet that it has left the
     /// keyspace.
-    async fn is_still_upstream(&self, node: Option<NodeId>) -> bool {
+    fn is_still_upstream(&self, node: Option<NodeId>) -> bool {
         match node {
             Some(node) if !self.is_member_here() => {
                 self.watches.topology.others_with(self.number).iter().any(|peer| peer.node == node)
@@ -260,7 +255,7 @@ impl Relay {
     async fn relay_answers(
         &mut self,
         mut upstream: Upstream,
-        incoming: &mut mpsc::Receiver<RemoteRequest>,
+        incoming: &mut mpsc::Receiver<SourceRequest>,
     ) -> Result<bool, Error> {
         let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
         let mut has_answers = false;
@@ -278,7 +273,7 @@ impl Relay {
                     }
                 }
                 _ = checks.tick() => {
-                    if !self.is_still_upstream(upstream.node).await {
+                    if !self.is_still_upstream(upstream.node) {
                         return Ok(has_answers);
                     }
                     let _ = upstream.requests.try_send(self.progress_request()); // as above
@@ -288,29 +283,29 @@ impl Relay {
     }
 
     /// Handles a request of the client. Returns the request to send to the member, if any.
-    async fn on_request(&mut self, request: RemoteRequest) -> Result<Option<WatchRequest>, Error> {
+    async fn on_request(&mut self, request: SourceRequest) -> Result<Option<WatchRequest>, Error> {
         match request {
-            RemoteRequest::Create(spec) if self.ids.contains_key(&spec.watch_id) => {
+            SourceRequest::Create(spec) if self.ids.contains_key(&spec.watch_id) => {
                 let refused = WatchAnswer { created: true, ..self.refusal(Error::DuplicateWatchId) };
-                self.send(refused).await?;
+                self.sender.send(refused).await?;
                 Ok(None)
             }
-            RemoteRequest::Create(spec) => {
+            SourceRequest::Create(spec) => {
                 let id = self.add(Watcher { spec, is_created: false, exists_upstream: false, had_events: false });
                 self.unanswered_creates.push_back(id);
                 Ok(Some(self.watchers[&id].create(id)))
             }
-            RemoteRequest::Cancel(watch_id) => {
+            SourceRequest::Cancel(watch_id) => {
                 let Some(id) = self.ids.get(&watch_id).copied() else { return Ok(None) };
                 let end = Some(WatchEnd::Cancelled);
                 self.end(id, WatchAnswer { end, ..WatchAnswer::at(self.reached) }).await?;
                 Ok(Some(WatchRequest::Cancel(id)))
             }
-            RemoteRequest::Progress { is_shared } => {
+            SourceRequest::Progress { is_shared } => {
                 self.progress = if is_shared { Progress::OfEach } else { Progress::OfAll };
                 Ok(Some(self.progress_request()))
             }
-            RemoteRequest::Notify => {
+            SourceRequest::Notify => {
                 self.notify_progress().await?;
                 Ok(None)
             }
@@ -342,7 +337,7 @@ impl Relay {
             watcher.had_events = true;
         }
         (answer.watch_id, answer.splits) = (watcher.spec.watch_id, watcher.spec.splits);
-        self.send(answer).await
+        self.sender.send(answer).await
     }
 
     /// Handles the member's answer to a progress request: all of its watchers have received everything up to
@@ -360,7 +355,7 @@ impl Relay {
             Progress::OfEach => each,
         };
         for watch_id in recipients {
-            self.send(WatchAnswer { watch_id, ..WatchAnswer::at(revision) }).await?;
+            self.sender.send(WatchAnswer { watch_id, ..WatchAnswer::at(revision) }).await?;
         }
         Ok(())
     }
@@ -375,7 +370,7 @@ impl Relay {
             }
         }
         for answer in quiet {
-            self.send(answer).await?;
+            self.sender.send(answer).await?;
         }
         Ok(())
     }
@@ -400,14 +395,10 @@ impl Relay {
         let Some(Watcher { spec, is_created, .. }) = self.watchers.remove(&id) else { return Ok(()) };
         self.ids.remove(&spec.watch_id);
         let watch_id = if is_created { spec.watch_id } else { NO_WATCH_ID };
-        self.send(WatchAnswer { watch_id, created: !is_created, ..answer }).await
+        self.sender.send(WatchAnswer { watch_id, created: !is_created, ..answer }).await
     }
 
     fn refusal(&self, error: Error) -> WatchAnswer {
         WatchAnswer { end: Some(WatchEnd::Refused(error)), ..WatchAnswer::at(self.reached) }
-    }
-
-    async fn send(&self, answer: WatchAnswer) -> Result<(), Error> {
-        Ok(self.sender.send(answer).await?)
     }
 }

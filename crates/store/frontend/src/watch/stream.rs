@@ -5,17 +5,17 @@
 //!
 //! A watcher that cannot be created at present waits, and is not refused: Go's client gives up a refused watcher for good.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_core::Stream;
+use futures_util::future::BoxFuture;
 use quorate_kv::Revision;
 use tokio::time::{Instant, Sleep};
 
-use super::remote::{RETRY_INTERVAL, Remote, RemoteRequest};
+use super::remote::{RETRY_INTERVAL, Remote, SourceRequest};
 use super::{WatchRequests, Watches};
 use crate::auth::WatchGuard;
 use crate::cluster::Leaderless;
@@ -41,31 +41,13 @@ enum Source {
 }
 
 impl Source {
-    fn create(&mut self, spec: WatchSpec) {
-        match self {
-            Self::Here(subscription) => subscription.create(spec),
-            Self::Remote(remote) => remote.send(RemoteRequest::Create(spec)),
-        }
-    }
-
-    fn cancel(&mut self, watch_id: i64) {
-        match self {
-            Self::Here(subscription) => subscription.cancel(watch_id),
-            Self::Remote(remote) => remote.send(RemoteRequest::Cancel(watch_id)),
-        }
-    }
-
-    fn progress(&mut self, is_shared: bool) {
-        match self {
-            Self::Here(subscription) => subscription.progress(is_shared),
-            Self::Remote(remote) => remote.send(RemoteRequest::Progress { is_shared }),
-        }
-    }
-
-    fn notify_progress(&mut self) {
-        match self {
-            Self::Here(subscription) => subscription.notify_progress(),
-            Self::Remote(remote) => remote.send(RemoteRequest::Notify),
+    fn send(&mut self, request: SourceRequest) {
+        match (self, request) {
+            (Self::Here(subscription), SourceRequest::Create(spec)) => subscription.create(spec),
+            (Self::Here(subscription), SourceRequest::Cancel(watch_id)) => subscription.cancel(watch_id),
+            (Self::Here(subscription), SourceRequest::Progress { is_shared }) => subscription.progress(is_shared),
+            (Self::Here(subscription), SourceRequest::Notify) => subscription.notify_progress(),
+            (Self::Remote(remote), request) => remote.send(request),
         }
     }
 
@@ -100,7 +82,7 @@ impl Source {
 
 /// A request for the first watcher of a keyspace on this stream, while the stream registers at that keyspace's hub.
 /// Without a subscription, the request has waited for the keyspace, and is tried again.
-type Opening = Pin<Box<dyn Future<Output = Opened> + Send>>;
+type Opening = BoxFuture<'static, Opened>;
 type Opened = Result<(Option<(u32, Subscription)>, WatchSpec), Error>;
 
 /// One client's watch stream.
@@ -171,11 +153,11 @@ impl WatchStream {
                 self.create(spec);
             }
             WatchRequest::Cancel(watch_id) => {
-                self.sources.iter_mut().for_each(|(_, source)| source.cancel(watch_id));
+                self.sources.iter_mut().for_each(|(_, source)| source.send(SourceRequest::Cancel(watch_id)));
             }
             WatchRequest::Progress => {
                 let is_shared = self.sources.iter().filter(|(_, source)| source.is_watched()).count() > 1;
-                self.sources.iter_mut().for_each(|(_, source)| source.progress(is_shared));
+                self.sources.iter_mut().for_each(|(_, source)| source.send(SourceRequest::Progress { is_shared }));
             }
             WatchRequest::Refuse(error) => self.refuse(error),
         }
@@ -216,7 +198,7 @@ impl WatchStream {
     fn watch_locally(&mut self, store: Arc<Store>, spec: WatchSpec) {
         let is_of = |source: &Source| matches!(source, Source::Here(subscription) if subscription.is_of(&store.hub));
         if let Some(at) = self.sources.iter().position(|(_, source)| is_of(source)) {
-            self.sources[at].1.create(spec);
+            self.sources[at].1.send(SourceRequest::Create(spec));
             self.answering = Some(at);
         } else {
             self.opening = Some(Box::pin(async move {
@@ -239,7 +221,7 @@ impl WatchStream {
             self.sources.push((number, Source::Remote(remote)));
             self.sources.len() - 1
         });
-        self.sources[at].1.create(spec);
+        self.sources[at].1.send(SourceRequest::Create(spec));
         self.answering = Some(at);
     }
 
@@ -320,7 +302,9 @@ impl WatchStream {
         let Some(guard) = &mut self.guard else { return Poll::Ready(Ok(None)) };
         let revoked = ready!(guard.poll_revoked(cx))?;
         Poll::Ready(Ok(revoked.map(|((number, watch_id), error)| {
-            self.sources.iter_mut().filter(|(of, _)| *of == number).for_each(|(_, source)| source.cancel(watch_id));
+            for (_, source) in self.sources.iter_mut().filter(|(of, _)| *of == number) {
+                source.send(SourceRequest::Cancel(watch_id));
+            }
             // No revision: events that were queued for the watcher are dropped.
             WatchAnswer { watch_id, end: Some(WatchEnd::Refused(error)), ..WatchAnswer::at(Revision(0)) }
         })))
@@ -406,7 +390,7 @@ impl WatchStream {
         while let Some(notice) = &mut self.notice
             && notice.as_mut().poll(cx).is_ready()
         {
-            self.sources.iter_mut().for_each(|(_, source)| source.notify_progress());
+            self.sources.iter_mut().for_each(|(_, source)| source.send(SourceRequest::Notify));
             let next = Instant::now() + self.notice_interval();
             if let Some(notice) = &mut self.notice {
                 notice.as_mut().reset(next);

@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use quorate_client::api::{FOR_EVER_MS, Saying};
 use quorate_frontend::auth::Action;
-use quorate_frontend::{Call, Error, Frontend, LockRequest};
+use quorate_frontend::{Call, Error, Frontend, LockRequest, Request};
 use quorate_herd::LockHolder;
-use quorate_kv::LeaseId;
-use quorate_kv::lock::{Mode, QueueRequest};
+use quorate_kv::lock::{Mode, Place, QueueRequest};
+use quorate_kv::{LeaseId, Revision};
 use quorate_runtime::clock;
 use quorate_states_language::execution::CallFailure;
 
@@ -22,8 +22,8 @@ pub(super) async fn lock(frontend: &Frontend, holder: LockHolder) -> Result<u64,
     let request = LockRequest { value, is_resumable: true, ..LockRequest::new(name.clone(), lease) };
     let take = || async {
         let call = frontend.gate.authorize(&author, Action::ChangeBelow(&name)).await?;
-        frontend.leases.grant(&call, lease, FOR_EVER_MS, true).await?;
-        frontend.locks.lock(&call, request.clone()).await
+        frontend.gate.answer(&call, Request::GrantLease { id: lease, term_ms: FOR_EVER_MS, prolongs: true }).await?;
+        frontend.gate.ask::<(Revision, Place)>(&call, Request::Lock(request.clone())).await
     };
     Ok(insist(take).await?.1.created.0)
 }
@@ -37,8 +37,8 @@ pub(super) async fn unlock(frontend: &Frontend, holder: LockHolder) -> Result<()
         quorate_herd::Error::Refused(_) => Ok(()), // there is no such lease, or there can be no such lock
         _ => Err(error),
     };
-    frontend.locks.unlock(&call, key).await.map(drop).or_else(is_over)?;
-    frontend.leases.revoke(&call, lease).await.map(drop).or_else(is_over)
+    frontend.gate.answer(&call, Request::Unlock(key)).await.map(drop).or_else(is_over)?;
+    frontend.gate.answer(&call, Request::RevokeLease(lease)).await.map(drop).or_else(is_over)
 }
 
 fn lease_of(holder: &LockHolder) -> LeaseId {
