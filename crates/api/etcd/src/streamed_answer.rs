@@ -3,15 +3,19 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use prost::Message;
 use quorate_kv::KeyValue;
 
 use super::convert;
 use quorate_etcd_messages::etcdserverpb as pb;
-use quorate_frontend::{Error, Pages, StreamedRange};
+use quorate_frontend::{Error, StreamedRange};
 
 /// The protobuf field that has the keys.
 const KVS_TAG: u32 = 2;
+/// The first byte of a gRPC frame.
+const NOT_COMPRESSED: u8 = 0;
 
 /// The encoding of a streamed answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,18 +26,8 @@ pub enum Form {
     Json,
 }
 
-/// A streamed answer and its encoder.
-pub struct StreamedAnswer {
-    /// Its keys.
-    pub pages: Pages,
-    /// Its encoding.
-    pub form: Form,
-    head: pb::RangeResponse,
-    end: pb::RangeResponse,
-    kvs_bytes: usize,
-    /// Whether the next key is the first one.
-    is_first: bool,
-}
+/// The parts of an encoded answer. After an error they must not be read on.
+pub type StreamedAnswer = BoxStream<'static, Result<Bytes, Error>>;
 
 /// An extension of a response: this streamed answer replaces the response. The HTTP server takes it out when it writes
 /// the response.
@@ -49,12 +43,21 @@ impl StreamedResponse {
         let StreamedRange { outline, pages } = streamed_range;
         let head = pb::RangeResponse { header: Some(header), ..Default::default() };
         let end = pb::RangeResponse { more: outline.more, count: convert::wire(outline.count), ..Default::default() };
-        let answer =
-            StreamedAnswer { pages, form, head, end, kvs_bytes: outline.message_bytes as usize, is_first: true };
-        if form == Form::Grpc && u32::try_from(answer.message_bytes()).is_err() {
-            return Err(Error::AnswerTooLarge);
-        }
-        Ok(Self(Arc::new(Mutex::new(Some(answer)))))
+        let (head, end) = match form {
+            Form::Grpc => {
+                let length = head.encoded_len() + outline.message_bytes as usize + end.encoded_len();
+                let length = u32::try_from(length).map_err(|_| Error::AnswerTooLarge)?;
+                ([&[NOT_COMPRESSED][..], &length.to_be_bytes(), &head.encode_to_vec()].concat(), end.encode_to_vec())
+            }
+            Form::Json => (
+                [json(&head).strip_suffix(b"}").expect("an object ends so"), b",\"kvs\":["].concat(),
+                [&b"],"[..], json(&end).strip_prefix(b"{").expect("an object begins so")].concat(),
+            ),
+        };
+        let mut is_first = true;
+        let pages = pages.map_ok(move |kvs| page(kvs, form, &mut is_first));
+        let parts = stream::iter([Ok(head.into())]).chain(pages).chain(stream::iter([Ok(end.into())]));
+        Ok(Self(Arc::new(Mutex::new(Some(parts.boxed())))))
     }
 
     /// Takes the answer; `None` the second time.
@@ -64,59 +67,21 @@ impl StreamedResponse {
     }
 }
 
-impl StreamedAnswer {
-    fn message_bytes(&self) -> usize {
-        self.head.encoded_len() + self.kvs_bytes + self.end.encoded_len()
-    }
-
-    /// Encodes everything before the first key.
-    #[must_use]
-    pub fn head(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        match self.form {
-            Form::Grpc => {
-                out.put_u8(0); // not compressed
-                out.put_u32(u32::try_from(self.message_bytes()).expect("that was looked at when it was made"));
-                self.head.encode(&mut out).expect("it grows");
-            }
+/// Encodes a page of keys. `is_first` says whether the next key is the first one of the answer.
+fn page(kvs: Vec<KeyValue>, form: Form, is_first: &mut bool) -> Bytes {
+    let mut out = BytesMut::new();
+    for kv in kvs.into_iter().map(convert::key_value) {
+        match form {
+            Form::Grpc => prost::encoding::message::encode(KVS_TAG, &kv, &mut out),
             Form::Json => {
-                let head = json(&self.head);
-                out.put_slice(head.strip_suffix(b"}").expect("an object ends so"));
-                out.put_slice(b",\"kvs\":[");
-            }
-        }
-        out.freeze()
-    }
-
-    /// Encodes a page of keys.
-    pub fn page(&mut self, kvs: Vec<KeyValue>) -> Bytes {
-        let mut out = BytesMut::new();
-        for kv in kvs {
-            let kv = convert::key_value(kv);
-            match self.form {
-                Form::Grpc => prost::encoding::message::encode(KVS_TAG, &kv, &mut out),
-                Form::Json => {
-                    if !self.is_first {
-                        out.put_u8(b',');
-                    }
-                    out.put_slice(&json(&kv));
+                if !std::mem::take(is_first) {
+                    out.put_u8(b',');
                 }
-            }
-            self.is_first = false;
-        }
-        out.freeze()
-    }
-
-    /// Encodes everything after the last key.
-    #[must_use]
-    pub fn end(&self) -> Bytes {
-        match self.form {
-            Form::Grpc => self.end.encode_to_vec().into(),
-            Form::Json => {
-                [&b"],"[..], json(&self.end).strip_prefix(b"{").expect("an object begins so")].concat().into()
+                out.put_slice(&json(&kv));
             }
         }
     }
+    out.freeze()
 }
 
 fn json(part: &impl serde::Serialize) -> Vec<u8> {

@@ -24,7 +24,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use httlib_huffman::DecoderSpeed;
 use http::uri::Authority;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::Sleep;
 
 /// The first bytes of an HTTP/2 connection (RFC 9113, 3.4).
@@ -45,9 +45,9 @@ const HOST: &[u8] = b"\x01-";
 const TABLE_BYTES: usize = 4_096;
 const ENTRY_BYTES: usize = 32 + AUTHORITY.len();
 
-/// A client's socket that replaces every invalid `:authority` as the server reads.
+/// A reader of a client's socket that replaces every invalid `:authority` as the server reads.
 pub(super) struct AuthorityRewriter<S> {
-    socket: S,
+    pub socket: S,
     /// `None` once nothing that follows needs a check.
     rewriter: Option<FrameRewriter>,
     /// Checked bytes that wait to be read.
@@ -93,32 +93,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<S> {
                 }
             }
         }
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for AuthorityRewriter<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(cx, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 }
 

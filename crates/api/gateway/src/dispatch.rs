@@ -18,7 +18,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, Version, header};
 use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 use quorate_etcd::rpc::{Kind, Rpc};
-use quorate_etcd::{SlowItem, SlowToEncode, StreamedResponse, errors, grpc};
+use quorate_etcd::{Form, SlowItem, SlowToEncode, StreamedResponse, errors, grpc};
 use quorate_frontend::{Error, MemoryPermit};
 use tokio::sync::Semaphore;
 use tokio::time::Sleep;
@@ -27,7 +27,7 @@ use tonic::codegen::{BoxFuture, StdError};
 use tonic::{Code, Status};
 
 use super::connection_limit::ConnectionLimit;
-use super::offload::{LongBody, encode_offloaded, encode_slow_items_offloaded, hold_share};
+use super::offload::{encode_offloaded, encode_slow_items_offloaded, hold_share, long_body};
 use super::origin::Origin;
 use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
 use super::websocket::{self, Websocket};
@@ -192,7 +192,7 @@ impl Services {
 /// Encodes a gRPC response: a very long one page by page, a long one on another thread, any other one at once.
 fn encode(mut response: Response<Body>) -> Response<Body> {
     if let Some(range) = response.extensions().get::<StreamedResponse>().and_then(StreamedResponse::take) {
-        return response.map(|_| Body::new(LongBody::new(range)));
+        return response.map(|_| long_body(range, Form::Grpc));
     }
     let share = response.extensions_mut().remove::<MemoryPermit>();
     let is_long = response.extensions().get::<SlowToEncode>().is_some();

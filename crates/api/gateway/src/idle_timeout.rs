@@ -11,7 +11,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use hyper::rt::{Sleep, Timer};
@@ -44,13 +44,17 @@ impl IdleClock {
 impl Timer for IdleClock {
     fn sleep(&self, timeout: Duration) -> Pin<Box<dyn Sleep>> {
         let (received_before, clock) = (self.received_bytes(), self.clone());
-        Box::pin(HeadTimeout {
-            clock,
-            received_before,
-            timeout,
-            has_begun: false,
-            sleep: Box::pin(tokio::time::sleep(timeout)),
-        })
+        Box::pin(HeadTimeout(Box::pin(async move {
+            loop {
+                tokio::time::sleep(timeout).await;
+                if clock.received_bytes() != received_before {
+                    return tokio::time::sleep(timeout).await; // the head has begun, and gets one more timeout to end
+                }
+                if clock.limit.is_nearly_full() {
+                    return;
+                }
+            }
+        })))
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
@@ -59,15 +63,7 @@ impl Timer for IdleClock {
 }
 
 /// The timeout for one request head.
-struct HeadTimeout {
-    clock: IdleClock,
-    /// How many bytes had arrived when the timeout started.
-    received_before: u64,
-    timeout: Duration,
-    /// Whether a part of the head had arrived when the timeout last elapsed.
-    has_begun: bool,
-    sleep: Pin<Box<tokio::time::Sleep>>,
-}
+struct HeadTimeout(Pin<Box<dyn Future<Output = ()> + Send + Sync>>);
 
 impl Sleep for HeadTimeout {}
 
@@ -75,16 +71,7 @@ impl Future for HeadTimeout {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        loop {
-            ready!(self.sleep.as_mut().poll(cx));
-            let is_silent = self.clock.received_bytes() == self.received_before;
-            if self.has_begun || (is_silent && self.clock.limit.is_nearly_full()) {
-                return Poll::Ready(());
-            }
-            self.has_begun = !is_silent;
-            let next = tokio::time::Instant::now() + self.timeout;
-            self.sleep.as_mut().reset(next);
-        }
+        self.0.as_mut().poll(cx)
     }
 }
 

@@ -19,7 +19,7 @@ use tonic::codegen::BoxStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use super::offload::{LongBody, encode_slow_items_offloaded, hold_share};
+use super::offload::{encode_slow_items_offloaded, hold_share, long_body};
 use super::pages::{self, JSON, TEXT};
 use super::permission;
 use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
@@ -118,7 +118,7 @@ async fn answer(
             let (_, written, mut extensions) = unary::answer(cx, rpc, request, Encoding::Json).await?.into_parts();
             outcome.record(Code::Ok);
             let body = match extensions.get().and_then(StreamedResponse::take) {
-                Some(range) => Body::new(LongBody::new(range)),
+                Some(range) => long_body(range, Form::Json),
                 None => hold_share(Body::new(Full::new(Bytes::from(written))), extensions.remove()),
             };
             pages::streamed(JSON, body)

@@ -5,18 +5,18 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
+use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, stream};
 use http::{HeaderMap, HeaderValue};
 use http_body::Frame;
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use tokio::runtime::Handle;
 use tonic::Status;
 use tonic::body::Body;
 
 use quorate_etcd::errors::{self, OrStatus};
 use quorate_etcd::{Form, SlowItem, StreamedAnswer};
-use quorate_frontend::{Error, MemoryPermit, offload_message};
+use quorate_frontend::{Error, MemoryPermit, Pending, offload_message};
 
-type Encoding<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
 /// Returns the same body, except that another thread encodes its first frame, which holds the message.
@@ -24,30 +24,9 @@ pub(super) fn encode_offloaded(mut body: Body) -> Body {
     let runtime = Handle::current();
     let encoding = offload_message(move || {
         let first = runtime.block_on(body.frame());
-        (body, first)
+        stream::iter(first).chain(BodyStream::new(body))
     });
-    Body::new(OffloadedBody::Encoding(Box::pin(encoding)))
-}
-
-enum OffloadedBody {
-    Encoding(Encoding<(Body, NextFrame)>),
-    Encoded(Body),
-}
-
-impl http_body::Body for OffloadedBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
-        match &mut *self {
-            Self::Encoding(encoding) => {
-                let (body, first) = ready!(encoding.as_mut().poll(cx)).or_status()?;
-                *self = Self::Encoded(body);
-                Poll::Ready(first)
-            }
-            Self::Encoded(body) => Pin::new(body).poll_frame(cx),
-        }
-    }
+    Body::new(StreamBody::new(encoding.map(OrStatus::or_status).try_flatten_stream()))
 }
 
 /// Returns the same body of a stream, except that another thread polls it while `slow_item` is set.
@@ -59,7 +38,7 @@ struct StreamWithSlowItems {
     /// Empty while the other thread has it.
     body: Body,
     slow_item: SlowItem,
-    polling: Option<Encoding<(Body, Poll<NextFrame>)>>,
+    polling: Option<Pending<'static, (Body, Poll<NextFrame>)>>,
 }
 
 impl http_body::Body for StreamWithSlowItems {
@@ -125,56 +104,12 @@ impl http_body::Body for BodyWithShare {
     }
 }
 
-/// An answer that is encoded one page at a time, as fast as its client reads.
-pub(super) struct LongBody {
-    answer: StreamedAnswer,
-    next: Next,
-}
-
-/// The part of the answer that is sent next.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Next {
-    Head,
-    Keys,
-    /// The gRPC status of the call, which follows the message.
-    Trailers,
-    Nothing,
-}
-
-impl LongBody {
-    pub fn new(answer: StreamedAnswer) -> Self {
-        Self { answer, next: Next::Head }
-    }
-}
-
-impl http_body::Body for LongBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
-        let this = &mut *self;
-        let (bytes, next) = match this.next {
-            Next::Head => (this.answer.head(), Next::Keys),
-            Next::Keys => match ready!(this.answer.pages.as_mut().poll_next(cx)) {
-                Some(Ok(kvs)) => (this.answer.page(kvs), Next::Keys),
-                Some(Err(error)) => {
-                    this.next = Next::Nothing;
-                    return Poll::Ready(Some(Err(abort_status(error))));
-                }
-                None => (this.answer.end(), Next::Trailers),
-            },
-            Next::Trailers => {
-                this.next = Next::Nothing;
-                let mut trailers = HeaderMap::new();
-                trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
-                let trailers = (this.answer.form == Form::Grpc).then(|| Ok(Frame::trailers(trailers)));
-                return Poll::Ready(trailers);
-            }
-            Next::Nothing => return Poll::Ready(None),
-        };
-        this.next = next;
-        Poll::Ready(Some(Ok(Frame::data(bytes))))
-    }
+/// The body of an answer that is encoded one page at a time, as fast as its client reads. hyper reads no frame after an error.
+pub(super) fn long_body(answer: StreamedAnswer, form: Form) -> Body {
+    let status = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
+    let trailers = (form == Form::Grpc).then(|| Ok(Frame::trailers(status)));
+    let frames = answer.map(|part| part.map(Frame::data).map_err(abort_status));
+    Body::new(StreamBody::new(frames.chain(stream::iter(trailers))))
 }
 
 /// The status with which an answer ends after a part of it has been sent.

@@ -16,6 +16,7 @@ use futures_util::future::BoxFuture;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use quorate_workflow_host::Workflows;
+use rustix::io::Errno;
 use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -81,8 +82,9 @@ async fn accept(
     let limit = ConnectionLimit::new(metrics.clone(), &frontend.limits);
     let mut turned_away = TurnedAway::default();
     let (closing, closed) = watch::channel(false);
-    let gateway =
-        Gateway { server: server(), services: Services::new(frontend, workflows), limit: limit.clone(), tls, closed };
+    let mut server = server_for_clients();
+    server.http1().header_read_timeout(HEAD_TIMEOUT);
+    let gateway = Gateway { server, services: Services::new(frontend, workflows), limit: limit.clone(), tls, closed };
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -124,17 +126,7 @@ fn is_aborted_connection(error: &io::Error) -> bool {
 
 /// Whether the machine is out of file descriptors or memory, which may be free again later.
 fn is_out_of_resources(error: &io::Error) -> bool {
-    const ENOMEM: i32 = 12;
-    const ENFILE: i32 = 23;
-    const EMFILE: i32 = 24;
-    const ENOBUFS: i32 = 105;
-    matches!(error.raw_os_error(), Some(ENOMEM | ENFILE | EMFILE | ENOBUFS))
-}
-
-fn server() -> auto::Builder<TokioExecutor> {
-    let mut server = server_for_clients();
-    server.http1().header_read_timeout(HEAD_TIMEOUT);
-    server
+    matches!(Errno::from_io_error(error), Some(Errno::NOMEM | Errno::NFILE | Errno::MFILE | Errno::NOBUFS))
 }
 
 /// Lets the kernel detect that a client is gone when the server has nothing to send to it. A socket that refuses these options works, but
@@ -194,11 +186,11 @@ async fn admit(mut gateway: Gateway, _permit: ConnectionPermit, socket: TcpStrea
     }
 }
 
-async fn serve_connection(gateway: Gateway, socket: Stream, connection: Connection) {
+async fn serve_connection(gateway: Gateway, stream: Stream, connection: Connection) {
     let Gateway { mut server, services, limit, mut closed, .. } = gateway;
     let idle_clock = IdleClock::new(limit.clone());
     server.http1().timer(idle_clock.clone());
-    let metered = Metered { socket, metrics: services.frontend().metrics.clone(), idle_clock };
+    let metered = Metered { stream, metrics: services.frontend().metrics.clone(), idle_clock };
     let socket = TokioIo::new(AuthorityRewriter::new(metered, HEAD_TIMEOUT));
     let websocket = Websocket::new(closed.clone());
     let calls = Arc::new(Semaphore::new(CALLS_MAX));
@@ -222,7 +214,7 @@ async fn serve_connection(gateway: Gateway, socket: Stream, connection: Connecti
 
 /// A socket that counts its bytes.
 struct Metered {
-    socket: Stream,
+    stream: Stream,
     metrics: Arc<Metrics>,
     idle_clock: IdleClock,
 }
@@ -230,7 +222,7 @@ struct Metered {
 impl AsyncRead for Metered {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let polled = Pin::new(&mut self.socket).poll_read(cx, buffer);
+        let polled = Pin::new(&mut self.stream).poll_read(cx, buffer);
         let received = buffer.filled().len() - before;
         self.metrics.received_bytes.inc_by(received as u64);
         self.idle_clock.on_received(received);
@@ -238,11 +230,11 @@ impl AsyncRead for Metered {
     }
 }
 
-impl AsyncWrite for Metered {
+/// Writes are not rewritten, only counted.
+impl AsyncWrite for AuthorityRewriter<Metered> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let polled = Pin::new(&mut self.socket).poll_write(cx, bytes);
-        self.sent(&polled);
-        polled
+        let Metered { stream, metrics, .. } = &mut self.socket;
+        Pin::new(stream).poll_write(cx, bytes).map_ok(|len| count_sent(metrics, len))
     }
 
     fn poll_write_vectored(
@@ -250,28 +242,24 @@ impl AsyncWrite for Metered {
         cx: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let polled = Pin::new(&mut self.socket).poll_write_vectored(cx, parts);
-        self.sent(&polled);
-        polled
+        let Metered { stream, metrics, .. } = &mut self.socket;
+        Pin::new(stream).poll_write_vectored(cx, parts).map_ok(|len| count_sent(metrics, len))
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
+        self.socket.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
+        Pin::new(&mut self.socket.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(cx)
+        Pin::new(&mut self.socket.stream).poll_shutdown(cx)
     }
 }
 
-impl Metered {
-    fn sent(&self, polled: &Poll<io::Result<usize>>) {
-        if let Poll::Ready(Ok(bytes)) = polled {
-            self.metrics.sent_bytes.inc_by(*bytes as u64);
-        }
-    }
+fn count_sent(metrics: &Metrics, len: usize) -> usize {
+    metrics.sent_bytes.inc_by(len as u64);
+    len
 }

@@ -1,14 +1,15 @@
 //! The JSON protocol of AWS Step Functions: `POST /`, with the operation in `X-Amz-Target`. A request proves its sender by a signature, a
 //! token or a certificate.
 
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::header::AUTHORIZATION;
+use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use quorate_frontend::Error;
 use quorate_sigv4 as sigv4;
 use quorate_workflow_host::{Exception, REQUEST_BYTES_MAX, Workflows, exception};
 use tonic::body::Body;
 
+use crate::pages::response;
 use crate::service::Services;
 use crate::v1::read_body;
 
@@ -28,10 +29,7 @@ pub(super) async fn respond(services: &Services, workflows: &Workflows, request:
         Ok(body) => (StatusCode::OK, body),
         Err(refused) => (StatusCode::from_u16(refused.status).unwrap_or(StatusCode::BAD_REQUEST), refused.body()),
     };
-    let mut response = Response::new(Body::new(body));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-amz-json-1.0"));
-    response
+    response(status, "application/x-amz-json-1.0", body)
 }
 
 async fn answer(services: &Services, workflows: &Workflows, request: Request<Incoming>) -> Result<String, Exception> {

@@ -122,7 +122,7 @@ impl Websocket {
         let mut response = match create_response_with_body(&request, Body::empty) {
             Ok(response) => response,
             Err(error) => {
-                return pages::response(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", format!("{error}\n"));
+                return pages::response(StatusCode::BAD_REQUEST, pages::TEXT, format!("{error}\n"));
             }
         };
         let subprotocols = request.headers().get(SEC_WEBSOCKET_PROTOCOL);

@@ -178,8 +178,9 @@ async fn the_servers_table_has_every_entry_that_the_client_refers_to() {
         client.write_all(&bytes).await.expect("it is read");
         client.read_to_end(&mut Vec::new()).await // until the server is done
     });
-    let mut server =
-        h2::server::handshake(AuthorityRewriter::new(server, Duration::from_secs(60))).await.expect("HTTP/2");
+    let (reader, writer) = tokio::io::split(server);
+    let server = tokio::io::join(AuthorityRewriter::new(reader, Duration::from_secs(60)), writer);
+    let mut server = h2::server::handshake(server).await.expect("HTTP/2");
     for request in 0..REQUESTS {
         let (head, mut respond) = server.accept().await.expect("a request").expect("no error");
         assert_eq!(head.uri().authority().map(Authority::as_str), Some("-"));

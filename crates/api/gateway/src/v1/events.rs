@@ -34,7 +34,7 @@ use tonic::body::Body;
 use super::error::{Refused, sentence};
 use super::kv::{KeyRow, found};
 use super::request::{Query, Tags};
-use crate::pages::{JSON, response};
+use crate::pages::{JSON, response, streamed};
 use crate::service::{CallOutcome, Services};
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::auth::Action;
@@ -138,10 +138,8 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
     let state = EventStream { watcher, heartbeat, is_over: false };
     let first = stream::iter(first).map(|text| Ok(Frame::data(Bytes::from(text))));
     let events = first.chain(stream::unfold(state, EventStream::next));
-    let mut response = Response::new(Body::new(StreamBody::new(events)));
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    let mut response = streamed("text/event-stream", Body::new(StreamBody::new(events)));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     Ok(response)
 }
 
