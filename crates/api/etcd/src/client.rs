@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_kv as kv;
 use quorate_kv::{LeaseId, Revision, Span};
 
-use super::convert::{revision, wire};
+use super::convert::{COMPARISONS, SORT_ORDERS, SORT_TARGETS, revision, wire};
 use quorate_etcd_messages::{etcdserverpb as pb, mvccpb};
 
 /// The fields `key` and `range_end` with which etcd describes a set of keys.
@@ -20,30 +20,21 @@ pub fn span(span: &Span) -> (Bytes, Bytes) {
     }
 }
 
+fn number_of<T: PartialEq>(values: &[T], value: T) -> i32 {
+    values.iter().position(|listed| *listed == value).expect("a table has all values") as i32
+}
+
 /// A range.
 #[must_use]
 pub fn range(range: &kv::Range, serializable: bool) -> pb::RangeRequest {
-    use pb::range_request::{SortOrder, SortTarget};
     let (key, range_end) = span(&range.span);
-    let sort_order = match range.sort_order {
-        kv::SortOrder::None => SortOrder::None,
-        kv::SortOrder::Ascend => SortOrder::Ascend,
-        kv::SortOrder::Descend => SortOrder::Descend,
-    };
-    let sort_target = match range.sort_target {
-        kv::SortTarget::Key => SortTarget::Key,
-        kv::SortTarget::Version => SortTarget::Version,
-        kv::SortTarget::Create => SortTarget::Create,
-        kv::SortTarget::Mod => SortTarget::Mod,
-        kv::SortTarget::Value => SortTarget::Value,
-    };
     pb::RangeRequest {
         key,
         range_end,
         limit: wire(range.limit),
         revision: wire(range.revision.0),
-        sort_order: sort_order.into(),
-        sort_target: sort_target.into(),
+        sort_order: number_of(&SORT_ORDERS, range.sort_order),
+        sort_target: number_of(&SORT_TARGETS, range.sort_target),
         serializable,
         keys_only: range.keys_only,
         count_only: range.count_only,
@@ -92,14 +83,9 @@ fn op(op: kv::Op, serializable: bool) -> pb::RequestOp {
 }
 
 fn compare(compare: kv::Compare) -> pb::Compare {
-    use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+    use pb::compare::{CompareTarget, TargetUnion};
     let (key, range_end) = span(&compare.span);
-    let result = match compare.result {
-        kv::Comparison::Equal => CompareResult::Equal,
-        kv::Comparison::Greater => CompareResult::Greater,
-        kv::Comparison::Less => CompareResult::Less,
-        kv::Comparison::NotEqual => CompareResult::NotEqual,
-    };
+    let result = number_of(&COMPARISONS, compare.result);
     let (target, operand) = match compare.operand {
         kv::Operand::Version(version) => (CompareTarget::Version, TargetUnion::Version(version)),
         kv::Operand::Create(revision) => (CompareTarget::Create, TargetUnion::CreateRevision(revision)),
@@ -107,7 +93,7 @@ fn compare(compare: kv::Compare) -> pb::Compare {
         kv::Operand::Value(value) => (CompareTarget::Value, TargetUnion::Value(value)),
         kv::Operand::Lease(lease) => (CompareTarget::Lease, TargetUnion::Lease(lease)),
     };
-    pb::Compare { result: result.into(), target: target.into(), key, range_end, target_union: Some(operand) }
+    pb::Compare { result, target: target.into(), key, range_end, target_union: Some(operand) }
 }
 
 /// A version of a key.

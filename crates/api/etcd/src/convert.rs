@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use quorate_kv as kv;
-use quorate_kv::{LeaseId, Revision, Span};
+use quorate_kv::{Comparison, LeaseId, Revision, SortOrder, SortTarget, Span};
 use tonic::Status;
 
 use crate::errors::{EtcdError, OrStatus};
@@ -15,6 +15,17 @@ use quorate_frontend::{Error, Frontend};
 
 /// Values of at least this size stay in the buffer of the request; see [`own`].
 const SHARED_BYTES_MIN: usize = 4 << 10;
+
+/// The store's value for each value of etcd's enums, in the order of their numbers.
+pub(crate) const SORT_ORDERS: [SortOrder; 3] = [SortOrder::None, SortOrder::Ascend, SortOrder::Descend];
+pub(crate) const SORT_TARGETS: [SortTarget; 5] =
+    [SortTarget::Key, SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value];
+pub(crate) const COMPARISONS: [Comparison; 4] =
+    [Comparison::Equal, Comparison::Greater, Comparison::Less, Comparison::NotEqual];
+
+fn numbered<T: Copy>(values: &[T], number: i32) -> Option<T> {
+    values.get(usize::try_from(number).ok()?).copied()
+}
 
 /// Copies short bytes that a command keeps. The bytes of a request are slices of a buffer of 8 KiB, and a slice would
 /// keep the whole buffer in memory for as long as the command is in the log, until the next checkpoint.
@@ -48,19 +59,8 @@ pub fn wire(count: u64) -> i64 {
 /// # Errors
 /// An empty key, or a sort order or target that is not known.
 pub fn range(request: pb::RangeRequest) -> Result<kv::Range, Status> {
-    use pb::range_request::{SortOrder, SortTarget};
-    let sort_target = match SortTarget::try_from(request.sort_target).map_err(|_| EtcdError::InvalidSort)? {
-        SortTarget::Key => kv::SortTarget::Key,
-        SortTarget::Version => kv::SortTarget::Version,
-        SortTarget::Create => kv::SortTarget::Create,
-        SortTarget::Mod => kv::SortTarget::Mod,
-        SortTarget::Value => kv::SortTarget::Value,
-    };
-    let sort_order = match SortOrder::try_from(request.sort_order).map_err(|_| EtcdError::InvalidSort)? {
-        SortOrder::None => kv::SortOrder::None,
-        SortOrder::Ascend => kv::SortOrder::Ascend,
-        SortOrder::Descend => kv::SortOrder::Descend,
-    };
+    let sort_target = numbered(&SORT_TARGETS, request.sort_target).ok_or(EtcdError::InvalidSort)?;
+    let sort_order = numbered(&SORT_ORDERS, request.sort_order).ok_or(EtcdError::InvalidSort)?;
     Ok(kv::Range {
         span: span(request.key, request.range_end).or_status()?,
         revision: revision(request.revision),
@@ -134,13 +134,8 @@ fn op(op: pb::RequestOp) -> Result<kv::Op, Status> {
 }
 
 fn compare(compare: pb::Compare) -> Result<kv::Compare, Status> {
-    use pb::compare::{CompareResult, CompareTarget, TargetUnion};
-    let result = match CompareResult::try_from(compare.result).map_err(|_| EtcdError::InvalidCompare)? {
-        CompareResult::Equal => kv::Comparison::Equal,
-        CompareResult::Greater => kv::Comparison::Greater,
-        CompareResult::Less => kv::Comparison::Less,
-        CompareResult::NotEqual => kv::Comparison::NotEqual,
-    };
+    use pb::compare::{CompareTarget, TargetUnion};
+    let result = numbered(&COMPARISONS, compare.result).ok_or(EtcdError::InvalidCompare)?;
     // The target decides what is compared. An operand of another kind is ignored, and a missing operand counts as zero.
     let target = CompareTarget::try_from(compare.target).map_err(|_| EtcdError::InvalidCompare)?;
     let operand = match (target, compare.target_union) {
@@ -286,6 +281,17 @@ mod tests {
         };
         assert!(txn(nested(127), 128).is_ok());
         assert_eq!(refused(nested(128)), Error::TooManyOps.to_string());
+    }
+
+    #[test]
+    fn the_tables_have_the_numbers_of_etcds_enums() {
+        fn check<Own: std::fmt::Debug, Etcd: TryFrom<i32> + std::fmt::Debug>(values: &[Own]) {
+            let of_etcd: Vec<Etcd> = (0..).map_while(|number| Etcd::try_from(number).ok()).collect();
+            assert_eq!(format!("{values:?}"), format!("{of_etcd:?}"));
+        }
+        check::<_, pb::range_request::SortOrder>(&SORT_ORDERS);
+        check::<_, pb::range_request::SortTarget>(&SORT_TARGETS);
+        check::<_, pb::compare::CompareResult>(&COMPARISONS);
     }
 
     #[test]

@@ -6,21 +6,13 @@ use crate::call::{Answer, CallContext};
 use crate::errors::OrStatus;
 use quorate_etcd_messages::health::health_check_response::ServingStatus;
 use quorate_etcd_messages::health::{HealthCheckRequest, HealthCheckResponse};
+use quorate_etcd_messages::rpc::Rpc;
 use quorate_frontend::Answers;
 
-/// The services whose health can be checked; the empty name is the server as a whole.
-const SERVICES: [&str; 10] = [
-    "",
-    "etcdserverpb.KV",
-    "etcdserverpb.Watch",
-    "etcdserverpb.Lease",
-    "etcdserverpb.Cluster",
-    "etcdserverpb.Maintenance",
-    "etcdserverpb.Auth",
-    "v3lockpb.Lock",
-    "v3electionpb.Election",
-    "grpc.health.v1.Health",
-];
+/// Whether the health of a service can be checked; the empty name is the server as a whole.
+fn is_known(service: &str) -> bool {
+    service.is_empty() || Rpc::ALL.iter().any(|rpc| rpc.names().0 == service)
+}
 
 fn answer(serving: bool) -> HealthCheckResponse {
     let status = if serving { ServingStatus::Serving } else { ServingStatus::NotServing };
@@ -28,14 +20,14 @@ fn answer(serving: bool) -> HealthCheckResponse {
 }
 
 pub async fn check(cx: &CallContext, request: HealthCheckRequest) -> Answer<HealthCheckResponse> {
-    if !SERVICES.contains(&request.service.as_str()) {
+    if !is_known(&request.service) {
         return Err(Status::not_found("unknown service"));
     }
     Ok(answer(cx.frontend.leader.has_leader()))
 }
 
 pub async fn watch(cx: &CallContext, request: HealthCheckRequest) -> Answer<Answers<HealthCheckResponse, Status>> {
-    let known = SERVICES.contains(&request.service.as_str());
+    let known = is_known(&request.service);
     let mut leadership = cx.frontend.leader.changes();
     Ok(Answers::of(|sender| async move {
         if !known {

@@ -16,10 +16,11 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, future};
 use http::{HeaderMap, HeaderValue, Request, Response, Version, header};
 use http_body::{Frame, SizeHint};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use quorate_etcd::rpc::{Kind, Rpc};
 use quorate_etcd::{Form, SlowItem, SlowToEncode, StreamedResponse, errors, grpc};
-use quorate_frontend::{Error, MemoryPermit};
+use quorate_frontend::MemoryPermit;
 use tokio::sync::Semaphore;
 use tokio::time::Sleep;
 use tonic::body::Body;
@@ -27,7 +28,7 @@ use tonic::codegen::{BoxFuture, StdError};
 use tonic::{Code, Status};
 
 use super::connection_limit::ConnectionLimit;
-use super::offload::{encode_offloaded, encode_slow_items_offloaded, hold_share, long_body};
+use super::offload::{encode_offloaded, encode_slow_items_offloaded, long_body};
 use super::origin::Origin;
 use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
 use super::websocket::{self, Websocket};
@@ -147,7 +148,7 @@ impl Services {
         let response = grpc::serve(self.frontend().clone(), rpc, request).await;
         let failed = code(response.headers());
         if rpc.kind() == Kind::Stream && failed.is_none() {
-            return encode_stream(response).map(|body| Body::new(CountedStream { body, outcome }));
+            return encode_stream(response).map(|body| count_at_end(body, outcome));
         }
         outcome.record(failed.unwrap_or(Code::Ok));
         encode(response)
@@ -197,7 +198,9 @@ fn encode(mut response: Response<Body>) -> Response<Body> {
     let share = response.extensions_mut().remove::<MemoryPermit>();
     let is_long = response.extensions().get::<SlowToEncode>().is_some();
     let response = if is_long { response.map(encode_offloaded) } else { response };
-    response.map(|body| hold_share(body, share))
+    let Some(share) = share else { return response };
+    // The connection drops the body as soon as it has buffered the last frame, long before a slow client has read it.
+    response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(|bytes| share.attach_to(bytes)))))
 }
 
 /// Encodes the long answers of a gRPC stream on another thread.
@@ -212,32 +215,12 @@ fn code(headers: &HeaderMap) -> Option<Code> {
     headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
 }
 
-/// The body of a streamed response. It counts the call's outcome when the stream ends.
-struct CountedStream {
-    body: Body,
-    outcome: CallOutcome,
-}
-
-impl http_body::Body for CountedStream {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let this = &mut *self;
-        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
-        match &frame {
-            Some(Ok(frame)) => {
-                if let Some(code) = frame.trailers_ref().and_then(code) {
-                    this.outcome.record(code);
-                }
-            }
-            Some(Err(status)) => this.outcome.record(status.code()),
-            None => this.outcome.record(Code::Ok),
+/// Counts the outcome of a stream when its trailers pass, in which tonic ends every stream.
+fn count_at_end(body: Body, mut outcome: CallOutcome) -> Body {
+    Body::new(body.map_frame(move |frame| {
+        if let Some(code) = frame.trailers_ref().and_then(code) {
+            outcome.record(code);
         }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
+        frame
+    }))
 }

@@ -7,7 +7,7 @@
 use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
 use futures_util::{StreamExt as _, stream};
-use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::Incoming;
@@ -119,7 +119,7 @@ async fn answer(
             outcome.record(Code::Ok);
             let body = match extensions.get().and_then(StreamedResponse::take) {
                 Some(range) => long_body(range, Form::Json),
-                None => hold_share(Body::new(Full::new(Bytes::from(written))), extensions.remove()),
+                None => Body::new(Full::new(hold_share(written, extensions.remove()))),
             };
             pages::streamed(JSON, body)
         }
@@ -263,7 +263,7 @@ fn error_response(status: &Status) -> Response<Body> {
     let body = serde_json::json!({
         "code": status.code() as i32, "details": [], "error": status.message(), "message": status.message(),
     });
-    pages::response(http_status(status.code()), JSON, body.to_string())
+    pages::json_response(http_status(status.code()), &body)
 }
 
 /// The HTTP status to which grpc-gateway maps a gRPC code.

@@ -73,34 +73,11 @@ impl http_body::Body for StreamWithSlowItems {
     }
 }
 
-/// Returns the same body, which keeps its share of the memory for answers until all of it has been sent.
-pub(super) fn hold_share(body: Body, share: Option<MemoryPermit>) -> Body {
+/// Returns the same answer, which keeps its share of the memory for answers until all of it has been sent.
+pub(super) fn hold_share(answer: impl Into<Bytes>, share: Option<MemoryPermit>) -> Bytes {
     match share {
-        Some(share) => Body::new(BodyWithShare { body, share }),
-        None => body,
-    }
-}
-
-struct BodyWithShare {
-    body: Body,
-    share: MemoryPermit,
-}
-
-impl http_body::Body for BodyWithShare {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
-        // The connection drops the body as soon as it has buffered the last frame, long before a slow client has read it.
-        Pin::new(&mut self.body).poll_frame(cx).map_ok(|frame| frame.map_data(|bytes| self.share.attach_to(bytes)))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> http_body::SizeHint {
-        self.body.size_hint()
+        Some(share) => share.attach_to(answer.into()),
+        None => answer.into(),
     }
 }
 

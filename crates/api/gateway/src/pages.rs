@@ -1,9 +1,12 @@
 //! The pages for people, health probes and Prometheus.
 
+use std::slice;
+
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use quorate_kv::{AlarmKind, Span};
+use serde::Serialize;
 use tonic::body::Body;
 
 use quorate_etcd::{CLUSTER_VERSION, VERSION, errors};
@@ -18,6 +21,15 @@ pub(super) fn response(status: StatusCode, kind: &'static str, body: impl Into<b
     let mut response = streamed(kind, Body::new(Full::new(body.into())));
     *response.status_mut() = status;
     response
+}
+
+/// A response with a short body of JSON.
+pub(super) fn json_response(status: StatusCode, body: &impl Serialize) -> Response<Body> {
+    response(status, JSON, to_json(body))
+}
+
+pub(super) fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("plain fields can be written")
 }
 
 /// A successful response with any body.
@@ -42,7 +54,7 @@ pub(super) async fn page(frontend: &Frontend, request: &Request<Incoming>) -> Re
             let versions = serde_json::json!({
                 "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION, "storage": CLUSTER_VERSION,
             });
-            response(StatusCode::OK, JSON, versions.to_string())
+            json_response(StatusCode::OK, &versions)
         }
         "/health" => health(frontend, query).await,
         "/metrics" => {
@@ -68,20 +80,21 @@ pub(super) async fn page(frontend: &Frontend, request: &Request<Incoming>) -> Re
                 "cmdline": arguments, "calls": frontend.metrics.totals(), "revision": view.revision().0,
                 "keys": view.keys(), "bytes_in_use": view.bytes_in_use(), "leases": view.lease_count(),
             });
-            response(StatusCode::OK, JSON, vars.to_string())
+            json_response(StatusCode::OK, &vars)
         }
-        _ => match path
-            .strip_prefix("/livez")
-            .map(|rest| (LIVE, rest))
-            .or_else(|| Some((READY, path.strip_prefix("/readyz")?)))
-        {
-            Some((checks, "" | "/")) => checked(frontend, checks, query).await,
-            Some((checks, one)) => match checks.iter().find(|check| one.strip_prefix('/') == Some(check.name())) {
-                Some(check) => checked(frontend, &[*check], query).await,
-                None => not_found(),
-            },
+        _ => match probed(path) {
+            Some(checks) => checked(frontend, checks, query).await,
             None => not_found(),
         },
+    }
+}
+
+/// The checks that a path names: all of `/livez` or of `/readyz`, or one of them.
+fn probed(path: &str) -> Option<&'static [Check]> {
+    let live = path.strip_prefix("/livez").map(|rest| (LIVE, rest));
+    match live.or_else(|| Some((READY, path.strip_prefix("/readyz")?)))? {
+        (checks, "" | "/") => Some(checks),
+        (checks, one) => checks.iter().find(|check| one.strip_prefix('/') == Some(check.name())).map(slice::from_ref),
     }
 }
 
@@ -105,16 +118,8 @@ impl<'a> Query<'a> {
         self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
     }
 
-    fn has(self, name: &str) -> bool {
-        self.pairs().any(|(key, _)| key == name)
-    }
-
-    fn is_true(self, name: &str) -> bool {
-        self.pairs().any(|(key, value)| key == name && value == "true")
-    }
-
-    fn excludes(self, name: &str) -> bool {
-        self.pairs().any(|(key, value)| key == "exclude" && value == name)
+    fn has(self, name: &str, value: &str) -> bool {
+        self.pairs().any(|pair| pair == (name, value))
     }
 }
 
@@ -124,11 +129,11 @@ async fn health(frontend: &Frontend, query: Query<'_>) -> Response<Body> {
         "health": if reason.is_none() { "true" } else { "false" }, "reason": reason.clone().unwrap_or_default(),
     });
     let status = if reason.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    response(status, JSON, body.to_string())
+    json_response(status, &body)
 }
 
 async fn unhealthy(frontend: &Frontend, query: Query<'_>) -> Option<String> {
-    let serializable = query.is_true("serializable");
+    let serializable = query.has("serializable", "true");
     let alarms = match frontend.keyspace.peek().await {
         Ok(view) => view.alarms(),
         Err(Refusal::Behind) if serializable => return None, // the node is alive, and a restart would not help
@@ -140,7 +145,7 @@ async fn unhealthy(frontend: &Frontend, query: Query<'_>) -> Option<String> {
             AlarmKind::NoSpace => "NOSPACE",
             AlarmKind::Corrupt => "CORRUPT",
         };
-        if !query.excludes(kind) {
+        if !query.has("exclude", kind) {
             return Some(format!("ALARM {kind}"));
         }
     }
@@ -215,7 +220,7 @@ async fn why_behind(frontend: &Frontend) -> String {
 
 async fn checked(frontend: &Frontend, checks: &[Check], query: Query<'_>) -> Response<Body> {
     let (mut lines, mut failed) = (String::new(), false);
-    for check in checks.iter().filter(|check| !query.excludes(check.name())) {
+    for check in checks.iter().filter(|check| !query.has("exclude", check.name())) {
         match check.fails(frontend).await {
             None => lines += &format!("[+]{} ok\n", check.name()),
             Some(reason) => {
@@ -224,7 +229,7 @@ async fn checked(frontend: &Frontend, checks: &[Check], query: Query<'_>) -> Res
             }
         }
     }
-    match (failed, query.has("verbose")) {
+    match (failed, query.pairs().any(|(name, _)| name == "verbose")) {
         (true, _) => response(StatusCode::SERVICE_UNAVAILABLE, TEXT, lines),
         (false, true) => response(StatusCode::OK, TEXT, lines + "ok\n"),
         (false, false) => response(StatusCode::OK, TEXT, "ok\n"),

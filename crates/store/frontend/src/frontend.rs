@@ -108,7 +108,6 @@ impl Frontend {
         });
         let leader = Arc::new(LeaderStatus::new(topology.clone(), metrics.clone()));
         let peers = Arc::new(Peers::new(topology.clone(), exchange, client_ports));
-        let term = Term::new(topology.clone(), peers.clone());
         let stores = Arc::new(Stores::new(topology.clone(), metrics.clone(), limits.reads_by_key));
         let local = Local {
             stores: stores.clone(),
@@ -119,7 +118,6 @@ impl Frontend {
         };
         let router = Arc::new(Router::new(local, topology.clone(), peers.clone()));
         let gate = Arc::new(Gate { auth: auth.clone(), topology: topology.clone(), router: router.clone() });
-        let users = Users { auth: auth.clone(), topology: topology.clone(), peers: peers.clone() };
         let internals = Internals { topology: topology.clone(), stores: stores.clone(), router: router.clone() };
         let transactions = Transactions {
             topology: topology.clone(),
@@ -128,38 +126,40 @@ impl Frontend {
             metrics: metrics.clone(),
             request_bytes_max: limits.request_bytes_max,
         };
-        let keys = Keys {
-            gate: gate.clone(),
-            router: router.clone(),
-            stores: stores.clone(),
-            topology: topology.clone(),
-            leader: leader.clone(),
-            transactions: transactions.clone(),
-        };
-        let elections = Elections {
-            gate: gate.clone(),
-            topology: topology.clone(),
-            leader: leader.clone(),
-            stores: stores.clone(),
-            peers: peers.clone(),
-        };
-        let watches = Watches {
-            auth: auth.clone(),
-            topology: topology.clone(),
-            leader: leader.clone(),
-            stores: stores.clone(),
-            peers: peers.clone(),
-            progress_interval: limits.progress_interval,
-        };
-        let alarms = Alarms { topology: topology.clone(), stores: stores.clone(), router: router.clone() };
-        let snapshots = Snapshots {
-            topology: topology.clone(),
-            peers: peers.clone(),
-            metrics: metrics.clone(),
-            staging: limits.staging.clone(),
-        };
-        let resharder = Resharder { topology: topology.clone(), router };
         Self(Arc::new(Roles {
+            users: Users { auth: auth.clone(), topology: topology.clone(), peers: peers.clone() },
+            keys: Keys {
+                gate: gate.clone(),
+                router: router.clone(),
+                stores: stores.clone(),
+                topology: topology.clone(),
+                leader: leader.clone(),
+                transactions: transactions.clone(),
+            },
+            elections: Elections {
+                gate: gate.clone(),
+                topology: topology.clone(),
+                leader: leader.clone(),
+                stores: stores.clone(),
+                peers: peers.clone(),
+            },
+            watches: Watches {
+                auth: auth.clone(),
+                topology: topology.clone(),
+                leader: leader.clone(),
+                stores: stores.clone(),
+                peers: peers.clone(),
+                progress_interval: limits.progress_interval,
+            },
+            alarms: Alarms { topology: topology.clone(), stores: stores.clone(), router: router.clone() },
+            snapshots: Snapshots {
+                topology: topology.clone(),
+                peers: peers.clone(),
+                metrics: metrics.clone(),
+                staging: limits.staging.clone(),
+            },
+            resharder: Resharder { topology: topology.clone(), router: router.clone() },
+            term: Term::new(topology.clone(), peers.clone()),
             keyspace,
             mounts,
             cluster,
@@ -170,18 +170,10 @@ impl Frontend {
             topology,
             leader,
             peers,
-            term,
             stores,
             gate,
-            users,
             internals,
             transactions,
-            keys,
-            elections,
-            watches,
-            alarms,
-            snapshots,
-            resharder,
         }))
     }
 

@@ -188,6 +188,12 @@ impl OutgoingCall<'_> {
         let request = with_call(self.call, message);
         self.send(rpc, request).await.map(Response::into_inner)
     }
+
+    /// Sends a call whose answer has only a header, and returns its revision. One type reads all such answers.
+    async fn revision_after(self, rpc: Rpc, message: impl Message) -> Result<Revision, Status> {
+        let answer: pb::CompactionResponse = self.unary(rpc, message).await?;
+        Ok(client::at(answer.header))
+    }
 }
 
 async fn send_in_etcd_messages(outgoing: OutgoingCall<'_>, request: FrontendRequest) -> Result<Reply, Status> {
@@ -224,9 +230,7 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall<'_>, request: FrontendRequ
             Reply::Granted(client::at(answer.header), LeaseId(answer.id), 1_000 * answer.ttl)
         }
         FrontendRequest::RevokeLease(LeaseId(id)) => {
-            let answer: pb::LeaseRevokeResponse =
-                outgoing.unary(Rpc::LeaseRevoke, pb::LeaseRevokeRequest { id }).await?;
-            Reply::At(client::at(answer.header))
+            Reply::At(outgoing.revision_after(Rpc::LeaseRevoke, pb::LeaseRevokeRequest { id }).await?)
         }
         FrontendRequest::TimeToLive(LeaseId(id), keys) => {
             let request = pb::LeaseTimeToLiveRequest { id, keys };
@@ -258,8 +262,7 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall<'_>, request: FrontendRequ
             Reply::Holds(client::at(answer.header), Place { queue, key: answer.key, created, lease })
         }
         FrontendRequest::Unlock(key) => {
-            let answer: v3lockpb::UnlockResponse = outgoing.unary(Rpc::Unlock, v3lockpb::UnlockRequest { key }).await?;
-            Reply::At(client::at(answer.header))
+            Reply::At(outgoing.revision_after(Rpc::Unlock, v3lockpb::UnlockRequest { key }).await?)
         }
         FrontendRequest::Campaign { name, lease, value } => {
             let request = v3electionpb::CampaignRequest { name, lease: lease.0, value };
@@ -268,8 +271,7 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall<'_>, request: FrontendRequ
         }
         FrontendRequest::Proclaim(place, value) => {
             let request = v3electionpb::ProclaimRequest { leader: Some(leader_key(place)), value };
-            let answer: v3electionpb::ProclaimResponse = outgoing.unary(Rpc::Proclaim, request).await?;
-            Reply::At(client::at(answer.header))
+            Reply::At(outgoing.revision_after(Rpc::Proclaim, request).await?)
         }
         FrontendRequest::Leader(name) => {
             let answer = outgoing.unary(Rpc::Leader, v3electionpb::LeaderRequest { name }).await?;
@@ -278,8 +280,7 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall<'_>, request: FrontendRequ
         }
         FrontendRequest::Resign(place) => {
             let request = v3electionpb::ResignRequest { leader: Some(leader_key(place)) };
-            let answer: v3electionpb::ResignResponse = outgoing.unary(Rpc::Resign, request).await?;
-            Reply::At(client::at(answer.header))
+            Reply::At(outgoing.revision_after(Rpc::Resign, request).await?)
         }
         // The previous release has no such requests.
         FrontendRequest::CorruptAlarms(_)
@@ -318,8 +319,7 @@ async fn change(outgoing: OutgoingCall<'_>, command: Command) -> Result<Reply, S
         }
         Command::Compact(revision) => {
             let request = pb::CompactionRequest { revision: convert::wire(revision.0), physical: false };
-            let answer: pb::CompactionResponse = outgoing.unary(Rpc::Compact, request).await?;
-            Reply::Changed(client::at(answer.header), Done::Compacted)
+            Reply::Changed(outgoing.revision_after(Rpc::Compact, request).await?, Done::Compacted)
         }
         _ => return Err(errors::status(&Error::UnexpectedReply)), // no client can send such a command
     })

@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 use tonic::body::Body;
 
 use super::error::Refused;
-use super::request::{Query, read_json};
+use super::request::{Query, parse_json, read_body};
+use crate::pages::to_json;
 use quorate_frontend::Frontend;
 use quorate_node::registration::{Newcomer, Registrar, RegistrationError};
 
@@ -55,7 +56,7 @@ pub struct Head {
 
 /// Parses the body of such a request.
 pub(super) async fn read<T: DeserializeOwned>(body: Body) -> Result<T, Refused> {
-    read_json(body, BODY_BYTES_MAX).await
+    parse_json(&read_body(body, BODY_BYTES_MAX).await?)
 }
 
 /// Has the cluster execute a command that is answered with no more than a revision.
@@ -73,7 +74,7 @@ pub(super) async fn reach_level(frontend: &Frontend, level: u32, feature: &str) 
         return Ok(());
     }
     let advice = "upgrade all nodes, and take `feature_level_max` out of their files";
-    Err(Refused(StatusCode::CONFLICT, format!("{feature} from feature level {level} on: {advice}")))
+    Err(Refused::conflict(format!("{feature} from feature level {level} on: {advice}")))
 }
 
 /// Removes a node.
@@ -92,11 +93,11 @@ pub(super) async fn register(frontend: &Frontend, newcomer: Newcomer) -> Result<
     };
     let welcome = registrar.register(newcomer, None).await.map_err(|error| match error {
         RegistrationError::Invalid(why) => Refused::bad_request(why),
-        RegistrationError::Taken(why) => Refused(StatusCode::CONFLICT, why),
+        RegistrationError::Taken(why) => Refused::conflict(why),
         RegistrationError::Refused(refusal) => refused(&refusal),
         RegistrationError::Unavailable(refusal) => refusal.into(),
     })?;
-    Ok(serde_json::to_string(&welcome).expect("plain fields can be written"))
+    Ok(to_json(&welcome))
 }
 
 pub(super) fn unexpected_answer() -> Refused {

@@ -2,12 +2,13 @@
 
 use quorate_control::swami::Wanted;
 use quorate_model::NodeId;
-use quorate_protocols::chain::{Configuration, Place, membership};
+use quorate_protocols::chain::{Place, membership};
 use serde::{Deserialize, Serialize};
 
 use std::collections::BTreeMap;
 
 use super::error::Refused;
+use crate::pages::to_json;
 use quorate_frontend::Frontend;
 use quorate_node::keyspace::{Cluster, Own};
 
@@ -41,7 +42,6 @@ pub struct RegisteredRow {
     /// What it is registered for: `in service`, `draining` or `leaving`.
     pub wanted: String,
     /// The revision of the cluster at which it was added. Earlier releases do not say.
-    #[serde(default)]
     pub added: Option<u64>,
 }
 
@@ -114,7 +114,7 @@ pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
         }
     }
     let list = ChainList::of(frontend.cluster.me(), &cluster, &owns);
-    Ok(serde_json::to_string(&list).expect("plain fields can be written"))
+    Ok(to_json(&list))
 }
 
 impl ChainList {
@@ -134,7 +134,7 @@ impl ChainList {
             least_copies: cluster.state.least_copies(*keyspace),
             held: chain.configuration.is_held(),
             prefix_len: chain.configuration.prefix_len(),
-            members: members(&chain.configuration),
+            members: chain.configuration.members().iter().map(|node| MemberRow { node: node.0 }).collect(),
             joiner: chain.configuration.joiner().map(|node| node.0),
             swami: cluster.swami.map(|node| node.0),
             own: own(if *keyspace == 0 { Some(&cluster.own) } else { owns.get(keyspace) }, cluster.state.level),
@@ -147,10 +147,6 @@ impl ChainList {
             chains: chains.collect(),
         }
     }
-}
-
-fn members(configuration: &Configuration) -> Vec<MemberRow> {
-    configuration.members().iter().map(|node| MemberRow { node: node.0 }).collect()
 }
 
 /// What a node is registered for.

@@ -6,13 +6,13 @@
 //! | `GET /v1/commits/ID` | shows one, with the decision and the other listed branches of its run |
 //! | `POST /v1/commits/ID/resolve` `{"as": "commit"}` | decides its run, or calls it repaired |
 
-use http::StatusCode;
 use quorate_frontend::Frontend;
 use quorate_frontend::two_phase_commit::{Outcome, Report, Resolution, Unresolved};
 use serde::{Deserialize, Serialize};
 
 use super::error::Refused;
-use super::request::decoded;
+use super::request::{decoded, text};
+use crate::pages::to_json;
 
 /// The path of the list.
 pub const PATH: &str = "/v1/commits";
@@ -62,14 +62,14 @@ pub enum Resolved {
 
 pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
     let list = BranchList { branches: frontend.transactions.branches_in_doubt("").await? };
-    Ok(serde_json::to_string(&list).expect("plain fields can be written"))
+    Ok(to_json(&list))
 }
 
 pub(super) async fn show(frontend: &Frontend, id: &str) -> Result<String, Refused> {
     let (branch, others) = find(frontend, id).await?;
     let decision = frontend.transactions.decisions().await?.known(&branch.run.clone().into()).await?;
     let decision = decision.map(|it| if it.outcome() == Outcome::Commit { "commit" } else { "abort" }.to_owned());
-    Ok(serde_json::to_string(&ShownBranch { branch, decision, others }).expect("plain fields can be written"))
+    Ok(to_json(&ShownBranch { branch, decision, others }))
 }
 
 pub(super) async fn resolve(frontend: &Frontend, id: &str, request: Resolve) -> Result<String, Refused> {
@@ -77,19 +77,19 @@ pub(super) async fn resolve(frontend: &Frontend, id: &str, request: Resolve) -> 
         (Resolved::Commit, operations) => Resolution::Commit(operations),
         (Resolved::Abort, None) => Resolution::Abort,
         (Resolved::Repaired, None) => Resolution::Repaired,
-        (_, Some(_)) => return Err(Refused::bad_request("only a commit has `operations`: leave them out".to_owned())),
+        (_, Some(_)) => return Err(Refused::bad_request("only a commit has `operations`: leave them out")),
     };
     let (branch, _) = find(frontend, id).await?;
     match frontend.transactions.resolve_by_hand(&branch, resolution).await {
         Ok(()) => Ok(serde_json::json!({ "id": branch.id, "as": request.resolved }).to_string()),
-        Err(Unresolved::Unfit(why)) => Err(Refused(StatusCode::CONFLICT, why)),
+        Err(Unresolved::Unfit(why)) => Err(Refused::conflict(why)),
         Err(Unresolved::Store(error)) => Err(error.into()),
     }
 }
 
 /// The branch with this id, and the others of its run.
 async fn find(frontend: &Frontend, id: &str) -> Result<(Report, Vec<Report>), Refused> {
-    let id = String::from_utf8_lossy(&decoded(id)).into_owned();
+    let id = text(&decoded(id));
     let missing =
         || Refused::not_found(format!("no branch {id:.100} needs a person: `quorate commit list` shows those that do"));
     let (run, _) = id.rsplit_once(':').ok_or_else(missing)?;

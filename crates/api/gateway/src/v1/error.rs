@@ -5,7 +5,7 @@ use tonic::Code;
 use tonic::body::Body;
 
 use crate::json;
-use crate::pages::{JSON, response};
+use crate::pages::json_response;
 use quorate_control::auth::Refusal::{AccessKeyNotFound, RoleNotFound, UserNotFound};
 use quorate_etcd::errors;
 use quorate_frontend::{Declined, Error};
@@ -16,20 +16,24 @@ use quorate_node::keyspace::Refusal;
 pub(crate) struct Refused(pub StatusCode, pub String);
 
 impl Refused {
-    pub fn bad_request(why: String) -> Self {
-        Self(StatusCode::BAD_REQUEST, why)
+    pub fn bad_request(why: impl Into<String>) -> Self {
+        Self(StatusCode::BAD_REQUEST, why.into())
     }
 
-    pub fn not_found(why: String) -> Self {
-        Self(StatusCode::NOT_FOUND, why)
+    pub fn not_found(why: impl Into<String>) -> Self {
+        Self(StatusCode::NOT_FOUND, why.into())
     }
 
-    pub fn unavailable(why: String) -> Self {
-        Self(StatusCode::SERVICE_UNAVAILABLE, why)
+    pub fn conflict(why: impl Into<String>) -> Self {
+        Self(StatusCode::CONFLICT, why.into())
+    }
+
+    pub fn unavailable(why: impl Into<String>) -> Self {
+        Self(StatusCode::SERVICE_UNAVAILABLE, why.into())
     }
 
     pub fn response(self) -> Response<Body> {
-        let mut response = response(self.0, JSON, serde_json::json!({ "error": self.1 }).to_string());
+        let mut response = json_response(self.0, &serde_json::json!({ "error": self.1 }));
         if self.0 == StatusCode::UNAUTHORIZED {
             // Not `Basic`: a browser would keep the password, and send it for the pages of other sites, too.
             response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

@@ -34,7 +34,7 @@ use tonic::body::Body;
 use super::error::{Refused, sentence};
 use super::kv::{KeyRow, found};
 use super::request::{Query, Tags};
-use crate::pages::{JSON, response, streamed};
+use crate::pages::{json_response, streamed, to_json};
 use crate::service::{CallOutcome, Services};
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::auth::Action;
@@ -114,7 +114,7 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
         (None, prefix) => Span::prefix(prefix.cloned().unwrap_or_default()),
         (Some(key), None) if key.is_empty() => return Err(Error::EmptyKey.into()),
         (Some(key), None) => Span::Key(key.clone()),
-        (Some(_), Some(_)) => return Err(Refused::bad_request("give `key` or `prefix`, not both".to_owned())),
+        (Some(_), Some(_)) => return Err(Refused::bad_request("give `key` or `prefix`, not both")),
     };
     if let Some(after) = after
         && let Some(now) = present_if_behind(services, &span, after).await?
@@ -135,9 +135,8 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
     }
     let mut heartbeat = interval(services.frontend().limits.progress_interval.min(HEARTBEAT));
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let state = EventStream { watcher, heartbeat, is_over: false };
-    let first = stream::iter(first).map(|text| Ok(Frame::data(Bytes::from(text))));
-    let events = first.chain(stream::unfold(state, EventStream::next));
+    let texts = stream::iter(first).chain(stream::unfold(Some((watcher, heartbeat)), next_text));
+    let events = texts.map(|text| Ok::<_, Status>(Frame::data(Bytes::from(text))));
     let mut response = streamed("text/event-stream", Body::new(StreamBody::new(events)));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     Ok(response)
@@ -145,7 +144,7 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
 
 /// The answer to a client that asks for changes before `revision`, which are compacted.
 fn compacted(revision: Revision) -> Response<Body> {
-    response(StatusCode::GONE, JSON, gone(revision).to_string())
+    json_response(StatusCode::GONE, &gone(revision))
 }
 
 /// Returns the present revision if `after` is later than it. Then `after` was counted by another keyspace, which had these keys before, and
@@ -158,36 +157,20 @@ async fn present_if_behind(services: &Services, span: &Span, after: Revision) ->
     Ok(Some(now).filter(|now| *now > Revision(0) && after > *now))
 }
 
-/// The state of a stream of events.
-struct EventStream {
-    watcher: Watcher,
-    heartbeat: Interval,
-    is_over: bool,
-}
-
-impl EventStream {
-    async fn next(mut self) -> Option<(Result<Frame<Bytes>, Status>, Self)> {
-        if self.is_over {
-            return None;
+/// The next text of a stream, and the rest of the stream unless that text says why it ends.
+async fn next_text(rest: Option<(Watcher, Interval)>) -> Option<(String, Option<(Watcher, Interval)>)> {
+    let (mut watcher, mut heartbeat) = rest?;
+    let text = tokio::select! {
+        answer = watcher.next() => match answer {
+            Ok(answer) if answer.end.is_none() => encode(answer).await.map_err(|refused| error(Err(refused))),
+            ended => Err(error(ended)),
+        },
+        _ = heartbeat.tick() => {
+            watcher.request_progress();
+            Ok(":\n\n".to_owned())
         }
-        let text = tokio::select! {
-            answer = self.watcher.next() => match answer {
-                Ok(answer) if answer.end.is_none() => encode(answer).await.unwrap_or_else(|refused| {
-                    self.is_over = true;
-                    error(Err(refused))
-                }),
-                ended => {
-                    self.is_over = true;
-                    error(ended)
-                }
-            },
-            _ = self.heartbeat.tick() => {
-                self.watcher.request_progress();
-                ":\n\n".to_owned()
-            }
-        };
-        Some((Ok(Frame::data(text.into())), self))
-    }
+    };
+    Some(text.map_or_else(|last| (last, None), |text| (text, Some((watcher, heartbeat)))))
 }
 
 #[derive(Serialize)]
@@ -219,7 +202,7 @@ fn events(answer: &WatchAnswer) -> String {
             EventKind::Put => Change { r#type: "put", row: KeyRow::of(&event.kv) },
             EventKind::Delete => Change { r#type: "delete", row: KeyRow::deleted(&event.kv) },
         };
-        let change = serde_json::to_string(&change).expect("plain fields can be written");
+        let change = to_json(&change);
         let id = if is_last { format!("id: {}\n", revision.0) } else { String::new() };
         write!(text, "{id}data: {change}\n\n").expect("a String takes all");
     }

@@ -15,7 +15,6 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::StatusCode;
 use quorate_control::swami::{self, Answer, Command, DEFAULT, NewKeyspace, Replication, ReshardStep};
 use quorate_kv::{Command as KvCommand, Range, Span};
 use quorate_model::NodeId;
@@ -24,9 +23,10 @@ use serde::{Deserialize, Serialize};
 
 use super::admin::submit;
 use super::error::{Refused, sentence};
+use crate::pages::to_json;
 use quorate_frontend::{Call, Error, Frontend, RangeRequest};
 use quorate_node::keyspace::{Keyspace, Refusal, RegisterRequest};
-use quorate_node::mounts::LocalBackend;
+use quorate_node::mounts::{LocalBackend, Mount};
 
 /// The path of the list.
 pub const PATH: &str = "/v1/keyspaces";
@@ -71,7 +71,6 @@ pub struct KeyspaceRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_quorum: Option<u32>,
     /// Which shard of a hashed keyspace it is, if it is one.
-    #[serde(default)]
     pub shard: Option<ShardRow>,
     /// The nodes that it is moving to, while it moves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -109,22 +108,17 @@ pub struct KeyspaceWish {
     /// `chain`, `consensus`, `quorum`, `gossip` or `local`.
     pub replication: String,
     /// How many nodes hold it; by default 1 for `local` and 3 for all others.
-    #[serde(default)]
     pub nodes: Option<u32>,
     /// Which nodes hold it; by default those with the fewest keyspaces.
     #[serde(default)]
     pub on: Vec<u32>,
     /// `ordered` keeps its keys together; `hashed` spreads them over shards by their hashes.
-    #[serde(default)]
     pub layout: Option<String>,
     /// The number of shards of a hashed keyspace; by default 4.
-    #[serde(default)]
     pub shards: Option<u32>,
     /// Only for the kind `quorum`: how many of its nodes have to answer a read; by default as few as still see each write.
-    #[serde(default)]
     pub read_quorum: Option<u32>,
     /// Only for the kind `quorum`: how many of its nodes have to store a write; by default as few as each read still sees.
-    #[serde(default)]
     pub write_quorum: Option<u32>,
     /// Whether it may hide keys that already exist under its prefix, until it is deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -137,7 +131,7 @@ impl KeyspaceWish {
             return Ok(None);
         }
         if replication != Replication::Quorum {
-            return Err(Refused::bad_request("only a keyspace of the kind `quorum` has quorums to set".to_owned()));
+            return Err(Refused::bad_request("only a keyspace of the kind `quorum` has quorums to set"));
         }
         let least =
             |other: Option<u32>| node_count.saturating_add(1).saturating_sub(other.unwrap_or_default()) as usize;
@@ -205,7 +199,7 @@ pub struct Revision {
 
 /// Answers with all keyspaces, as JSON.
 pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
-    Ok(to_json(rows(frontend).await?))
+    Ok(to_json(&KeyspaceList { keyspaces: rows(frontend).await? }))
 }
 
 /// Answers with one keyspace, or with all shards of a hashed one, as JSON.
@@ -217,11 +211,7 @@ pub(super) async fn show(frontend: &Frontend, name: &str) -> Result<String, Refu
             "there is no keyspace {name}: `quorate keyspace list` or `GET {PATH}` has them"
         )));
     }
-    Ok(to_json(keyspaces))
-}
-
-fn to_json(keyspaces: Vec<KeyspaceRow>) -> String {
-    serde_json::to_string(&KeyspaceList { keyspaces }).expect("plain fields can be written")
+    Ok(to_json(&KeyspaceList { keyspaces }))
 }
 
 async fn rows(frontend: &Frontend) -> Result<Vec<KeyspaceRow>, Refused> {
@@ -285,18 +275,13 @@ async fn rows(frontend: &Frontend) -> Result<Vec<KeyspaceRow>, Refused> {
 
 /// Creates a keyspace. If this node is part of it, waits until it can be used here.
 pub(super) async fn create(frontend: &Frontend, wish: KeyspaceWish) -> Result<String, Refused> {
-    let (replication, count) = match wish.replication.as_str() {
-        "chain" => (Replication::Chain, 3),
-        "consensus" => (Replication::Consensus, 3),
-        "quorum" => (Replication::Quorum, 3),
-        "gossip" => (Replication::Gossip, 3),
-        "local" => (Replication::Local, 1),
-        other => {
-            let why =
-                format!("there is no replication `{other}`: it is `chain`, `consensus`, `quorum`, `gossip` or `local`");
-            return Err(Refused::bad_request(why));
-        }
+    let kinds =
+        [Replication::Chain, Replication::Consensus, Replication::Quorum, Replication::Gossip, Replication::Local];
+    let Some(replication) = kinds.into_iter().find(|kind| kind.name() == wish.replication) else {
+        let why = "it is `chain`, `consensus`, `quorum`, `gossip` or `local`";
+        return Err(Refused::bad_request(format!("there is no replication `{}`: {why}", wish.replication)));
     };
+    let count = if replication == Replication::Local { 1 } else { 3 };
     check_not_internal(&wish.name)?;
     let shard_count = wish.shard_count()?;
     let nodes: Vec<_> = wish.on.iter().copied().map(NodeId).collect();
@@ -310,7 +295,7 @@ pub(super) async fn create(frontend: &Frontend, wish: KeyspaceWish) -> Result<St
             "{count} keys begin with {prefix} already, and would be hidden until the keyspace is deleted: delete them first, or say that \
              this is meant with `--hide-existing`, or `\"hide_existing\": true`. Locks with this prefix would be lost to their holders"
         );
-        return Err(Refused(StatusCode::CONFLICT, why));
+        return Err(Refused::conflict(why));
     }
     let name = wish.name;
     let wish =
@@ -318,17 +303,8 @@ pub(super) async fn create(frontend: &Frontend, wish: KeyspaceWish) -> Result<St
     let Answer::Created { keyspace } = submit(frontend, Command::Create(wish)).await? else {
         return Err(super::admin::unexpected_answer());
     };
-    let is_ready = async {
-        let numbers = wait_until_open(frontend, &name).await;
-        for number in numbers {
-            if !is_ready(frontend, number).await {
-                return false;
-            }
-        }
-        true
-    };
     // The keyspace exists in any case. If this node is not part of it, there is nothing to wait for.
-    let is_ready = tokio::time::timeout(ready_timeout(frontend), is_ready).await.unwrap_or(false);
+    let is_ready = tokio::time::timeout(ready_timeout(frontend), are_all_ready(frontend, &name)).await.unwrap_or(false);
     let mut answer = serde_json::json!({ "keyspace": keyspace, "ready": is_ready });
     if let Ok(count @ 1..) = hidden {
         answer["hidden"] = count.into();
@@ -369,17 +345,20 @@ fn ready_timeout(frontend: &Frontend) -> Duration {
     READY_TIMEOUT.max(frontend.keyspace.patience())
 }
 
-/// Waits until the keyspace is open at this node. Returns its number, or the numbers of its shards.
-async fn wait_until_open(frontend: &Frontend, name: &str) -> Vec<u32> {
-    loop {
-        let mounts = frontend.mounts.all();
-        let open = mounts.iter().filter(|mount| mount.called() == name && mount.is_open);
-        let numbers: Vec<_> = open.map(|mount| mount.number).collect();
-        if !numbers.is_empty() {
-            return numbers;
-        }
+/// Waits until the keyspace, or each of its shards, is open and served at this node. Returns `false` if this node is not part of one.
+async fn are_all_ready(frontend: &Frontend, name: &str) -> bool {
+    let is_open = |mount: &Mount| mount.called() == name && mount.is_open;
+    let mut mounts = frontend.mounts.all();
+    while !mounts.iter().any(is_open) {
         tokio::time::sleep(POLL_INTERVAL).await;
+        mounts = frontend.mounts.all();
     }
+    for mount in mounts.iter() {
+        if is_open(mount) && !is_ready(frontend, mount.number).await {
+            return false;
+        }
+    }
+    true
 }
 
 /// Waits until this node serves the open keyspace. Returns `false` at once if this node is not part of it.
@@ -435,7 +414,7 @@ pub(super) async fn reshard(frontend: &Frontend, name: &str, shards: u32) -> Res
 /// Deletes a keyspace, and waits until this node has heard of it.
 pub(super) async fn delete(frontend: &Frontend, name: String) -> Result<String, Refused> {
     if name == DEFAULT {
-        return Err(Refused::bad_request("the default keyspace has all keys that no other has: it stays".to_owned()));
+        return Err(Refused::bad_request("the default keyspace has all keys that no other has: it stays"));
     }
     check_not_internal(&name)?;
     submit(frontend, Command::Delete(name.clone())).await?;
@@ -450,7 +429,7 @@ pub(super) async fn delete(frontend: &Frontend, name: String) -> Result<String, 
 
 fn check_not_internal(name: &str) -> Result<(), Refused> {
     let why = "keyspaces whose names begin with @ are the cluster's own: they can only be shown and moved";
-    if name.starts_with('@') { Err(Refused::bad_request(why.to_owned())) } else { Ok(()) }
+    if name.starts_with('@') { Err(Refused::bad_request(why)) } else { Ok(()) }
 }
 
 /// Forgets old versions of the keys in a keyspace.

@@ -33,9 +33,9 @@ use tonic::body::Body;
 use super::error::{Refused, sentence};
 use super::events::Watcher;
 use super::fence::{FENCE, fence};
-use super::request::{Form, Query, Tags, call, conditions, read_body};
+use super::request::{Form, Query, Tags, call, conditions, parse_json, read_body};
 use crate::offload::hold_share;
-use crate::pages::{JSON, response};
+use crate::pages::{JSON, json_response, response, to_json};
 use crate::service::Services;
 use quorate_etcd::errors;
 use quorate_etcd::rpc::Rpc;
@@ -123,7 +123,7 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<B
     let span = match query.get("after") {
         None => Span::prefix(prefix.clone()),
         Some(last) if last.starts_with(&prefix) => after(&Span::prefix(prefix.clone()), last),
-        Some(_) => return Err(Refused::bad_request("`after` is a key that has the prefix".to_owned())),
+        Some(_) => return Err(Refused::bad_request("`after` is a key that has the prefix")),
     };
     let asked_at = Revision(query.number("revision", 1..=i64::MAX)?.unwrap_or(0).unsigned_abs());
     let frontend = services.frontend();
@@ -151,8 +151,7 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<B
         format!("/v1/kv?prefix={prefix}&limit={limit}&after={after}{revision}")
     });
     let page = Page { revision: now, keys: taken.iter().map(KeyRow::of).collect(), next };
-    let page = serde_json::to_string(&page).expect("plain fields can be written");
-    Ok(response(StatusCode::OK, JSON, page).map(|body| hold_share(body, whole.permit)))
+    Ok(response(StatusCode::OK, JSON, hold_share(to_json(&page), whole.permit)))
 }
 
 /// The characters that have to be percent-encoded in a parameter.
@@ -269,7 +268,7 @@ pub(super) async fn found(services: &Services, range: Range) -> Result<(Revision
 
 /// Waits until the key changes after revision `seen`, or may have changed in a time whose history is compacted.
 async fn changed(services: &Services, key: &Bytes, seen: Revision) -> Result<(), Refused> {
-    let wish = WatchSpec { start: Some(Revision(seen.0 + 1)), ..WatchSpec::new(Span::Key(key.clone())) };
+    let wish = WatchSpec::after(Span::Key(key.clone()), seen);
     let mut watcher = Watcher::open(services, wish).await?;
     loop {
         let answer = watcher.next().await?;
@@ -291,10 +290,7 @@ fn form_of(head: &Parts) -> Form {
 fn value(head: &Parts, kv: &KeyValue) -> Response<Body> {
     let form = form_of(head);
     let response = match form {
-        Form::Json => {
-            let row = serde_json::to_string(&KeyRow::of(kv)).expect("plain fields can be written");
-            response(StatusCode::OK, JSON, row)
-        }
+        Form::Json => json_response(StatusCode::OK, &KeyRow::of(kv)),
         Form::Raw => response(StatusCode::OK, "application/octet-stream", kv.value.clone()),
     };
     tagged(response, StatusCode::OK, form, kv)
@@ -317,14 +313,12 @@ fn tagged(mut response: Response<Body>, status: StatusCode, form: Form, kv: &Key
 fn missing(Revision(now): Revision) -> Response<Body> {
     let why = format!("the key is not there; `?wait=60&after={now}` waits for it");
     let body = serde_json::json!({ "error": why, "revision": now });
-    response(StatusCode::NOT_FOUND, JSON, body.to_string())
+    json_response(StatusCode::NOT_FOUND, &body)
 }
 
 /// Writes a key.
 pub(super) async fn put(services: &Services, key: Bytes, head: &Parts, body: Body) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, &["lease"])?;
-    let lease = query.get("lease").map_or(Ok(LeaseId(0)), |lease| parse::lease(&String::from_utf8_lossy(lease)));
-    let lease = lease.map_err(Refused::bad_request)?;
+    let lease = Query::of(head, &["lease"])?.lease()?.unwrap_or(LeaseId(0));
     let mut conditions = conditions(&head.headers, &key)?;
     conditions.all.extend(fence(services, &head.headers).await?.as_ref().map(compare_and_set::held));
     let call = call(services, &head.headers)?;
@@ -338,7 +332,7 @@ pub(super) async fn put(services: &Services, key: Bytes, head: &Parts, body: Bod
             Err(present) => return Ok(lost(present, head)),
         }
     };
-    let mut response = response(StatusCode::OK, JSON, serde_json::json!({ "revision": revision.0 }).to_string());
+    let mut response = json_response(StatusCode::OK, &serde_json::json!({ "revision": revision.0 }));
     if is_tagged(services, &key) {
         response.headers_mut().insert(header::ETAG, Form::Raw.tag(revision));
     }
@@ -364,7 +358,7 @@ pub(super) async fn delete(services: &Services, key: Bytes, head: &Parts) -> Res
         }
     };
     let body = serde_json::json!({ "deleted": deleted, "revision": revision.0 });
-    Ok(response(StatusCode::OK, JSON, body.to_string()))
+    Ok(json_response(StatusCode::OK, &body))
 }
 
 /// Writes if `conditions` hold. Returns the store's revision and the answer, or the revision that the key is at if a condition does not
@@ -393,7 +387,7 @@ fn lost(present: Revision, head: &Parts) -> Response<Body> {
         now => format!("nothing was written: the key is at revision {now}. Read it again before you write it"),
     };
     let body = serde_json::json!({ "error": why, "revision": present.0 });
-    let mut response = response(StatusCode::PRECONDITION_FAILED, JSON, body.to_string());
+    let mut response = json_response(StatusCode::PRECONDITION_FAILED, &body);
     if present > Revision(0) {
         response.headers_mut().insert(header::ETAG, Form::Raw.tag(present));
     }
@@ -403,7 +397,7 @@ fn lost(present: Revision, head: &Parts) -> Response<Body> {
 /// Conditions and operations, in the syntax of `quorate txn`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Transaction {
+struct Transaction {
     r#if: Vec<String>,
     then: Vec<String>,
     r#else: Vec<String>,
@@ -420,7 +414,8 @@ enum Did {
 }
 
 /// Reads and writes several keys at one revision, and answers as JSON.
-pub(super) async fn txn(services: &Services, head: &Parts, asked: Transaction) -> Result<Response<Body>, Refused> {
+pub(super) async fn txn(services: &Services, head: &Parts, body: Body) -> Result<Response<Body>, Refused> {
+    let asked: Transaction = parse_json(&read_body(body, services.frontend().limits.request_bytes_max).await?)?;
     let why = |error: anyhow::Error| Refused::bad_request(error.to_string());
     let operations = |lines: Vec<String>| lines.iter().map(|line| parse::operation(line)).collect::<Result<_, _>>();
     let txn = Txn {
@@ -443,7 +438,7 @@ pub(super) async fn txn(services: &Services, head: &Parts, asked: Transaction) -
     });
     let answers: Vec<_> = answers.collect();
     let body = serde_json::json!({ "answers": answers, "revision": revision.0, "succeeded": succeeded });
-    Ok(response(StatusCode::OK, JSON, body.to_string()).map(|body| hold_share(body, permit)))
+    Ok(response(StatusCode::OK, JSON, hold_share(body.to_string(), permit)))
 }
 
 pub(super) async fn txn_of(services: &Services, call: &Call, txn: Txn) -> Result<TxnReply, Refused> {

@@ -24,8 +24,8 @@ use tonic::body::Body;
 
 use super::error::Refused;
 use super::kv::{counted, found};
-use super::request::{Query, read_body};
-use crate::pages::{JSON, response};
+use super::request::{Query, parse_json, read_body, text};
+use crate::pages::{json_response, to_json};
 use crate::service::Services;
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::auth::Action;
@@ -40,15 +40,12 @@ const DURATION_MS_MAX: i64 = 24 * 3_600_000;
 const WISH_BYTES_MAX: usize = 16 << 10;
 /// Stands before a lock's name in the key that notes how the lock was broken.
 const BROKEN: &[u8] = b"!broken!";
+const NO_LEASE: &str = "say whose lock: `?lease=`";
 
 /// Waits for a lock.
 pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result<Response<Body>, Refused> {
     let body = read_body(body, WISH_BYTES_MAX).await?;
-    let wish: LockWish = match &body[..] {
-        b"" => LockWish::default(),
-        wish => quorate_etcd::unary::from_json(wish)
-            .map_err(|error| Refused::bad_request(format!("the request is not understood: {error}")))?,
-    };
+    let wish = if body.is_empty() { LockWish::default() } else { parse_json(&body)? };
     let duration_ms = wish.duration_ms.unwrap_or(DURATION_MS);
     if !(TERM_MS_MIN..=DURATION_MS_MAX).contains(&duration_ms) {
         let why = format!("a lock lasts {TERM_MS_MIN} to {DURATION_MS_MAX} ms from each renewal, not {duration_ms}");
@@ -64,7 +61,7 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
         within,
         since_ms: Some(clock::wall_ms()),
     };
-    let value = wish.value.unwrap_or_else(|| serde_json::to_string(&says).expect("plain fields can be written"));
+    let value = wish.value.unwrap_or_else(|| to_json(&says));
     let mode = if wish.shared { Mode::Shared } else { Mode::Exclusive };
     let (is_resumable, wait_ms) = (named.is_some(), wish.wait_ms);
     let request =
@@ -90,11 +87,11 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
         grant(services, lease, FOR_EVER_MS).await?; // only now that the client holds the lock, not while it waited
         if held_key(services, &name, lease, place.created).await?.is_none() {
             end(services, lease).await?; // the lease ran out just before, so `grant` made a new one for nothing
-            return Err(Refused::unavailable("the lock was lost while it was given: ask again".to_owned()));
+            return Err(Refused::unavailable("the lock was lost while it was given: ask again"));
         }
     }
     let (lease, fence) = (format!("{:x}", lease.0), place.created.0);
-    Ok(json(StatusCode::OK, &HeldRow { lease, fence, key: text(&place.key), duration_ms }))
+    Ok(json_response(StatusCode::OK, &HeldRow { lease, fence, key: text(&place.key), duration_ms }))
 }
 
 /// Makes a lease, or sets how long it lasts from each renewal on.
@@ -119,28 +116,21 @@ async fn held_by_others(services: &Services, name: &Bytes) -> Result<Response<Bo
         Some(holder) => format!("lease {} holds it", holder.lease),
         None => "somebody else held it a moment ago".to_owned(),
     };
-    let since = lock.holders.first().and_then(|holder| holder.says.since_ms);
-    let since = since
-        .map(|since| format!(" (taken {} s ago)", clock::wall_ms().saturating_sub(since) / 1_000))
-        .unwrap_or_default();
-    let reason = lock.holders.first().map(|holder| holder.says.reason.clone()).filter(|reason| !reason.is_empty());
-    let reason = reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let says = lock.holders.first().map(|holder| holder.says.clone()).unwrap_or_default();
+    let held_s = says.since_ms.map(|since| clock::wall_ms().saturating_sub(since) / 1_000);
+    let since = held_s.map(|held_s| format!(" (taken {held_s} s ago)")).unwrap_or_default();
+    let reason = if says.reason.is_empty() { String::new() } else { format!(" ({})", says.reason) };
     let mut body = serde_json::to_value(&lock).expect("plain fields can be written");
     body["error"] = format!("the lock `{}` is not free: {who}{since}{reason}", text(name)).into();
-    Ok(json(StatusCode::CONFLICT, &body))
-}
-
-/// The lease that a request names.
-fn lease(query: &Query) -> Result<LeaseId, Refused> {
-    let lease = query.get("lease").ok_or_else(|| Refused::bad_request("say whose lock: `?lease=`".to_owned()))?;
-    parse::lease(&String::from_utf8_lossy(lease)).map_err(Refused::bad_request)
+    Ok(json_response(StatusCode::CONFLICT, &body))
 }
 
 /// Renews a lock.
 pub(super) async fn renew(services: &Services, name: &Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
     let query = Query::of(head, &["lease", "fence"])?;
-    let (lease, fence) = (lease(&query)?, query.number("fence", 1..=i64::MAX)?);
-    let fence = fence.ok_or_else(|| Refused::bad_request("say which lock: `&fence=`".to_owned()))?;
+    let lease = query.lease()?.ok_or_else(|| Refused::bad_request(NO_LEASE))?;
+    let fence =
+        query.number("fence", 1..=i64::MAX)?.ok_or_else(|| Refused::bad_request("say which lock: `&fence=`"))?;
     let fence = Revision(fence.unsigned_abs());
     let term_ms = services.frontend().gate.keep_alive(&services.call(), lease).await?;
     let place = match term_ms {
@@ -157,7 +147,7 @@ pub(super) async fn renew(services: &Services, name: &Bytes, head: &Parts) -> Re
         return Err(Refused::not_found(format!("the lock is lost: {why}. Stop what you do under it")));
     };
     let held = HeldRow { lease: format!("{:x}", lease.0), fence: fence.0, key: text(&kv.key), duration_ms: term_ms };
-    Ok(json(StatusCode::OK, &held))
+    Ok(json_response(StatusCode::OK, &held))
 }
 
 /// The key of a lease in the queue of a lock, if it was created at the revision `fence`.
@@ -195,7 +185,7 @@ pub(super) async fn release(services: &Services, name: &Bytes, head: &Parts) -> 
     if let Some(reason) = query.get("break") {
         return break_lock(services, name, &text(reason)).await;
     }
-    let lease = lease(&query)?;
+    let lease = query.lease()?.ok_or_else(|| Refused::bad_request(NO_LEASE))?;
     // If the lock is in another keyspace than the lease, its key would be deleted only a little after the lease ends, so this deletes it
     // first.
     if services.frontend().topology.number_of(&Span::Key(queue_of(name)))? != 0 {
@@ -204,7 +194,7 @@ pub(super) async fn release(services: &Services, name: &Bytes, head: &Parts) -> 
         }
     }
     end(services, lease).await?;
-    Ok(json(StatusCode::OK, &serde_json::json!({})))
+    Ok(json_response(StatusCode::OK, &serde_json::json!({})))
 }
 
 /// Deletes a key in a queue if it still exists, and does `also` in the same transaction.
@@ -219,7 +209,7 @@ async fn remove(services: &Services, kv: &KeyValue, also: Option<Op>) -> Result<
 
 async fn break_lock(services: &Services, name: &Bytes, reason: &str) -> Result<Response<Body>, Refused> {
     if reason.is_empty() {
-        return Err(Refused::bad_request("say why: `?break=REASON`. It is noted with the lock".to_owned()));
+        return Err(Refused::bad_request("say why: `?break=REASON`. It is noted with the lock"));
     }
     let lock = row(services, name).await?;
     let mut count = 0;
@@ -239,7 +229,7 @@ async fn break_lock(services: &Services, name: &Bytes, reason: &str) -> Result<R
     if count == 0 {
         return Err(Refused::not_found(format!("nobody has the lock `{}`", text(name))));
     }
-    Ok(json(StatusCode::OK, &row(services, name).await?))
+    Ok(json_response(StatusCode::OK, &row(services, name).await?))
 }
 
 /// The key that notes how a lock was broken. It is in the keyspace of the lock, but in no lock's queue.
@@ -258,7 +248,7 @@ async fn broken(services: &Services, name: &Bytes) -> Result<Option<BrokenRow>, 
 
 /// Answers with the holders and the waiting clients of a lock.
 pub(super) async fn show(services: &Services, name: &Bytes) -> Result<Response<Body>, Refused> {
-    Ok(json(StatusCode::OK, &row(services, name).await?))
+    Ok(json_response(StatusCode::OK, &row(services, name).await?))
 }
 
 async fn row(services: &Services, name: &Bytes) -> Result<LockRow, Refused> {
@@ -313,13 +303,5 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<B
         }
     }
     let locks = queues.into_iter().map(|(name, places)| row_of(&name, places)).collect();
-    Ok(json(StatusCode::OK, &LockList { locks }))
-}
-
-fn json(status: StatusCode, body: &impl serde::Serialize) -> Response<Body> {
-    response(status, JSON, serde_json::to_string(body).expect("plain fields can be written"))
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
+    Ok(json_response(StatusCode::OK, &LockList { locks }))
 }

@@ -58,7 +58,7 @@ pub use keyspaces::{KeyspaceList, KeyspaceRow, KeyspaceWish, PATH as KEYSPACES_P
 pub use nodes::{NodeList, NodeRow, PATH as NODES_PATH, ProfileRow};
 pub use quorate_node::registration::{Newcomer, NodeAddress, Welcome};
 pub(super) use request::read_body;
-use request::{IDEMPOTENCY_KEY, decoded, read_json};
+use request::{IDEMPOTENCY_KEY, decoded};
 pub use settings::{NewValue, PATH as SETTINGS_PATH};
 pub use time::{PATH as TIME_PATH, TimeRow};
 pub use trust::{AcceptedTicket, CaStatus, NewTicket};
@@ -141,15 +141,17 @@ pub(crate) async fn respond(services: &Services, request: Request<Incoming>) -> 
     let (head, body) = request.into_parts();
     let method = if head.method == Method::HEAD { &Method::GET } else { &head.method };
     let path = head.uri.path();
-    let matching: Vec<_> = ROUTES.iter().filter_map(|route| Some((route, parameter(route.2, path)?))).collect();
-    if let Some(((route, ..), parameter)) = matching.iter().find(|((_, its, _), _)| its == method) {
-        return answer(services, *route, parameter, &head, body).await.unwrap_or_else(Refused::response);
+    let matched =
+        ROUTES.iter().filter(|(_, its, _)| its == method).find_map(|route| Some((route.0, parameter(route.2, path)?)));
+    if let Some((route, parameter)) = matched {
+        return answer(services, route, parameter, &head, body).await.unwrap_or_else(Refused::response);
     }
-    if matching.is_empty() {
+    let matching = ROUTES.iter().filter(|(.., pattern)| parameter(pattern, path).is_some());
+    let methods = matching.map(|(_, method, _)| method.as_str()).collect::<Vec<_>>().join(", ");
+    if methods.is_empty() {
         let why = format!("there is no {path}: `GET /v1/openapi.json` says what there is");
         return Refused::not_found(why).response();
     }
-    let methods = matching.iter().map(|((_, method, _), _)| method.as_str()).collect::<Vec<_>>().join(", ");
     let why = format!("{path} takes {methods}, not {method}");
     let mut response = Refused(StatusCode::METHOD_NOT_ALLOWED, why).response();
     let methods = HeaderValue::from_str(&methods).expect("methods are words");
@@ -188,7 +190,7 @@ async fn answer(
     let takes_idempotency_key = matches!(route, Route::PutKey | Route::DeleteKey | Route::Txn);
     if !takes_idempotency_key && !head.method.is_safe() && head.headers.contains_key(IDEMPOTENCY_KEY) {
         let why = "`idempotency-key` is for writes under `/v1/kv` and `/v1/txn`: leave it out here";
-        return Err(Refused::bad_request(why.to_owned()));
+        return Err(Refused::bad_request(why));
     }
     if !takes_idempotency_key && !head.method.is_safe() && head.headers.contains_key(FENCE) {
         let why =
@@ -201,7 +203,7 @@ async fn answer(
         Route::GetKey => return kv::get(services, decoded(parameter), head).await,
         Route::PutKey => return kv::put(services, decoded(parameter), head, body).await,
         Route::DeleteKey => return kv::delete(services, decoded(parameter), head).await,
-        Route::Txn => return kv::txn(services, head, read_json(body, frontend.limits.request_bytes_max).await?).await,
+        Route::Txn => return kv::txn(services, head, body).await,
         Route::Watch => return events::watch(services, head).await,
         Route::GetVersion => return versions::get(frontend, decoded(parameter), head).await,
         Route::PutVersion => return versions::put(frontend, decoded(parameter), head, body).await,

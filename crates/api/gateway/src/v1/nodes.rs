@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::chains::wanted;
 use super::error::Refused;
+use crate::pages::to_json;
 use quorate_frontend::{Cluster, Frontend};
 use quorate_node::keyspace;
 use quorate_node::membership::{Membership, RosterEntry, Standing};
@@ -68,11 +69,11 @@ pub struct ProfileRow {
 /// Answers with the list, as JSON.
 pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
     let Some(membership) = &frontend.membership else {
-        return Err(Refused::not_found("this node does not gossip, so it knows of no others".to_owned()));
+        return Err(Refused::not_found("this node does not gossip, so it knows of no others"));
     };
     let decided = frontend.topology.decided().await.ok(); // gossip alone can answer, even when no decisions are known
     let list = NodeList::of(membership, &frontend.cluster, decided.as_deref());
-    Ok(serde_json::to_string(&list).expect("plain fields can be written"))
+    Ok(to_json(&list))
 }
 
 impl NodeList {

@@ -9,7 +9,8 @@ use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use percent_encoding::percent_decode_str;
 use quorate_kv::once::check_id;
-use quorate_kv::{Comparison, Revision};
+use quorate_kv::{Comparison, LeaseId, Revision};
+use quorate_node::parse;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -23,6 +24,11 @@ use quorate_frontend::compare_and_set::{self, Conditions};
 /// The bytes of a percent-encoded part of a URL.
 pub(super) fn decoded(text: &str) -> Bytes {
     percent_decode_str(text).collect()
+}
+
+/// Bytes as text. Those that are not UTF-8 are replaced.
+pub(super) fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// The parameters after the question mark.
@@ -45,6 +51,11 @@ impl Query {
 
     pub fn get(&self, name: &str) -> Option<&Bytes> {
         self.0.iter().find(|(its, _)| its == name).map(|(_, value)| value)
+    }
+
+    /// The lease that the parameter `lease` names.
+    pub fn lease(&self) -> Result<Option<LeaseId>, Refused> {
+        self.get("lease").map(|lease| parse::lease(&text(lease))).transpose().map_err(Refused::bad_request)
     }
 
     pub fn number(&self, name: &str, bounds: RangeInclusive<i64>) -> Result<Option<i64>, Refused> {
@@ -187,11 +198,9 @@ pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Ref
     }
 }
 
-/// Waits for the whole body, and parses it as JSON.
-pub(super) async fn read_json<T: DeserializeOwned>(body: Body, bytes_max: usize) -> Result<T, Refused> {
-    let all = read_body(body, bytes_max).await?;
-    let why = |error| Refused::bad_request(format!("the request is not understood: {error}"));
-    from_json(&all).map_err(why)
+/// Parses a body as JSON.
+pub(super) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
+    from_json(body).map_err(|error| Refused::bad_request(format!("the request is not understood: {error}")))
 }
 
 #[cfg(test)]

@@ -6,18 +6,16 @@
 use http::request::Parts;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use quorate_kv::{LeaseId, Range, Revision, Span, Txn};
-use quorate_node::parse;
 use quorate_service_catalog::change::{self, Change, Edit, Rejected, Revisions, StoredKeys};
 use quorate_service_catalog::stored::{Changed, SETTINGS_BYTES_MAX, ServiceList};
 use quorate_service_catalog::{check_name, split_address};
-use serde::Serialize;
 use serde_json::Map;
 use tonic::body::Body;
 
 use super::error::Refused;
 use super::kv::{found, txn_of};
-use super::request::{Form, Query, Tags, decoded, read_body};
-use crate::pages::{JSON, response};
+use super::request::{Form, Query, Tags, decoded, read_body, text};
+use crate::pages::{JSON, json_response, response, to_json};
 use crate::service::Services;
 
 /// How often a change starts again because another one came between its read and its write.
@@ -27,7 +25,7 @@ const ATTEMPTS_MAX: usize = 16;
 pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Refused> {
     Query::of(head, &[])?;
     let (_, keys) = read_keys(services, change::span_of_all()).await?;
-    Ok(json(&ServiceList { services: keys.mirror().rows().collect() }))
+    Ok(to_json(&ServiceList { services: keys.mirror().rows().collect() }))
 }
 
 /// Shows one service.
@@ -36,7 +34,7 @@ pub(super) async fn show(services: &Services, name: &str, head: &Parts) -> Resul
     check_name(name).map_err(Refused::bad_request)?;
     let (_, keys) = read_keys(services, change::span_of(name)).await?;
     let row = keys.mirror().rows().next().ok_or_else(|| change::no_service(name))?;
-    Ok(tagged(json(&row), Revision(row.revision)))
+    Ok(tagged(to_json(&row), Revision(row.revision)))
 }
 
 /// Writes, patches or deletes a service.
@@ -59,7 +57,7 @@ pub(super) async fn change_target(
     body: Body,
 ) -> Result<Response<Body>, Refused> {
     let (name, address) = path.split_once("/targets/").expect("the route has matched");
-    let address = String::from_utf8_lossy(&decoded(address)).into_owned();
+    let address = text(&decoded(address));
     check_name(name).map_err(Refused::bad_request)?;
     split_address(&address).map_err(Refused::bad_request)?;
     let parameters = ["if_revision", "dry_run", "lease"];
@@ -76,11 +74,10 @@ enum Mode {
 
 async fn read_change(head: &Parts, body: Body, parameters: &[&str]) -> Result<(Change, Mode), Refused> {
     let query = Query::of(head, parameters)?;
-    let lease = query.get("lease").map_or(Ok(LeaseId(0)), |lease| parse::lease(&String::from_utf8_lossy(lease)));
     let mode = match query.get("dry_run").map(|value| &value[..]) {
         None | Some(b"false") => Mode::Write,
         Some(b"true") => Mode::DryRun,
-        Some(_) => return Err(Refused::bad_request("`dry_run` is `true` or `false`".to_owned())),
+        Some(_) => return Err(Refused::bad_request("`dry_run` is `true` or `false`")),
     };
     let body = read_body(body, SETTINGS_BYTES_MAX).await?;
     let fields = if body.is_empty() { Ok(Map::new()) } else { serde_json::from_slice(&body) };
@@ -91,7 +88,7 @@ async fn read_change(head: &Parts, body: Body, parameters: &[&str]) -> Result<(C
             _ => Edit::Replace,
         },
         fields: fields.map_err(|error| Refused::bad_request(format!("the body is no JSON object: {error}")))?,
-        lease: lease.map_err(Refused::bad_request)?,
+        lease: query.lease()?.unwrap_or(LeaseId(0)),
         if_revision: query.number("if_revision", 0..=i64::MAX)?,
         if_match: revisions_in(head, &header::IF_MATCH)?,
         if_none_match: revisions_in(head, &header::IF_NONE_MATCH)?,
@@ -130,7 +127,7 @@ async fn commit(
             let why = format!("one request changes at most {} targets: add or remove them in parts", ops_max - 1);
             return Err(Refused::bad_request(why));
         }
-        let unchanged = || response(StatusCode::OK, JSON, json(&Changed { revision: read_at.0, changed: false }));
+        let unchanged = || json_response(StatusCode::OK, &Changed { revision: read_at.0, changed: false });
         if mode == Mode::DryRun {
             txn_of(services, &services.call(), change::dry_run(txn)).await?;
             return Ok(unchanged());
@@ -140,10 +137,10 @@ async fn commit(
         }
         let reply = txn_of(services, &services.call(), txn).await?;
         if reply.done.succeeded {
-            return Ok(tagged(json(&Changed { revision: reply.revision.0, changed: true }), reply.revision));
+            return Ok(tagged(to_json(&Changed { revision: reply.revision.0, changed: true }), reply.revision));
         }
     }
-    Err(Refused::unavailable("nothing was changed: others change the service all the time. Try again".to_owned()))
+    Err(Refused::unavailable("nothing was changed: others change the service all the time. Try again"))
 }
 
 async fn plan_service(services: &Services, name: &str, change: &Change, keys: &StoredKeys) -> Result<Txn, Refused> {
@@ -161,14 +158,10 @@ impl From<Rejected> for Refused {
         match rejected {
             Rejected::Invalid(why) => Self::bad_request(why),
             Rejected::Missing(why) => Self::not_found(why),
-            Rejected::Conflict(why) => Self(StatusCode::CONFLICT, why),
+            Rejected::Conflict(why) => Self::conflict(why),
             Rejected::Outdated(why) => Self(StatusCode::PRECONDITION_FAILED, why),
         }
     }
-}
-
-fn json(answer: &impl Serialize) -> String {
-    serde_json::to_string(answer).expect("plain fields can be written")
 }
 
 fn tagged(body: String, revision: Revision) -> Response<Body> {

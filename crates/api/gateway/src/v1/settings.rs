@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use super::admin;
 use super::error::Refused;
 use super::request::Query;
+use crate::pages::to_json;
 
 /// The path of the settings.
 pub const PATH: &str = "/v1/settings";
@@ -39,7 +40,7 @@ pub struct NewValue {
 /// Answers with the settings, as JSON.
 pub(super) async fn show(frontend: &Frontend) -> Result<String, Refused> {
     let overview = Overview::of(&newest_state(frontend).await?, frontend.mounts.own_settings());
-    Ok(serde_json::to_string(&overview).expect("plain fields can be written"))
+    Ok(to_json(&overview))
 }
 
 /// Sets a value.

@@ -3,6 +3,8 @@
 use quorate_runtime::clock;
 use serde::{Deserialize, Serialize};
 
+use crate::pages::to_json;
+
 /// The path of the request.
 pub const PATH: &str = "/v1/time";
 
@@ -38,5 +40,5 @@ pub(super) fn read() -> String {
         system_ns: clock::steered().0,
         chip_ns: clock::now().0,
     };
-    serde_json::to_string(&row).expect("plain fields can be written")
+    to_json(&row)
 }

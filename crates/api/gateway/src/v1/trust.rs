@@ -6,7 +6,6 @@
 //! | `GET /v1/ca` | shows the CA, and how far a change has come |
 //! | `POST /v1/ca/rotate` | has the nodes change to a new CA, and withdraws all tickets |
 
-use http::StatusCode;
 use quorate_control::swami::trust::{self, Ca, Stage, TrustCommand, TrustRefusal};
 use quorate_control::swami::{Command, State};
 use quorate_frontend::Frontend;
@@ -57,19 +56,16 @@ pub struct CaStatus {
 }
 
 pub(super) async fn add_ticket(frontend: &Frontend, ticket: NewTicket) -> Result<String, Refused> {
-    let digest = hex::decode(&ticket.digest)
-        .ok_or_else(|| Refused::bad_request("`digest` is not 64 hexadecimal digits".into()))?;
+    let digest =
+        hex::decode(&ticket.digest).ok_or_else(|| Refused::bad_request("`digest` is not 64 hexadecimal digits"))?;
     if !(1..=TICKET_TTL_MS_MAX).contains(&ticket.ttl_ms) {
-        return Err(Refused::bad_request("a ticket is valid for more than no time, and for one hour at most".into()));
+        return Err(Refused::bad_request("a ticket is valid for more than no time, and for one hour at most"));
     }
     ready_state(frontend).await?;
     let now_ms = clock::wall_ms();
     let expires_ms = now_ms + ticket.ttl_ms;
-    admin::execute(
-        frontend,
-        Command::Trust(TrustCommand::AddTicket { digest: hex::encode(&digest), now_ms, expires_ms }),
-    )
-    .await?;
+    let add = TrustCommand::AddTicket { digest: hex::encode(&digest), now_ms, expires_ms };
+    admin::execute(frontend, Command::Trust(add)).await?;
     let state = ready_state(frontend).await?; // no further CA appears while the ticket is open
     let authorities = state.trust.ca.iter().flat_map(Ca::trusted).cloned().collect();
     let peer = state.nodes.get(&frontend.cluster.me()).map(|node| node.addresses.peer.clone()).unwrap_or_default();
@@ -100,14 +96,14 @@ pub(super) async fn rotate_ca(frontend: &Frontend) -> Result<String, Refused> {
 }
 
 fn own_ca(state: &State) -> Result<&Ca, Refused> {
-    state.trust.ca.as_ref().ok_or_else(|| Refused(StatusCode::CONFLICT, TrustRefusal::NoCa.to_string()))
+    state.trust.ca.as_ref().ok_or_else(|| Refused::conflict(TrustRefusal::NoCa.to_string()))
 }
 
 /// The current state, if the cluster can have tickets.
 async fn ready_state(frontend: &Frontend) -> Result<Box<State>, Refused> {
     let Some(tls) = frontend.peers.tls().filter(|tls| tls.mode == TlsMode::Require) else {
         let why = "these nodes do not require TLS of each other, so they have no tickets and no CA: configure [peer_tls], or join without a ticket";
-        return Err(Refused(StatusCode::CONFLICT, why.into()));
+        return Err(Refused::conflict(why));
     };
     let mut state = current_state(&frontend.keyspace).await?;
     if !tls.has_own_ca {
@@ -115,7 +111,7 @@ async fn ready_state(frontend: &Frontend) -> Result<Box<State>, Refused> {
     }
     if state.level < trust::LEVEL || tls.has_own_ca && state.trust.ca.is_none() {
         let why = "the cluster is not ready for tickets: ask again in a moment. All nodes must have started, without `feature_level_max`";
-        return Err(Refused::unavailable(why.into()));
+        return Err(Refused::unavailable(why));
     }
     Ok(state)
 }

@@ -14,7 +14,7 @@ use quorate_frontend::{Error, Frontend};
 use serde_json::json;
 
 use super::error::Refused;
-use super::request::{Query, decoded};
+use super::request::{Query, decoded, text};
 use crate::service::Services;
 
 const VERBS: &[(&str, Verb)] = &[("see", Verb::See), ("run", Verb::Run), ("change", Verb::Change)];
@@ -27,7 +27,7 @@ const RESOURCES: &[(&str, Resource)] = &[
 
 pub(super) async fn grants(frontend: &Frontend, role: &str) -> Result<String, Refused> {
     let table = frontend.users.table().await?;
-    let role = table.roles.get(&name(role)).ok_or(Error::Users(Refusal::RoleNotFound))?;
+    let role = table.roles.get(&text(&decoded(role))).ok_or(Error::Users(Refusal::RoleNotFound))?;
     let rows = role.grants.iter().map(|Grant { verb, resource, pattern }| {
         json!({ "name": pattern, "resource": word(RESOURCES, resource), "verb": word(VERBS, verb) })
     });
@@ -35,26 +35,26 @@ pub(super) async fn grants(frontend: &Frontend, role: &str) -> Result<String, Re
 }
 
 pub(super) async fn add_grant(services: &Services, role: &str, head: &Parts) -> Result<String, Refused> {
-    change(services, Change::AddGrant(name(role), grant(head)?)).await
+    change(services, Change::AddGrant(text(&decoded(role)), grant(head)?)).await
 }
 
 pub(super) async fn remove_grant(services: &Services, role: &str, head: &Parts) -> Result<String, Refused> {
-    change(services, Change::RemoveGrant(name(role), grant(head)?)).await
+    change(services, Change::RemoveGrant(text(&decoded(role)), grant(head)?)).await
 }
 
 pub(super) async fn access_keys(frontend: &Frontend, user: &str) -> Result<String, Refused> {
     let table = frontend.users.table().await?;
-    let user = table.users.get(&name(user)).ok_or(Error::Users(Refusal::UserNotFound))?;
+    let user = table.users.get(&text(&decoded(user))).ok_or(Error::Users(Refusal::UserNotFound))?;
     Ok(json!({ "access_keys": user.access_keys.keys().collect::<Vec<_>>() }).to_string())
 }
 
 pub(super) async fn add_access_key(services: &Services, user: &str) -> Result<String, Refused> {
-    let (id, secret) = services.frontend().users.add_access_key(&services.call().caller, name(user)).await?;
+    let (id, secret) = services.frontend().users.add_access_key(&services.call().caller, text(&decoded(user))).await?;
     Ok(json!({ "id": id, "secret": secret }).to_string())
 }
 
 pub(super) async fn delete_access_key(services: &Services, user: &str, head: &Parts) -> Result<String, Refused> {
-    change(services, Change::DeleteAccessKey(name(user), required(&Query::of(head, &["id"])?, "id")?)).await
+    change(services, Change::DeleteAccessKey(text(&decoded(user)), required(&Query::of(head, &["id"])?, "id")?)).await
 }
 
 async fn change(services: &Services, change: Change) -> Result<String, Refused> {
@@ -70,7 +70,7 @@ fn grant(head: &Parts) -> Result<Grant, Refused> {
         return Err(Refused::bad_request(format!("name a node by its number, or all with `*`; not `{pattern}`")));
     }
     if verb == Verb::Run && resource < Resource::Workflow {
-        return Err(Refused::bad_request("`run` is for workflows and activities: say `see` or `change`".to_owned()));
+        return Err(Refused::bad_request("`run` is for workflows and activities: say `see` or `change`"));
     }
     Ok(Grant { resource, pattern, verb })
 }
@@ -90,9 +90,5 @@ fn word<T: PartialEq>(choices: &[(&'static str, T)], value: &T) -> Option<&'stat
 fn required(query: &Query, parameter: &str) -> Result<String, Refused> {
     let value = query.get(parameter).filter(|value| !value.is_empty());
     let value = value.ok_or_else(|| Refused::bad_request(format!("add the parameter `{parameter}`")))?;
-    Ok(String::from_utf8_lossy(value).into_owned())
-}
-
-fn name(in_path: &str) -> String {
-    String::from_utf8_lossy(&decoded(in_path)).into_owned()
+    Ok(text(value))
 }

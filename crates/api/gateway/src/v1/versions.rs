@@ -27,7 +27,7 @@ use tonic::body::Body;
 
 use super::error::Refused;
 use super::request::{Query, Tags, read_body};
-use crate::pages::{JSON, response};
+use crate::pages::{JSON, json_response, response};
 use quorate_frontend::{Frontend, Store, Stores, typed};
 use quorate_node::keyspace::View;
 
@@ -52,16 +52,16 @@ pub(super) async fn get(frontend: &Frontend, name: Bytes, head: &Parts) -> Resul
             let after = self::version(&query, "after")?.unwrap_or(Version(0));
             let (versions, more) = base.versions.list(&view, after, LIST_LEN_MAX);
             let versions: Vec<u32> = versions.iter().map(|version| version.0).collect();
-            return Ok(response(StatusCode::OK, JSON, json!({ "more": more, "versions": versions }).to_string()));
+            return Ok(json_response(StatusCode::OK, &json!({ "more": more, "versions": versions })));
         }
         (Some("details"), _) => {
             let after = query.get("after").cloned().unwrap_or_default();
             let (details, more) = base.versions.details(&view, of_version, &after, LIST_LEN_MAX);
             let details: Vec<_> = details.iter().map(|detail| String::from_utf8_lossy(detail)).collect();
             let list = json!({ "details": details, "more": more, "version": of_version.0 });
-            return Ok(response(StatusCode::OK, JSON, list.to_string()));
+            return Ok(json_response(StatusCode::OK, &list));
         }
-        (Some(_), _) => return Err(bad_request("`list` is `versions` or `details`")),
+        (Some(_), _) => return Err(Refused::bad_request("`list` is `versions` or `details`")),
         (None, None) => (of_version, base.versions.base(&view, of_version)),
         (None, Some(name)) => match base.versions.detail(&view, name, version) {
             Some(detail) => (detail.version, Some(detail.value)),
@@ -74,7 +74,7 @@ pub(super) async fn get(frontend: &Frontend, name: Bytes, head: &Parts) -> Resul
             "{name} does not have {what}, or has forgotten it: it is at version {}, and `quorate version list {name}` has what there is",
             newest.0
         );
-        return Err(Refused(StatusCode::NOT_FOUND, why));
+        return Err(Refused::not_found(why));
     };
     Ok(tagged(response(StatusCode::OK, "application/octet-stream", value), version))
 }
@@ -91,32 +91,32 @@ pub(super) async fn put(frontend: &Frontend, name: Bytes, head: &Parts, body: Bo
             let seen: Vec<_> = tags.iter().map(|tag| Version(u32::try_from(tag.revision).unwrap_or(0))).collect();
             version = Some(base.newest_of(&seen).await?);
         }
-        Some(_) => return Err(bad_request("`if-match` is the `etag` of a base, in the place of `version`")),
+        Some(_) => return Err(Refused::bad_request("`if-match` is the `etag` of a base, in the place of `version`")),
     }
     let value = read_body(body, frontend.limits.request_bytes_max).await?;
     let version = match query.get("detail") {
         None => base.put(version, value).await?,
-        Some(name) if name.is_empty() => return Err(bad_request("a detail has a name")),
+        Some(name) if name.is_empty() => return Err(Refused::bad_request("a detail has a name")),
         Some(_) if version.is_none() && !carry => {
             let why = "say which version of the base the detail is for, as `version=1`, or `carry` for whichever is the newest";
-            return Err(bad_request(why));
+            return Err(Refused::bad_request(why));
         }
         Some(name) => base.put_detail(name, version.filter(|_| !carry), value).await?,
     };
-    Ok(tagged(response(StatusCode::OK, JSON, json!({ "version": version.0 }).to_string()), version))
+    Ok(tagged(json_response(StatusCode::OK, &json!({ "version": version.0 })), version))
 }
 
 /// Forgets old versions.
 pub(super) async fn forget(frontend: &Frontend, name: Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
     let query = Query::of(head, &["before"])?;
     let Some(oldest) = version(&query, "before")? else {
-        return Err(bad_request("say which versions to forget: `before=3` are 1 and 2"));
+        return Err(Refused::bad_request("say which versions to forget: `before=3` are 1 and 2"));
     };
     let base = Base::of(frontend, &name).await?;
     if let Err(Moved { newest }) = base.run(base.versions.forget(oldest)).await? {
         let newest = newest.ok_or_else(|| base.missing())?;
         let why = format!("{} is at version {}, and the newest is never forgotten", base.name, newest.0);
-        return Err(Refused(StatusCode::CONFLICT, why));
+        return Err(Refused::conflict(why));
     }
     while let Some(sweep) = base.versions.sweep(&base.view().await?) {
         base.run(sweep).await?.ok(); // a sweep has no conditions that could fail
@@ -199,7 +199,7 @@ impl<'f> Base<'f> {
     }
 
     fn missing(&self) -> Refused {
-        Refused(StatusCode::NOT_FOUND, format!("there is no base {}: put one first", self.name))
+        Refused::not_found(format!("there is no base {}: put one first", self.name))
     }
 
     fn moved(&self, newest: Version) -> Refused {
@@ -207,19 +207,15 @@ impl<'f> Base<'f> {
         let why = format!(
             "nothing was written: {name} is at version {newest}. Read that, and write for it if you still want to"
         );
-        Refused(StatusCode::CONFLICT, why)
+        Refused::conflict(why)
     }
 
     fn busy(&self) -> Refused {
         let name = &self.name;
         let why =
             format!("nothing was written: others change {name} all the time, or its key {name}/newest is damaged");
-        Refused(StatusCode::SERVICE_UNAVAILABLE, why)
+        Refused::unavailable(why)
     }
-}
-
-fn bad_request(why: &str) -> Refused {
-    Refused(StatusCode::BAD_REQUEST, why.to_owned())
 }
 
 fn tagged(mut response: Response<Body>, version: Version) -> Response<Body> {
@@ -236,7 +232,7 @@ fn text<'q>(query: &'q Query, name: &str) -> Option<&'q str> {
 fn version(query: &Query, name: &str) -> Result<Option<Version>, Refused> {
     let number = |text: &str| match text.parse() {
         Ok(version @ 1..) => Ok(Version(version)),
-        _ => Err(bad_request(&format!("`{name}` is the number of a version, from 1 on, not `{text}`"))),
+        _ => Err(Refused::bad_request(format!("`{name}` is the number of a version, from 1 on, not `{text}`"))),
     };
     text(query, name).map(number).transpose()
 }

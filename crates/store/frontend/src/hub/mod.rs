@@ -50,7 +50,6 @@ type Place = (u64, i64);
 #[derive(Debug)]
 pub struct Hub {
     keyspace: Keyspace,
-    metrics: Arc<Metrics>,
     state: Mutex<HubState>,
 }
 
@@ -91,9 +90,9 @@ impl Hub {
             is_member: true,
             has_ended: false,
             gossips,
-            metrics: metrics.clone(),
+            metrics,
         };
-        Self { keyspace, metrics, state: Mutex::new(state) }
+        Self { keyspace, state: Mutex::new(state) }
     }
 
     /// Distributes the changes of each new view, until the keyspace's event loop ends.
@@ -170,7 +169,7 @@ impl Hub {
         let stream = state.next_stream;
         state.next_stream += 1;
         state.streams.insert(stream, Outbox::default());
-        self.metrics.watch_streams.inc();
+        state.metrics.watch_streams.inc();
         Ok(Subscription { hub: self.clone(), stream, _views: views })
     }
 
@@ -279,6 +278,7 @@ impl HubState {
     fn close(&mut self, stream: u64) {
         self.release(stream);
         self.streams.remove(&stream);
+        self.metrics.watch_streams.dec();
     }
 
     /// Removes and returns all watchers of a stream.

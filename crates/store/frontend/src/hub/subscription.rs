@@ -129,6 +129,5 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         self.hub.state().close(self.stream);
-        self.hub.metrics.watch_streams.dec();
     }
 }

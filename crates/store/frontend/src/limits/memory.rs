@@ -30,9 +30,9 @@ pub struct Pool {
 }
 
 /// The memory for short answers.
-pub static SHORT: LazyLock<Pool> = LazyLock::new(Pool::of_process);
+pub static SHORT: LazyLock<Pool> = LazyLock::new(|| Pool::of(part_bytes()));
 /// The memory for long answers, including those that are streamed.
-pub static LONG: LazyLock<Pool> = LazyLock::new(Pool::of_process);
+pub static LONG: LazyLock<Pool> = LazyLock::new(|| Pool::of(part_bytes()));
 
 /// Memory that was reserved in a pool. It is released when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -85,10 +85,6 @@ fn part_bytes() -> usize {
 }
 
 impl Pool {
-    fn of_process() -> Self {
-        Self::of(part_bytes())
-    }
-
     /// The size of the pool.
     #[must_use]
     pub fn bytes_max(&self) -> usize {

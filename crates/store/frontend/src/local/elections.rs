@@ -46,5 +46,5 @@ pub(super) async fn leader(stores: &Arc<Stores>, name: &Bytes) -> Result<Reply, 
 }
 
 pub(super) async fn resign(stores: &Arc<Stores>, place: &Place) -> Result<Reply, Declined> {
-    Ok(Reply::At(Queue::of_place(stores, &place.key)?.leave(place).await?))
+    Ok(Reply::At(Queue::holding(stores, Span::Key(place.key.clone()))?.leave(place).await?))
 }

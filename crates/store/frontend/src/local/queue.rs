@@ -39,12 +39,8 @@ impl Queue {
         Self::holding(stores, Span::prefix(queue_of(name)))
     }
 
-    /// The queue in which `key` is a place.
-    pub(super) fn of_place(stores: &Arc<Stores>, key: &Bytes) -> Result<Self, Declined> {
-        Self::holding(stores, Span::Key(key.clone()))
-    }
-
-    fn holding(stores: &Arc<Stores>, span: Span) -> Result<Self, Declined> {
+    /// The queue whose places include the keys of `span`.
+    pub(super) fn holding(stores: &Arc<Stores>, span: Span) -> Result<Self, Declined> {
         Ok(Self { stores: Arc::clone(stores), store: stores.store_of(&[span])? })
     }
 

@@ -73,7 +73,6 @@ pub struct Peers {
 }
 
 /// The outcome of a request to another node.
-#[derive(Debug)]
 pub enum Outcome {
     /// The node answered the request, or refused it.
     Answered(Result<Reply, Error>),

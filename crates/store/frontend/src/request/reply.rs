@@ -16,7 +16,6 @@ const SHORT_BYTES_MAX: usize = 256 << 10;
 const SHORT_LEN_MAX: usize = 4_096;
 
 /// The reply to a [`Request`](super::Request). The revision is the store's revision at the time of the reply.
-#[derive(Debug)]
 pub enum Reply {
     /// The keys.
     Range(RangeReply),
@@ -51,7 +50,6 @@ pub enum Reply {
 }
 
 /// The reply to a range request.
-#[derive(Debug)]
 pub enum RangeReply {
     /// The whole answer, in memory.
     Whole(WholeRange),
@@ -149,11 +147,7 @@ impl WholeRange {
 
     /// An answer that was received from another node.
     pub fn received(revision: Revision, found: Found) -> Self {
-        if are_slow_to_encode(&found.kvs) {
-            Self::held(revision, found, None)
-        } else {
-            Self { revision, found, ..Self::default() }
-        }
+        Self { revision, is_slow_to_encode: are_slow_to_encode(&found.kvs), found, permit: None }
     }
 }
 
@@ -187,12 +181,6 @@ pub(crate) fn txn_bytes(done: &TxnDone) -> usize {
 
 pub(crate) fn kvs_bytes(kvs: &[KeyValue]) -> usize {
     kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
-}
-
-impl std::fmt::Debug for StreamedRange {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LongRange").field("outline", &self.outline).finish_non_exhaustive()
-    }
 }
 
 impl Wire for Outline {

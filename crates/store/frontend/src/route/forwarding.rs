@@ -44,13 +44,6 @@ pub(super) struct Forwarding<'f> {
     since: Instant,
 }
 
-/// What to do next.
-enum Next {
-    Answer(Reply),
-    /// Try again at this node.
-    TryHere,
-}
-
 impl<'f> Forwarding<'f> {
     pub fn new(router: &'f Router, call: &'f Call, request: Request) -> Self {
         let may_have_id =
@@ -75,10 +68,10 @@ impl<'f> Forwarding<'f> {
 
     async fn try_all_members(&mut self) -> Result<Reply, Error> {
         loop {
-            let number = match self.try_other_members().await? {
-                Next::Answer(reply) => return Ok(reply),
-                Next::TryHere => self.router.number_for(&self.request)?,
-            };
+            if let Some(reply) = self.try_other_members().await? {
+                return Ok(reply);
+            }
+            let number = self.router.number_for(&self.request)?;
             match self.router.local.answer(&self.call_for(number), &self.request).await {
                 Err(Declined::NotHere) => {}
                 done => return Ok(done?),
@@ -86,8 +79,8 @@ impl<'f> Forwarding<'f> {
         }
     }
 
-    /// Sends the request to the other members of the keyspace, one after the other.
-    async fn try_other_members(&mut self) -> Result<Next, Error> {
+    /// Sends the request to the other members of the keyspace, one after the other. `None` says to try again at this node.
+    async fn try_other_members(&mut self) -> Result<Option<Reply>, Error> {
         let number = self.router.number_for(&self.request)?;
         if self.may_have_id && self.id.is_none() {
             self.id = self.router.in_flight.begin();
@@ -125,7 +118,7 @@ impl<'f> Forwarding<'f> {
                     (self.id, self.may_have_id, may_succeed_later) = (None, false, true);
                     break;
                 }
-                Some(Outcome::Answered(done)) => return done.map(Next::Answer),
+                Some(Outcome::Answered(done)) => return done.map(Some),
             }
         }
         let patience = match (is_moving, may_succeed_later) {
@@ -141,7 +134,7 @@ impl<'f> Forwarding<'f> {
         if self.unknown.is_some_and(|asked| self.router.number_for(&self.request).is_ok_and(|number| number != asked)) {
             return Err(Error::NoLeader);
         }
-        Ok(Next::TryHere)
+        Ok(None)
     }
 
     /// Whether this node is, or is about to become, a member of a keyspace other than the default one.
