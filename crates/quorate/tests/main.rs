@@ -13,6 +13,7 @@ mod etcd_locks;
 mod etcd_reflection;
 mod etcd_watch;
 mod etcd_websocket;
+mod frontend_routing;
 mod http_api;
 mod http_locks;
 mod http_versions;
