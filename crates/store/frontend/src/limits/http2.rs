@@ -21,17 +21,14 @@ use std::time::Duration;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use hyper_util::server::conn::auto;
+use quorate_http_client::{HEADERS_BYTES_MAX, NODE_WINDOW_BYTES};
 
 /// How many bytes a client may send on one stream before it has to wait.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// The window of a client's connection. It allows 260,000 small frames, which take 64 MiB; a stream's window full of renewals has 70,000.
 const CLIENT_WINDOW_BYTES: u32 = 128 << 20;
-/// The window of a connection whose other end is a node. It allows two million small frames.
-pub const NODE_WINDOW_BYTES: u32 = 1 << 30;
 /// How many bytes of one forwarded answer a node buffers before the sender has to wait.
 pub(crate) const UNREAD_BYTES: u32 = 256 << 10;
-/// The most bytes in the headers of one request or response.
-pub const HEADERS_BYTES_MAX: u32 = 64 << 10;
 /// How many calls and streams one connection may have open. No client needs so many, but some open a stream for each watch.
 const STREAMS_MAX: u32 = 1 << 20;
 /// How many calls that a client has reset may wait for the server to notice. A node that stalls for a moment finds all calls that were
