@@ -3,8 +3,6 @@
 //! It replaces detailed logs. Recording an event takes a few stores into the ring, and the text is made only if someone needs it.
 
 use std::fmt::Write as _;
-use std::io;
-use std::path::Path;
 
 use quorate_model::Instant;
 
@@ -73,14 +71,6 @@ impl FlightRecorder {
             written.expect("writing to a string never fails");
         }
         out
-    }
-
-    /// Writes [`FlightRecorder::dump`] to a file.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
-    pub fn write_to(&self, path: &Path) -> io::Result<()> {
-        std::fs::write(path, self.dump())
     }
 }
 

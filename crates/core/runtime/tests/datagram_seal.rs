@@ -41,7 +41,7 @@ fn the_largest_payload_makes_the_largest_datagram() {
     let mut one = seal("c", 1, 1, KEY);
     assert_eq!(sealed(&mut one, 2, &[1; PAYLOAD_BYTES_MAX]).len(), DATAGRAM_BYTES_MAX);
     let too_long = one.seal(NodeId(2), &[1; PAYLOAD_BYTES_MAX + 1], &mut Vec::new());
-    assert_eq!(too_long, Err(TooLong { length: PAYLOAD_BYTES_MAX + 1 }));
+    assert_eq!(too_long, Err(TooLong));
 }
 
 #[test]
@@ -50,13 +50,13 @@ fn each_mistake_is_refused_with_its_reason() {
     let from = |cluster, node, to, key| sealed(&mut seal(cluster, node, 1, key), to, b"x");
     assert_eq!(open(&mut two, &from("other", 1, 2, KEY)), Err(Refusal::OtherCluster));
     assert_eq!(open(&mut two, &from("c", 1, 2, [8; 32])), Err(Refusal::UnknownKey));
-    assert_eq!(open(&mut two, &from("c", 1, 3, KEY)), Err(Refusal::OtherReceiver { to: NodeId(3) }));
+    assert_eq!(open(&mut two, &from("c", 1, 3, KEY)), Err(Refusal::OtherReceiver));
     assert_eq!(open(&mut two, &from("c", 2, 2, KEY)), Err(Refusal::OwnName));
     assert_eq!(open(&mut two, b"GET / HTTP/1.1"), Err(Refusal::NotOurs));
     assert_eq!(open(&mut two, &[0; DATAGRAM_BYTES_MAX + 1]), Err(Refusal::NotOurs));
     let mut newer = from("c", 1, 2, KEY);
     newer[2] = 9;
-    assert_eq!(open(&mut two, &newer), Err(Refusal::Version { found: 9 }));
+    assert_eq!(open(&mut two, &newer), Err(Refusal::Version));
 }
 
 /// The tags are only hints. A datagram with the right tags and the wrong cluster does not authenticate.

@@ -64,7 +64,7 @@ fn records_of_many_streams_share_syncs_and_come_back_in_order() {
     while wal.durable().expect("the log works") < 20_000 {
         std::thread::yield_now();
     }
-    let syncs = wal.metrics().syncs.load(Ordering::Relaxed);
+    let syncs = wal.sync_time().count;
     assert!(syncs < 10_000, "{syncs} syncs for 20000 records");
     assert_eq!(wal.backlog_bytes(), 0);
     wal.close().expect("the log works");

@@ -46,9 +46,9 @@ async fn datagrams_of_strangers_are_counted_by_reason_and_never_answered() {
     let wrong = [
         (Refusal::OtherCluster, sealed("others", 9, 1, PUBLIC, &ping())),
         (Refusal::UnknownKey, sealed("members", 9, 1, [8; 32], &ping())),
-        (Refusal::OtherReceiver { to: NodeId(2) }, sealed("members", 9, 2, PUBLIC, &ping())),
+        (Refusal::OtherReceiver, sealed("members", 9, 2, PUBLIC, &ping())),
         (Refusal::OwnName, sealed("members", 1, 1, PUBLIC, &ping())),
-        (Refusal::Version { found: 9 }, later),
+        (Refusal::Version, later),
         (Refusal::Forged, forged),
         (Refusal::NotOurs, b"GET / HTTP/1.1\r\n\r\n".to_vec()),
         (Refusal::NotOurs, vec![0x51; DATAGRAM_BYTES_MAX + 100]),

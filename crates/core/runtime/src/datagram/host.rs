@@ -62,7 +62,7 @@ where
             process,
             outbox: Outbox::new(),
             alarms: Alarms::new(),
-            random: RandomSource::from_entropy(),
+            random: RandomSource::new(),
             datagrams,
             records,
             inbox: Vec::new(),
@@ -86,8 +86,7 @@ where
     }
 
     /// The pid that stands for the code that runs this host.
-    #[must_use]
-    pub fn outside(&self) -> Pid {
+    fn outside(&self) -> Pid {
         Pid::outside(self.me.node.0, 0)
     }
 
@@ -147,10 +146,7 @@ where
     }
 
     fn write_records(&mut self) {
-        let mut record_count = 0;
-        while self.outbox.take_record().is_some() {
-            record_count += 1;
-        }
+        let record_count = std::iter::from_fn(|| self.outbox.take_record().map(drop)).count();
         if record_count == 0 {
             return;
         }

@@ -36,29 +36,14 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The public name of a key, for datagrams and for people. It reveals nothing about the key and differs between clusters.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// The public name of a key, for datagrams. It reveals nothing about the key and differs between clusters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyTag(pub(super) [u8; 4]);
 
-impl fmt::Debug for KeyTag {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl fmt::Display for KeyTag {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-/// Why the ring was not changed.
+/// The ring was not changed, because it has [`KEYS_LEN_MAX`] keys already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum KeyRingError {
-    /// There are [`KEYS_LEN_MAX`] keys already. Remove one first.
-    #[error("there are {KEYS_LEN_MAX} keys already: retire one that no node seals with any more")]
-    Full,
-}
+#[error("there are {KEYS_LEN_MAX} keys already: retire one that no node seals with any more")]
+pub struct TooManyKeys;
 
 /// The epoch of the process that encrypted a datagram. The salt is drawn when the epoch begins, so two epochs never share a key, even if
 /// they have the same number.
@@ -99,16 +84,15 @@ impl KeyRing {
     ///
     /// # Errors
     /// When there are too many keys.
-    pub fn install(&mut self, key: &Key) -> Result<KeyTag, KeyRingError> {
+    pub fn install(&mut self, key: &Key) -> Result<(), TooManyKeys> {
         let entry = self.entry(key);
-        let tag = entry.tag;
-        if self.entry_of(tag).is_none() {
+        if self.entry_of(entry.tag).is_none() {
             if self.entries.len() >= KEYS_LEN_MAX {
-                return Err(KeyRingError::Full);
+                return Err(TooManyKeys);
             }
             self.entries.push(entry);
         }
-        Ok(tag)
+        Ok(())
     }
 
     /// The names of the keys. The first key encrypts.
@@ -164,7 +148,7 @@ mod tests {
         }
         assert_eq!(ring.sealing(), first);
         assert_eq!(ring.tags().count(), KEYS_LEN_MAX);
-        assert_eq!(ring.install(&Key::new([99; 32])), Err(KeyRingError::Full));
+        assert_eq!(ring.install(&Key::new([99; 32])), Err(TooManyKeys));
     }
 
     #[test]

@@ -9,6 +9,7 @@
 mod host;
 mod key_ring;
 mod record_file;
+mod refusal;
 mod seal;
 mod window;
 
@@ -24,9 +25,10 @@ use quorate_model::{NodeId, Wire};
 use tokio::net::UdpSocket;
 
 pub use host::DatagramHost;
-pub use key_ring::{KEYS_LEN_MAX, Key, KeyRing, KeyRingError, KeyTag};
-pub use record_file::{RecordFile, RecordFileError};
-pub use seal::{ANYONE, DATAGRAM_BYTES_MAX, Opened, PAYLOAD_BYTES_MAX, Refusal, SEAL_BYTES, Seal, TooLong};
+pub use key_ring::{KEYS_LEN_MAX, Key, KeyRing, KeyTag, TooManyKeys};
+pub use record_file::RecordFile;
+pub use refusal::Refusal;
+pub use seal::{ANYONE, DATAGRAM_BYTES_MAX, Opened, PAYLOAD_BYTES_MAX, SEAL_BYTES, Seal, TooLong};
 pub use window::WINDOW_LEN;
 
 /// The most nodes whose address is known only from their datagrams.
@@ -54,15 +56,15 @@ pub struct DatagramMetrics {
     pub dropped_too_long: AtomicU64,
     /// How often receiving failed with an error of the kernel.
     pub failed_kernel: AtomicU64,
-    /// Datagrams refused, by [`Refusal::index`].
-    pub refused: [AtomicU64; Refusal::COUNT],
+    /// Datagrams refused, by their [`Refusal`].
+    pub refused: [AtomicU64; Refusal::NAMES.len()],
 }
 
 impl DatagramMetrics {
-    /// How many datagrams were refused for the same kind of reason as `refusal`.
+    /// How many datagrams were refused for this reason.
     #[must_use]
     pub fn refused(&self, refusal: &Refusal) -> u64 {
-        self.refused[refusal.index()].load(Ordering::Relaxed)
+        self.refused[*refusal as usize].load(Ordering::Relaxed)
     }
 }
 
@@ -159,7 +161,7 @@ impl<M: Wire> Datagrams<M> {
                     count(&self.metrics.received);
                     into.push(received);
                 }
-                Err(refusal) => count(&self.metrics.refused[refusal.index()]),
+                Err(refusal) => count(&self.metrics.refused[refusal as usize]),
             }
         }
         Ok(())

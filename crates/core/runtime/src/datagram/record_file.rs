@@ -17,31 +17,6 @@ const RECORDS_KIND: u8 = 0x1e;
 /// The most bytes of the file that are read.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Why the records could not be read. The file did not change.
-#[derive(Debug, thiserror::Error)]
-pub enum RecordFileError {
-    /// The disk failed.
-    #[error("cannot read {name} in {folder}: {source}")]
-    Io {
-        /// The folder.
-        folder: String,
-        /// The file.
-        name: &'static str,
-        /// The error of the operating system.
-        source: io::Error,
-    },
-    /// The file does not hold what was written to it. Without the file, the process starts with no records.
-    #[error("{name} in {folder} is damaged: {error}")]
-    Damaged {
-        /// The folder.
-        folder: String,
-        /// The file.
-        name: &'static str,
-        /// What is wrong with it.
-        error: DecodeError,
-    },
-}
-
 /// A file that holds the records of one process.
 pub struct RecordFile {
     disk: Arc<dyn Disk>,
@@ -58,23 +33,18 @@ impl RecordFile {
     /// The records that were written last. Empty if the file does not exist.
     ///
     /// # Errors
-    /// See [`RecordFileError`].
-    pub fn read<R: Wire>(&self) -> Result<Vec<R>, RecordFileError> {
-        let bytes = match self.bytes() {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(source) => return Err(RecordFileError::Io { folder: self.disk.display(), name: self.name, source }),
-        };
-        let damaged = |error| RecordFileError::Damaged { folder: self.disk.display(), name: self.name, error };
-        decode(&bytes).map_err(damaged)
+    /// When the disk fails, or the file does not hold what was written to it. The text names the file.
+    pub fn read<R: Wire>(&self) -> Result<Vec<R>, String> {
+        let (name, folder) = (self.name, self.disk.display());
+        match self.bytes() {
+            Ok(bytes) => decode(&bytes).map_err(|error| format!("{name} in {folder} is damaged: {error}")),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(format!("cannot read {name} in {folder}: {error}")),
+        }
     }
 
     fn bytes(&self) -> io::Result<Vec<u8>> {
-        let file = self.disk.open(self.name)?;
-        let length = file.bytes()?.min(FILE_BYTES_MAX); // the frame of a longer file does not pass its checks
-        let mut bytes = vec![0; length as usize];
-        file.read_at(0, &mut bytes)?;
-        Ok(bytes)
+        self.disk.open(self.name)?.read_start(FILE_BYTES_MAX) // the frame of a longer file does not pass its checks
     }
 
     /// Replaces all records by `records`, atomically and durably.

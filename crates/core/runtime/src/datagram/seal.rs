@@ -25,7 +25,8 @@ use ring::aead::{Aad, LessSafeKey, MAX_TAG_LEN, Nonce};
 use ring::digest::{SHA256, digest};
 
 use super::key_ring::{KeyRing, KeyTag, SenderEpoch};
-use super::window::{Freshness, Windows};
+use super::refusal::Refusal;
+use super::window::Windows;
 
 /// The largest datagram. With the headers of IPv6 and UDP it fits into packets of 1,448 bytes, which links and tunnels usually carry.
 pub const DATAGRAM_BYTES_MAX: usize = 1400;
@@ -43,95 +44,9 @@ const HEAD_BYTES: usize = 43;
 const MAGIC: [u8; 2] = *b"Qg";
 const VERSION: u8 = 1;
 
-/// Why a datagram was refused. It had no effect, and the sender gets no answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum Refusal {
-    /// It is too short, too long, or does not begin with our magic bytes.
-    #[error("no datagram of ours: another protocol speaks to this port")]
-    NotOurs,
-    /// It has another version of the format than this build uses.
-    #[error("datagram version {found}, but this build speaks version {VERSION}: upgrade the older side")]
-    Version {
-        /// The version found.
-        found: u8,
-    },
-    /// It belongs to another cluster.
-    #[error("it belongs to another cluster: correct an address or the name of the cluster")]
-    OtherCluster,
-    /// It was sent to another node.
-    #[error("it was sent to node {}: correct an address", .to.0)]
-    OtherReceiver {
-        /// The receiver that it names.
-        to: NodeId,
-    },
-    /// It names this node as its sender.
-    #[error("it says that it is from this node: two processes run as one node, or it was sent back")]
-    OwnName,
-    /// The ring has no such key.
-    #[error("it is sealed with a key that is not there: install the key, or stop the node that uses it")]
-    UnknownKey,
-    /// It does not authenticate: it was changed on the way, or its sender does not have the key.
-    #[error("it does not authenticate")]
-    Forged,
-    /// It was accepted before, or is older than the replay window.
-    #[error("it was heard before")]
-    Replayed,
-    /// It comes from an earlier epoch of its sender.
-    #[error("its sender has begun a later epoch since")]
-    EarlierEpoch,
-    /// The limit of senders is reached.
-    #[error("there are more senders than there may be")]
-    TooManySenders,
-    /// It authenticates, but its payload is not a message.
-    #[error("its payload is no message of this build")]
-    Malformed,
-}
-
-impl Refusal {
-    /// The number of variants.
-    pub const COUNT: usize = 11;
-
-    /// The name of each variant in metrics, in the order of [`Refusal::index`].
-    pub const NAMES: [&str; Self::COUNT] = [
-        "not_ours",
-        "version",
-        "other_cluster",
-        "other_receiver",
-        "own_name",
-        "unknown_key",
-        "forged",
-        "replayed",
-        "earlier_life",
-        "crowded",
-        "malformed",
-    ];
-
-    /// The number of the variant, counted from 0.
-    #[must_use]
-    pub fn index(&self) -> usize {
-        match self {
-            Self::NotOurs => 0,
-            Self::Version { .. } => 1,
-            Self::OtherCluster => 2,
-            Self::OtherReceiver { .. } => 3,
-            Self::OwnName => 4,
-            Self::UnknownKey => 5,
-            Self::Forged => 6,
-            Self::Replayed => 7,
-            Self::EarlierEpoch => 8,
-            Self::TooManySenders => 9,
-            Self::Malformed => 10,
-        }
-    }
-}
-
 /// A payload is larger than [`PAYLOAD_BYTES_MAX`]. Nothing was sealed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a payload of {length} bytes is larger than a datagram holds, which is {PAYLOAD_BYTES_MAX}")]
-pub struct TooLong {
-    /// The length of the payload, in bytes.
-    pub length: usize,
-}
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TooLong;
 
 /// A datagram that was accepted.
 #[derive(Debug, PartialEq, Eq)]
@@ -191,7 +106,7 @@ impl Seal {
     /// When the payload is too long.
     pub fn seal(&mut self, to: NodeId, payload: &[u8], datagram: &mut Vec<u8>) -> Result<(), TooLong> {
         if payload.len() > PAYLOAD_BYTES_MAX {
-            return Err(TooLong { length: payload.len() });
+            return Err(TooLong);
         }
         self.sealed_count += 1;
         let number = self.sealed_count;
@@ -226,7 +141,7 @@ impl Seal {
             return Err(Refusal::NotOurs);
         }
         if head[2] != VERSION {
-            return Err(Refusal::Version { found: head[2] });
+            return Err(Refusal::Version);
         }
         if field::<4>(head, 3) != self.cluster_tag {
             return Err(Refusal::OtherCluster);
@@ -238,7 +153,7 @@ impl Seal {
             SenderEpoch { number: u64::from_le_bytes(field(head, 19)), salt: u64::from_le_bytes(field(head, 27)) };
         let number = u64::from_le_bytes(field(head, 35));
         if to != self.me && to != ANYONE {
-            return Err(Refusal::OtherReceiver { to });
+            return Err(Refusal::OtherReceiver);
         }
         if from == self.me || from == ANYONE {
             return Err(Refusal::OwnName);
@@ -246,19 +161,13 @@ impl Seal {
         let key = self.ring.key_of(tag, from, epoch).ok_or(Refusal::UnknownKey)?;
         let aad = aad(self.ring.cluster(), head);
         let payload = key.open_in_place(nonce(number), aad, sealed).map_err(|_| Refusal::Forged)?;
-        match self.windows.check(from, epoch, number) {
-            Freshness::New => Ok(Opened { from, payload }),
-            Freshness::Replayed => Err(Refusal::Replayed),
-            Freshness::EarlierEpoch => Err(Refusal::EarlierEpoch),
-            Freshness::TooManySenders => Err(Refusal::TooManySenders),
-        }
+        self.windows.check(from, epoch, number)?;
+        Ok(Opened { from, payload })
     }
 }
 
 fn field<const COUNT: usize>(head: &[u8; HEAD_BYTES], at: usize) -> [u8; COUNT] {
-    let mut field = [0; COUNT];
-    field.copy_from_slice(&head[at..at + COUNT]);
-    field
+    *head[at..].first_chunk().expect("each field lies within the head")
 }
 
 fn own_key(ring: &KeyRing, me: NodeId, epoch: SenderEpoch) -> LessSafeKey {
@@ -266,19 +175,13 @@ fn own_key(ring: &KeyRing, me: NodeId, epoch: SenderEpoch) -> LessSafeKey {
 }
 
 fn cluster_tag(cluster: &str) -> [u8; 4] {
-    let hash = digest(&SHA256, cluster.as_bytes());
-    let mut tag = [0; 4];
-    tag.copy_from_slice(&hash.as_ref()[..4]);
-    tag
+    *digest(&SHA256, cluster.as_bytes()).as_ref().first_chunk().expect("SHA-256 has 32 bytes")
 }
 
 /// The data that is authenticated, but not encrypted: the length and the name of the cluster, and the header.
 fn aad(cluster: &str, head: &[u8]) -> Aad<Vec<u8>> {
-    let mut data = Vec::with_capacity(8 + cluster.len() + HEAD_BYTES);
-    data.extend_from_slice(&(cluster.len() as u64).to_le_bytes());
-    data.extend_from_slice(cluster.as_bytes());
-    data.extend_from_slice(head);
-    Aad::from(data)
+    let cluster_len = (cluster.len() as u64).to_le_bytes();
+    Aad::from([&cluster_len, cluster.as_bytes(), head].concat())
 }
 
 fn nonce(number: u64) -> Nonce {

@@ -9,24 +9,12 @@ use std::collections::BTreeMap;
 use quorate_model::NodeId;
 
 use super::key_ring::SenderEpoch;
+use super::refusal::Refusal;
 
 /// The size of the window: a datagram is refused when so many newer ones of its sender have overtaken it.
 pub const WINDOW_LEN: u64 = 1024;
 
 const WORDS_LEN: usize = WINDOW_LEN as usize / 64;
-
-/// Whether a datagram is accepted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Freshness {
-    /// It is accepted.
-    New,
-    /// It arrived before, or is older than the window.
-    Replayed,
-    /// It comes from an earlier epoch of its sender.
-    EarlierEpoch,
-    /// It comes from a new sender, and the limit of senders is reached.
-    TooManySenders,
-}
 
 struct Window {
     epoch: SenderEpoch,
@@ -50,7 +38,7 @@ impl Window {
         before
     }
 
-    fn check(&mut self, number: u64) -> Freshness {
+    fn check(&mut self, number: u64) -> Result<(), Refusal> {
         if number > self.greatest {
             if number - self.greatest >= WINDOW_LEN {
                 self.bits = [0; WORDS_LEN];
@@ -62,9 +50,9 @@ impl Window {
             }
             self.greatest = number;
         } else if self.greatest - number >= WINDOW_LEN {
-            return Freshness::Replayed; // it may be new, but its bit is gone
+            return Err(Refusal::Replayed); // it may be new, but its bit is gone
         }
-        if self.mark(number) { Freshness::Replayed } else { Freshness::New }
+        if self.mark(number) { Err(Refusal::Replayed) } else { Ok(()) }
     }
 }
 
@@ -80,15 +68,15 @@ impl Windows {
     }
 
     /// Checks datagram `number` of an epoch of `from`, and marks it as arrived.
-    pub fn check(&mut self, from: NodeId, epoch: SenderEpoch, number: u64) -> Freshness {
+    pub fn check(&mut self, from: NodeId, epoch: SenderEpoch, number: u64) -> Result<(), Refusal> {
         let is_full = self.by_sender.len() >= self.len_max;
         match self.by_sender.get_mut(&from) {
-            None if is_full => Freshness::TooManySenders,
-            Some(window) if epoch < window.epoch => Freshness::EarlierEpoch,
+            None if is_full => Err(Refusal::TooManySenders),
+            Some(window) if epoch < window.epoch => Err(Refusal::EarlierEpoch),
             Some(window) if epoch == window.epoch => window.check(number),
             Some(_) | None => {
                 self.by_sender.insert(from, Window::new(epoch, number));
-                Freshness::New
+                Ok(())
             }
         }
     }
@@ -121,7 +109,7 @@ mod tests {
             for _ in 0..2_000 {
                 let number = (greatest + rng.random_range(0..jump)).saturating_sub(rng.random_range(0..jump));
                 let old = greatest.saturating_sub(number) >= WINDOW_LEN && !heard.is_empty();
-                let expected = if old || !heard.insert(number) { Freshness::Replayed } else { Freshness::New };
+                let expected = if old || !heard.insert(number) { Err(Refusal::Replayed) } else { Ok(()) };
                 assert_eq!(windows.check(NodeId(1), EPOCH, number), expected, "{number} of {greatest}");
                 greatest = greatest.max(number);
             }
@@ -132,21 +120,21 @@ mod tests {
     fn a_later_epoch_starts_a_new_window_and_ends_the_earlier_one() {
         let mut windows = Windows::new(1);
         let (node, later) = (NodeId(1), SenderEpoch { number: 2, salt: 0 });
-        assert_eq!(windows.check(node, EPOCH, 5), Freshness::New);
-        assert_eq!(windows.check(node, later, 5), Freshness::New);
-        assert_eq!(windows.check(node, EPOCH, 6), Freshness::EarlierEpoch);
-        assert_eq!(windows.check(node, later, 5), Freshness::Replayed);
-        assert_eq!(windows.check(NodeId(2), EPOCH, 1), Freshness::TooManySenders);
+        assert_eq!(windows.check(node, EPOCH, 5), Ok(()));
+        assert_eq!(windows.check(node, later, 5), Ok(()));
+        assert_eq!(windows.check(node, EPOCH, 6), Err(Refusal::EarlierEpoch));
+        assert_eq!(windows.check(node, later, 5), Err(Refusal::Replayed));
+        assert_eq!(windows.check(NodeId(2), EPOCH, 1), Err(Refusal::TooManySenders));
         windows.forget(node);
-        assert_eq!(windows.check(NodeId(2), EPOCH, 1), Freshness::New);
+        assert_eq!(windows.check(NodeId(2), EPOCH, 1), Ok(()));
     }
 
     #[test]
     fn the_greatest_number_there_is_breaks_nothing() {
         let mut windows = Windows::new(1);
         for number in [0, u64::MAX, u64::MAX - 1, 7] {
-            windows.check(NodeId(1), EPOCH, number);
+            let _ = windows.check(NodeId(1), EPOCH, number);
         }
-        assert_eq!(windows.check(NodeId(1), EPOCH, u64::MAX), Freshness::Replayed);
+        assert_eq!(windows.check(NodeId(1), EPOCH, u64::MAX), Err(Refusal::Replayed));
     }
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_model::{Instant, NodeId, Pid, Process, Wire};
 
-use super::driver::{Driver, Links};
+use super::driver::Driver;
+use crate::net::Net;
 use crate::wal::Wal;
 
 /// The code that embeds a host.
@@ -19,27 +20,21 @@ pub trait HostAdapter<P: Process> {
     fn on_message(&mut self, from: Pid, to: Pid, message: P::Message, cx: &mut AdapterContext<'_, P>);
 
     /// Called after each batch, before the host submits its records and sends its messages.
-    fn after_batch(&mut self, cx: &mut AdapterContext<'_, P>) {
-        let _ = cx;
-    }
+    fn after_batch(&mut self, _cx: &mut AdapterContext<'_, P>) {}
 
     /// Whether the log, which has grown enough, may be compacted now. Called again after each batch until it may.
-    fn may_compact(&mut self, cx: &mut AdapterContext<'_, P>) -> bool {
-        let _ = cx;
+    fn may_compact(&mut self, _cx: &mut AdapterContext<'_, P>) -> bool {
         true
     }
 
     /// Whether the log must be compacted although it has not grown, because state that was recorded last is needed at the start of the log.
     /// Called after each batch.
-    fn wants_compaction(&mut self, cx: &mut AdapterContext<'_, P>) -> bool {
-        let _ = cx;
+    fn wants_compaction(&mut self, _cx: &mut AdapterContext<'_, P>) -> bool {
         false
     }
 
     /// Called when a compaction of the log has started.
-    fn compaction_began(&mut self, cx: &mut AdapterContext<'_, P>) {
-        let _ = cx;
-    }
+    fn compaction_began(&mut self, _cx: &mut AdapterContext<'_, P>) {}
 }
 
 /// Too many messages are waiting. The message was not accepted, and the client should get the answer "busy".
@@ -52,12 +47,12 @@ pub struct AdapterContext<'a, P: Process> {
     /// The chip clock at the start of the batch.
     pub now: Instant,
     pub(super) driver: &'a mut Driver<P>,
-    pub(super) links: &'a mut dyn Links<P::Message>,
+    pub(super) links: &'a mut Net<P::Message>,
 }
 
 impl<P: Process> AdapterContext<'_, P>
 where
-    P::Message: Wire,
+    P::Message: Wire + Send + 'static,
     P::Record: Wire + Send + 'static,
 {
     /// Sends a message to a process, usually from an outside pid of this node.
@@ -74,7 +69,7 @@ where
         self.driver.process(pid)
     }
 
-    /// Replaces the set of other nodes, each with its address; see [`crate::net::Net::set_peers`].
+    /// Replaces the set of other nodes, each with its address; see [`Net::set_peers`].
     pub fn set_peers(&mut self, peers: &BTreeMap<NodeId, String>) {
         self.links.set_peers(peers);
     }

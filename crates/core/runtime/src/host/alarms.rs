@@ -85,18 +85,6 @@ impl<T: Copy + Ord> Alarms<T> {
         }
     }
 
-    /// The number of alarms that are set.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.set.len()
-    }
-
-    /// Whether no alarm is set.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.set.is_empty()
-    }
-
     fn rebuild(&mut self) {
         self.heap.clear();
         for (&(slot, timer), alarm) in &mut self.set {
@@ -147,8 +135,8 @@ mod tests {
                     assert!(plain.values().all(|&deadline| deadline > now));
                 }
             }
-            assert_eq!(alarms.len(), plain.len());
-            assert!(alarms.heap.len() <= REBUILD_LEN_MIN + 2 * alarms.len() + 1);
+            assert_eq!(alarms.set.len(), plain.len());
+            assert!(alarms.heap.len() <= REBUILD_LEN_MIN + 2 * alarms.set.len() + 1);
         }
         assert!(due_count > 10_000, "{due_count}");
     }

@@ -9,7 +9,7 @@
 //! | a message to [`Service::Outside`] of this node | keeps it for the adapter |
 //! | a message to another node, or to another host of this one | hands it to the links |
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use super::adapter::Busy;
 use super::alarms::Alarms;
 use super::random::RandomSource;
 use crate::flight::{FlightRecorder, Kind};
+use crate::net::Net;
 use crate::wal::{Disk, Identity, OpenError, Options, Recovered, Wal, WalError};
 
 /// The most messages between processes of one node that may wait.
@@ -27,15 +28,6 @@ pub const LOCAL_LEN_MAX: usize = 64 << 10;
 /// The most bytes of records that may wait for the disk before the host stops taking bulk messages and requests. At half of it, new work is
 /// refused.
 pub const BACKLOG_BYTES_MAX: u64 = 64 << 20;
-
-/// The links to other nodes and to other hosts of this one.
-pub trait Links<M> {
-    /// Sends a message, or drops it if a queue is full.
-    fn send(&mut self, from: Pid, to: Pid, message: &M);
-
-    /// Replaces the set of other nodes, each with its address.
-    fn set_peers(&mut self, peers: &BTreeMap<NodeId, String>);
-}
 
 /// Why the processes of a node could not start.
 #[derive(Debug, thiserror::Error)]
@@ -77,7 +69,7 @@ pub struct Driver<P: Process> {
     durable: u64,
     local: VecDeque<Envelope<P>>,
     /// Messages to the outside of this node.
-    outputs: VecDeque<Envelope<P>>,
+    pub(super) outputs: VecDeque<Envelope<P>>,
     alarms: Alarms<P::Timer>,
     random: RandomSource,
     now: Instant,
@@ -101,11 +93,10 @@ pub(super) struct Envelope<P: Process> {
 
 impl<P: Process> Driver<P>
 where
-    P::Message: Wire,
+    P::Message: Wire + Send + 'static,
     P::Record: Wire + Send + 'static,
 {
-    /// Opens the log and lets each process replay its records. The log's thread calls `notify` when more records are durable. The random
-    /// numbers of the processes follow from `seed`.
+    /// Opens the log and lets each process replay its records. The log's thread calls `notify` when more records are durable.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -114,7 +105,6 @@ where
         identity: &Identity,
         options: Options,
         processes: Vec<(Pid, P)>,
-        seed: u64,
         notify: impl Fn() + Send + Sync + 'static,
     ) -> Result<(Self, Recovered), StartError> {
         let mut slots: Vec<Slot<P>> = Vec::with_capacity(processes.len());
@@ -155,7 +145,7 @@ where
             local: VecDeque::new(),
             outputs: VecDeque::new(),
             alarms: Alarms::new(),
-            random: RandomSource::new(seed),
+            random: RandomSource::new(),
             now: Instant::default(),
             failed: None,
             flight: FlightRecorder::default(),
@@ -163,9 +153,8 @@ where
         Ok((driver, recovered))
     }
 
-    /// Starts all processes.
-    pub fn start(&mut self, now: Instant, links: &mut dyn Links<P::Message>) {
-        self.now = now;
+    /// Starts all processes, within the first batch.
+    pub fn start(&mut self, links: &mut Net<P::Message>) {
         for index in 0..self.slots.len() {
             self.step(index, Event::Start, links);
         }
@@ -178,12 +167,12 @@ where
 
     /// Delivers a message to a process of this node, or keeps it for the adapter if it goes to the outside. Drops a message to a process
     /// that this host does not run.
-    pub fn deliver(&mut self, from: Pid, to: Pid, message: P::Message, links: &mut dyn Links<P::Message>) {
+    pub fn deliver(&mut self, from: Pid, to: Pid, message: P::Message, links: &mut Net<P::Message>) {
         if to.service == Service::Outside {
             self.outputs.push_back(Envelope { from, to, message });
             return;
         }
-        if let Ok(index) = self.slots.binary_search_by_key(&to, |slot| slot.pid) {
+        if let Some(index) = self.slot_of(to) {
             let sender = u64::from(from.node.0) << 32 | u64::from(from.shard);
             self.flight.record(self.now, Kind::Step, self.slots[index].stream, sender);
             self.step(index, Event::Message { from, message }, links);
@@ -191,7 +180,7 @@ where
     }
 
     /// Delivers messages that processes of this node have sent to each other, at most `count_max`. Returns whether some are left.
-    pub fn deliver_local(&mut self, count_max: usize, links: &mut dyn Links<P::Message>) -> bool {
+    pub fn deliver_local(&mut self, count_max: usize, links: &mut Net<P::Message>) -> bool {
         for _ in 0..count_max {
             let Some(Envelope { from, to, message }) = self.local.pop_front() else {
                 return false;
@@ -202,7 +191,7 @@ where
     }
 
     /// Delivers alarms that are due, at most `count_max`. Returns whether some are left.
-    pub fn deliver_alarms(&mut self, count_max: usize, links: &mut dyn Links<P::Message>) -> bool {
+    pub fn deliver_alarms(&mut self, count_max: usize, links: &mut Net<P::Message>) -> bool {
         for _ in 0..count_max {
             let Some((index, timer, deadline)) = self.alarms.due(self.now) else {
                 return false;
@@ -226,7 +215,7 @@ where
     ///
     /// # Panics
     /// If the log calls a record durable that was never appended, or takes back that a record is durable.
-    pub fn release_durable(&mut self, links: &mut dyn Links<P::Message>) -> Result<(), WalError> {
+    pub fn release_durable(&mut self, links: &mut Net<P::Message>) -> Result<(), WalError> {
         let durable = self.wal.durable()?;
         let appended = self.durable + self.appended.len() as u64;
         assert!(
@@ -282,18 +271,12 @@ where
     ///
     /// # Errors
     /// If the local queue is full. The message is dropped then.
-    pub fn push(
-        &mut self,
-        from: Pid,
-        to: Pid,
-        message: P::Message,
-        links: &mut dyn Links<P::Message>,
-    ) -> Result<(), Busy> {
+    pub fn push(&mut self, from: Pid, to: Pid, message: P::Message, links: &mut Net<P::Message>) -> Result<(), Busy> {
         if to.node != self.node {
             links.send(from, to, &message);
         } else if to.service == Service::Outside {
             self.outputs.push_back(Envelope { from, to, message });
-        } else if self.slots.binary_search_by_key(&to, |slot| slot.pid).is_err() {
+        } else if self.slot_of(to).is_none() {
             links.send(from, to, &message);
         } else if self.local.len() < LOCAL_LEN_MAX {
             self.local.push_back(Envelope { from, to, message });
@@ -304,20 +287,14 @@ where
         Ok(())
     }
 
-    /// The next message to the outside of this node.
-    pub(super) fn take_output(&mut self) -> Option<Envelope<P>> {
-        self.outputs.pop_front()
-    }
-
-    pub(super) fn record_batch(&mut self, messages: usize, requests: usize) {
-        self.flight.record(self.now, Kind::Batch, messages as u64, requests as u64);
-    }
-
     /// The process `pid`, if this node runs it.
     #[must_use]
     pub fn process(&self, pid: Pid) -> Option<&P> {
-        let index = self.slots.binary_search_by_key(&pid, |slot| slot.pid).ok()?;
-        Some(&self.slots[index].process)
+        Some(&self.slots[self.slot_of(pid)?].process)
+    }
+
+    fn slot_of(&self, pid: Pid) -> Option<usize> {
+        self.slots.binary_search_by_key(&pid, |slot| slot.pid).ok()
     }
 
     /// The log.
@@ -346,7 +323,7 @@ where
         self.wal.close()
     }
 
-    fn step(&mut self, index: usize, event: Event<P>, links: &mut dyn Links<P::Message>) {
+    fn step(&mut self, index: usize, event: Event<P>, links: &mut Net<P::Message>) {
         let slot = &mut self.slots[index];
         slot.process.on(event, &mut Context::new(slot.pid, self.now, &mut slot.outbox, &mut self.random));
         while let Some(change) = slot.outbox.alarm_change() {
@@ -368,7 +345,7 @@ where
         self.release(index, links);
     }
 
-    fn release(&mut self, index: usize, links: &mut dyn Links<P::Message>) {
+    fn release(&mut self, index: usize, links: &mut Net<P::Message>) {
         let from = self.slots[index].pid;
         while let Some((to, message)) = self.slots[index].outbox.release() {
             // If the local queue is full, the message is lost, which the model allows.

@@ -23,24 +23,25 @@ mod driver;
 mod random;
 
 use std::any::Any;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_model::{Instant, NodeId, Pid, Process, Wire};
+use quorate_model::{Instant, Pid, Process, Wire};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 
 pub use adapter::{AdapterContext, Busy, HostAdapter};
 pub use alarms::Alarms;
 use driver::Envelope;
-pub use driver::{BACKLOG_BYTES_MAX, Driver, LOCAL_LEN_MAX, Links, StartError, pid_of, stream_of};
+pub use driver::{BACKLOG_BYTES_MAX, Driver, LOCAL_LEN_MAX, StartError, pid_of, stream_of};
 pub(crate) use random::RandomSource;
 
 use crate::clock;
+use crate::flight::Kind;
 use crate::net::{Exchange, Inbound, Lane, Net, NetConfig};
 use crate::wal::{Disk, Identity, Options, Recovered, WalError};
 
@@ -130,16 +131,6 @@ impl<M> From<TcpListener> for Entrance<M> {
     }
 }
 
-impl<M: Wire + Clone + Send + 'static> Links<M> for Net<M> {
-    fn send(&mut self, from: Pid, to: Pid, message: &M) {
-        Net::send(self, from, to, message);
-    }
-
-    fn set_peers(&mut self, peers: &BTreeMap<NodeId, String>) {
-        Net::set_peers(self, peers);
-    }
-}
-
 /// Events that arrived and that no process has handled.
 struct Waiting<M, R> {
     urgent: VecDeque<Inbound<M>>,
@@ -174,7 +165,7 @@ where
         let ring = Arc::clone(&doorbell);
         let notify = move || ring.notify_one();
         let shard = processes.first().expect("a host must have at least one process").0.shard;
-        let (driver, recovered) = Driver::open(disk, &identity, config.wal, processes, rand::random(), notify)?;
+        let (driver, recovered) = Driver::open(disk, &identity, config.wal, processes, notify)?;
         let net = match entrance.into() {
             Entrance::Listener(listener) => Net::start(config.net, listener, Arc::clone(&doorbell)),
             Entrance::Secondary(exchange) => exchange.join(shard, Arc::clone(&doorbell)),
@@ -216,7 +207,7 @@ where
             let more = match batch {
                 Ok(Ok(more)) => more,
                 Ok(Err(error)) => return Err(self.end(HostError::Wal(error))),
-                Err(panic) => return Err(self.end(HostError::Broken(panic_text(&*panic)))),
+                Err(panic) => return Err(self.end(HostError::Broken(panic_text(&*panic).to_owned()))),
             };
             let takes_requests = is_open && waiting.requests.is_empty() && !self.driver.is_stalled();
             // The timer of tokio has a resolution of a millisecond. An alarm that is due must not wait for it.
@@ -268,7 +259,7 @@ where
         let Self { driver, net, adapter, .. } = self;
         driver.begin_batch(now);
         if is_first {
-            driver.start(now, net);
+            driver.start(net);
         }
         driver.release_durable(net)?;
         let mut more = driver.deliver_alarms(BATCH_LEN_MAX, net);
@@ -297,9 +288,9 @@ where
             }
             (message_count, request_count) = (message_count + messages_len, request_count + requests_len);
         }
-        driver.record_batch(message_count, request_count);
+        driver.flight.record(now, Kind::Batch, message_count as u64, request_count as u64);
         more |= driver.deliver_local(BATCH_LEN_MAX, net);
-        while let Some(Envelope { from, to, message }) = driver.take_output() {
+        while let Some(Envelope { from, to, message }) = driver.outputs.pop_front() {
             adapter.on_message(from, to, message, &mut AdapterContext { now, driver, links: net });
         }
         adapter.after_batch(&mut AdapterContext { now, driver, links: net });
@@ -340,7 +331,7 @@ where
     fn end(&self, error: HostError) -> HostError {
         tracing::error!(%error, "the node ends");
         if let Some(path) = &self.flight_path {
-            match self.driver.flight.write_to(path) {
+            match std::fs::write(path, self.driver.flight.dump()) {
                 Ok(()) => tracing::error!(path = %path.display(), "what happened before is in the flight recorder"),
                 Err(error) => tracing::error!(%error, "cannot write the flight recorder"),
             }
@@ -359,9 +350,9 @@ async fn waited<F: Future>(future: F) -> (F::Output, bool) {
     (output.await, polls > 1)
 }
 
-fn panic_text(panic: &(dyn Any + Send)) -> String {
-    if let Some(text) = panic.downcast_ref::<&str>() {
-        return (*text).to_owned();
-    }
-    panic.downcast_ref::<String>().cloned().unwrap_or_else(|| "no message".to_owned())
+/// The message of a panic that was caught.
+#[must_use]
+pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<&str>().copied();
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }

@@ -11,14 +11,8 @@ use rand_chacha::ChaCha8Rng;
 pub(crate) struct RandomSource(ChaCha8Rng);
 
 impl RandomSource {
-    /// A generator whose numbers follow from `seed`.
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(ChaCha8Rng::seed_from_u64(seed))
-    }
-
-    /// A generator with a random seed.
-    pub(crate) fn from_entropy() -> Self {
-        Self::new(rand::random())
+    pub(crate) fn new() -> Self {
+        Self(ChaCha8Rng::seed_from_u64(rand::random()))
     }
 
     /// A duration within `range`; its start if the range is empty.

@@ -14,15 +14,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use quorate_model::{DecodeError, LEVEL_MAX, NodeId, Reader, Wire};
+use quorate_model::{NodeId, Wire, wire_struct};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::NetConfig;
-use super::hello::{HELLO, HELLO_TIMEOUT, Hello, HelloError, REFUSED, Supported, read_first_frame, send_frame};
+use super::hello::{HELLO, HELLO_TIMEOUT, Hello, HelloError, REFUSED, read_first_frame, send_frame};
 use super::lane::Lane;
-use super::release::Release;
 use super::security::ExpectedNode;
+use super::{LaneId, NetConfig};
 
 /// How a node founded its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,15 +35,7 @@ pub struct Founding {
 }
 
 impl Wire for Founding {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.members.encode(out);
-        self.number.encode(out);
-        self.is_first_epoch.encode(out);
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { members: String::decode(input)?, number: u64::decode(input)?, is_first_epoch: bool::decode(input)? })
-    }
+    wire_struct!(members, number, is_first_epoch);
 }
 
 /// Remembers, across restarts, which nodes this one has met.
@@ -157,18 +148,7 @@ impl Introduction {
 /// # Errors
 /// When the other node has met this one before, or runs and cannot be asked because TLS fails.
 pub async fn ask_whether_new(config: &NetConfig, to: NodeId, address: &str) -> Result<(), HelloError> {
-    let hello = Hello {
-        release: Release::OWN,
-        cluster: config.cluster.clone(),
-        node: config.node,
-        epoch: rand::random(),
-        to,
-        lane: Lane::Urgent,
-        shard: 0,
-        levels: Supported { built: LEVEL_MAX, agreed: config.levels.own() },
-        founding: config.introduction.founding.clone(),
-        address: config.introduction.address.clone(),
-    };
+    let hello = config.hello(rand::random(), LaneId { node: to, shard: 0, lane: Lane::Urgent });
     let asking = async {
         let mut stream = config.security.connect(ExpectedNode { cluster: &config.cluster, node: to, address }).await?;
         send_frame(&mut stream, &hello.frame(HELLO)).await?;

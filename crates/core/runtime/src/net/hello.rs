@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_model::NodeId;
 use quorate_model::codec::{DecodeError, HEADER_BYTES, Header, Reader, Wire, put_frame};
+use quorate_model::{NodeId, wire_struct};
 use quorate_tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -72,6 +72,10 @@ pub struct Supported {
     pub built: u32,
     /// The highest level that its operator allows the cluster to use.
     pub agreed: u32,
+}
+
+impl Wire for Supported {
+    wire_struct!(built, agreed);
 }
 
 /// Why a connection was refused. It is closed, and nothing was delivered. The dialer tries again later.
@@ -226,12 +230,6 @@ impl HelloError {
             (Err(error), _) => Self::NoHello(error),
         }
     }
-
-    /// Whether a later attempt may succeed without any action of an operator. Such errors are not logged.
-    #[must_use]
-    pub fn is_transient(&self) -> bool {
-        matches!(self, Self::Silent)
-    }
 }
 
 impl Hello {
@@ -244,8 +242,7 @@ impl Hello {
         self.to.encode(out);
         self.lane.encode(out);
         self.shard.encode(out);
-        self.levels.built.encode(out);
-        self.levels.agreed.encode(out);
+        self.levels.encode(out);
         self.founding.encode(out);
         self.address.encode(out);
     }
@@ -268,11 +265,7 @@ impl Hello {
             to: NodeId::decode(&mut input)?,
             lane: Lane::decode(&mut input)?,
             shard: u32::decode(&mut input)?,
-            levels: if input.left() == 0 {
-                Supported::default()
-            } else {
-                Supported { built: u32::decode(&mut input)?, agreed: u32::decode(&mut input)? }
-            },
+            levels: if input.left() == 0 { Supported::default() } else { Supported::decode(&mut input)? },
             founding: None,
             address: String::new(),
         };

@@ -127,7 +127,7 @@ async fn serve<M: Wire + Send + 'static>(
             return Err(error);
         }
     };
-    let welcome = common.hello(from).frame(WELCOME);
+    let welcome = common.config.hello(common.epoch, from).frame(WELCOME);
     if from.lane == Lane::Requests {
         if !common.accepted.is_closed() && send_frame(&mut stream, &welcome).await.is_ok() && buffer.is_empty() {
             common.accepted.put(from.node, stream);
@@ -186,10 +186,7 @@ fn on_hello<M>(
         Some([]) => return Err(HelloError::NoCertificate),
         _ => {}
     }
-    if hello.cluster != config.cluster {
-        let (found, wanted) = (hello.cluster, config.cluster.clone());
-        return Err(HelloError::OtherCluster { node: hello.node, found, wanted });
-    }
+    config.check_cluster(hello.node, &hello.cluster)?;
     if hello.to != config.node {
         return Err(HelloError::OtherNode { found: config.node, wanted: hello.to });
     }
@@ -217,10 +214,9 @@ fn on_hello<M>(
         return Err(HelloError::DuplicateNode(hello.node));
     }
     common.address_book.set_advertised(hello.node, hello.address);
-    if let Some(older) = connections.get(&from) {
+    if let Some(older) = connections.insert(from, Arc::clone(&connection)) {
         older.replaced.notify_one();
     }
-    connections.insert(from, Arc::clone(&connection));
     Ok((from, connection))
 }
 

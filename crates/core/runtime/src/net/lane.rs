@@ -15,7 +15,7 @@
 //! Rejected: one connection whose writer takes urgent messages first. They would still wait behind the bytes that the kernels already hold,
 //! and behind the retransmission of a lost packet.
 
-use quorate_model::{DecodeError, Reader, Wire};
+use quorate_model::{Wire, wire_enum};
 
 /// The most bytes that may wait on the urgent lane, in the send queue of a peer and in the mailbox of a host.
 pub(super) const URGENT_BYTES_MAX: usize = 4 << 20;
@@ -40,13 +40,5 @@ impl Lane {
 }
 
 impl Wire for Lane {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let number = input.byte()?;
-        let lane = [Self::Urgent, Self::Bulk, Self::Requests].into_iter().find(|lane| *lane as u8 == number);
-        lane.ok_or(DecodeError::Unknown { what: "lane", value: number.into() })
-    }
+    wire_enum! { "lane", 0 => Urgent, 1 => Bulk, 2 => Requests, }
 }

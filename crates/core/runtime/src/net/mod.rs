@@ -118,6 +118,22 @@ impl NetConfig {
             security: Security::default(),
         }
     }
+
+    /// What this node says on a connection, in the process with this epoch.
+    fn hello(&self, epoch: u64, LaneId { node: to, shard, lane }: LaneId) -> Hello {
+        let levels = Supported { built: LEVEL_MAX, agreed: self.levels.own() };
+        let Introduction { founding, address, .. } = self.introduction.clone();
+        let cluster = self.cluster.clone();
+        Hello { release: Release::OWN, cluster, node: self.node, epoch, to, lane, shard, levels, founding, address }
+    }
+
+    /// Refuses a node that says that it belongs to another cluster.
+    fn check_cluster(&self, node: NodeId, found: &str) -> Result<(), HelloError> {
+        if found != self.cluster {
+            return Err(HelloError::OtherCluster { node, found: found.to_owned(), wanted: self.cluster.clone() });
+        }
+        Ok(())
+    }
 }
 
 /// A message that arrived.
@@ -173,15 +189,6 @@ struct Common<M> {
 const LOGGED_COUNT_MAX: usize = 256;
 
 impl<M> Common<M> {
-    fn hello(&self, id: LaneId) -> Hello {
-        let (release, cluster) = (Release::OWN, self.config.cluster.clone());
-        let LaneId { node: to, shard, lane } = id;
-        let levels = Supported { built: LEVEL_MAX, agreed: self.config.levels.own() };
-        let Introduction { founding, address, .. } = self.config.introduction.clone();
-        let (node, epoch) = (self.config.node, self.epoch);
-        Hello { release, cluster, node, epoch, to, lane, shard, levels, founding, address }
-    }
-
     /// Records the feature levels of the other side, or refuses it if it does not support the level of the cluster.
     fn check_levels(&self, hello: &Hello) -> Result<(), HelloError> {
         let (node, found, wanted) = (hello.node, hello.levels.built, self.config.levels.cluster());
@@ -199,8 +206,8 @@ impl<M> Common<M> {
 
     fn report_refusal(&self, peer: &str, error: &HelloError) {
         self.metrics.refused.fetch_add(1, Ordering::Relaxed);
-        if error.is_transient() {
-            return;
+        if *error == HelloError::Silent {
+            return; // a later attempt may succeed without any action of an operator
         }
         let text = error.to_string();
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
@@ -364,7 +371,7 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
         let [urgent, bulk] = self.peers[index].dial(&self.common, shard);
         let (mut lane, mut bytes_max) = (bulk, self.common.config.outgoing_bytes_max);
         let mut before = lane.encoded.len();
-        put_frame(MESSAGE_KIND, &mut lane.encoded, |out| {
+        put_frame(hello::MESSAGE, &mut lane.encoded, |out| {
             stamp.encode(out);
             from.encode(out);
             to.encode(out);
@@ -411,13 +418,8 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
     /// Whether both lanes of the link to `node` are up.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
-        self.links().any(|(peer, is_up)| peer == node && is_up)
-    }
-
-    /// Each peer, and whether both lanes of the link to it are up.
-    pub fn links(&self) -> impl Iterator<Item = (NodeId, bool)> + '_ {
-        let is_up = |lane: &PeerLane| lane.queue.is_up.load(Ordering::Relaxed);
-        self.peers.iter().map(move |peer| (peer.node, peer.lanes.as_ref().is_some_and(|lanes| lanes.iter().all(is_up))))
+        let lanes = self.peers.iter().find(|peer| peer.node == node).and_then(|peer| peer.lanes.as_ref());
+        lanes.is_some_and(|lanes| lanes.iter().all(|lane| lane.queue.is_up.load(Ordering::Relaxed)))
     }
 
     /// The counters of all links of this node.
@@ -426,8 +428,6 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
         Arc::clone(&self.common.metrics)
     }
 }
-
-const MESSAGE_KIND: u8 = hello::MESSAGE;
 
 impl Peer {
     /// The lanes of the link to this peer. Dials them on the first call.

@@ -1,5 +1,6 @@
 //! The sending side of a link: it dials, writes the queued messages, and pings.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -125,7 +126,7 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
                     tokio::time::sleep(REPLACE_WITHIN.mul_f64(rand::random())).await;
                     successor = open(&common, node, address).await.ok();
                 };
-                let ended = send_queued(stream, buffer, &queue, &common.metrics, replaced).await;
+                let Err(ended) = send_queued(stream, buffer, &queue, &common.metrics, replaced).await;
                 common.report_link_change(node, &queue, false);
                 match shard {
                     0 => tracing::info!(node = node.0, ?lane, reason = %ended, "link down"),
@@ -147,41 +148,33 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
 }
 
 /// A connection on which nothing was sent yet.
-struct Opened {
-    stream: Stream,
+pub(super) struct Opened {
+    pub stream: Stream,
     /// Reports when the TLS settings with which it was opened are replaced.
     settings: watch::Receiver<Option<Arc<Tls>>>,
 }
 
-async fn open<M>(common: &Common<M>, node: NodeId, address: &str) -> Result<Opened, HelloError> {
+pub(super) async fn open<M>(common: &Common<M>, node: NodeId, address: &str) -> Result<Opened, HelloError> {
     let NetConfig { cluster, security, .. } = &common.config;
     let settings = security.changes();
     Ok(Opened { stream: security.connect(ExpectedNode { cluster, node, address }).await?, settings })
 }
 
-/// Connects to `address` and shakes hands. Returns the stream, and a buffer with the bytes that followed the answer.
-pub(super) async fn connect<M>(
+/// Sends the hello, and checks the answer. Returns the stream, and a buffer with the bytes that followed the answer.
+pub(super) async fn greet<M>(
     common: &Common<M>,
     to: LaneId,
-    address: &str,
+    mut stream: Stream,
 ) -> Result<(Stream, BytesMut), HelloError> {
-    greet(common, to, open(common, to.node, address).await?.stream).await
-}
-
-/// Sends the hello, and checks the answer.
-async fn greet<M>(common: &Common<M>, to: LaneId, mut stream: Stream) -> Result<(Stream, BytesMut), HelloError> {
     let node = to.node;
-    hello::send_frame(&mut stream, &common.hello(to).frame(HELLO)).await?;
+    hello::send_frame(&mut stream, &common.config.hello(common.epoch, to).frame(HELLO)).await?;
     let mut buffer = BytesMut::with_capacity(4096);
     let answer = hello::read_first_frame(&mut stream, &mut buffer).await;
     let (kind, payload) = answer.map_err(|error| wrong_port::is_for_clients(&buffer).unwrap_or(error))?;
     match kind {
         WELCOME => {
             let answer = Hello::read(payload)?;
-            if answer.cluster != common.config.cluster {
-                let (found, wanted) = (answer.cluster, common.config.cluster.clone());
-                return Err(HelloError::OtherCluster { node: answer.node, found, wanted });
-            }
+            common.config.check_cluster(answer.node, &answer.cluster)?;
             if answer.node != node {
                 return Err(HelloError::OtherNode { found: answer.node, wanted: node });
             }
@@ -218,7 +211,7 @@ async fn send_queued(
     queue: &SendQueue,
     metrics: &NetMetrics,
     replaced: impl Future<Output = ()>,
-) -> Ended {
+) -> Result<Infallible, Ended> {
     let mut replaced = std::pin::pin!(replaced);
     let mut sending = Vec::new();
     let ping = frame_of(PING, &());
@@ -228,47 +221,41 @@ async fn send_queued(
     loop {
         tokio::select! {
             biased;
-            () = &mut replaced => return Ended::Replaced,
+            () = &mut replaced => return Err(Ended::Replaced),
             () = queue.wake.notified() => {
                 queue.take(&mut sending);
                 let written = write_all(&mut stream, &sending, metrics).await;
                 queue.on_written(sending.len());
-                if let Err(ended) = written {
-                    return ended;
-                }
+                written?;
             }
             count = stream.read_buf(&mut received) => {
-                match count {
-                    Ok(0) => return Ended::Closed,
-                    Ok(_) => {}
-                    Err(error) => return Ended::Io(error),
+                if count? == 0 {
+                    return Err(Ended::Closed);
                 }
-                loop {
-                    match take_frame(&mut received, 0) {
-                        Ok(Some((PONG, _))) => (answered_at, unanswered_count) = (Instant::now(), 0),
-                        Ok(Some((kind, _))) => {
-                            metrics.malformed.fetch_add(1, Ordering::Relaxed);
-                            return DecodeError::Unknown { what: "frame", value: kind.into() }.into();
-                        }
-                        Ok(None) => break,
-                        Err(error) => {
-                            metrics.malformed.fetch_add(1, Ordering::Relaxed);
-                            return error.into();
-                        }
-                    }
+                while take_pong(&mut received, metrics)? {
+                    (answered_at, unanswered_count) = (Instant::now(), 0);
                 }
             }
             _ = tick.tick() => {
                 if answered_at.elapsed() > SILENCE_MAX && unanswered_count >= UNANSWERED_COUNT_MAX {
-                    return Ended::Silent;
+                    return Err(Ended::Silent);
                 }
                 unanswered_count += 1;
-                if let Err(ended) = write_all(&mut stream, &ping, metrics).await {
-                    return ended;
-                }
+                write_all(&mut stream, &ping, metrics).await?;
             }
         }
     }
+}
+
+/// Takes the next answer to a ping, which is all that a listener sends. Returns whether there was one.
+fn take_pong(received: &mut BytesMut, metrics: &NetMetrics) -> Result<bool, DecodeError> {
+    let error = match take_frame(received, 0) {
+        Ok(Some((kind, _))) if kind != PONG => DecodeError::Unknown { what: "frame", value: kind.into() },
+        Ok(frame) => return Ok(frame.is_some()),
+        Err(error) => error,
+    };
+    metrics.malformed.fetch_add(1, Ordering::Relaxed);
+    Err(error)
 }
 
 /// Writes all of `bytes`. Fails if the peer takes nothing for [`SILENCE_MAX`]. Other tasks of the thread run in between.

@@ -139,8 +139,6 @@ fn identify<M>(common: &Common<M>, stream: &Stream, claimed: Option<(String, Nod
         return if stream.is_tls() { Ok(Asker::Stranger) } else { Err(HelloError::TlsRequired) };
     };
     common.check_dialer(chain_of(stream).as_deref(), node)?;
-    if cluster != common.config.cluster {
-        return Err(HelloError::OtherCluster { node, found: cluster, wanted: common.config.cluster.clone() });
-    }
+    common.config.check_cluster(node, &cluster)?;
     Ok(if stream.is_tls() { Asker::CertifiedNode(node) } else { Asker::PlainNode })
 }

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use quorate_model::codec::{DecodeError, Reader, Wire};
+use quorate_model::{Wire, wire_struct};
 
 /// The number of a release. Source: semantic versioning, where a minor release may add features and not remove any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -48,15 +48,7 @@ impl fmt::Display for Release {
 }
 
 impl Wire for Release {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.major.encode(out);
-        self.minor.encode(out);
-        self.patch.encode(out);
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { major: u32::decode(input)?, minor: u32::decode(input)?, patch: u32::decode(input)? })
-    }
+    wire_struct!(major, minor, patch);
 }
 
 #[cfg(test)]

@@ -118,7 +118,8 @@ impl<M> Exchange<M> {
     pub async fn dial(&self, node: NodeId) -> Result<impl AsyncRead + AsyncWrite + Unpin + Send + use<M>, HelloError> {
         let address = self.0.address_book.address_of(node).ok_or(HelloError::UnknownPeer(node))?;
         let to = LaneId { node, shard: 0, lane: Lane::Requests };
-        let (stream, early) = outgoing::connect(&self.0, to, &address).await?;
+        let opened = outgoing::open(&self.0, node, &address).await?;
+        let (stream, early) = outgoing::greet(&self.0, to, opened.stream).await?;
         let (read, write) = tokio::io::split(stream);
         Ok(tokio::io::join(Cursor::new(early).chain(read), write)) // the other side may have gone on speaking after its hello
     }

@@ -10,44 +10,26 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
-/// A folder that holds one log.
+/// A folder that holds one log. All errors are those of the operating system.
 pub trait Disk: Send + Sync {
     /// The names of all files, in any order.
-    ///
-    /// # Errors
-    /// What the operating system says.
     fn names(&self) -> io::Result<Vec<String>>;
 
     /// Opens a file that exists.
-    ///
-    /// # Errors
-    /// What the operating system says.
     fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
 
     /// Creates an empty file. Replaces a file that has the name.
-    ///
-    /// # Errors
-    /// What the operating system says.
     fn create(&self, name: &str) -> io::Result<Box<dyn File>>;
 
     /// Removes a file. Until [`Disk::sync_names`], a crash may bring it back.
-    ///
-    /// # Errors
-    /// What the operating system says.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Removes a file that nobody will read again. A crash may leave a part of it.
-    ///
-    /// # Errors
-    /// What the operating system says.
     fn discard(&self, name: &str) -> io::Result<()> {
         self.remove(name)
     }
 
     /// Renames a file. Replaces a file that has the new name.
-    ///
-    /// # Errors
-    /// What the operating system says.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Replaces the content of a file, or creates it, atomically and durably.
@@ -64,9 +46,6 @@ pub trait Disk: Send + Sync {
     }
 
     /// Makes creations, removals and renames durable.
-    ///
-    /// # Errors
-    /// What the operating system says.
     fn sync_names(&self) -> io::Result<()>;
 
     /// Locks the folder for this process until the value is dropped.
@@ -79,12 +58,9 @@ pub trait Disk: Send + Sync {
     fn display(&self) -> String;
 }
 
-/// One file of a [`Disk`].
+/// One file of a [`Disk`]. All errors are those of the operating system.
 pub trait File: Send {
     /// Its length in bytes.
-    ///
-    /// # Errors
-    /// What the operating system says.
     fn bytes(&self) -> io::Result<u64>;
 
     /// Fills `buffer` with the bytes from `offset` on.
@@ -92,6 +68,13 @@ pub trait File: Send {
     /// # Errors
     /// What the operating system says; [`io::ErrorKind::UnexpectedEof`] when the file is too short.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+
+    /// Reads the whole file, or its first `bytes_max`.
+    fn read_start(&self, bytes_max: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; self.bytes()?.min(bytes_max) as usize];
+        self.read_at(0, &mut bytes)?;
+        Ok(bytes)
+    }
 
     /// Writes all of `bytes` at `offset`. Until [`File::sync`], a crash may lose any part of them.
     ///
@@ -108,20 +91,14 @@ pub trait File: Send {
 
     /// Makes all written bytes durable. After an error it is unknown which of them are on the disk. A second call would prove nothing,
     /// because the operating system may have dropped the pages (Rebello et al., ATC 2020).
-    ///
-    /// # Errors
-    /// What the operating system says.
     fn sync(&self) -> io::Result<()>;
 
     /// Drops the cached pages of the file, so that the next reads come from the disk. After a failed sync, the cache may hold pages that
     /// are marked as written and are not on the disk.
-    ///
-    /// # Errors
-    /// What the operating system says.
     fn forget_cache(&self) -> io::Result<()>;
 }
 
-/// A real folder.
+/// A real folder. All errors are those of the operating system.
 #[derive(Clone, Debug)]
 pub struct Folder {
     path: PathBuf,
@@ -129,9 +106,6 @@ pub struct Folder {
 
 impl Folder {
     /// Opens the folder at `path`, or creates it.
-    ///
-    /// # Errors
-    /// What the operating system says.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_path_buf();
         fs::create_dir_all(&path)?;
@@ -139,9 +113,6 @@ impl Folder {
     }
 
     /// Opens the folder at `path`, which must exist.
-    ///
-    /// # Errors
-    /// What the operating system says.
     pub fn existing(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_path_buf();
         fs::read_dir(&path)?;
@@ -186,13 +157,8 @@ const LOCK_NAME: &str = "lock";
 
 impl Disk for Folder {
     fn names(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(&self.path)? {
-            if let Ok(name) = entry?.file_name().into_string() {
-                names.push(name);
-            }
-        }
-        Ok(names)
+        let entries = fs::read_dir(&self.path)?.collect::<io::Result<Vec<_>>>()?;
+        Ok(entries.iter().filter_map(|entry| entry.file_name().into_string().ok()).collect())
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {

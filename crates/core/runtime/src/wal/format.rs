@@ -76,16 +76,16 @@ pub struct SegmentHead {
     pub previous_checksum: u32,
 }
 
-/// The kind of a batch.
+/// The kind of a batch, with its number on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BatchKind {
     /// Records that processes appended.
-    Records,
+    Records = 1,
     /// A part of the records with which a compaction replaced all earlier ones.
-    Base,
+    Base = 2,
     /// The end of a complete base. It has no records.
-    BaseEnd,
+    BaseEnd = 3,
 }
 
 /// The head of a batch.
@@ -166,12 +166,7 @@ impl BatchHead {
     pub fn encode(&self, folder: u64, place: Place) -> ([u8; BATCH_HEAD_BYTES], u32) {
         let mut out = [0; BATCH_HEAD_BYTES];
         out[0..4].copy_from_slice(&BATCH_MAGIC.to_le_bytes());
-        let kind = match self.kind {
-            BatchKind::Records => 1_u32,
-            BatchKind::Base => 2,
-            BatchKind::BaseEnd => 3,
-        };
-        out[4..8].copy_from_slice(&kind.to_le_bytes());
+        out[4..8].copy_from_slice(&(self.kind as u32).to_le_bytes());
         out[8..12].copy_from_slice(&self.body_bytes.to_le_bytes());
         out[12..16].copy_from_slice(&self.record_count.to_le_bytes());
         out[16..24].copy_from_slice(&self.batch.to_le_bytes());
@@ -196,12 +191,8 @@ impl BatchHead {
         if u32_at(head, 60) != checksum {
             return None;
         }
-        let kind = match u32_at(head, 4) {
-            1 => BatchKind::Records,
-            2 => BatchKind::Base,
-            3 => BatchKind::BaseEnd,
-            _ => return None,
-        };
+        let kinds = [BatchKind::Records, BatchKind::Base, BatchKind::BaseEnd];
+        let kind = kinds.into_iter().find(|kind| *kind as u32 == u32_at(head, 4))?;
         let head = Self {
             kind,
             body_bytes: u32_at(head, 8),
@@ -257,38 +248,32 @@ impl<'a> Iterator for Records<'a> {
     type Item = Result<RecordAt<'a>, Place>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.left_count == 0 {
-            if self.body.is_empty() {
-                return None;
-            }
-            self.body = &[];
+        if self.left_count == 0 && self.body.is_empty() {
+            return None;
+        }
+        let Some(record) = self.take_intact() else {
+            (self.left_count, self.body) = (0, &[]);
             return Some(Err(self.place));
-        }
-        let Some((head, rest)) = self.body.split_first_chunk::<RECORD_HEAD_BYTES>() else {
-            return self.end_with_error();
         };
-        let length = u32_at(head, 4) as usize;
-        let Some((payload, rest)) = rest.split_at_checked(length) else {
-            return self.end_with_error();
-        };
-        let stream = u64_at(head, 8);
-        if u32_at(head, 0) != record_checksum(self.folder, self.place, self.sequence, stream, payload) {
-            return self.end_with_error();
-        }
-        let record = RecordAt { place: self.place, sequence: self.sequence, stream, payload };
-        self.place.offset += (RECORD_HEAD_BYTES + length) as u64;
-        self.sequence += 1;
-        self.left_count -= 1;
-        self.body = rest;
         Some(Ok(record))
     }
 }
 
 impl<'a> Records<'a> {
-    fn end_with_error(&mut self) -> Option<Result<RecordAt<'a>, Place>> {
-        self.left_count = 0;
-        self.body = &[];
-        Some(Err(self.place))
+    /// Takes the next record, if the head of the batch has announced one more and it passes its check.
+    fn take_intact(&mut self) -> Option<RecordAt<'a>> {
+        self.left_count = self.left_count.checked_sub(1)?;
+        let (head, rest) = self.body.split_first_chunk::<RECORD_HEAD_BYTES>()?;
+        let (payload, rest) = rest.split_at_checked(u32_at(head, 4) as usize)?;
+        let stream = u64_at(head, 8);
+        if u32_at(head, 0) != record_checksum(self.folder, self.place, self.sequence, stream, payload) {
+            return None;
+        }
+        let record = RecordAt { place: self.place, sequence: self.sequence, stream, payload };
+        self.place.offset += (RECORD_HEAD_BYTES + payload.len()) as u64;
+        self.sequence += 1;
+        self.body = rest;
+        Some(record)
     }
 }
 

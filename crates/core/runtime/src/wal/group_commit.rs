@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_metrics::Histogram;
+use quorate_metrics::{Distribution, Histogram};
 
 use super::disk::Disk;
 use super::error::{OpenError, WalError};
@@ -23,25 +23,14 @@ use super::{Options, format};
 const IDLE: Duration = Duration::from_millis(10);
 
 /// A log with a thread that writes it. Dropping the value writes and syncs the submitted records.
+///
+/// Once the log has failed, each method that can fail returns that [`WalError`]. Records that were durable before still are.
 pub struct Wal {
     shared: Arc<Shared>,
     buffer: WriteBuffer,
     next_sequence: u64,
     options: Options,
     thread: Option<JoinHandle<()>>,
-}
-
-/// Counters of the log. Any thread may read them at any time.
-#[derive(Debug, Default)]
-pub struct WalMetrics {
-    /// The number of batches that were written and synced.
-    pub syncs: AtomicU64,
-    /// The time for writing and syncing a batch.
-    pub sync_time: Histogram,
-    /// The bytes of all records that were written.
-    pub bytes: AtomicU64,
-    /// The number of finished compactions.
-    pub compactions: AtomicU64,
 }
 
 /// The records (stream, payload) that a compaction writes. There may be many, so the log's thread encodes them.
@@ -57,7 +46,7 @@ struct Shared {
     backlog_bytes: AtomicU64,
     is_compacting: AtomicBool,
     is_short_of_space: AtomicBool,
-    metrics: WalMetrics,
+    sync_time: Histogram,
     notify: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -102,7 +91,7 @@ impl Wal {
             backlog_bytes: AtomicU64::new(0),
             is_compacting: AtomicBool::new(false),
             is_short_of_space: AtomicBool::new(false),
-            metrics: WalMetrics::default(),
+            sync_time: Histogram::default(),
             notify: Box::new(notify),
         });
         let for_thread = Arc::clone(&shared);
@@ -116,9 +105,6 @@ impl Wal {
 
     /// Appends a record and returns its sequence number. Nothing is written before [`Wal::submit`].
     ///
-    /// # Errors
-    /// If the log has failed.
-    ///
     /// # Panics
     /// If the payload is larger than [`format::PAYLOAD_BYTES_MAX`].
     pub fn append(&mut self, stream: u64, payload: &[u8]) -> Result<u64, WalError> {
@@ -126,9 +112,6 @@ impl Wal {
     }
 
     /// Like [`Wal::append`], but `write` appends the payload directly to the write buffer.
-    ///
-    /// # Errors
-    /// If the log has failed.
     ///
     /// # Panics
     /// If the payload is larger than [`format::PAYLOAD_BYTES_MAX`].
@@ -141,9 +124,6 @@ impl Wal {
     }
 
     /// Hands the appended records to the log's thread, if there are any.
-    ///
-    /// # Errors
-    /// If the log has failed.
     pub fn submit(&mut self) -> Result<(), WalError> {
         self.check()?;
         if self.buffer.count == 0 {
@@ -162,9 +142,6 @@ impl Wal {
     }
 
     /// The sequence number up to which all records are durable.
-    ///
-    /// # Errors
-    /// If the log has failed. Records that were durable before still are.
     pub fn durable(&self) -> Result<u64, WalError> {
         self.check()?;
         Ok(self.shared.durable.load(Ordering::Acquire))
@@ -180,9 +157,6 @@ impl Wal {
     /// state as their result. The log's thread does this in the background, and evaluates the iterator there. Returns whether the
     /// compaction starts: it does not if another one is running, or if the disk has no space for it. A payload that is larger than
     /// [`format::PAYLOAD_BYTES_MAX`] ends the log.
-    ///
-    /// # Errors
-    /// If the log has failed.
     pub fn compact<I>(&mut self, records: I) -> Result<bool, WalError>
     where
         I: IntoIterator<Item = (u64, Bytes), IntoIter: Send + 'static>,
@@ -235,16 +209,13 @@ impl Wal {
             || self.bytes() + self.backlog_bytes() > self.options.bytes_max.saturating_sub(self.options.reserve_bytes)
     }
 
-    /// The counters of the log.
+    /// How long it took to write and sync each batch.
     #[must_use]
-    pub fn metrics(&self) -> &WalMetrics {
-        &self.shared.metrics
+    pub fn sync_time(&self) -> Distribution {
+        self.shared.sync_time.distribution()
     }
 
     /// Writes and syncs the appended records, and closes the log.
-    ///
-    /// # Errors
-    /// If the log has failed, now or before.
     pub fn close(mut self) -> Result<(), WalError> {
         self.submit()?;
         self.end();
@@ -302,10 +273,7 @@ fn write_until_closed(shared: &Shared, log: &mut Log) -> Result<(), WalError> {
             let (count, bytes) = (taken.count, taken.bytes.len() as u64);
             let began = Instant::now();
             log.write(&mut taken)?;
-            let metrics = &shared.metrics;
-            metrics.sync_time.observe(began.elapsed());
-            metrics.syncs.fetch_add(1, Ordering::Relaxed);
-            metrics.bytes.fetch_add(bytes, Ordering::Relaxed);
+            shared.sync_time.observe(began.elapsed());
             shared.backlog_bytes.fetch_sub(bytes, Ordering::Relaxed);
             if taken.bytes.capacity() > 4 * format::PAYLOAD_BYTES_MAX {
                 taken = WriteBuffer::default();
@@ -323,7 +291,6 @@ fn write_until_closed(shared: &Shared, log: &mut Log) -> Result<(), WalError> {
         }
         if let Some(base) = base {
             log.compact(base)?;
-            shared.metrics.compactions.fetch_add(1, Ordering::Relaxed);
             shared.log_bytes.store(log.bytes(), Ordering::Relaxed);
             shared.is_compacting.store(false, Ordering::Relaxed);
             is_marked = false;

@@ -49,17 +49,16 @@ impl FolderIdentity {
     /// Like [`FolderIdentity::read`], for a build that reads `formats`.
     pub(super) fn read_of(disk: &dyn Disk, formats: &[Format]) -> Result<Option<Self>, OpenError> {
         let damaged = |what: String| OpenError::Identity { folder: disk.display(), what };
+        let unreadable = |source| io_error(disk, "read the identity file", source);
         let file = match disk.open(IDENTITY_NAME) {
-            Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(io_error(disk, "read the identity file", source)),
+            opened => opened.map_err(unreadable)?,
         };
-        let length = file.bytes().map_err(|source| io_error(disk, "read the identity file", source))?;
+        let length = file.bytes().map_err(unreadable)?;
         if length > IDENTITY_BYTES_MAX {
             return Err(damaged(format!("{length} bytes long")));
         }
-        let mut bytes = vec![0; length as usize];
-        file.read_at(0, &mut bytes).map_err(|source| io_error(disk, "read the identity file", source))?;
+        let bytes = file.read_start(length).map_err(unreadable)?;
         let damage = |error: DecodeError| damaged(format!("damaged ({error})"));
         let mut reader = read_frame(&bytes, IDENTITY_KIND).map_err(damage)?;
         // The bytes that follow depend on the format, so they are read only if this build knows it.

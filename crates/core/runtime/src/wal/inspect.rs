@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 
 use super::disk::Disk;
 use super::error::{Damage, OpenError, segment_name};
-use super::format::{BatchKind, Place};
-use super::identity::{FolderIdentity, io_error};
+use super::format::{BatchHead, BatchKind, Place, RecordAt, SegmentHead};
+use super::identity::FolderIdentity;
 use super::recover::{Item, Segments, Torn, WalkError};
 
 /// One item of a log.
@@ -53,7 +53,7 @@ pub enum Row {
 }
 
 /// The result of reading a whole log.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Default, serde::Serialize)]
 pub struct Verdict {
     /// The cluster that the folder belongs to.
     pub cluster: String,
@@ -82,31 +82,14 @@ pub type Visit<'v> = dyn FnMut(Row, Option<&[u8]>) -> ControlFlow<()> + 'v;
 /// If the identity file cannot be read, or if the disk fails. Damage is not an error here, but a part of the result.
 pub fn inspect(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<Verdict, OpenError> {
     let missing = || OpenError::Identity { folder: disk.display(), what: "missing: this is no log folder".to_owned() };
-    let identity = FolderIdentity::read(disk)?.ok_or_else(missing)?;
-    let mut verdict = Verdict {
-        cluster: identity.identity.cluster,
-        node: identity.identity.node.0,
-        segment_count: 0,
-        batch_count: 0,
-        record_count: 0,
-        payload_bytes: 0,
-        torn: None,
-        damage: None,
-    };
-    let segments = Segments::list(disk, identity.folder).map_err(|source| io_error(disk, "list the files", source))?;
-    let base = segments.base();
-    let walked = match base {
-        Ok(Some(base)) => segments.walk(base, &mut |seen| visit_row(&seen, &mut verdict, visit)),
-        Ok(None) => {
-            let first = Place { segment: segments.numbers.first().copied().unwrap_or(1), offset: 0 };
-            Err(WalkError::Damage(Damage::at(first, "no segment with a compacted start is there")))
-        }
-        Err(error) => Err(error),
-    };
-    match walked {
+    let FolderIdentity { identity, folder, .. } = FolderIdentity::read(disk)?.ok_or_else(missing)?;
+    let mut verdict = Verdict { cluster: identity.cluster, node: identity.node.0, ..Verdict::default() };
+    let segments = Segments::list(disk, folder)?;
+    let base = segments.base().map_err(WalkError::Failed);
+    match base.and_then(|base| segments.walk(base, &mut |seen| visit_row(&seen, &mut verdict, visit))) {
         Ok(walked) => verdict.torn = walked.torn,
-        Err(WalkError::Damage(damage)) => verdict.damage = Some(damage),
-        Err(WalkError::Io(doing, source)) => return Err(io_error(disk, &doing, source)),
+        Err(WalkError::Failed(OpenError::Damaged(damage))) => verdict.damage = Some(damage),
+        Err(WalkError::Failed(error)) => return Err(error),
         Err(WalkError::Stopped) => {}
     }
     Ok(verdict)
@@ -121,39 +104,19 @@ pub fn verify(disk: &dyn Disk) -> Result<Verdict, OpenError> {
 }
 
 fn visit_row(seen: &Item<'_>, verdict: &mut Verdict, visit: &mut Visit<'_>) -> ControlFlow<()> {
-    match seen {
-        Item::Segment(head) => {
+    match *seen {
+        Item::Segment(&SegmentHead { segment, generation, is_base, first_sequence, .. }) => {
             verdict.segment_count += 1;
-            let row = Row::Segment {
-                file: segment_name(head.segment),
-                generation: head.generation,
-                is_base: head.is_base,
-                first_sequence: head.first_sequence,
-            };
-            visit(row, None)
+            visit(Row::Segment { file: segment_name(segment), generation, is_base, first_sequence }, None)
         }
-        Item::Batch(place, head) => {
+        Item::Batch(place, &BatchHead { kind, batch, record_count, body_bytes, synced, .. }) => {
             verdict.batch_count += 1;
-            let row = Row::Batch {
-                place: *place,
-                kind: head.kind,
-                batch: head.batch,
-                record_count: head.record_count,
-                body_bytes: head.body_bytes,
-                synced: head.synced,
-            };
-            visit(row, None)
+            visit(Row::Batch { place, kind, batch, record_count, body_bytes, synced }, None)
         }
-        Item::Record(_, record) => {
+        Item::Record(RecordAt { place, sequence, stream, payload }) => {
             verdict.record_count += 1;
-            verdict.payload_bytes += record.payload.len() as u64;
-            let row = Row::Record {
-                place: record.place,
-                sequence: record.sequence,
-                stream: record.stream,
-                payload_bytes: record.payload.len(),
-            };
-            visit(row, Some(record.payload))
+            verdict.payload_bytes += payload.len() as u64;
+            visit(Row::Record { place, sequence, stream, payload_bytes: payload.len() }, Some(payload))
         }
     }
 }

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::Options;
 use super::disk::{Disk, File};
-use super::error::{Damage, OpenError, WalError, segment_name};
+use super::error::{OpenError, WalError, segment_name};
 use super::format::{
     BATCH_HEAD_BYTES, BatchHead, BatchKind, FILLER, Place, RecordAt, SECTOR_BYTES, SegmentHead, record_end,
     seal_records, whole_sectors,
@@ -30,7 +30,7 @@ use super::identity::{FolderIdentity, Identity, io_error};
 use super::migration::{newest, upgraded};
 use super::next_segment::{NextSegment, prepare};
 use super::obsolete::ObsoleteSegments;
-use super::recover::{Item, Segments, Torn, WalkError, holds_no_record, repair};
+use super::recover::{Item, Segments, Torn, WalkEnd, WalkError, holds_no_record, repair};
 use super::write_buffer::WriteBuffer;
 
 /// The length of the first segment, in bytes, if the options allow such a length. Also the least number of zeros that are written ahead
@@ -43,7 +43,7 @@ const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 const BASE_WRITE_BYTES: usize = 256 << 10;
 
 /// What was found when a log was opened.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// The number of records that were read.
     pub record_count: u64,
@@ -51,15 +51,13 @@ pub struct Recovered {
     pub next_sequence: u64,
     /// The torn end that was cut off.
     pub torn: Option<Torn>,
-    /// The number of segments that were removed: those of an interrupted compaction, or those that a finished one had replaced.
-    pub removed_count: u64,
     /// Whether the folder is new.
     pub is_new: bool,
     /// The random number of the folder.
     pub folder: u64,
 }
 
-/// An open log.
+/// An open log. Each [`WalError`] is final: the log must not be used any more. Records that were durable before still are.
 pub struct Log {
     pub(super) disk: Arc<dyn Disk>,
     folder: u64,
@@ -102,63 +100,31 @@ impl Log {
         };
         found.check(identity, &*disk)?;
         let folder = found.folder;
-        let walk_error = |error| match error {
-            WalkError::Damage(damage) => OpenError::Damaged(damage),
-            WalkError::Io(doing, source) => io_error(&*disk, &doing, source),
-            WalkError::Stopped => unreachable!("the visitor does not stop"),
-        };
-        let segments = Segments::list(&*disk, folder).map_err(|source| io_error(&*disk, "list the files", source))?;
-        let base = segments.base().map_err(walk_error)?;
-        let Some(base) = base else {
-            let first = Place { segment: segments.numbers.first().copied().unwrap_or(1), offset: 0 };
-            return Err(Damage::at(first, "no segment with a compacted start is there").into());
-        };
+        let segments = Segments::list(&*disk, folder)?;
+        let base = segments.base()?;
         let (mut record_count, mut format) = (0, found.format);
-        let walked = segments
-            .walk(base, &mut |seen| {
-                match seen {
-                    Item::Segment(head) => format = head.format,
-                    Item::Batch(..) => {}
-                    Item::Record(_, RecordAt { stream, payload, .. }) => {
-                        record_count += 1;
-                        replay(stream, upgraded(options.formats, format, stream, Bytes::copy_from_slice(payload)));
-                    }
+        let walked = segments.walk(base, &mut |seen| {
+            match seen {
+                Item::Segment(head) => format = head.format,
+                Item::Batch(..) => {}
+                Item::Record(RecordAt { stream, payload, .. }) => {
+                    record_count += 1;
+                    replay(stream, upgraded(options.formats, format, stream, Bytes::copy_from_slice(payload)));
                 }
-                ControlFlow::Continue(())
-            })
-            .map_err(walk_error)?;
-        let removed_count = repair(&*disk, &segments, base, &walked)
-            .map_err(|source| io_error(&*disk, "cut the torn end of the log", source))?;
-        let recovered = Recovered {
-            record_count,
-            next_sequence: walked.next_sequence,
-            torn: walked.torn.clone(),
-            removed_count,
-            is_new: false,
-            folder,
-        };
+            }
+            ControlFlow::Continue(())
+        });
+        let walked = walked.map_err(|error| match error {
+            WalkError::Failed(error) => error,
+            WalkError::Stopped => unreachable!("the visitor does not stop"),
+        })?;
+        let repaired = repair(&*disk, &segments, base, &walked);
+        repaired.map_err(|source| io_error(&*disk, "cut the torn end of the log", source))?;
+        let (next_sequence, torn) = (walked.next_sequence, walked.torn.clone());
+        let recovered = Recovered { record_count, next_sequence, torn, is_new: false, folder };
         let name = segment_name(walked.end.segment);
         let file = disk.open(&name).map_err(|source| io_error(&*disk, &format!("open {name}"), source))?;
-        let mut sealed = VecDeque::from(walked.segments);
-        let (_, file_bytes) = sealed.pop_back().expect("a walk that succeeds has read a segment");
-        let mut log = Self {
-            disk,
-            folder,
-            options,
-            generation: walked.generation,
-            sealed,
-            file,
-            file_bytes,
-            end: walked.end,
-            synced: walked.end,
-            next_batch: walked.next_batch,
-            previous_checksum: walked.previous_checksum,
-            next_sequence: walked.next_sequence,
-            next_segment: NextSegment::default(),
-            obsolete: ObsoleteSegments::default(),
-            scratch: Vec::new(),
-            _lock: lock,
-        };
+        let mut log = Self::after(walked, file, disk, folder, options, lock);
         log.prepare_ahead(log.end.offset);
         log.migrate(found, format)?;
         log.obsolete.remove(&log.disk, log.options.prepare_ahead);
@@ -173,7 +139,7 @@ impl Log {
         options: Options,
     ) -> Result<(Self, Recovered), OpenError> {
         let folder = options.folder.unwrap_or_else(rand::random);
-        let list = Segments::list(&*disk, folder).map_err(|source| io_error(&*disk, "list the files", source))?;
+        let list = Segments::list(&*disk, folder)?;
         // A crash during an earlier attempt leaves the first segments, without records.
         if list.numbers.iter().any(|&number| number > 2) {
             let what = "missing, though there is a log".to_owned();
@@ -191,38 +157,50 @@ impl Log {
             let name = segment_name(number);
             disk.remove(&name).map_err(|source| io_error(&*disk, &format!("remove {name}"), source))?;
         }
-        let prepared = prepare(
-            &*disk,
-            1,
-            options.segment_bytes.min(FIRST_SEGMENT_BYTES),
-            FIRST_SEGMENT_BYTES,
-            &AtomicBool::new(false),
-        );
+        let first_bytes = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
+        let prepared = prepare(&*disk, 1, first_bytes, FIRST_SEGMENT_BYTES, &AtomicBool::new(false));
         let (file, file_bytes) = prepared.map_err(|source| io_error(&*disk, "make the first segment", source))?;
-        let mut log = Self {
-            disk,
-            folder,
-            options,
-            generation: 0,
-            sealed: VecDeque::new(),
-            file,
-            file_bytes,
-            end: Place { segment: 1, offset: 0 },
-            synced: Place::default(),
-            next_batch: 0,
-            previous_checksum: 0,
-            next_sequence: 1,
-            next_segment: NextSegment::default(),
-            obsolete: ObsoleteSegments::default(),
-            scratch: Vec::new(),
-            _lock: lock,
-        };
+        let start = Place { segment: 1, offset: 0 };
+        let empty = WalkEnd { end: start, next_sequence: 1, segments: vec![(1, file_bytes)], ..WalkEnd::default() };
+        let mut log = Self::after(empty, file, disk, folder, options, lock);
+        log.synced = Place::default(); // not even the head of the segment is there
         let begun = log.begin_base().and_then(|()| log.end_base(0));
         begun.map_err(|error| io_error(&*log.disk, "make the first segment", io::Error::other(error)))?;
         FolderIdentity { identity: identity.clone(), folder, format: newest(log.options.formats) }.write(&*log.disk)?;
         log.prepare_ahead(log.end.offset);
         let recovered = Recovered { next_sequence: 1, is_new: true, folder, ..Recovered::default() };
         Ok((log, recovered))
+    }
+
+    /// The log that goes on where a walk has ended. `file` is the last segment of the walk.
+    fn after(
+        walked: WalkEnd,
+        file: Box<dyn File>,
+        disk: Arc<dyn Disk>,
+        folder: u64,
+        options: Options,
+        lock: Box<dyn Send>,
+    ) -> Self {
+        let mut sealed = VecDeque::from(walked.segments);
+        let (_, file_bytes) = sealed.pop_back().expect("a walk that succeeds has read a segment");
+        Self {
+            disk,
+            folder,
+            options,
+            generation: walked.generation,
+            sealed,
+            file,
+            file_bytes,
+            end: walked.end,
+            synced: walked.end,
+            next_batch: walked.next_batch,
+            previous_checksum: walked.previous_checksum,
+            next_sequence: walked.next_sequence,
+            next_segment: NextSegment::default(),
+            obsolete: ObsoleteSegments::default(),
+            scratch: Vec::new(),
+            _lock: lock,
+        }
     }
 
     /// The sequence number of the next record.
@@ -249,9 +227,6 @@ impl Log {
 
     /// Writes and syncs all records of `buffer`, and leaves it empty. They are durable when this returns without an error.
     ///
-    /// # Errors
-    /// Final: the log must not be used any more.
-    ///
     /// # Panics
     /// If `buffer` counts other records than it holds.
     pub fn write(&mut self, buffer: &mut WriteBuffer) -> Result<(), WalError> {
@@ -273,9 +248,6 @@ impl Log {
 
     /// Writes an empty batch, which records that the last batch was synced. The empty batch itself is not synced. Recovery uses this to
     /// tell damage to the last batch from a torn end.
-    ///
-    /// # Errors
-    /// Final: the log must not be used any more.
     pub fn mark_synced(&mut self) -> Result<(), WalError> {
         // At the end of a segment this is not needed: the head of the next segment records the same.
         if self.end.offset + SECTOR_BYTES as u64 > self.file_bytes {
@@ -285,9 +257,6 @@ impl Log {
     }
 
     /// Replaces all records that were written so far by `base` (stream, payload), which must have the same result.
-    ///
-    /// # Errors
-    /// Final: the log must not be used any more. Records that were durable before still are.
     pub fn compact(&mut self, base: impl IntoIterator<Item = (u64, Bytes)>) -> Result<(), WalError> {
         let old: Vec<u64> = self.sealed.iter().map(|&(number, _)| number).chain([self.end.segment]).collect();
         self.roll(true, SECTOR_BYTES)?;
@@ -305,7 +274,7 @@ impl Log {
         for &number in &old {
             ObsoleteSegments::retire(&*self.disk, number).map_err(|error| failed("rename", number, &error))?;
         }
-        self.sync_names()?;
+        self.disk.sync_names().map_err(|error| WalError::new("sync the names in", self.disk.display(), &error))?;
         self.obsolete.remove(&self.disk, self.options.prepare_ahead);
         self.sealed.retain(|(number, _)| !old.contains(number));
         Ok(())
@@ -341,9 +310,6 @@ impl Log {
     }
 
     /// Syncs everything that was written.
-    ///
-    /// # Errors
-    /// Final: the log must not be used any more.
     pub fn sync(&mut self) -> Result<(), WalError> {
         if self.synced != self.end {
             self.file.sync().map_err(|error| failed("sync", self.end.segment, &error))?;
@@ -462,10 +428,6 @@ impl Log {
             let (number, bytes) = (self.end.segment + 1, self.options.segment_bytes);
             self.next_segment.prepare_ahead(&self.disk, number, bytes, used_bytes.max(FIRST_SEGMENT_BYTES));
         }
-    }
-
-    fn sync_names(&self) -> Result<(), WalError> {
-        self.disk.sync_names().map_err(|error| WalError::new("sync the names in", self.disk.display(), &error))
     }
 }
 

@@ -55,44 +55,38 @@ struct Inner {
 }
 
 impl MemoryDisk {
+    fn of(inner: Inner) -> Self {
+        Self { inner: Arc::new(Mutex::new(inner)) }
+    }
+
     /// An empty disk that records its operations, as [`MemoryDisk::crash`] requires.
     #[must_use]
     pub fn recording() -> Self {
-        let disk = Self::default();
-        disk.inner().history = Some(Vec::new());
-        disk
+        Self::of(Inner { history: Some(Vec::new()), ..Inner::default() })
     }
 
     /// A copy of the files as a running process sees them.
     #[must_use]
     pub fn copy(&self) -> Self {
         let inner = self.inner();
-        let copy = Self::default();
-        {
-            let mut to = copy.inner();
-            to.names.clone_from(&inner.names);
-            to.contents.clone_from(&inner.contents);
-            to.next_file = inner.next_file;
-        }
-        copy
+        let (names, contents) = (inner.names.clone(), inner.contents.clone());
+        Self::of(Inner { names, contents, next_file: inner.next_file, ..Inner::default() })
     }
 
     /// Like [`MemoryDisk::copy`], but the files of the copy are durable, and it records its operations.
     #[must_use]
     pub fn copy_recording(&self) -> Self {
-        let copy = self.copy();
-        {
-            let mut inner = copy.inner();
-            let mut history = Vec::new();
-            for (name, &file) in &inner.names {
-                let bytes = inner.contents[&file].clone();
-                history.push(Operation::Create { name: name.clone(), file });
-                history.push(Operation::Write { file, offset: 0, bytes });
-                history.push(Operation::Sync { file });
-            }
-            history.push(Operation::SyncNames);
-            inner.history = Some(history);
+        let inner = self.inner();
+        let mut history = Vec::new();
+        for (name, &file) in &inner.names {
+            history.push(Operation::Create { name: name.clone(), file });
+            history.push(Operation::Write { file, offset: 0, bytes: inner.contents[&file].clone() });
+            history.push(Operation::Sync { file });
         }
+        history.push(Operation::SyncNames);
+        drop(inner);
+        let copy = self.copy();
+        copy.inner().history = Some(history);
         copy
     }
 
@@ -122,10 +116,7 @@ impl MemoryDisk {
     /// Replaces the content of a file, for tests that damage it.
     pub fn set_content(&self, name: &str, bytes: Vec<u8>) {
         let mut inner = self.inner();
-        let file = match inner.names.get(name) {
-            Some(&file) => file,
-            None => inner.new_file(name),
-        };
+        let file = inner.names.get(name).copied().unwrap_or_else(|| inner.new_file(name));
         inner.contents.insert(file, bytes);
     }
 
@@ -139,15 +130,9 @@ impl MemoryDisk {
             image.apply(operation);
         }
         let kept_per_mille = [0, 100, 500, 900, 1000][rng.random_range(0..5)];
-        image.end(&mut |_| rng.random_range(0..1000) < kept_per_mille);
-        let disk = Self::default();
-        {
-            let mut to = disk.inner();
-            to.names = image.names;
-            to.contents = image.contents;
-            to.next_file = inner.next_file;
-        }
-        disk
+        image.end(|| rng.random_range(0..1000) < kept_per_mille);
+        let Image { names, contents, .. } = image;
+        Self::of(Inner { names, contents, next_file: inner.next_file, ..Inner::default() })
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -191,32 +176,24 @@ struct Image {
     contents: BTreeMap<u64, Vec<u8>>,
     /// Name changes that are not durable.
     changes: Vec<Operation>,
-    /// Sectors that are not durable, oldest first: file, index of the sector, offset in the sector, bytes.
-    sectors: Vec<(u64, u64, usize, Vec<u8>)>,
+    /// Sectors that are not durable, oldest first: file, offset, and the bytes that were written within one sector.
+    sectors: Vec<(u64, usize, Vec<u8>)>,
 }
 
 impl Image {
     fn apply(&mut self, operation: &Operation) {
         match operation {
             Operation::Write { file, offset, bytes } => {
-                let mut at = 0;
-                while at < bytes.len() {
-                    let position = *offset as usize + at;
-                    let within = position % SECTOR_BYTES;
-                    let length = (SECTOR_BYTES - within).min(bytes.len() - at);
-                    let sector = (position / SECTOR_BYTES) as u64;
-                    self.sectors.push((*file, sector, within, bytes[at..at + length].to_vec()));
-                    at += length;
+                let (mut offset, mut rest) = (*offset as usize, &bytes[..]);
+                while !rest.is_empty() {
+                    let (part, after) = rest.split_at(rest.len().min(SECTOR_BYTES - offset % SECTOR_BYTES));
+                    self.sectors.push((*file, offset, part.to_vec()));
+                    (offset, rest) = (offset + part.len(), after);
                 }
             }
             Operation::Sync { file } => {
-                let sectors = std::mem::take(&mut self.sectors);
-                for (owner, sector, within, bytes) in sectors {
-                    if owner == *file {
-                        self.write(owner, sector, within, &bytes);
-                    } else {
-                        self.sectors.push((owner, sector, within, bytes));
-                    }
+                for (_, offset, bytes) in self.sectors.extract_if(.., |(owner, ..)| owner == file) {
+                    write(self.contents.entry(*file).or_default(), offset, &bytes);
                 }
             }
             Operation::SyncNames => {
@@ -229,30 +206,21 @@ impl Image {
     }
 
     /// Ends the replay with a crash. `keep` decides for each change and sector that is not durable whether it has reached the disk.
-    fn end(&mut self, keep: &mut dyn FnMut(()) -> bool) {
+    fn end(&mut self, mut keep: impl FnMut() -> bool) {
         for change in std::mem::take(&mut self.changes) {
-            if keep(()) {
+            if keep() {
                 self.change(&change);
             }
         }
-        for (file, sector, within, bytes) in std::mem::take(&mut self.sectors) {
-            if keep(()) {
-                self.write(file, sector, within, &bytes);
+        for (file, offset, bytes) in std::mem::take(&mut self.sectors) {
+            if keep() {
+                write(self.contents.entry(file).or_default(), offset, &bytes);
             }
         }
         self.contents.retain(|file, _| self.names.values().any(|named| named == file));
         for &file in self.names.values() {
             self.contents.entry(file).or_default();
         }
-    }
-
-    fn write(&mut self, file: u64, sector: u64, within: usize, bytes: &[u8]) {
-        let content = self.contents.entry(file).or_default();
-        let start = sector as usize * SECTOR_BYTES + within;
-        if content.len() < start + bytes.len() {
-            content.resize(start + bytes.len(), 0);
-        }
-        content[start..start + bytes.len()].copy_from_slice(bytes);
     }
 
     fn change(&mut self, change: &Operation) {
@@ -272,6 +240,13 @@ impl Image {
             }
         }
     }
+}
+
+/// Writes into the content of a file, which grows if need be.
+fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
+    let end = offset + bytes.len();
+    content.resize(end.max(content.len()), 0);
+    content[offset..end].copy_from_slice(bytes);
 }
 
 struct MemoryFile {
@@ -350,12 +325,7 @@ impl File for MemoryFile {
             Some(_) => (&bytes[..bytes.len() / 2], Err(io::Error::other("injected"))),
         };
         let file = self.file;
-        let content = inner.contents.get_mut(&file).expect("an open file has content");
-        let end = offset as usize + bytes.len();
-        if content.len() < end {
-            content.resize(end, 0);
-        }
-        content[offset as usize..end].copy_from_slice(bytes);
+        write(inner.contents.get_mut(&file).expect("an open file has content"), offset as usize, bytes);
         inner.record(|| Operation::Write { file, offset, bytes: bytes.to_vec() });
         result
     }
@@ -376,29 +346,20 @@ impl File for MemoryFile {
 
     fn sync(&self) -> io::Result<()> {
         let mut inner = self.disk.inner();
-        match inner.fault() {
-            None | Some(Fault::Full) => {
-                let file = self.file;
-                inner.record(|| Operation::Sync { file });
-                Ok(())
-            }
-            Some(_) => {
-                // The operating system marks the pages as clean, so a later sync does not write them. The writes are removed from the
-                // history.
-                let file = self.file;
-                if let Some(history) = &mut inner.history {
-                    let synced =
-                        history.iter().rposition(|done| matches!(done, Operation::Sync { file: of } if *of == file));
-                    let from = synced.map_or(0, |at| at + 1);
-                    for done in &mut history[from..] {
-                        if matches!(done, Operation::Write { file: of, .. } if *of == file) {
-                            *done = Operation::Write { file, offset: 0, bytes: Vec::new() };
-                        }
-                    }
-                }
-                Err(io::Error::other("injected"))
+        let file = self.file;
+        if matches!(inner.fault(), None | Some(Fault::Full)) {
+            inner.record(|| Operation::Sync { file });
+            return Ok(());
+        }
+        // The operating system marks the pages as clean, so a later sync does not write them. The writes are removed from the history.
+        for done in inner.history.iter_mut().flatten().rev() {
+            match done {
+                Operation::Sync { file: of } if *of == file => break,
+                Operation::Write { file: of, offset, bytes } if *of == file => (*offset, *bytes) = (0, Vec::new()),
+                _ => {}
             }
         }
+        Err(io::Error::other("injected"))
     }
 
     fn forget_cache(&self) -> io::Result<()> {

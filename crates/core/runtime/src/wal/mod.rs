@@ -37,13 +37,12 @@ pub mod memory;
 pub mod migration;
 mod next_segment;
 mod obsolete;
-pub mod recover;
-
+mod recover;
 mod write_buffer;
 
 pub use disk::{Disk, Folder};
 pub use error::{Damage, OpenError, WalError, segment_name, segment_number};
-pub use group_commit::{Wal, WalMetrics};
+pub use group_commit::Wal;
 pub(crate) use identity::read_frame;
 pub use identity::{FolderIdentity, Identity};
 pub use log::{Log, Recovered};

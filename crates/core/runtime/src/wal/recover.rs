@@ -20,10 +20,11 @@ use std::io;
 use std::ops::ControlFlow;
 
 use super::disk::Disk;
-use super::error::{Damage, segment_name, segment_number};
+use super::error::{Damage, OpenError, segment_name, segment_number};
 use super::format::{
     BATCH_HEAD_BYTES, BatchHead, BatchKind, Place, RecordAt, Records, SECTOR_BYTES, SegmentHead, is_zero, looks_torn,
 };
+use super::identity::io_error;
 use super::next_segment::PREPARE_BYTES;
 
 /// An item of the log that a walk visits.
@@ -33,7 +34,7 @@ pub enum Item<'a> {
     /// A complete batch begins.
     Batch(Place, &'a BatchHead),
     /// A record of that batch.
-    Record(BatchKind, RecordAt<'a>),
+    Record(RecordAt<'a>),
 }
 
 /// The torn end of a log: bytes that a crash left, and that nobody was told to be durable.
@@ -48,7 +49,7 @@ pub struct Torn {
 }
 
 /// The end of a walk, with everything that is needed to append there.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct WalkEnd {
     /// The end of the last complete batch.
     pub end: Place,
@@ -67,14 +68,19 @@ pub struct WalkEnd {
 }
 
 /// Why a walk did not reach the end of the log.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum WalkError {
-    /// The disk returns other bytes than were written and synced.
-    Damage(Damage),
-    /// The disk failed.
-    Io(String, io::Error),
-    /// The visitor stopped the walk.
+    /// The log is damaged, or the disk failed.
+    #[error(transparent)]
+    Failed(#[from] OpenError),
+    #[error("the visitor stopped the walk")]
     Stopped,
+}
+
+impl From<Damage> for WalkError {
+    fn from(damage: Damage) -> Self {
+        Self::Failed(damage.into())
+    }
 }
 
 /// The segments of a folder.
@@ -88,20 +94,15 @@ pub struct Segments<'d> {
 
 impl<'d> Segments<'d> {
     /// Lists the segments of `disk`.
-    ///
-    /// # Errors
-    /// If the disk fails.
-    pub fn list(disk: &'d dyn Disk, folder: u64) -> io::Result<Self> {
-        let mut numbers: Vec<u64> = disk.names()?.iter().filter_map(|name| segment_number(name)).collect();
+    pub fn list(disk: &'d dyn Disk, folder: u64) -> Result<Self, OpenError> {
+        let names = disk.names().map_err(|source| io_error(disk, "list the files", source))?;
+        let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
         numbers.sort_unstable();
         Ok(Self { disk, folder, numbers })
     }
 
-    /// The segment at which recovery starts: the newest one with a complete base. `None` if there is no base at all.
-    ///
-    /// # Errors
-    /// If the disk fails.
-    pub fn base(&self) -> Result<Option<u64>, WalkError> {
+    /// The segment at which recovery starts: the newest one with a complete base.
+    pub fn base(&self) -> Result<u64, OpenError> {
         let mut bases = Vec::new();
         for &number in self.numbers.iter().rev() {
             if self.head(number)?.is_some_and(|head| head.is_base) {
@@ -109,46 +110,38 @@ impl<'d> Segments<'d> {
             }
         }
         let Some((&oldest, newer)) = bases.split_last() else {
-            return Ok(None);
+            let first = Place { segment: self.numbers.first().copied().unwrap_or(1), offset: 0 };
+            return Err(Damage::at(first, "no segment with a compacted start is there").into());
         };
         for &number in newer {
-            let mut is_complete = false;
             let walked = self.walk(number, &mut |seen| match seen {
-                Item::Batch(_, head) if head.kind == BatchKind::BaseEnd => {
-                    is_complete = true;
-                    ControlFlow::Break(())
-                }
+                Item::Batch(_, head) if head.kind == BatchKind::BaseEnd => ControlFlow::Break(()),
                 _ => ControlFlow::Continue(()),
             });
             match walked {
-                _ if is_complete => return Ok(Some(number)),
-                Err(WalkError::Io(doing, source)) => return Err(WalkError::Io(doing, source)),
+                Err(WalkError::Stopped) => return Ok(number),
+                Err(WalkError::Failed(error @ OpenError::Io { .. })) => return Err(error),
                 _ => {} // a crash interrupted this compaction, so the segments that it would have replaced still exist
             }
         }
         // Older segments are removed only when a base is complete. So the oldest base must be complete, and the walk will report damage if
         // it is not.
-        Ok(Some(oldest))
+        Ok(oldest)
     }
 
     /// Visits all items from segment `from`, which must begin a generation, up to the end of the log.
-    ///
-    /// # Errors
-    /// If the log is damaged, the disk fails, or the visitor stops.
     pub fn walk(&self, from: u64, visit: &mut dyn FnMut(Item<'_>) -> ControlFlow<()>) -> Result<WalkEnd, WalkError> {
         let mut number = from;
         let mut bytes = self.read(number)?;
         let Some(mut head) = SegmentHead::decode(&bytes) else {
-            return Err(WalkError::Damage(Damage::at(Place { segment: number, offset: 0 }, "the segment's head")));
+            return Err(Damage::at(Place { segment: number, offset: 0 }, "the segment's head").into());
         };
         let mut walked = WalkEnd {
-            end: Place::default(),
             next_batch: head.first_batch,
             previous_checksum: head.previous_checksum,
             next_sequence: head.first_sequence,
             generation: head.generation,
-            segments: Vec::new(),
-            torn: None,
+            ..WalkEnd::default()
         };
         let mut base_index = Some(0);
         loop {
@@ -163,7 +156,7 @@ impl<'d> Segments<'d> {
                         visit_or_stop(visit(Item::Batch(place, &batch)))?;
                         for record in Records::new(self.folder, place, &batch, body) {
                             let record = record.expect("`batch_at` has checked all records of the batch");
-                            visit_or_stop(visit(Item::Record(batch.kind, record)))?;
+                            visit_or_stop(visit(Item::Record(record)))?;
                         }
                         walked.end.offset += batch.disk_bytes();
                         walked.next_batch += 1;
@@ -182,7 +175,7 @@ impl<'d> Segments<'d> {
             match self.head(number + 1)? {
                 Some(next) if next.previous_end != walked.end.offset => {
                     let damage = bad.map_or_else(|| Damage::at(walked.end, "a synced batch is gone"), |(bad, _)| bad);
-                    return Err(WalkError::Damage(damage));
+                    return Err(damage.into());
                 }
                 Some(next) if next.is_base && base_index.is_none() => return Ok(walked), // the start of an interrupted compaction
                 Some(next) => {
@@ -192,7 +185,7 @@ impl<'d> Segments<'d> {
                 }
                 None if base_index.is_some() => {
                     let ends_early = || Damage::at(walked.end, "the compacted start of the log ends early");
-                    return Err(WalkError::Damage(bad.map_or_else(ends_early, |(damage, _)| damage)));
+                    return Err(bad.map_or_else(ends_early, |(damage, _)| damage).into());
                 }
                 None => {
                     walked.torn = self.torn_end(&bytes, walked.end, bad)?;
@@ -225,7 +218,7 @@ impl<'d> Segments<'d> {
         } else {
             return Ok(());
         };
-        Err(WalkError::Damage(Damage::at(Place { segment: number, offset: 0 }, what)))
+        Err(Damage::at(Place { segment: number, offset: 0 }, what).into())
     }
 
     fn batch_at<'b>(&self, bytes: &'b [u8], walked: &WalkEnd, base_index: Option<u64>) -> BatchAt<'b> {
@@ -258,13 +251,8 @@ impl<'d> Segments<'d> {
             return BatchAt::Bad { damage: Damage::at(place, "the file ends within the batch"), looks_torn: false };
         };
         let body = &bytes[body_start..body_start + head.body_bytes as usize];
-        for record in Records::new(self.folder, place, &head, body) {
-            if let Err(at) = record {
-                return BatchAt::Bad {
-                    damage: Damage::at(at, "the record's checksum"),
-                    looks_torn: looks_torn(sectors),
-                };
-            }
+        if let Some(at) = Records::new(self.folder, place, &head, body).find_map(Result::err) {
+            return BatchAt::Bad { damage: Damage::at(at, "the record's checksum"), looks_torn: looks_torn(sectors) };
         }
         BatchAt::Batch(head, checksum, body)
     }
@@ -284,12 +272,12 @@ impl<'d> Segments<'d> {
             not_torn |= !is_zero(sector) && !looks_torn(sector);
             if SegmentHead::decode(&later).is_some() {
                 let gap = Place { segment: end.segment + 1, offset: 0 };
-                return Err(WalkError::Damage(Damage::at(gap, "the segment or its head is gone")));
+                return Err(Damage::at(gap, "the segment or its head is gone").into());
             }
         }
         if synced > end || not_torn {
             let damage = bad.map_or_else(|| Damage::at(end, "a batch that was synced is gone"), |(damage, _)| damage);
-            return Err(WalkError::Damage(damage));
+            return Err(damage.into());
         }
         let file = segment_name(end.segment);
         Ok((torn_bytes > 0).then_some(Torn { file, offset: end.offset, bytes: torn_bytes }))
@@ -308,28 +296,30 @@ impl<'d> Segments<'d> {
     }
 
     /// The head of segment `number`. `None` if there is no such segment, or if it has no head.
-    fn head(&self, number: u64) -> Result<Option<SegmentHead>, WalkError> {
+    fn head(&self, number: u64) -> Result<Option<SegmentHead>, OpenError> {
         if self.numbers.binary_search(&number).is_err() {
             return Ok(None);
         }
         let mut sector = [0; SECTOR_BYTES];
-        let file = self.disk.open(&segment_name(number)).map_err(|source| read_error(number, source))?;
+        let file = self.disk.open(&segment_name(number)).map_err(|source| self.read_error(number, source))?;
         match file.read_at(0, &mut sector) {
             Ok(()) => Ok(SegmentHead::decode(&sector)),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-            Err(error) => Err(read_error(number, error)),
+            Err(error) => Err(self.read_error(number, error)),
         }
     }
 
-    fn read(&self, number: u64) -> Result<Vec<u8>, WalkError> {
+    fn read(&self, number: u64) -> Result<Vec<u8>, OpenError> {
         let read = || {
             let file = self.disk.open(&segment_name(number))?;
             file.forget_cache()?;
-            let mut bytes = vec![0; file.bytes()? as usize];
-            file.read_at(0, &mut bytes)?;
-            Ok(bytes)
+            file.read_start(u64::MAX)
         };
-        read().map_err(|source| read_error(number, source))
+        read().map_err(|source| self.read_error(number, source))
+    }
+
+    fn read_error(&self, number: u64, source: io::Error) -> OpenError {
+        io_error(self.disk, &format!("read {}", segment_name(number)), source)
     }
 }
 
@@ -343,16 +333,14 @@ enum BatchAt<'b> {
     Bad { damage: Damage, looks_torn: bool },
 }
 
-/// Overwrites the torn end that a crash left with zeros, and removes segments that do not belong to the chain. Returns how many it removed.
+/// Overwrites the torn end that a crash left with zeros, and removes segments that do not belong to the chain.
 /// It removes segments behind the end from the newest to the oldest, so that another crash leaves no gap.
-pub(super) fn repair(disk: &dyn Disk, segments: &Segments<'_>, base: u64, walked: &WalkEnd) -> io::Result<u64> {
+pub(super) fn repair(disk: &dyn Disk, segments: &Segments<'_>, base: u64, walked: &WalkEnd) -> io::Result<()> {
     let behind = segments.numbers.iter().rev().filter(|&&number| number > walked.end.segment);
     let before = segments.numbers.iter().filter(|&&number| number < base);
-    let mut removed_count = 0;
     for &number in behind.chain(before) {
         disk.remove(&segment_name(number))?;
         disk.sync_names()?;
-        removed_count += 1;
     }
     let file = disk.open(&segment_name(walked.end.segment))?;
     if walked.torn.is_some() {
@@ -365,17 +353,12 @@ pub(super) fn repair(disk: &dyn Disk, segments: &Segments<'_>, base: u64, walked
             offset += part.len() as u64;
         }
     }
-    file.sync()?;
-    Ok(removed_count)
+    file.sync()
 }
 
 /// Whether segment `number` holds nothing but the start of a log without records.
 pub(super) fn holds_no_record(disk: &dyn Disk, number: u64) -> io::Result<bool> {
-    let file = disk.open(&segment_name(number))?;
-    let bytes = file.bytes()?;
-    let first_bytes = (3 * SECTOR_BYTES as u64).min(bytes);
-    let mut first = vec![0; first_bytes as usize];
-    file.read_at(0, &mut first)?;
+    let first = disk.open(&segment_name(number))?.read_start(3 * SECTOR_BYTES as u64)?;
     // The head of the segment and the end of the empty base take two sectors. A record would be in the third.
     Ok(written_bytes(&first) <= 2 * SECTOR_BYTES as u64)
 }
@@ -391,8 +374,4 @@ pub(super) fn written_bytes(bytes: &[u8]) -> u64 {
 
 fn visit_or_stop(flow: ControlFlow<()>) -> Result<(), WalkError> {
     if flow.is_break() { Err(WalkError::Stopped) } else { Ok(()) }
-}
-
-fn read_error(number: u64, source: io::Error) -> WalkError {
-    WalkError::Io(format!("read {}", segment_name(number)), source)
 }

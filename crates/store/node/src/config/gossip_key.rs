@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_runtime::datagram::{Key, KeyRing, KeyRingError};
+use quorate_runtime::datagram::{Key, KeyRing, TooManyKeys};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::hex;
@@ -34,7 +34,7 @@ impl GossipKey {
 ///
 /// # Errors
 /// When there are too many keys.
-pub fn key_ring(cluster: &str, keys: &[GossipKey]) -> Result<KeyRing, KeyRingError> {
+pub fn key_ring(cluster: &str, keys: &[GossipKey]) -> Result<KeyRing, TooManyKeys> {
     let (first, others) = keys.split_first().unwrap_or((&GossipKey::PUBLIC, &[]));
     let mut ring = KeyRing::new(cluster, &first.key());
     for other in others {

@@ -26,7 +26,7 @@ impl LogAdapter {
 fn put_default(member: Member<'_>, wal: &Wal, page: &mut Page) {
     let Member::Chain(node) = member else { return };
     let help = "How long writing and syncing the log took.";
-    page.histogram("etcd_disk_wal_fsync_duration_seconds", help, wal.metrics().sync_time.distribution());
+    page.histogram("etcd_disk_wal_fsync_duration_seconds", help, wal.sync_time());
     page.gauge("quorate_wal_bytes", "The size of the log on disk.", wal.bytes());
     page.gauge("quorate_wal_full", "Whether the log takes no new work until it has freed itself.", wal.is_full());
 
