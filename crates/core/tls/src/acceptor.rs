@@ -19,7 +19,8 @@ use webpki::KeyUsage;
 
 use crate::chain::{self, Chain};
 use crate::ecdsa::ALGORITHMS;
-use crate::error::{advice, explain};
+use crate::error::explain;
+use crate::restated::restated_leaf;
 use crate::sni::ByName;
 use crate::{Certificate, Error, Identity, Policy, Stream, Trust};
 
@@ -113,7 +114,7 @@ impl Acceptor {
             None if self.verifier.client_auth_mandatory() => Err(rustls::Error::NoCertificatesPresented),
             _ => Ok(()),
         };
-        verified.map_err(|error| Error::Invalid(advice(&error)))
+        verified.map_err(Error::advising)
     }
 }
 
@@ -179,7 +180,7 @@ impl ClientCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        chain::verify_tls12_signature(message, certificate, signature)
+        rustls::crypto::verify_tls12_signature(message, &restated_leaf(certificate), signature, &ALGORITHMS)
     }
 
     fn verify_tls13_signature(
@@ -188,7 +189,7 @@ impl ClientCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        chain::verify_tls13_signature(message, certificate, signature)
+        rustls::crypto::verify_tls13_signature(message, &restated_leaf(certificate), signature, &ALGORITHMS)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -18,7 +18,7 @@ use crate::chain::verify_name;
 use crate::ecdsa::ALGORITHMS;
 use crate::error::{KEY_KINDS, SIGNATURE_KINDS};
 use crate::file::plain_pem;
-use crate::restated::{Restated, Role, content, elements};
+use crate::restated::{content, elements, restated_leaf};
 
 const SECONDS_PER_DAY: f64 = 86_400.0;
 /// The keys of RSA whose signatures ring verifies.
@@ -102,8 +102,7 @@ impl Certificate {
 
     /// Checks that a handshake can use it as the first certificate of a chain.
     pub(crate) fn check_supported(&self) -> Result<(), Error> {
-        let leaf = Restated::new(&self.der, Role::Leaf);
-        ParsedCertificate::try_from(&leaf.der).map(drop).map_err(|error| Error::Invalid(crate::error::advice(&error)))
+        ParsedCertificate::try_from(&restated_leaf(&self.der)).map(drop).map_err(Error::advising)
     }
 
     /// Checks that the signatures of its key can be verified.
@@ -142,9 +141,8 @@ impl Certificate {
     /// The SHA-256 of its public key.
     #[must_use]
     pub fn fingerprint(&self) -> [u8; 32] {
-        let mut fingerprint = [0; 32];
-        fingerprint.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, &self.public_key).as_ref());
-        fingerprint
+        let digest = ring::digest::digest(&ring::digest::SHA256, &self.public_key);
+        digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 
     /// The days until it expires; negative after that.
@@ -164,7 +162,7 @@ impl Certificate {
     /// # Errors
     /// When it has expired, or is not valid yet.
     pub fn check_dates(&self) -> Result<(), Error> {
-        self.check_dates_at(UnixTime::now()).map_err(|error| Error::Invalid(crate::error::advice(&error)))
+        self.check_dates_at(UnixTime::now()).map_err(Error::advising)
     }
 
     pub(crate) fn check_dates_at(&self, time: UnixTime) -> Result<(), rustls::Error> {

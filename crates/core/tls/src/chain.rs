@@ -1,18 +1,17 @@
-//! Verifies a chain of certificates, and the signatures of a handshake, with webpki. Every certificate is `restated` first.
+//! Verifies a chain of certificates with webpki. Every certificate is `restated` first.
 
 use std::sync::Arc;
 
-use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName, SignatureVerificationAlgorithm, TrustAnchor,
     UnixTime,
 };
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, OtherError, crypto};
+use rustls::{CertificateError, OtherError};
 use webpki::{EndEntityCert, KeyUsage};
 
 use crate::ecdsa::ALGORITHMS;
-use crate::restated::{Restated, Role};
+use crate::restated::{Restated, Role, restated_leaf};
 
 /// The certificates that one side of a handshake shows.
 #[derive(Clone, Copy)]
@@ -38,36 +37,14 @@ impl Chain<'_> {
 
 /// Checks that a leaf is made for `name`.
 pub(crate) fn verify_name(leaf: &[u8], name: &ServerName<'_>) -> Result<(), rustls::Error> {
-    let leaf = Restated::new(leaf, Role::Leaf);
-    rustls::client::verify_server_name(&ParsedCertificate::try_from(&leaf.der)?, name)
-}
-
-pub(crate) fn verify_tls12_signature(
-    message: &[u8],
-    leaf: &[u8],
-    signature: &DigitallySignedStruct,
-) -> Result<HandshakeSignatureValid, rustls::Error> {
-    crypto::verify_tls12_signature(message, &Restated::new(leaf, Role::Leaf).der, signature, &ALGORITHMS)
-}
-
-pub(crate) fn verify_tls13_signature(
-    message: &[u8],
-    leaf: &[u8],
-    signature: &DigitallySignedStruct,
-) -> Result<HandshakeSignatureValid, rustls::Error> {
-    crypto::verify_tls13_signature(message, &Restated::new(leaf, Role::Leaf).der, signature, &ALGORITHMS)
+    rustls::client::verify_server_name(&ParsedCertificate::try_from(&restated_leaf(leaf))?, name)
 }
 
 /// An algorithm that checks the signature of a restated certificate against its original.
+#[derive(Debug)]
 struct OverOriginals<'c> {
     algorithm: &'static dyn SignatureVerificationAlgorithm,
     restated: &'c [Restated<'c>],
-}
-
-impl std::fmt::Debug for OverOriginals<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.algorithm.fmt(f)
-    }
 }
 
 impl SignatureVerificationAlgorithm for OverOriginals<'_> {

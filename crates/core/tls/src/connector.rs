@@ -16,6 +16,7 @@ use crate::chain::{self, Chain};
 use crate::ecdsa::ALGORITHMS;
 use crate::error::explain;
 use crate::policy::provider;
+use crate::restated::restated_leaf;
 use crate::{Certificate, Error, HANDSHAKE_TIMEOUT, Identity, Stream, Trust};
 
 /// Which servers a client accepts.
@@ -76,7 +77,7 @@ impl Connector {
             .with_safe_default_protocol_versions()
             .expect("ring has suites for TLS 1.2 and 1.3")
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Verifier { servers }));
+            .with_custom_certificate_verifier(Arc::new(servers));
         Self(Arc::new(match identity {
             Some(identity) => builder.with_client_cert_resolver(identity.resolver()),
             None => builder.with_no_client_auth(),
@@ -112,12 +113,7 @@ pub fn host_of(address: &str) -> &str {
     }
 }
 
-#[derive(Debug)]
-struct Verifier {
-    servers: Servers,
-}
-
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for Servers {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -127,15 +123,15 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let verify = |trust: &Trust| trust.verify(Chain { leaf, intermediates }, KeyUsage::server_auth(), now);
-        match &self.servers {
-            Servers::Named(trust) => verify(trust).and_then(|()| chain::verify_name(leaf, name))?,
-            Servers::Trusted(trust) => verify(trust)?,
-            Servers::Pinned(fingerprint) => {
+        match self {
+            Self::Named(trust) => verify(trust).and_then(|()| chain::verify_name(leaf, name))?,
+            Self::Trusted(trust) => verify(trust)?,
+            Self::Pinned(fingerprint) => {
                 let sent = intermediates.iter().filter_map(|der| Certificate::from_der(der).ok());
                 let pinned = sent.filter(|certificate| certificate.fingerprint() == *fingerprint).collect();
                 verify(&Trust::new(pinned).map_err(|_| CertificateError::UnknownIssuer)?)?;
             }
-            Servers::Any => {}
+            Self::Any => {}
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -146,7 +142,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        chain::verify_tls12_signature(message, certificate, signature)
+        rustls::crypto::verify_tls12_signature(message, &restated_leaf(certificate), signature, &ALGORITHMS)
     }
 
     fn verify_tls13_signature(
@@ -155,7 +151,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        chain::verify_tls13_signature(message, certificate, signature)
+        rustls::crypto::verify_tls13_signature(message, &restated_leaf(certificate), signature, &ALGORITHMS)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

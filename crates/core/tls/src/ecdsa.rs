@@ -3,7 +3,6 @@
 //! They come from RustCrypto, and are slower than ring's, so they are used only where a certificate demands them.
 //! Rejected: aws-lc instead of ring, which has them all, because every build would compile a large library in C.
 
-use std::fmt;
 use std::sync::{Arc, LazyLock};
 
 use p521::ecdsa::signature::Signer as _;
@@ -102,14 +101,8 @@ impl KeyProvider for Keys {
     }
 }
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct P521Key(p521::ecdsa::SigningKey);
-
-impl fmt::Debug for P521Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("P521Key")
-    }
-}
 
 impl SigningKey for P521Key {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {

@@ -25,6 +25,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn advising(error: rustls::Error) -> Self {
+        Self::Invalid(advice(&error))
+    }
+
     /// Names the file that the wrong content came from.
     pub(crate) fn in_file(self, path: &Path) -> Self {
         Self::Invalid(format!("{}: {self}", path.display()))

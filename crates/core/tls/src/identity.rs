@@ -10,13 +10,13 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use crate::error::KEY_KINDS;
 use crate::file::{self, plain_pem};
 use crate::policy::provider;
-use crate::restated::{Restated, Role};
+use crate::restated::restated_leaf;
 use crate::{Certificate, Error};
 
 /// A chain of certificates with the key that matches it.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    key: Arc<CertifiedKey>,
+    pub(crate) key: Arc<CertifiedKey>,
     leaf: Arc<Certificate>,
 }
 
@@ -47,7 +47,7 @@ impl Identity {
         })?;
         let leaf = Arc::new(chain[0].clone());
         // rustls parses the leaf to compare the keys. The other side gets the chain as it was issued.
-        let restated = Restated::new(&leaf.der, Role::Leaf).der.into_owned();
+        let restated = restated_leaf(&leaf.der).into_owned();
         let mut key = CertifiedKey::from_der(vec![restated], key, &provider()).map_err(|error| {
             Error::Invalid(match error {
                 rustls::Error::InconsistentKeys(_) => {
@@ -65,10 +65,6 @@ impl Identity {
     #[must_use]
     pub fn certificate(&self) -> &Certificate {
         &self.leaf
-    }
-
-    pub(crate) fn key(&self) -> &Arc<CertifiedKey> {
-        &self.key
     }
 
     pub(crate) fn resolver(&self) -> Arc<SingleCertAndKey> {

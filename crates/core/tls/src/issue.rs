@@ -29,14 +29,6 @@ impl Key {
         KeyPair::generate().map(Self).map_err(cannot_issue)
     }
 
-    /// Parses what [`Key::pem`] wrote.
-    ///
-    /// # Errors
-    /// When the text is no key in PKCS #8.
-    pub fn from_pem(pem: &str) -> Result<Self, Error> {
-        KeyPair::from_pem(pem).map(Self).map_err(cannot_issue)
-    }
-
     /// The private key in PEM.
     #[must_use]
     pub fn pem(&self) -> String {
@@ -129,25 +121,10 @@ impl Authority {
         Ok(Self { certificate_pem, issuer: Issuer::new(parameters, key) })
     }
 
-    /// Parses what [`Authority::certificate_pem`] and [`Authority::key_pem`] wrote.
-    ///
-    /// # Errors
-    /// When either is damaged.
-    pub fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, Error> {
-        let issuer = Issuer::from_ca_cert_pem(certificate_pem, Key::from_pem(key_pem)?.0).map_err(cannot_issue)?;
-        Ok(Self { certificate_pem: certificate_pem.into(), issuer })
-    }
-
     /// The CA's certificate.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
-    }
-
-    /// The CA's private key.
-    #[must_use]
-    pub fn key_pem(&self) -> String {
-        self.issuer.key().serialize_pem()
     }
 
     /// Issues a certificate in PEM for what [`Key::public`] returned.

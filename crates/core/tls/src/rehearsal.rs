@@ -68,10 +68,9 @@ impl Acceptor {
     }
 
     fn both_sides(&self, connector: &Connector) -> Result<[Connection; 2], Error> {
-        let failed = |error| Error::Invalid(advice(&error));
         let name = ServerName::from(Ipv4Addr::LOCALHOST);
-        let client = ClientConnection::new(Arc::clone(&connector.0), name).map_err(failed)?;
-        Ok([client.into(), ServerConnection::new(Arc::clone(&self.config)).map_err(failed)?.into()])
+        let client = ClientConnection::new(Arc::clone(&connector.0), name).map_err(Error::advising)?;
+        Ok([client.into(), ServerConnection::new(Arc::clone(&self.config)).map_err(Error::advising)?.into()])
     }
 }
 

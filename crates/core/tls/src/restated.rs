@@ -29,6 +29,7 @@ pub(crate) enum Role {
 }
 
 /// See the module.
+#[derive(Debug)]
 pub(crate) struct Restated<'c> {
     pub der: CertificateDer<'c>,
     /// The signed part as it is in `der`, and as it was signed, if they differ.
@@ -70,6 +71,11 @@ impl<'c> Restated<'c> {
     pub fn signed_original(&self, message: &[u8]) -> Option<&'c [u8]> {
         self.signed.as_ref().filter(|(restated, _)| restated == message).map(|(_, original)| *original)
     }
+}
+
+/// A leaf as webpki reads it, for its names and its key.
+pub(crate) fn restated_leaf(der: &[u8]) -> CertificateDer<'_> {
+    Restated::new(der, Role::Leaf).der
 }
 
 fn is_left_out(extension: &X509Extension<'_>, role: Role) -> bool {

@@ -25,10 +25,10 @@ impl ByName {
         let mut named = BTreeMap::<_, Vec<_>>::new();
         for identity in identities {
             for host in &identity.certificate().hosts {
-                named.entry(host.to_ascii_lowercase()).or_default().push(Arc::clone(identity.key()));
+                named.entry(host.to_ascii_lowercase()).or_default().push(Arc::clone(&identity.key));
             }
         }
-        Self { named, all: identities.iter().map(|identity| Arc::clone(identity.key())).collect() }
+        Self { named, all: identities.iter().map(|identity| Arc::clone(&identity.key)).collect() }
     }
 }
 

@@ -53,15 +53,7 @@ impl Stream {
         }
     }
 
-    /// Waits until a read may make progress, so that an idle connection needs no buffer. The read can still have to wait.
-    ///
-    /// # Errors
-    /// When the runtime shuts down.
-    pub async fn readable(&mut self) -> io::Result<()> {
-        std::future::poll_fn(|cx| self.poll_readable(cx)).await
-    }
-
-    /// [`Stream::readable`] for a caller that polls.
+    /// Is ready when a read may make progress, so that an idle connection needs no buffer. The read can still have to wait.
     pub fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.session() {
             Some(session) if !session.wants_read() => Poll::Ready(Ok(())), // it holds plaintext, or the end of the stream

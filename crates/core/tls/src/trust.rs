@@ -109,9 +109,7 @@ fn anchors(certificates: &[Certificate], revoked: &BTreeSet<Issued>) -> Result<A
     let mut roots = RootCertStore::empty();
     for certificate in certificates {
         if certificate.is_ca && !revoked.contains(&(certificate.issuer.clone(), certificate.serial.clone())) {
-            roots
-                .add(certificate.der.as_slice().into())
-                .map_err(|error| Error::Invalid(crate::error::advice(&error)))?;
+            roots.add(certificate.der.as_slice().into()).map_err(Error::advising)?;
         }
     }
     Ok(Arc::new(roots))
