@@ -15,9 +15,9 @@ use quorate_model::codec::Wire;
 use super::disk_space::{DiskSpace, POLL_INTERVAL};
 use super::early_sync::EarlySync;
 use super::engine_snapshot::EngineSnapshot;
-use super::merge::{Change, Merge};
+use super::merge::{End, Merge, source_of};
 use super::{ENTRY_PREFIX, MARKER_KEY, StoreError, engine_error};
-use quorate_metrics::{Distribution, Histogram};
+use quorate_metrics::Histogram;
 use quorate_runtime::background::{Priority, lower_priority};
 
 /// The longest time over which the rate limit spreads the write of a run. A compaction of the log writes all records again that arrive
@@ -82,24 +82,25 @@ impl StoredTable {
 
 /// The handle of the flusher's thread.
 pub(super) struct Flusher {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// The state that the thread shares with the tables.
 pub(super) struct Shared {
     pub(super) database: Database,
-    folder: Arc<str>,
+    pub(super) folder: Arc<str>,
     state: Mutex<State>,
     wake: Condvar,
-    failed: OnceLock<String>,
+    /// Why the store has failed.
+    pub(super) failed: OnceLock<String>,
     /// Whether the failure may be gone after a restart.
-    is_transient: AtomicBool,
-    is_condemned: AtomicBool,
+    pub(super) is_transient: AtomicBool,
+    pub(super) is_condemned: AtomicBool,
     early_sync: EarlySync,
-    commit_time: Histogram,
+    pub(super) commit_time: Histogram,
     /// How many runs waited to be merged when the last run was added.
-    run_count: AtomicU64,
+    pub(super) run_count: AtomicU64,
     pub(super) disk_space: Arc<DiskSpace>,
     /// The thread that merges a table to free space.
     reclaiming: Mutex<Option<JoinHandle<()>>>,
@@ -107,9 +108,12 @@ pub(super) struct Shared {
     pub(super) reclaimed: AtomicU64,
 }
 
+/// Checkpoints that are not written yet, oldest first.
+type Waiting = VecDeque<(Arc<StoredTable>, Arc<Layer>)>;
+
 #[derive(Default)]
 struct State {
-    waiting: VecDeque<(Arc<StoredTable>, Arc<Layer>)>,
+    waiting: Waiting,
     /// Values that tables have dropped. Freeing a large layer takes milliseconds, and deleting a file takes longer, so the thread does it.
     garbage: Vec<Box<dyn Send>>,
     is_closing: bool,
@@ -148,68 +152,6 @@ impl Flusher {
         self.shared.state().waiting.push_back((stored, layer));
         self.shared.wake.notify_one();
     }
-
-    /// Lets the thread drop `garbage`.
-    pub(super) fn free_later<T: Send + 'static>(&self, garbage: impl IntoIterator<Item = T>) {
-        self.shared.free_later(garbage);
-    }
-
-    /// A snapshot of `keyspace`. This may wait for the disk.
-    pub(super) fn snapshot(&self, keyspace: &Keyspace) -> Arc<EngineSnapshot> {
-        self.shared.snapshot(keyspace)
-    }
-
-    /// Marks the store as failed with an error of the engine, and returns the first failure.
-    pub(super) fn fail(&self, error: &fjall::Error) -> &str {
-        self.shared.fail(error)
-    }
-
-    /// Marks the store as failed because its data is wrong.
-    pub(super) fn condemn(&self, why: &str) {
-        self.shared.failed.get_or_init(|| {
-            self.shared.is_condemned.store(true, Ordering::Relaxed);
-            why.to_owned()
-        });
-    }
-
-    /// Whether the store has failed because its data is wrong.
-    pub(super) fn is_condemned(&self) -> bool {
-        self.shared.is_condemned.load(Ordering::Relaxed)
-    }
-
-    /// Why the store has failed; `None` if it has not.
-    pub(super) fn failed(&self) -> Option<&str> {
-        self.shared.failed.get().map(String::as_str)
-    }
-
-    /// Whether the failure may be gone after a restart.
-    pub(super) fn is_transient(&self) -> bool {
-        self.shared.is_transient.load(Ordering::Relaxed)
-    }
-
-    /// The time for making a written checkpoint durable, in seconds.
-    pub(super) fn commit_time(&self) -> Distribution {
-        self.shared.commit_time.distribution()
-    }
-
-    /// How many runs of one table waited to be merged when the last run was added.
-    pub(super) fn run_count(&self) -> u64 {
-        self.shared.run_count.load(Ordering::Relaxed)
-    }
-
-    /// How often a table was merged to free space.
-    pub(super) fn reclaimed(&self) -> u64 {
-        self.shared.reclaimed.load(Ordering::Relaxed)
-    }
-
-    /// Whether a checkpoint waits for space on the disk.
-    pub(super) fn is_short_of_space(&self) -> bool {
-        self.shared.disk_space.is_short()
-    }
-
-    pub(super) fn folder(&self) -> &str {
-        &self.shared.folder
-    }
 }
 
 impl Drop for Flusher {
@@ -235,12 +177,14 @@ impl Shared {
         self.reclaiming.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Lets the thread drop `garbage`.
     pub(super) fn free_later<T: Send + 'static>(&self, garbage: impl IntoIterator<Item = T>) {
         self.state().garbage.extend(garbage.into_iter().map(|item| Box::new(item) as Box<dyn Send>));
         self.wake.notify_one();
     }
 
-    fn snapshot(self: &Arc<Self>, keyspace: &Keyspace) -> Arc<EngineSnapshot> {
+    /// A snapshot of `keyspace`. This may wait for the disk.
+    pub(super) fn snapshot(self: &Arc<Self>, keyspace: &Keyspace) -> Arc<EngineSnapshot> {
         Arc::new(EngineSnapshot::of(&self.database, keyspace, Arc::downgrade(self)))
     }
 
@@ -248,8 +192,7 @@ impl Shared {
     pub(super) fn fail(&self, error: &fjall::Error) -> &str {
         self.failed.get_or_init(|| {
             let error = engine_error(&self.folder, error);
-            self.is_transient
-                .store(matches!(error, StoreError::Full { .. } | StoreError::Merge { .. }), Ordering::Relaxed);
+            self.is_transient.store(matches!(error, StoreError::Full(_) | StoreError::Merge(_)), Ordering::Relaxed);
             error.to_string()
         })
     }
@@ -263,16 +206,15 @@ impl Shared {
                 state = self.wake.wait(state).unwrap_or_else(PoisonError::into_inner);
             }
             let garbage = std::mem::take(&mut state.garbage);
-            let Some((stored, layers)) = take_one_table(&mut state.waiting) else {
-                if state.is_closing {
-                    return;
-                }
-                drop(state);
-                drop(garbage);
-                continue;
-            };
+            let (next, is_closing) = (take_one_table(&mut state.waiting), state.is_closing);
             drop(state);
             drop(garbage);
+            let Some((stored, layers)) = next else {
+                if is_closing {
+                    return;
+                }
+                continue;
+            };
             if self.failed.get().is_some() {
                 continue; // a failure is final: the node must end
             }
@@ -338,13 +280,9 @@ impl Shared {
         if let Some(marker) = &newest.marker {
             run.write(MARKER_KEY, marker.to_bytes())?;
         }
-        let sources = layers.iter().rev().map(|layer| {
-            let changes = layer.changes.iter().map(|(key, value)| (key.clone(), value.clone()));
-            Box::new(changes) as Box<dyn DoubleEndedIterator<Item = Change>>
-        });
-        let mut merge = Merge::new(sources);
+        let mut merge = Merge::new(layers.iter().rev().map(|layer| source_of(layer.changes.iter())));
         let mut rate_limit = RateLimit::new(layers);
-        while let Some((key, value)) = merge.next_change() {
+        while let Some((key, value)) = merge.next_change(End::Front) {
             self.throttle(&mut rate_limit);
             let key = entry_key(&key);
             match value {
@@ -412,25 +350,14 @@ impl RateLimit {
 }
 
 /// Takes all waiting layers of the table whose layer has waited longest.
-fn take_one_table(
-    waiting: &mut VecDeque<(Arc<StoredTable>, Arc<Layer>)>,
-) -> Option<(Arc<StoredTable>, Vec<Arc<Layer>>)> {
+fn take_one_table(waiting: &mut Waiting) -> Option<(Arc<StoredTable>, Vec<Arc<Layer>>)> {
     let stored = Arc::clone(&waiting.front()?.0);
-    let mut layers = Vec::new();
-    waiting.retain(|(owner, layer)| {
-        let is_same = Arc::ptr_eq(owner, &stored);
-        if is_same {
-            layers.push(Arc::clone(layer));
-        }
-        !is_same
-    });
-    Some((stored, layers))
+    let (taken, left): (Waiting, Waiting) = waiting.drain(..).partition(|(owner, _)| Arc::ptr_eq(owner, &stored));
+    *waiting = left;
+    Some((stored, taken.into_iter().map(|(_, layer)| layer).collect()))
 }
 
 /// The engine's key for a key of a table.
 pub(super) fn entry_key(key: &[u8]) -> Bytes {
-    let mut out = Vec::with_capacity(key.len() + 1);
-    out.push(ENTRY_PREFIX);
-    out.extend_from_slice(key);
-    Bytes::from(out)
+    [&[ENTRY_PREFIX], key].concat().into()
 }

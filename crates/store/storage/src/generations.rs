@@ -13,7 +13,7 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, Readable};
 use lsm_tree::{AbstractTree as _, Config, SeqNo, SequenceNumberCounter};
 
 use super::MARKER_KEY;
-use super::flusher::{Flusher, StoredTable};
+use super::flusher::{Shared, StoredTable};
 
 /// From this size on, the engine's list of keyspaces is rid of the deleted ones. Each of them takes about 2 KiB.
 const LIST_BYTES_MAX: u64 = 64 << 10;
@@ -64,7 +64,7 @@ impl Generations {
     ///
     /// A generation that nothing was written to is used again. The replay of a log asks for one at each join that the log records, and
     /// each new one costs several syncs.
-    pub(super) fn blank(&self, current: u64, flusher: &Flusher) -> Result<(u64, Arc<StoredTable>), fjall::Error> {
+    pub(super) fn blank(&self, current: u64, flusher: &Arc<Shared>) -> Result<(u64, Arc<StoredTable>), fjall::Error> {
         let mut newest = self.newest();
         let last = newest.generation;
         let unused = newest.created.take().filter(|table| last != current && table.begun.load(Ordering::Relaxed) == 0);

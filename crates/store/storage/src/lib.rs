@@ -45,8 +45,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use fjall::Database;
 use lsm_tree::compaction::Factory;
 use quorate_model::codec::{DecodeError, Wire};
@@ -55,7 +55,7 @@ use rustix::process::{Resource, getrlimit};
 pub use table::DiskTable;
 
 use disk_space::{DiskSpace, MergeGate};
-use flusher::{Flusher, StoredTable};
+use flusher::{Flusher, Marker, StoredTable};
 use generations::Generations;
 use quorate_metrics::Distribution;
 
@@ -70,15 +70,12 @@ const WHY_CONDEMNED: &str = "what this node holds differs from what a majority o
 const MARKER_KEY: &[u8] = &[0];
 const ENTRY_PREFIX: u8 = 1;
 
-/// Why a store failed.
+/// Why a store failed. Each error names the store's folder first.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process has the folder open. Nothing has changed.
-    #[error("the store in {folder} is in use by another process: stop it, or give this one a folder of its own")]
-    Locked {
-        /// The folder.
-        folder: String,
-    },
+    #[error("the store in {0} is in use by another process: stop it, or give this one a folder of its own")]
+    Locked(String),
     /// The disk returns other bytes than were written. Nothing has changed.
     #[error(
         "the store in {folder} is damaged: {file}: {what}. Put back a copy of the data folder that was made after the node last \
@@ -92,52 +89,27 @@ pub enum StoreError {
         /// What is wrong with it.
         what: String,
     },
-    /// The engine does not know the format of a file: another version wrote it, or it is damaged. Nothing has changed.
+    /// The engine does not know the format that the file `version` names: another version wrote it, or it is damaged. Nothing has changed.
     #[error(
-        "the store in {folder} was written by another version, or is damaged: {file}: {what}. Run the build that wrote it, or put back a \
-         copy of the data folder that was made after the node last stopped"
+        "the store in {0} was written by another version, or is damaged: version: it names no version that this build reads. Run the \
+         build that wrote it, or put back a copy of the data folder that was made after the node last stopped"
     )]
-    Unknown {
-        /// The folder.
-        folder: String,
-        /// Which file in it.
-        file: String,
-        /// What is wrong with it.
-        what: String,
-    },
+    Unknown(String),
     /// The disk is full. Data that was durable before still is.
-    #[error("the disk is full: the store in {folder} cannot be written; make room and start again")]
-    Full {
-        /// The folder.
-        folder: String,
-    },
-    /// The engine failed. Data that was durable before still is, unless the disk has lost it.
-    #[error(
-        "the store in {folder} failed: {message}. Check the disk and the folder's permissions, then start the node again"
-    )]
-    Engine {
-        /// The folder.
-        folder: String,
-        /// The error of the engine.
-        message: String,
-    },
+    #[error("the disk is full: the store in {0} cannot be written; make room and start again")]
+    Full(String),
+    /// The engine failed with this message. Data that was durable before still is, unless the disk has lost it.
+    #[error("the store in {0} failed: {1}. Check the disk and the folder's permissions, then start the node again")]
+    Engine(String, String),
     /// Merging sorted runs failed. Data that was durable before still is.
     #[error(
-        "the store in {folder} cannot merge its files any more: the disk may have been full for a moment, or the process had too many \
+        "the store in {0} cannot merge its files any more: the disk may have been full for a moment, or the process had too many \
          files open. Nothing is lost: start the node again"
     )]
-    Merge {
-        /// The folder.
-        folder: String,
-    },
+    Merge(String),
     /// The marker cannot be read: another version wrote it.
-    #[error("the store in {folder} was written by another version: {error}. Run the build that wrote it")]
-    Marker {
-        /// The folder.
-        folder: String,
-        /// Why the marker cannot be read.
-        error: DecodeError,
-    },
+    #[error("the store in {0} was written by another version: {1}. Run the build that wrote it")]
+    Marker(String, DecodeError),
 }
 
 /// The configuration of a store.
@@ -145,13 +117,11 @@ pub enum StoreError {
 pub struct StoreOptions {
     /// The size of the cache for blocks, in bytes.
     pub cache_bytes: u64,
-    /// The number of threads that merge runs in the background.
-    pub merge_thread_count: usize,
 }
 
 impl Default for StoreOptions {
     fn default() -> Self {
-        Self { cache_bytes: 64 << 20, merge_thread_count: 1 }
+        Self { cache_bytes: 64 << 20 }
     }
 }
 
@@ -164,9 +134,7 @@ fn cached_files_max() -> usize {
 /// An open folder of tables.
 #[derive(Clone)]
 pub struct Store {
-    database: Database,
     flusher: Arc<Flusher>,
-    folder: Arc<str>,
 }
 
 impl Store {
@@ -192,7 +160,7 @@ impl Store {
         let merge_gate: Arc<dyn Factory> = Arc::new(MergeGate(Arc::clone(&disk_space)));
         let builder = Database::builder(path)
             .cache_size(options.cache_bytes)
-            .worker_threads(options.merge_thread_count)
+            .worker_threads(1)
             .max_cached_files(Some(cached_files_max()))
             .with_compaction_filter_factories(Arc::new(move |_: &str| Some(Arc::clone(&merge_gate))));
         // The engine may panic on unexpected bytes instead of returning an error.
@@ -208,14 +176,13 @@ impl Store {
         let opened = quorate_runtime::background::run(open).unwrap_or(Err(fjall::Error::Unrecoverable));
         let database = opened.map_err(|error| engine_error(&folder, &error))?;
         disk_space.set_merge_bytes(database.disk_space().map_err(|error| engine_error(&folder, &error))?);
-        let flusher = Flusher::start(database.clone(), Arc::clone(&folder), disk_space);
-        Ok(Self { database, flusher: Arc::new(flusher), folder })
+        Ok(Self { flusher: Arc::new(Flusher::start(database, folder, disk_space)) })
     }
 
     /// Why the store has failed; `None` if it has not. The node must end after a failure.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
-        self.flusher.failed().map(str::to_owned)
+        self.flusher.shared.failed.get().cloned()
     }
 
     /// Marks the store as failed because its data differs from that of a majority. It cannot be opened again.
@@ -223,8 +190,12 @@ impl Store {
     /// # Errors
     /// If the mark cannot be written. The store has failed all the same, but a restart forgets that.
     pub fn condemn(&self) -> io::Result<()> {
-        let folder = Path::new(&*self.folder);
-        self.flusher.condemn(WHY_CONDEMNED);
+        let shared = &self.flusher.shared;
+        shared.failed.get_or_init(|| {
+            shared.is_condemned.store(true, Ordering::Relaxed);
+            WHY_CONDEMNED.to_owned()
+        });
+        let folder = Path::new(&*shared.folder);
         File::create(folder.join(CONDEMNED))?.sync_all()?;
         File::open(folder)?.sync_all()
     }
@@ -232,38 +203,38 @@ impl Store {
     /// Whether the store has failed because its data is wrong.
     #[must_use]
     pub fn is_condemned(&self) -> bool {
-        self.flusher.is_condemned()
+        self.flusher.shared.is_condemned.load(Ordering::Relaxed)
     }
 
     /// Whether the failure may be gone after a restart, as when the disk was full for a moment.
     #[must_use]
     pub fn is_failure_transient(&self) -> bool {
-        self.flusher.is_transient()
+        self.flusher.shared.is_transient.load(Ordering::Relaxed)
     }
 
     /// The time for making a written checkpoint durable, in seconds.
     #[must_use]
     pub fn commit_time(&self) -> Distribution {
-        self.flusher.commit_time()
+        self.flusher.shared.commit_time.distribution()
     }
 
     /// How many sorted runs of one table waited to be merged when the last checkpoint was written. Merges start at four.
     #[must_use]
     pub fn run_count(&self) -> u64 {
-        self.flusher.run_count()
+        self.flusher.shared.run_count.load(Ordering::Relaxed)
     }
 
     /// How often all files of a table were merged to free space. The old files are deleted when no snapshot holds them. A table itself
     /// releases them in the checkpoint after the next one.
     #[must_use]
     pub fn reclaimed(&self) -> u64 {
-        self.flusher.reclaimed()
+        self.flusher.shared.reclaimed.load(Ordering::Relaxed)
     }
 
     /// Whether a checkpoint waits for space on the disk. Reads go on meanwhile, and the checkpoint is written when there is space.
     #[must_use]
     pub fn is_short_of_space(&self) -> bool {
-        self.flusher.is_short_of_space()
+        self.flusher.shared.disk_space.is_short()
     }
 
     /// Opens the table `name`, or creates it. Open a table only once; its clones are snapshots.
@@ -271,42 +242,34 @@ impl Store {
     /// # Errors
     /// If the engine fails or another version wrote the table.
     pub fn table(&self, name: &str) -> Result<DiskTable, StoreError> {
-        let opened = Generations::open(self.database.clone(), name);
-        let (generations, generation, keyspace) = opened.map_err(|error| engine_error(&self.folder, &error))?;
-        let snapshot = self.flusher.snapshot(&keyspace);
-        let marker = snapshot.get(MARKER_KEY).map_err(|error| engine_error(&self.folder, &error))?;
-        let marker: Option<(u64, Bytes)> = match marker {
-            None => None,
-            Some(bytes) => {
-                let decoded = Wire::from_bytes(Bytes::from(bytes));
-                let error = |error| StoreError::Marker { folder: self.folder.to_string(), error };
-                Some(decoded.map_err(error)?)
-            }
-        };
-        let stored = StoredTable::new(keyspace, snapshot.clone(), marker);
-        Ok(DiskTable::new(Arc::clone(&self.flusher), Arc::new(generations), generation, Arc::new(stored), snapshot))
+        let shared = &self.flusher.shared;
+        let failed = |error| engine_error(&shared.folder, &error);
+        let (generations, generation, keyspace) = Generations::open(shared.database.clone(), name).map_err(failed)?;
+        let snapshot = shared.snapshot(&keyspace);
+        let marker = snapshot.get(MARKER_KEY).map_err(failed)?;
+        let marker = marker.map(|bytes| Marker::from_bytes(bytes.into())).transpose();
+        let marker = marker.map_err(|error| StoreError::Marker(shared.folder.to_string(), error))?;
+        let stored = Arc::new(StoredTable::new(keyspace, snapshot, marker));
+        Ok(DiskTable::new(Arc::clone(&self.flusher), Arc::new(generations), generation, stored))
     }
 }
 
 /// Converts an error of the engine. Searches for the damaged file if the error may come from damage.
 fn engine_error(folder: &str, error: &fjall::Error) -> StoreError {
-    let engine = |message: String| StoreError::Engine { folder: folder.to_owned(), message };
+    let engine = |message: String| StoreError::Engine(folder.to_owned(), message);
     match error {
-        fjall::Error::Locked => StoreError::Locked { folder: folder.to_owned() },
+        fjall::Error::Locked => StoreError::Locked(folder.to_owned()),
         fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error))
             if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::NotFound | ErrorKind::InvalidData) =>
         {
             match error.kind() {
-                ErrorKind::StorageFull | ErrorKind::QuotaExceeded => StoreError::Full { folder: folder.to_owned() },
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded => StoreError::Full(folder.to_owned()),
                 _ => engine(error.to_string()),
             }
         }
-        fjall::Error::InvalidVersion(_) => {
-            let (file, what) = ("version".to_owned(), "it names no version that this build reads".to_owned());
-            StoreError::Unknown { folder: folder.to_owned(), file, what }
-        }
-        other => verify::damaged_file(Path::new(folder)).unwrap_or_else(|| match other {
-            fjall::Error::Poisoned => StoreError::Merge { folder: folder.to_owned() },
+        fjall::Error::InvalidVersion(_) => StoreError::Unknown(folder.to_owned()),
+        other => verify::check_whole(Path::new(folder)).err().unwrap_or_else(|| match other {
+            fjall::Error::Poisoned => StoreError::Merge(folder.to_owned()),
             other => engine(other.to_string()),
         }),
     }

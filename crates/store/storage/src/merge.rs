@@ -6,28 +6,43 @@ use bytes::Bytes;
 /// A change of a key: its new value, or `None` if it was removed.
 pub(super) type Change = (Bytes, Option<Bytes>);
 
-type BoxedSource<'a> = Box<dyn DoubleEndedIterator<Item = Change> + 'a>;
+pub(super) type BoxedSource<'a> = Box<dyn DoubleEndedIterator<Item = Change> + 'a>;
 
-/// A sorted source, with the next change at each end if it was read ahead.
+/// The source for changes that are in memory.
+pub(super) fn source_of<'a>(
+    changes: impl DoubleEndedIterator<Item = (&'a Bytes, &'a Option<Bytes>)> + 'a,
+) -> BoxedSource<'a> {
+    Box::new(changes.map(|(key, value)| (key.clone(), value.clone())))
+}
+
+/// The end from which changes are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    Front,
+    Back,
+}
+
+/// A sorted source.
 struct Source<'a> {
     iter: BoxedSource<'a>,
-    front: Option<Change>,
-    back: Option<Change>,
+    /// The next change at each [`End`], if it was read ahead.
+    ahead: [Option<Change>; 2],
 }
 
 impl Source<'_> {
-    fn peek_front(&mut self) -> Option<&Change> {
-        if self.front.is_none() {
-            self.front = self.iter.next().or_else(|| self.back.take());
+    /// The next key at `end`.
+    fn peek(&mut self, end: End) -> Option<&Bytes> {
+        if self.ahead[end as usize].is_none() {
+            self.ahead[end as usize] = match end {
+                End::Front => self.iter.next().or_else(|| self.take(End::Back)),
+                End::Back => self.iter.next_back().or_else(|| self.take(End::Front)),
+            };
         }
-        self.front.as_ref()
+        self.ahead[end as usize].as_ref().map(|(key, _)| key)
     }
 
-    fn peek_back(&mut self) -> Option<&Change> {
-        if self.back.is_none() {
-            self.back = self.iter.next_back().or_else(|| self.front.take());
-        }
-        self.back.as_ref()
+    fn take(&mut self, end: End) -> Option<Change> {
+        self.ahead[end as usize].take()
     }
 }
 
@@ -40,47 +55,33 @@ pub(super) struct Merge<'a> {
 impl<'a> Merge<'a> {
     /// Merges `sources`, newest first.
     pub(super) fn new(sources: impl IntoIterator<Item = BoxedSource<'a>>) -> Self {
-        let sources = sources.into_iter().map(|iter| Source { iter, front: None, back: None });
+        let sources = sources.into_iter().map(|iter| Source { iter, ahead: [None, None] });
         Self { sources: sources.collect() }
     }
 
-    /// The next change from the front, removals included.
-    pub(super) fn next_change(&mut self) -> Option<Change> {
+    /// The next change from `end`, removals included.
+    pub(super) fn next_change(&mut self, end: End) -> Option<Change> {
+        let comes_before = |key: &Bytes, other: &Bytes| if end == End::Front { key < other } else { key > other };
         let mut newest: Option<(usize, &Bytes)> = None;
         for (index, source) in self.sources.iter_mut().enumerate() {
-            if let Some((key, _)) = source.peek_front()
-                && newest.is_none_or(|(_, smallest)| key < smallest)
+            if let Some(key) = source.peek(end)
+                && newest.is_none_or(|(_, first)| comes_before(key, first))
             {
                 newest = Some((index, key));
             }
         }
         let (index, _) = newest?;
-        let change = self.sources[index].front.take()?;
+        let change = self.sources[index].take(end)?;
         for source in &mut self.sources[index + 1..] {
-            if source.peek_front().is_some_and(|(key, _)| *key == change.0) {
-                source.front = None;
+            if source.peek(end) == Some(&change.0) {
+                source.take(end);
             }
         }
         Some(change)
     }
 
-    fn next_change_back(&mut self) -> Option<Change> {
-        let mut newest: Option<(usize, &Bytes)> = None;
-        for (index, source) in self.sources.iter_mut().enumerate() {
-            if let Some((key, _)) = source.peek_back()
-                && newest.is_none_or(|(_, largest)| key > largest)
-            {
-                newest = Some((index, key));
-            }
-        }
-        let (index, _) = newest?;
-        let change = self.sources[index].back.take()?;
-        for source in &mut self.sources[index + 1..] {
-            if source.peek_back().is_some_and(|(key, _)| *key == change.0) {
-                source.back = None;
-            }
-        }
-        Some(change)
+    fn next_entry(&mut self, end: End) -> Option<(Bytes, Bytes)> {
+        std::iter::from_fn(|| self.next_change(end)).find_map(|(key, value)| Some((key, value?)))
     }
 }
 
@@ -88,21 +89,13 @@ impl Iterator for Merge<'_> {
     type Item = (Bytes, Bytes);
 
     fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            if let (key, Some(value)) = self.next_change()? {
-                return Some((key, value));
-            }
-        }
+        self.next_entry(End::Front)
     }
 }
 
 impl DoubleEndedIterator for Merge<'_> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        loop {
-            if let (key, Some(value)) = self.next_change_back()? {
-                return Some((key, value));
-            }
-        }
+        self.next_entry(End::Back)
     }
 }
 

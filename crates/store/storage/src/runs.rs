@@ -85,18 +85,18 @@ mod tests {
     fn a_store_can_be_opened_again_after_a_merge_has_failed() {
         let folder = std::env::temp_dir().join(format!("quorate-store-merge-{}", std::process::id()));
         let (store, mut table) = open(&folder);
-        let keyspace = store.database.keyspace("t", KeyspaceCreateOptions::default).expect("it is open");
+        let keyspace = store.flusher.shared.database.keyspace("t", KeyspaceCreateOptions::default).expect("it is open");
         let mut index = 0;
         while store.failure().is_none() {
             assert!(index < 20, "a store whose runs are not merged must fail soon");
             // A folder takes the name of the next file but one, which is the file of a merge that follows the checkpoint.
             let file = keyspace.path().join("tables").join((keyspace.tree.next_table_id() + 1).to_string());
             fs::create_dir(&file).expect("nothing has that name");
-            let merged = store.database.compactions_completed();
+            let merged = store.flusher.shared.database.compactions_completed();
             index += 1;
             checkpoint(&mut table, index);
-            let ended = || store.database.persist(PersistMode::Buffer).is_err();
-            until(|| ended() || store.database.compactions_completed() > merged);
+            let ended = || store.flusher.shared.database.persist(PersistMode::Buffer).is_err();
+            until(|| ended() || store.flusher.shared.database.compactions_completed() > merged);
             fs::remove_dir(file).expect("the disk is well again");
         }
         let durable = table.stored(); // the store may have failed before it wrote the last checkpoint

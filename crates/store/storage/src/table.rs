@@ -13,7 +13,7 @@ use quorate_kv::Table;
 use super::engine_snapshot::{Bounds, EngineSnapshot};
 use super::flusher::{Flusher, Layer, Marker, StoredTable, entry_key};
 use super::generations::Generations;
-use super::merge::{Change, Merge};
+use super::merge::{BoxedSource, Merge, source_of};
 use super::{ENTRY_PREFIX, KEY_BYTES_MAX};
 
 /// The most checkpoints that wait in memory. If so many are waiting, the next one is skipped, and the one after it contains its changes.
@@ -50,17 +50,16 @@ impl DiskTable {
         generations: Arc<Generations>,
         generation: u64,
         stored: Arc<StoredTable>,
-        snapshot: Arc<EngineSnapshot>,
     ) -> Self {
-        let (overlay, layers) = (OrdMap::new(), Vec::new());
+        let snapshot = stored.published().snapshot;
         Self {
             flusher,
             generations,
             generation,
             stored,
             copy_part_bytes: None,
-            overlay,
-            layers,
+            overlay: OrdMap::new(),
+            layers: Vec::new(),
             snapshot,
             snapshot_number: 0,
             begun: 0,
@@ -89,7 +88,7 @@ impl DiskTable {
     /// Why the store has failed; `None` if it has not. The node must end after a failure.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
-        self.flusher.failed().map(str::to_owned)
+        self.flusher.shared.failed.get().cloned()
     }
 
     /// Replaces layers that have become durable by a newer snapshot of the engine.
@@ -102,7 +101,7 @@ impl DiskTable {
             return; // this is an old clone that was changed: the engine has later changes, so the clone keeps its layers
         }
         let kept_from = self.layers.partition_point(|layer| layer.number <= published.number);
-        self.flusher.free_later(self.layers.drain(..kept_from));
+        self.flusher.shared.free_later(self.layers.drain(..kept_from));
         self.snapshot = published.snapshot;
         self.snapshot_number = published.number;
     }
@@ -137,8 +136,8 @@ impl DiskTable {
 
     /// Ends the calling thread's work, because the engine has failed; see `read`.
     fn give_up(&self, error: &fjall::Error) -> ! {
-        crate::verify::suspect(std::path::Path::new(self.flusher.folder()));
-        std::panic::resume_unwind(Box::new(self.flusher.fail(error).to_owned()))
+        crate::verify::suspect(std::path::Path::new(&*self.flusher.shared.folder));
+        std::panic::resume_unwind(Box::new(self.flusher.shared.fail(error).to_owned()))
     }
 
     /// The value of `key` at the last checkpoint.
@@ -155,12 +154,9 @@ impl DiskTable {
     }
 
     fn read<T>(&self, result: Result<T, fjall::Error>) -> T {
-        match result {
-            Ok(value) => value,
-            // There is no correct answer, and wrong bytes must never be returned. So this unwinds like a panic, and the node ends. It does
-            // not call the panic hook, because the disk is broken and not an invariant.
-            Err(error) => self.give_up(&error),
-        }
+        // There is no correct answer, and wrong bytes must never be returned. So this unwinds like a panic, and the node ends. It does not
+        // call the panic hook, because the disk is broken and not an invariant.
+        result.unwrap_or_else(|error| self.give_up(&error))
     }
 }
 
@@ -174,12 +170,11 @@ impl Table for DiskTable {
         from: &[u8],
         end: Option<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t> {
-        let mut sources: Vec<Box<dyn DoubleEndedIterator<Item = Change> + '_>> = Vec::new();
+        let mut sources: Vec<BoxedSource<'_>> = Vec::new();
         if end.is_none_or(|end| from < end) {
             let upper = end.map_or(Bound::Unbounded, Bound::Excluded);
             for changes in std::iter::once(&self.overlay).chain(self.layers.iter().rev().map(|layer| &layer.changes)) {
-                let range = changes.range::<_, [u8]>((Bound::Included(from), upper));
-                sources.push(Box::new(range.map(|(key, value)| (key.clone(), value.clone()))));
+                sources.push(source_of(changes.range::<_, [u8]>((Bound::Included(from), upper))));
             }
             let range = self.snapshot.range(&entry_bounds(from, end));
             sources.push(Box::new(range.map(|entry| {
@@ -213,8 +208,8 @@ impl Table for DiskTable {
     }
 
     fn checkpoint(&mut self, index: u64, beside: Bytes) {
-        if let Some(error) = self.flusher.failed() {
-            std::panic::resume_unwind(Box::new(error.to_owned())); // see `read`
+        if let Some(error) = self.failure() {
+            std::panic::resume_unwind(Box::new(error)); // see `read`
         }
         self.refresh();
         let waiting = self.layers.iter().rev().find_map(|layer| layer.marker.as_ref().map(|(index, _)| *index));
@@ -228,11 +223,10 @@ impl Table for DiskTable {
     }
 
     fn blank(&self) -> Self {
-        let created = self.generations.blank(self.generation, &self.flusher);
+        let created = self.generations.blank(self.generation, &self.flusher.shared);
         let (generation, stored) = created.unwrap_or_else(|error| self.give_up(&error));
-        let snapshot = stored.published().snapshot;
         let (flusher, generations) = (Arc::clone(&self.flusher), Arc::clone(&self.generations));
-        let mut blank = Self::new(flusher, generations, generation, stored, snapshot);
+        let mut blank = Self::new(flusher, generations, generation, stored);
         blank.copy_part_bytes = Some(0);
         blank
     }
@@ -249,7 +243,7 @@ impl Drop for DiskTable {
         let is_old = self.stored.begun.load(Ordering::Relaxed) != self.begun;
         if is_old || self.layers.iter().any(|layer| Arc::strong_count(layer) == 1) {
             let changes = (std::mem::take(&mut self.overlay), std::mem::take(&mut self.layers));
-            self.flusher.free_later([changes]);
+            self.flusher.shared.free_later([changes]);
         }
     }
 }
@@ -257,7 +251,7 @@ impl Drop for DiskTable {
 impl fmt::Debug for DiskTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DiskTable")
-            .field("folder", &self.flusher.folder())
+            .field("folder", &self.flusher.shared.folder)
             .field("changes", &self.change_count())
             .field("durable_index", &self.durable_index())
             .finish_non_exhaustive()

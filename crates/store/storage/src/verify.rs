@@ -10,7 +10,7 @@
 //! All this reads few bytes. The checksums of whole tables are computed only after the engine has found damage, to find the damaged file.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -33,7 +33,7 @@ pub(super) fn lock(folder: &Path) -> Result<Option<File>, StoreError> {
     let Ok(file) = File::open(folder.join("lock")) else { return Ok(None) };
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Some(file)),
-        Err(_) => Err(StoreError::Locked { folder: folder.display().to_string() }),
+        Err(_) => Err(StoreError::Locked(folder.display().to_string())),
     }
 }
 
@@ -54,20 +54,16 @@ pub(super) fn check(folder: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The first damaged file, if there is one.
-pub(super) fn damaged_file(folder: &Path) -> Option<StoreError> {
+/// Verifies the checksums of whole tables, and fails with the first damaged file.
+pub(super) fn check_whole(folder: &Path) -> Result<(), StoreError> {
     for keyspace in keyspaces(folder) {
-        let tables = match tables(folder, &keyspace) {
-            Ok(tables) => tables,
-            Err(error) => return Some(error),
-        };
-        for (table, wanted) in tables {
+        for (table, wanted) in tables(folder, &keyspace)? {
             if checksum(&table).is_ok_and(|found| found != wanted) {
-                return Some(damaged(folder, &table, "it does not pass its checksum"));
+                return Err(damaged(folder, &table, "it does not pass its checksum"));
             }
         }
     }
-    None
+    Ok(())
 }
 
 /// An empty file in the store's folder which says that a read has failed.
@@ -84,7 +80,7 @@ pub(super) fn suspect(folder: &Path) {
 pub(super) fn check_suspect(folder: &Path) -> Result<(), StoreError> {
     let mark = folder.join(SUSPECT);
     if mark.exists() {
-        damaged_file(folder).map_or(Ok(()), Err)?;
+        check_whole(folder)?;
         let _ = std::fs::remove_file(mark); // if it stays, the next start verifies again
     }
     Ok(())
@@ -119,7 +115,7 @@ fn tables(folder: &Path, keyspace: &Path) -> Result<Vec<(PathBuf, u128)>, StoreE
         }
         Err(error) => {
             let message = format!("cannot read {}: {error}", version.display());
-            return Err(StoreError::Engine { folder: folder.display().to_string(), message });
+            return Err(StoreError::Engine(folder.display().to_string(), message));
         }
     };
     if xxh3_128(&bytes) != wanted {
@@ -205,17 +201,9 @@ pub(super) fn take<const LEN: usize>(rest: &mut &[u8]) -> Option<[u8; LEN]> {
 }
 
 fn checksum(path: &Path) -> io::Result<u128> {
-    let file = File::open(path)?;
-    let mut sum = Xxh3Default::new();
-    let mut part = vec![0; PART_BYTES];
-    let mut at = 0;
-    loop {
-        match file.read_at(&mut part, at)? {
-            0 => return Ok(sum.digest128()),
-            count => {
-                sum.update(&part[..count]);
-                at += count as u64;
-            }
-        }
+    let (mut file, mut sum, mut part) = (File::open(path)?, Xxh3Default::new(), vec![0; PART_BYTES]);
+    while let count @ 1.. = file.read(&mut part)? {
+        sum.update(&part[..count]);
     }
+    Ok(sum.digest128())
 }

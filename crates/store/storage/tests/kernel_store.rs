@@ -153,7 +153,7 @@ fn two_processes_cannot_open_one_store() {
     let folder = TempDir::new().expect("a temporary folder");
     let table = open(&folder);
     let again = Store::open(folder.path(), &StoreOptions::default());
-    assert!(matches!(again.err(), Some(StoreError::Locked { .. })));
+    assert!(matches!(again.err(), Some(StoreError::Locked(_))));
     drop(table);
 }
 

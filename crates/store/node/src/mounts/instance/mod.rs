@@ -261,7 +261,7 @@ impl KeyspaceInstance {
 }
 
 fn is_locked(error: &anyhow::Error) -> bool {
-    error.chain().any(|cause| matches!(cause.downcast_ref(), Some(StoreError::Locked { .. })))
+    error.chain().any(|cause| matches!(cause.downcast_ref(), Some(StoreError::Locked(_))))
 }
 
 async fn when(mut stopped: watch::Receiver<bool>) {
