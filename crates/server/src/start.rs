@@ -27,7 +27,7 @@ use crate::{Launch, Server, metrics, systemd, tasks, workflows};
 pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Running> {
     let file = &server.config;
     let backups = file.backup.destination(&file.cluster)?;
-    folder::check_owner(&file.data, &file.cluster, file.node_id()).with_context(|| cannot_start(file))?;
+    folder::check_owner(&file.data, &file.identity()).with_context(|| cannot_start(file))?;
     let peer_tls = PeerTls::open(file).with_context(|| cannot_start(file))?;
     let auth = Arc::new(Auth::new(&file.auth, &file.data)?);
     let ports = Ports::open(file, &peer_tls, launch).await?;

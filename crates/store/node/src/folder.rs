@@ -7,8 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
-use quorate_model::NodeId;
-use quorate_runtime::wal::{Folder, FolderIdentity, Identity};
+use quorate_runtime::wal::{Disk as _, Folder, FolderIdentity, Identity};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
@@ -42,14 +41,19 @@ pub fn begun_s(folder: &Path) -> u64 {
 ///
 /// # Errors
 /// When the folder's log names another owner.
-pub fn check_owner(folder: &Path, cluster: &str, node: NodeId) -> anyhow::Result<()> {
+pub fn check_owner(folder: &Path, identity: &Identity) -> anyhow::Result<()> {
     let Ok(disk) = Folder::existing(folder.join("log")) else { return Ok(()) };
     let Ok(Some(found)) = FolderIdentity::read(&disk) else { return Ok(()) };
     let own = folder.join("quorate.toml");
-    found.check(&Identity { cluster: cluster.to_owned(), node }, &disk).map_err(|error| match own.exists() {
+    found.check(identity, &disk).map_err(|error| match own.exists() {
         true => anyhow!("{error}, or start it with the folder's own configuration, {}", own.display()),
         false => error.into(),
     })
+}
+
+/// Replaces the content of a small file in `folder`, atomically and durably.
+pub(crate) fn replace_file(folder: &Path, name: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
+    Folder::existing(folder)?.replace(name, content.as_ref())
 }
 
 /// Replaces a leading `~` by the home folder, for paths that no shell has expanded: `~/data` is in the home folder.

@@ -14,12 +14,11 @@
 //! registration settings                  # adds a node to the `_system` log; tells that log what the node's file says
 //! keyspace                               # handles and adapters of the loops that own the data
 //! config
-//! duration files folder hex parse
+//! files folder hex parse
 //! ```
 
 pub mod bootstrap;
 pub mod config;
-pub mod duration;
 pub mod files;
 pub mod folder;
 pub mod hex;

@@ -6,20 +6,20 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use quorate_control::cluster::SYSTEM_KEYSPACE;
-use quorate_control::swami::{self, Addresses};
+use quorate_control::swami;
 use quorate_metrics::Page;
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::paxos::log;
 
-use quorate_runtime::host::{Host, HostConfig, HostError};
+use quorate_runtime::host::{Host, HostConfig, HostError, panic_text};
 use quorate_runtime::net::{Exchange, Levels, NetConfig, Security};
-use quorate_runtime::wal::{Folder, FolderIdentity, Identity, Options, WalError};
+use quorate_runtime::wal::{Folder, Options, WalError};
 use quorate_storage::{Store, StoreOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
 use crate::bootstrap::{Agreement, Bootstrap, FirstMembers, known_cluster};
-use crate::config::{Config, MemberConfig};
+use crate::config::Config;
 use crate::folder;
 use crate::keyspace::{
     AdapterOptions, Directory, Founding, Keyspace, KeyspaceEnd, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter,
@@ -66,20 +66,16 @@ impl Node {
         };
         folder::keep_private(&config.data).with_context(cannot_make)?;
         let disk = Arc::new(Folder::open(config.data.join("log")).with_context(cannot_make)?);
-        let me = config.node_id();
         // Checks who owns the folder before anything in it is changed.
-        let found = FolderIdentity::read(&*disk)?;
-        if let Some(found) = &found {
-            found.check(&Identity { cluster: config.cluster.clone(), node: me }, &*disk)?;
-        }
-        let bootstrap = Bootstrap::of(config, founds, found.is_some());
+        let has_log = config.identity().has_log(&*disk)?;
+        let bootstrap = Bootstrap::of(config, founds, has_log);
         let known = known_cluster::read(&config.data);
-        let first = FirstMembers::of(config, bootstrap, found.is_some().then_some(&*disk), &known)?;
+        let first = FirstMembers::of(config, bootstrap, has_log.then_some(&*disk), &known)?;
         if let Some(difference) = first.difference(config, &known) {
             tracing::warn!("{difference}");
         }
         let config = first.complete(config, &known);
-        if found.is_none() {
+        if !has_log {
             bootstrap.check(&config, false)?;
         }
         bootstrap.record_loss(&config.data)?;
@@ -95,8 +91,7 @@ impl Node {
             Self::replay(config, peers, security, disk, store.clone(), Start { bootstrap, first, agreement })
         }));
         opened.unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-            let text = text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default();
+            let text = panic_text(&*panic);
             Err(match store.failure() {
                 Some(failure) => anyhow!(failure),
                 // This error does not count as damage that a node repairs. If the program is wrong after all, each node would set its
@@ -146,7 +141,7 @@ impl Node {
         let mut host = HostConfig::new(NetConfig::new(config.cluster.clone(), me, others));
         host.net.security = security.clone();
         host.net.introduction = first.introduction(&config, bootstrap);
-        host.net.introduction.founders = agreement.founders();
+        host.net.introduction.founders = agreement.founders.clone();
         let (bytes_max, reserve_bytes) = (config.bounds.log_bytes, config.bounds.log_reserve_bytes());
         host.wal = Options { bytes_max, reserve_bytes, ..Options::default() };
         host.compact_growth_bytes = config.bounds.cut_growth_bytes();
@@ -261,9 +256,8 @@ impl Node {
 
 /// The nodes and the chain with which the cluster is founded, from the configuration.
 fn founding(config: &Config, agreement: &Agreement) -> Founding {
-    let addresses = |member: &MemberConfig| Addresses { peer: member.peer.clone(), client: member.client.clone() };
-    let nodes = config.members.iter().map(|member| (NodeId(member.id), addresses(member))).collect();
-    Founding { nodes, chain: config.chain(), is_awaited: agreement.is_awaited() }
+    let nodes = config.members.iter().map(|member| (NodeId(member.id), member.addresses())).collect();
+    Founding { nodes, chain: config.chain(), is_awaited: Arc::clone(&agreement.is_awaited) }
 }
 
 /// The members of the chain as the node sees them before it receives a configuration. A node whose folder was lost does not count itself,

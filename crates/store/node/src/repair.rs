@@ -139,14 +139,10 @@ fn move_if_there(from: &Path, to: &Path) -> io::Result<()> {
 
 /// The other nodes, from the configuration and from what this node last knew of the cluster.
 fn others(config: &Config) -> BTreeSet<(NodeId, Addresses)> {
-    let known = known_cluster::read(&config.data).nodes.into_iter().filter(|(_, known)| known.has_begun());
-    let configured =
-        config.members.iter().cloned().map(|it| (NodeId(it.id), Addresses { peer: it.peer, client: it.client }));
-    known
-        .map(|(node, known)| (node, known.addresses))
-        .chain(configured)
-        .filter(|(node, _)| node.0 != config.node)
-        .collect()
+    let known = known_cluster::read(&config.data).nodes.into_iter();
+    let known = known.filter(|(node, known)| node.0 != config.node && known.has_begun());
+    let configured = config.others().map(|member| (NodeId(member.id), member.addresses()));
+    known.map(|(node, known)| (node, known.addresses)).chain(configured).collect()
 }
 
 /// Whether another node of the cluster answers a read of this range of keys, which is written as in etcd's API.

@@ -13,6 +13,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt as _;
 
+use anyhow::{Context as _, anyhow, ensure};
 use bytes::{Buf, Bytes};
 use quorate_kv::{Chunk, Outline, Restore, Table};
 use quorate_model::DecodeError;
@@ -23,6 +24,8 @@ const BLOCK_BYTES: u64 = 512;
 const CHECKSUM_BYTES: usize = 32;
 /// The largest frame that this accepts: an entry of the largest possible request, with a margin.
 const FRAME_BYTES_MAX: usize = 64 << 20;
+const DAMAGED: &str = "the snapshot is damaged: its checksum does not fit";
+const UNREADABLE: &str = "the snapshot could not be read";
 
 /// Whether the file is in this format. Its position does not change.
 #[must_use]
@@ -35,36 +38,19 @@ fn padding(length: u64) -> u64 {
     length.next_multiple_of(BLOCK_BYTES) - length
 }
 
-/// The reason why a snapshot was refused. Nothing was restored.
-#[derive(Debug, thiserror::Error)]
-pub enum SnapshotError {
-    /// The file could not be read.
-    #[error("the snapshot could not be read: {0}")]
-    Io(#[from] io::Error),
-    /// The file is not a snapshot.
-    #[error("this is not a snapshot of a Quorate store")]
-    Foreign,
-    /// The file is damaged or incomplete.
-    #[error("the snapshot is damaged: its checksum does not fit")]
-    Damaged,
-    /// The checksum is correct, but no store could have written these contents.
-    #[error("the snapshot makes no store: {0}")]
-    Malformed(String),
-}
-
 /// Reads a snapshot, and restores its store into the empty `table`. Calls `pause` after each frame, to let the table catch up.
 ///
 /// # Errors
-/// See [`SnapshotError`].
+/// When the file cannot be read, is no snapshot, is damaged, or has contents that no store could have written.
 pub fn read<T: Table>(
     source: impl Read,
     table: T,
     pause: impl Fn(&T) -> io::Result<()>,
-) -> Result<quorate_kv::View<T>, SnapshotError> {
+) -> anyhow::Result<quorate_kv::View<T>> {
     let begin = |head| Restore::new(table, head);
     let restore = walk(source, begin, |restore, entries| {
         restore.take(Chunk { entries, last: false }).map_err(malformed)?;
-        Ok(pause(restore.table())?)
+        pause(restore.table()).context(UNREADABLE)
     })?;
     restore.finish().map_err(malformed)
 }
@@ -72,13 +58,13 @@ pub fn read<T: Table>(
 /// Verifies a snapshot, and returns a summary of its contents.
 ///
 /// # Errors
-/// See [`SnapshotError`].
-pub fn check(source: impl Read) -> Result<Outline, SnapshotError> {
+/// As for [`read`].
+pub fn check(source: impl Read) -> anyhow::Result<Outline> {
     walk(source, Outline::of, |_, _| Ok(()))
 }
 
-fn malformed(error: DecodeError) -> SnapshotError {
-    SnapshotError::Malformed(error.to_string())
+fn malformed(error: DecodeError) -> anyhow::Error {
+    anyhow!("the snapshot makes no store: {error}")
 }
 
 /// Reads a snapshot. `begin` receives the counters and creates a state. `take` adds the entries of each frame to that
@@ -86,12 +72,10 @@ fn malformed(error: DecodeError) -> SnapshotError {
 fn walk<S>(
     source: impl Read,
     begin: impl FnOnce(Bytes) -> Result<S, DecodeError>,
-    mut take: impl FnMut(&mut S, Vec<(Bytes, Bytes)>) -> Result<(), SnapshotError>,
-) -> Result<S, SnapshotError> {
+    mut take: impl FnMut(&mut S, Vec<(Bytes, Bytes)>) -> anyhow::Result<()>,
+) -> anyhow::Result<S> {
     let mut input = Hashing { source, hash: digest::Context::new(&digest::SHA256), read: 0 };
-    if input.take(MAGIC.len())?[..] != MAGIC[..] {
-        return Err(SnapshotError::Foreign);
-    }
+    ensure!(input.take(MAGIC.len())?[..] == MAGIC[..], "this is not a snapshot of a Quorate store");
     let mut made = begin(input.frame()?).map_err(malformed)?;
     loop {
         let mut frame = input.frame()?;
@@ -106,17 +90,13 @@ fn walk<S>(
     }
     input.take(usize::try_from(padding(input.read)).expect("below 512"))?;
     let wanted = input.hash.clone().finish();
-    if input.take(CHECKSUM_BYTES)?[..] != *wanted.as_ref() {
-        return Err(SnapshotError::Damaged);
-    }
+    ensure!(input.take(CHECKSUM_BYTES)?[..] == *wanted.as_ref(), DAMAGED);
     Ok(made)
 }
 
-fn part(frame: &mut Bytes) -> Result<Bytes, SnapshotError> {
-    let length = frame.try_get_u32_le().map_err(|_| SnapshotError::Damaged)? as usize;
-    if frame.len() < length {
-        return Err(SnapshotError::Damaged);
-    }
+fn part(frame: &mut Bytes) -> anyhow::Result<Bytes> {
+    let length = frame.try_get_u32_le().map_err(|_| anyhow!(DAMAGED))? as usize;
+    ensure!(length <= frame.len(), DAMAGED);
     Ok(frame.split_to(length))
 }
 
@@ -127,22 +107,20 @@ struct Hashing<R> {
 }
 
 impl<R: Read> Hashing<R> {
-    fn take(&mut self, length: usize) -> Result<Bytes, SnapshotError> {
+    fn take(&mut self, length: usize) -> anyhow::Result<Bytes> {
         let mut bytes = vec![0; length];
         self.source.read_exact(&mut bytes).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => SnapshotError::Damaged,
-            _ => SnapshotError::Io(error),
+            io::ErrorKind::UnexpectedEof => anyhow!(DAMAGED),
+            _ => anyhow::Error::new(error).context(UNREADABLE),
         })?;
         self.hash.update(&bytes);
         self.read += length as u64;
         Ok(bytes.into())
     }
 
-    fn frame(&mut self) -> Result<Bytes, SnapshotError> {
+    fn frame(&mut self) -> anyhow::Result<Bytes> {
         let length = self.take(4)?.get_u32_le() as usize;
-        if length > FRAME_BYTES_MAX {
-            return Err(SnapshotError::Damaged);
-        }
+        ensure!(length <= FRAME_BYTES_MAX, DAMAGED);
         self.take(length)
     }
 }

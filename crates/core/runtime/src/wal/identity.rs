@@ -26,6 +26,17 @@ pub struct Identity {
     pub node: NodeId,
 }
 
+impl Identity {
+    /// Whether `disk` has a log of this node.
+    ///
+    /// # Errors
+    /// If it has the log of another node, and as [`FolderIdentity::read`].
+    pub fn has_log(&self, disk: &dyn Disk) -> Result<bool, OpenError> {
+        let Some(found) = FolderIdentity::read(disk)? else { return Ok(false) };
+        found.check(self, disk).map(|()| true)
+    }
+}
+
 /// The content of the identity file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FolderIdentity {

@@ -4,13 +4,14 @@
 //! lost, and it must not start as if it had promised nothing.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::{fs, io};
 
 use quorate_model::NodeId;
 use quorate_runtime::net::{self, Founding};
+
+use crate::folder;
 
 /// The name of the file. It has a line for each node, with the number of the node and the number of its founding.
 const MET: &str = "met";
@@ -58,7 +59,7 @@ impl Acquaintances {
 impl net::KnownNodes for Acquaintances {
     fn admit(&self, node: NodeId, founding: Option<&Founding>) -> bool {
         let mut met = self.met.lock().unwrap_or_else(PoisonError::into_inner);
-        let (known, named) = (met.get(&node.0).copied(), founding.map_or(UNKNOWN_FOUNDING, |founding| founding.number));
+        let known = met.get(&node.0).copied();
         let Some(Founding { number, is_first_epoch, .. }) = founding else {
             if known.is_none() {
                 met.insert(node.0, UNKNOWN_FOUNDING);
@@ -70,24 +71,17 @@ impl net::KnownNodes for Acquaintances {
         if known.is_some_and(differs) || *number == UNKNOWN_FOUNDING {
             return known.is_none(); // a node without a folder only asks whether it is new, and is not recorded
         }
-        if known != Some(named) {
-            met.insert(node.0, named);
+        if known != Some(*number) {
+            met.insert(node.0, *number);
             self.write_soon();
         }
         true
     }
 }
 
-/// Replaces the file as a whole.
 fn write(data: &Path, met: &BTreeMap<u32, u64>) -> io::Result<()> {
-    let new = data.join("met.new");
-    let mut file = File::create(&new)?;
-    for (node, founding) in met {
-        writeln!(file, "{node} {founding}")?;
-    }
-    file.sync_all()?;
-    fs::rename(new, data.join(MET))?;
-    File::open(data)?.sync_all()
+    let lines = met.iter().map(|(node, founding)| format!("{node} {founding}\n"));
+    folder::replace_file(data, MET, lines.collect::<String>())
 }
 
 #[cfg(test)]

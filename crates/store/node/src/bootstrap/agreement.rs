@@ -33,9 +33,10 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Agreement {
     data: PathBuf,
-    /// The founders, if this node waits for them.
-    founders: Option<Arc<Founders>>,
-    is_awaited: Arc<AtomicBool>,
+    /// Where the links note which founders agree; `None` if this node waits for nobody.
+    pub founders: Option<Arc<Founders>>,
+    /// True for as long as the node must not serve.
+    pub is_awaited: Arc<AtomicBool>,
 }
 
 impl Agreement {
@@ -53,18 +54,6 @@ impl Agreement {
         let waits = data.join(UNAGREED).exists();
         let founders = waits.then(|| Arc::new(Founders::new(config.node_id(), listed.into_iter().collect())));
         Ok(Self { data, founders, is_awaited: Arc::new(waits.into()) })
-    }
-
-    /// Where the links note which founders agree; `None` if this node waits for nobody.
-    #[must_use]
-    pub fn founders(&self) -> Option<Arc<Founders>> {
-        self.founders.clone()
-    }
-
-    /// True for as long as the node must not serve.
-    #[must_use]
-    pub fn is_awaited(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.is_awaited)
     }
 
     /// Waits for the majority, and then lets the node serve.

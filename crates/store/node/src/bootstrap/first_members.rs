@@ -15,8 +15,8 @@
 //! Rejected: refusing to start with a configuration that differs. Nodes come and go, and nobody should have to edit a file on each node for
 //! that.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::fs;
+use std::io::ErrorKind;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -33,9 +33,10 @@ use quorate_runtime::wal::Disk;
 use quorate_runtime::wal::inspect::{Row, inspect};
 use serde::{Deserialize, Serialize};
 
-use super::Bootstrap;
 use super::acquaintances::Acquaintances;
+use super::{Bootstrap, cannot_write};
 use crate::config::{Config, MemberConfig, voters_among};
+use crate::folder;
 use crate::keyspace::Record;
 
 /// The name of the file.
@@ -54,7 +55,6 @@ fn checksum(text: &str) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FirstMembers {
     /// A random number, drawn when the node founded the cluster. `None` if the node joined, or if an earlier release founded the cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     founding: Option<i64>,
     /// The members of the default chain, head first.
     chain: Vec<u32>,
@@ -138,15 +138,8 @@ impl FirstMembers {
         }
         let text = toml::to_string(self).context("cannot write the first members")?;
         let text = format!("{HEAD}{text}");
-        let new = data.join("first-members.new");
-        let write = || {
-            let mut file = File::create(&new)?;
-            file.write_all([&text, CHECKSUM, &checksum(&text)].concat().as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&new, data.join(FILE))?;
-            File::open(data)?.sync_all()
-        };
-        write().with_context(|| format!("cannot write in {}", data.display()))
+        let whole = [&text, CHECKSUM, &checksum(&text)].concat();
+        folder::replace_file(data, FILE, whole).with_context(|| cannot_write(data))
     }
 
     /// The first members according to a folder of an earlier release, which has no file: from the founding in the log, or else from what
@@ -235,11 +228,9 @@ impl FirstMembers {
 /// The nodes that have run, with their addresses.
 fn nodes_of(state: &State) -> impl Iterator<Item = MemberConfig> {
     let begun = state.nodes.iter().filter(|(_, node)| node.has_begun());
-    begun.map(|(id, swami::Registered { addresses, .. })| MemberConfig {
-        id: id.0,
-        name: None,
-        client: addresses.client.clone(),
-        peer: addresses.peer.clone(),
+    begun.map(|(id, node)| {
+        let swami::Addresses { client, peer } = node.addresses.clone();
+        MemberConfig { id: id.0, name: None, client, peer }
     })
 }
 

@@ -2,9 +2,8 @@
 //!
 //! A node that starts while no other node answers reads there which keyspace serves which keys, and where the other nodes are.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::path::Path;
+use std::{fs, io};
 
 use quorate_control::swami::State;
 use quorate_model::Wire as _;
@@ -24,10 +23,5 @@ pub fn read(data: &Path) -> State {
 /// # Errors
 /// When the folder cannot be written.
 pub fn write(data: &Path, state: &State) -> io::Result<()> {
-    let (path, new) = (data.join(FILE), data.join("keyspaces.new"));
-    let mut file = File::create(&new)?;
-    file.write_all(&state.to_bytes())?;
-    file.sync_all()?;
-    fs::rename(new, path)?;
-    File::open(data)?.sync_all()
+    crate::folder::replace_file(data, FILE, state.to_bytes())
 }

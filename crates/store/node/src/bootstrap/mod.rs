@@ -30,13 +30,12 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use quorate_http_client::grpc::Dialer;
 use quorate_model::NodeId;
 use quorate_runtime::net::{self, AskError, HelloError, NetConfig, Security};
 use tokio::time::timeout;
 
-pub use acquaintances::Acquaintances;
 pub use agreement::Agreement;
 pub use first_members::FirstMembers;
 pub use lone_founder::listen_before_founding;
@@ -121,28 +120,25 @@ impl Bootstrap {
     /// # Errors
     /// When it does not; the text says what to do.
     pub fn check(self, config: &Config, remembers: bool) -> anyhow::Result<()> {
-        let alone = config.system() == [config.node_id()];
-        match self {
-            Self::Founds | Self::Joins | Self::Resumes => Ok(()),
-            Self::LostDisk if remembers => Ok(()),
-            Self::LostDisk if alone => Err(anyhow!(
-                "its data folder holds nothing of what it decided, and there is nobody whom it could ask. If this is a new \
-                 cluster, start it with --found and an empty folder. If the folder was lost, put a copy of it back; if the cluster has other \
-                 nodes by now, remove this node there and let it join as a new one"
-            )),
-            Self::LostDisk => {
-                if config.system().contains(&config.node_id()) {
-                    tracing::warn!(
-                        "the data folder holds nothing of what this node decided: it asks all other members, and decides nothing \
-                         before they have answered. Look at `quorate node list` on another node: if this node was removed, empty its folder and \
-                         run `quorate node join`; if the other nodes of its configuration were, list today's nodes there. \
-                         If most nodes have lost their folders, run `quorate recover` on one that has not. \
-                         Only if this cluster has never held data: empty the folders of its nodes, and start them with --found"
-                    );
-                }
-                Ok(())
-            }
+        if self.knows_promises() || remembers {
+            return Ok(());
         }
+        ensure!(
+            config.system() != [config.node_id()],
+            "its data folder holds nothing of what it decided, and there is nobody whom it could ask. If this is a new \
+             cluster, start it with --found and an empty folder. If the folder was lost, put a copy of it back; if the cluster has other \
+             nodes by now, remove this node there and let it join as a new one"
+        );
+        if config.system().contains(&config.node_id()) {
+            tracing::warn!(
+                "the data folder holds nothing of what this node decided: it asks all other members, and decides nothing \
+                 before they have answered. Look at `quorate node list` on another node: if this node was removed, empty its folder and \
+                 run `quorate node join`; if the other nodes of its configuration were, list today's nodes there. \
+                 If most nodes have lost their folders, run `quorate recover` on one that has not. \
+                 Only if this cluster has never held data: empty the folders of its nodes, and start them with --found"
+            );
+        }
+        Ok(())
     }
 }
 
@@ -177,14 +173,14 @@ pub async fn ask_whether_it_founds(config: &Config, security: &Security) -> anyh
     let mut net = NetConfig::new(config.cluster.clone(), config.node_id(), [].into());
     net.security = security.clone();
     net.introduction = FirstMembers::configured(config).introduction(config, Bootstrap::Founds);
-    let others = config.members.iter().filter(|member| member.id != config.node);
-    let asked = others.map(async |member| match net::ask_whether_new(&net, NodeId(member.id), &member.peer).await {
-        Err(error) if error.is_about_tls() => Err(anyhow!(
-            "node {} runs and cannot be asked whether this node is new, so this node founds nothing: {error}",
-            member.id
-        )),
-        asked => Ok(asked?),
-    });
+    let asked =
+        config.others().map(async |member| match net::ask_whether_new(&net, NodeId(member.id), &member.peer).await {
+            Err(error) if error.is_about_tls() => Err(anyhow!(
+                "node {} runs and cannot be asked whether this node is new, so this node founds nothing: {error}",
+                member.id
+            )),
+            asked => Ok(asked?),
+        });
     futures_util::future::try_join_all(asked).await?;
     Ok(())
 }
@@ -221,7 +217,7 @@ pub async fn ask_whether_new(config: &Config, security: &Security) -> anyhow::Re
 async fn any_says_it_has_run(config: &Config, security: &Security) -> anyhow::Result<bool> {
     let question = Question::HasRun(config.node);
     let mut answer = Err(anyhow!("there is no other node"));
-    for member in config.members.iter().filter(|member| member.id != config.node) {
+    for member in config.others() {
         let asked = timeout(ANSWER_TIMEOUT, question.ask(config, security, NodeId(member.id), &member.peer)).await;
         answer = match asked.unwrap_or(Err(HelloError::Silent.into())) {
             Err(AskError::EarlierRelease) => {

@@ -38,8 +38,4 @@ impl AuthConfig {
             public_member_list: self.public_member_list || file.public_member_list,
         }
     }
-
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }

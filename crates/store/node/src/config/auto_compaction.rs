@@ -35,12 +35,11 @@ pub enum AutoCompaction {
 pub struct KeyspaceConfig {
     /// What the retention of old versions counts: time, which is the default, or revisions.
     #[arg(long, value_enum)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction_mode: Option<AutoCompactionMode>,
     /// How much of the old versions is retained: hours or a time like 30m, or a number of revisions. By default, and with 0, all are
     /// kept until somebody compacts.
     #[arg(long, value_name = "RETENTION")]
-    #[serde(default, deserialize_with = "text_or_number", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "text_or_number")]
     pub auto_compaction_retention: Option<String>,
 }
 
@@ -79,12 +78,10 @@ pub(super) fn text_or_number<'de, D: Deserializer<'de>>(from: D) -> Result<Optio
         Number(u64),
         Text(String),
     }
-    Either::deserialize(from).map(|either| {
-        Some(match either {
-            Either::Number(number) => number.to_string(),
-            Either::Text(text) => text,
-        })
-    })
+    match Either::deserialize(from)? {
+        Either::Number(number) => Ok(Some(number.to_string())),
+        Either::Text(text) => Ok(Some(text)),
+    }
 }
 
 #[cfg(test)]

@@ -45,10 +45,6 @@ impl BackupConfig {
         self.to.as_ref().map(|to| Destination::new(cluster, to, &self.s3)).transpose()
     }
 
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
     /// Checks the settings, and expands `~` in paths.
     pub(super) fn prepare(&mut self) -> Result<(), String> {
         for path in [&mut self.to, &mut self.staging, &mut self.s3.ca_file].into_iter().flatten() {
@@ -57,7 +53,7 @@ impl BackupConfig {
         if self.interval_ms < 1_000 {
             return Err("`interval_ms` in [backup] is less than a second: write a time like \"1h\"".into());
         }
-        if self.to.is_none() && !(Self { staging: None, ..self.clone() }).is_default() {
+        if self.to.is_none() && !super::is_default(&Self { staging: None, ..self.clone() }) {
             return Err("[backup] has no `to`: name a folder, or s3://BUCKET/PREFIX".into());
         }
         Ok(())

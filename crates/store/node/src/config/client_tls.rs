@@ -106,10 +106,8 @@ impl ClientTlsConfig {
     /// # Errors
     /// When the home folder or the current folder is unknown.
     pub fn with_whole_paths(mut self) -> anyhow::Result<Self> {
-        for path in [&mut self.cert_file, &mut self.key_file, &mut self.trusted_ca_file, &mut self.crl_file]
-            .into_iter()
-            .flatten()
-        {
+        let paths = [&mut self.cert_file, &mut self.key_file, &mut self.trusted_ca_file, &mut self.crl_file];
+        for path in paths.into_iter().flatten() {
             *path = std::path::absolute(crate::folder::expand_home(path).map_err(anyhow::Error::msg)?)?;
         }
         Ok(self)
@@ -131,9 +129,5 @@ impl ClientTlsConfig {
         } else {
             Ok(())
         }
-    }
-
-    pub(super) fn is_unset(&self) -> bool {
-        *self == Self::default()
     }
 }

@@ -28,9 +28,12 @@ use std::io::Write as _;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
+use quorate_control::swami::Addresses;
 use quorate_model::NodeId;
+use quorate_protocols::gossip::ZONE_BYTES_MAX;
 use quorate_runtime::datagram::KEYS_LEN_MAX;
+use quorate_runtime::wal::Identity;
 use serde::{Deserialize, Serialize};
 
 pub use auth::AuthConfig;
@@ -44,9 +47,6 @@ pub use secret::Secret;
 pub use workflows::WorkflowsConfig;
 
 use crate::folder;
-
-/// The longest name of a zone, in bytes. Each node's datagrams contain it.
-const ZONE_BYTES_MAX: usize = quorate_protocols::gossip::ZONE_BYTES_MAX;
 
 /// The largest number of members that the `_system` log is founded with.
 const SYSTEM_LEN_MAX: usize = 5;
@@ -65,22 +65,20 @@ pub struct Config {
     /// The folder of the log and the store.
     pub data: PathBuf,
     /// The address to listen on for clients; by default the member's `client` address.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen_client: Option<String>,
     /// The address to listen on for other nodes; by default the member's `peer` address.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen_peer: Option<String>,
     /// Further addresses or URLs that serve only `/metrics` and the health probes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub listen_metrics: Vec<String>,
     /// Whether ports without TLS may listen on other addresses than loopback.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub insecure: bool,
     /// Further host names under which clients without TLS reach the node; `*` is any name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
     /// TLS on the port for clients.
-    #[serde(default, skip_serializing_if = "ClientTlsConfig::is_unset")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub client_tls: ClientTlsConfig,
     /// Where this node stands, such as a rack or a site. Other nodes and `quorate node list` show it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -89,17 +87,15 @@ pub struct Config {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gossip_keys: Vec<GossipKey>,
     /// TLS between nodes; by default none.
-    #[serde(default, skip_serializing_if = "PeerTlsConfig::is_empty")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub peer_tls: PeerTlsConfig,
     /// The highest feature level to which the cluster may rise while this node is in it; by default the highest that this build supports.
     /// With 0, the previous release can be started again on the same folders.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level_max: Option<u32>,
     /// What the retention of old versions counts; by default time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction_mode: Option<AutoCompactionMode>,
     /// How many old versions are retained; by default all, until somebody compacts.
-    #[serde(default, deserialize_with = "auto_compaction::text_or_number", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "auto_compaction::text_or_number")]
     pub auto_compaction_retention: Option<String>,
     /// Other sites whose pages may use the API from a browser, like `https://ui.example`; `*` is any site. By default none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -111,19 +107,17 @@ pub struct Config {
     #[serde(default, rename = "keyspace", skip_serializing_if = "BTreeMap::is_empty")]
     pub keyspaces: BTreeMap<String, KeyspaceConfig>,
     /// Scheduled backups; by default none.
-    #[serde(default, skip_serializing_if = "BackupConfig::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub backup: BackupConfig,
     /// Tokens, password hashes and the audit log.
-    #[serde(default, skip_serializing_if = "AuthConfig::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub auth: AuthConfig,
     /// How long executions are kept, and what their tasks may reach.
-    #[serde(default, skip_serializing_if = "WorkflowsConfig::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub workflows: WorkflowsConfig,
     /// The members of the chain, head first, when this node was added; by default all of `members`, which found the cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chain: Option<Vec<u32>>,
     /// The members of the `_system` log when this node was added; by default the first of `members`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<Vec<u32>>,
     /// The nodes, this one included: at first the whole cluster, later some nodes through which this one finds the others.
     #[serde(rename = "member")]
@@ -137,7 +131,6 @@ pub struct MemberConfig {
     /// Its id, from 1 on.
     pub id: u32,
     /// Its name; by default `node` and its number.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// The address where clients reach it, `host:port`.
     pub client: String,
@@ -151,52 +144,27 @@ impl MemberConfig {
     pub fn name(&self) -> String {
         self.name.clone().unwrap_or_else(|| format!("node{}", self.id))
     }
-}
 
-/// Why a configuration was refused. Nothing was started.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    /// The file cannot be read.
-    #[error("cannot read the configuration {path}: {source}")]
-    Read {
-        /// Which file.
-        path: PathBuf,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// The file has no valid TOML, or a key or a value that does not belong there.
-    #[error("the configuration {path} is not valid: line {line}: {why}. See `quorate serve --help` for an example")]
-    Parse {
-        /// Which file.
-        path: PathBuf,
-        /// The line of the error, from 1 on.
-        line: usize,
-        /// Why.
-        why: String,
-    },
-    /// The settings contradict each other.
-    #[error("the configuration {path} is not valid: {why}")]
-    Invalid {
-        /// Which file.
-        path: PathBuf,
-        /// What is wrong, and what to do.
-        why: String,
-    },
+    pub(crate) fn addresses(&self) -> Addresses {
+        Addresses { peer: self.peer.clone(), client: self.client.clone() }
+    }
 }
 
 impl Config {
     /// Reads and checks the file at `path`.
     ///
     /// # Errors
-    /// See [`ConfigError`].
-    pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let text = fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.into(), source })?;
+    /// When the file cannot be read, has a key or a value that does not belong there, or has settings that contradict each other.
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        let text =
+            fs::read_to_string(path).with_context(|| format!("cannot read the configuration {}", path.display()))?;
+        let invalid = |why: String| anyhow!("the configuration {} is not valid: {why}", path.display());
         let mut config: Self = toml::from_str(&text).map_err(|error| {
             let at = error.span().map_or(0, |span| span.start).min(text.len());
             let line = 1 + text.as_bytes()[..at].iter().filter(|&&byte| byte == b'\n').count();
-            ConfigError::Parse { path: path.into(), line, why: error.message().replace('\n', " ") }
+            let why = error.message().replace('\n', " ");
+            invalid(format!("line {line}: {why}. See `quorate serve --help` for an example"))
         })?;
-        let invalid = |why| ConfigError::Invalid { path: path.into(), why };
         config.backup.prepare().map_err(invalid)?;
         config.check().map_err(invalid)?;
         config.data = folder::expand_home(&config.data).map_err(invalid)?;
@@ -222,6 +190,17 @@ impl Config {
     #[must_use]
     pub fn node_id(&self) -> NodeId {
         NodeId(self.node)
+    }
+
+    /// Whom the logs in the data folder belong to.
+    #[must_use]
+    pub fn identity(&self) -> Identity {
+        Identity { cluster: self.cluster.clone(), node: self.node_id() }
+    }
+
+    /// All members but this node.
+    pub(crate) fn others(&self) -> impl Iterator<Item = &MemberConfig> {
+        self.members.iter().filter(|member| member.id != self.node)
     }
 
     /// This node as a member.
@@ -369,6 +348,11 @@ pub fn voters_among(nodes: &[u32]) -> Vec<u32> {
     // An even number of members tolerates no more failures than the odd number below it.
     let count = nodes.len().min(SYSTEM_LEN_MAX);
     nodes[..count.saturating_sub(usize::from(count.is_multiple_of(2)))].to_vec()
+}
+
+/// Whether a setting can be left out of a file.
+fn is_default<T: Default + PartialEq>(setting: &T) -> bool {
+    *setting == T::default()
 }
 
 /// Writes a file that only this user may read.

@@ -82,12 +82,6 @@ pub struct PeerTlsConfig {
 }
 
 impl PeerTlsConfig {
-    /// Whether nothing is set.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-
     /// Whether the node gets its certificates from the cluster's own CA. As in etcd, `cert_file` overrides `auto_tls`.
     #[must_use]
     pub fn has_own_ca(&self) -> bool {
@@ -112,12 +106,9 @@ impl PeerTlsConfig {
 
     /// All files that are named.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
-        let Self { cert_file, key_file, trusted_ca_file, client_cert_file, client_key_file, crl_file, .. } =
-            self.clone();
-        [cert_file, key_file, trusted_ca_file, client_cert_file, client_key_file, crl_file]
-            .into_iter()
-            .flatten()
-            .collect()
+        let Self { cert_file, key_file, trusted_ca_file, client_cert_file, client_key_file, crl_file, .. } = self;
+        let files = [cert_file, key_file, trusted_ca_file, client_cert_file, client_key_file, crl_file];
+        files.into_iter().flatten().cloned().collect()
     }
 
     /// Replaces settings of the file by flags and variables, and checks the result.

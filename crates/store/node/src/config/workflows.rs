@@ -45,9 +45,3 @@ impl fmt::Debug for WorkflowsConfig {
         f.debug_struct("WorkflowsConfig").field("databases", &self.databases.keys()).finish_non_exhaustive()
     }
 }
-
-impl WorkflowsConfig {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}

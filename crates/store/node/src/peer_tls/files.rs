@@ -10,8 +10,8 @@ use crate::config::PeerTlsConfig;
 /// The content of the files.
 pub(super) struct Files {
     pub trust: Trust,
-    listener: Identity,
-    dialer: Identity,
+    pub listener: Identity,
+    pub dialer: Identity,
 }
 
 impl Files {
@@ -32,11 +32,6 @@ impl Files {
             None => Trust::read(ca)?,
         };
         Ok(Self { trust, listener, dialer })
-    }
-
-    /// The settings for connections.
-    pub fn settings(self, config: &PeerTlsConfig, policy: &Policy) -> Result<Tls, Error> {
-        settings(config, policy, self.trust, &self.listener, &self.dialer)
     }
 }
 

@@ -6,7 +6,7 @@ use quorate_runtime::clock;
 use quorate_runtime::net::{Security, Tls};
 use quorate_tls::Reloading;
 
-use super::files::Files;
+use super::files::{self, Files};
 use super::{CaRing, Secrets};
 use crate::config::Config;
 
@@ -123,9 +123,11 @@ impl Kind {
             Self::issued(CaRing::of(config)?, config)
         } else if section.is_on() {
             let policy = config.client_tls.policy()?;
-            Ok(Self::Files(Reloading::new(section.files(), move || {
-                Files::read(&section)?.settings(&section, &policy)
-            })?))
+            let files = Reloading::new(section.files(), move || {
+                let Files { trust, listener, dialer } = Files::read(&section)?;
+                files::settings(&section, &policy, trust, &listener, &dialer)
+            });
+            Ok(Self::Files(files?))
         } else {
             Ok(Self::Plain)
         }

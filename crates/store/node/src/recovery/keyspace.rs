@@ -1,30 +1,29 @@
 //! One keyspace of a node whose cluster is lost: how much of it the node has, and the folder with which the keyspace starts again.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use quorate_control::swami::Replication;
 use quorate_model::{Machine as _, NodeId, Pid};
 use quorate_protocols::gossip::push_pull::{Replica, ReplicaOptions};
 use quorate_protocols::paxos::log;
 use quorate_protocols::{abd, chain};
-use quorate_runtime::wal::{Folder, FolderIdentity, Identity};
+use quorate_runtime::wal::{Damage, Folder, FolderIdentity, Identity};
 use quorate_storage::{CONDEMNED, Store, StoreOptions};
 use serde::Serialize;
 
 use super::decisions::renew_identity;
 use super::folder::copy_store;
-use super::log::{self as logs, Processes, Replayed};
-use crate::keyspace::chain_processes;
-use crate::keyspace::{Kv, Role};
+use super::log::{self as logs, Replayed};
+use crate::keyspace::{Kv, Processes, Role, chain_processes};
 use crate::mounts::LogStart;
 
 /// How many entries are applied in one step.
-const STEP_LEN: usize = 4_096;
+pub const STEP_LEN: usize = 4_096;
 /// The pause between two checks whether the store has written its backlog.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How much of a keyspace a node has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -157,7 +156,7 @@ impl Salvage<'_> {
     /// Writes the log of `processes` into the new folder of their keyspace.
     pub fn write_log(&self, folder: &Path, processes: &Processes) -> anyhow::Result<()> {
         let identity = Identity { cluster: self.cluster.to_owned(), node: self.me };
-        logs::write(&folder.join("log"), &identity, logs::records(processes))
+        logs::write(&folder.join("log"), &identity, processes)
     }
 
     /// A keyspace whose store was restored into the new folder. `others` are the processes that share its log.
@@ -252,10 +251,10 @@ impl Salvage<'_> {
 }
 
 /// Waits until `is_stored` says that the store has its data on disk.
-pub fn wait_until_stored(store: &Store, is_stored: impl Fn() -> bool) -> anyhow::Result<()> {
+pub fn wait_until_stored(store: &Store, is_stored: impl Fn() -> bool) -> io::Result<()> {
     while !is_stored() {
         if let Some(failure) = store.failure() {
-            return Err(anyhow!(failure));
+            return Err(io::Error::other(failure));
         }
         std::thread::park_timeout(POLL_INTERVAL);
     }
@@ -263,10 +262,8 @@ pub fn wait_until_stored(store: &Store, is_stored: impl Fn() -> bool) -> anyhow:
 }
 
 fn damage(replayed: &Replayed) -> Vec<String> {
-    let warning = |damage: &quorate_runtime::wal::Damage| {
-        format!("its log is damaged at byte {} of {}: what came later is missing", damage.offset, damage.file)
-    };
-    replayed.damage.iter().map(warning).collect()
+    let Some(Damage { offset, file, .. }) = &replayed.damage else { return Vec::new() };
+    vec![format!("its log is damaged at byte {offset} of {file}: what came later is missing")]
 }
 
 fn consensus_processes(me: NodeId, number: u32, kv: Kv) -> anyhow::Result<Processes> {

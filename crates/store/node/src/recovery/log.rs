@@ -4,24 +4,21 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, ensure};
 use bytes::Bytes;
-use quorate_model::{NodeId, Pid, Process as _, Wire as _};
+use quorate_model::{NodeId, Process as _, Wire as _};
 use quorate_protocols::chain;
 use quorate_runtime::host::{pid_of, stream_of};
 use quorate_runtime::wal::inspect::{Row, inspect};
 use quorate_runtime::wal::{Damage, Folder, Identity, Log, Options, WriteBuffer};
 
-use crate::keyspace::{Record, Role};
+use crate::keyspace::{Processes, Record};
 
 /// The approximate size of one write.
 const WRITE_BYTES: usize = 4 << 20;
 
 /// Configuration records, and the `Base` record of a store that is on disk, are never longer.
 const SHORT_RECORD_BYTES: usize = 4 << 10;
-
-/// Processes of one node, each with its pid.
-pub type Processes = Vec<(Pid, Role)>;
 
 /// The result of replaying a log.
 pub struct Replayed {
@@ -93,22 +90,16 @@ fn copy_began_at(disk: &Folder, node: NodeId) -> anyhow::Result<Option<(u64, u64
     Ok(began)
 }
 
-/// The shortest list of records from which `processes` can be restored.
-pub fn records(processes: &Processes) -> impl Iterator<Item = (u64, Bytes)> {
-    processes.iter().flat_map(|(pid, role)| role.compact().map(|record| (stream_of(*pid), record.to_bytes())))
-}
-
-/// Creates a log in `folder` that belongs to `identity` and holds `records`.
-pub fn write(folder: &Path, identity: &Identity, records: impl Iterator<Item = (u64, Bytes)>) -> anyhow::Result<()> {
+/// Creates a log in `folder` that belongs to `identity` and holds the shortest list of records from which `processes` can be restored.
+pub fn write(folder: &Path, identity: &Identity, processes: &Processes) -> anyhow::Result<()> {
     let disk = Arc::new(Folder::open(folder).with_context(|| format!("cannot make {}", folder.display()))?);
     let (mut log, recovered) =
         Log::open(disk, identity, Options { prepare_ahead: false, ..Options::default() }, |_, _| ())?;
-    if !recovered.is_new {
-        return Err(anyhow!("there is a log in {} already", folder.display()));
-    }
+    ensure!(recovered.is_new, "there is a log in {} already", folder.display());
     let mut buffer = WriteBuffer::default();
-    for (stream, payload) in records {
-        buffer.put(stream, |out| out.extend_from_slice(&payload));
+    let records = processes.iter().flat_map(|(pid, role)| role.compact().map(|record| (stream_of(*pid), record)));
+    for (stream, record) in records {
+        buffer.put(stream, |out| record.encode(out));
         if buffer.bytes.len() >= WRITE_BYTES {
             log.write(&mut buffer)?;
         }

@@ -33,29 +33,23 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use anyhow::Context;
-use quorate_control::swami::{self, Addresses, DEFAULT, Replication, State};
+use anyhow::{Context, ensure};
+use quorate_control::swami::{self, DEFAULT, Replication, State};
 use quorate_model::{Machine as _, NodeId, Process as _};
 use quorate_protocols::chain::Sessions;
 use quorate_protocols::paxos::log as paxos;
-use quorate_runtime::wal::{Disk as _, Folder, FolderIdentity, Identity};
+use quorate_runtime::wal::{Disk as _, Folder};
 use serde::Serialize;
 
-use crate::bootstrap::FirstMembers;
-use crate::bootstrap::{Bootstrap, known_cluster};
+use crate::bootstrap::{Bootstrap, FirstMembers, known_cluster};
 use crate::config::Config;
-use crate::keyspace::Role;
-use crate::keyspace::system_processes;
+use crate::keyspace::{Processes, Role, system_processes};
 pub use keyspace::Holding;
-use keyspace::{Content, Salvage, SalvagedKeyspace};
-use log::Processes;
+use keyspace::{Content, STEP_LEN, Salvage, SalvagedKeyspace};
 pub use new_store::{Bump, NewStore};
 use replacement::DraftFolder;
 pub use replacement::finish_replacement;
 pub use restore::{NewCluster, Restored};
-
-/// How many entries of the `_system` log are applied in one step.
-const STEP_LEN: usize = 4_096;
 
 /// The data of a stopped node.
 #[derive(Clone, Debug, Serialize)]
@@ -118,8 +112,7 @@ impl Draft {
         let cannot_read =
             || format!("{} is no data folder of a node: `data` in the configuration names it", data.display());
         let disk = Folder::existing(data.join("log")).with_context(cannot_read)?;
-        let found = FolderIdentity::read(&disk)?.with_context(cannot_read)?;
-        found.check(&Identity { cluster: config.cluster.clone(), node: config.node_id() }, &disk)?;
+        ensure!(config.identity().has_log(&disk)?, cannot_read());
         let lock = disk.lock().with_context(|| format!("node {} runs: stop it first", config.node))?;
         let folder = DraftFolder::new(&data)?;
         let survey = Survey {
@@ -196,7 +189,6 @@ fn complete(
     held: &BTreeMap<u32, u64>,
 ) -> anyhow::Result<()> {
     let alone = alone(config, salvage.cluster);
-    let addresses = Addresses { peer: alone.me().peer.clone(), client: alone.me().client.clone() };
     let log = system_log(&mut default);
     if log.status().applied == 0 {
         // No entries lead to this state. A node that joins would replay the log from slot 1, so that slot must be gone: then it gets a copy.
@@ -204,7 +196,7 @@ fn complete(
         let base = paxos::Base { index: 1, members: log.members().clone(), ballot: Default::default(), state };
         log.replay(paxos::Record::Base(Box::new(base)));
     }
-    log.machine_mut().restore(known.alone(salvage.me, addresses, held));
+    log.machine_mut().restore(known.alone(salvage.me, alone.me().addresses(), held));
     log.begin_alone();
     default.write(salvage)?;
     drop(default); // closes its store
@@ -244,22 +236,13 @@ fn nodes(state: &State) -> Vec<KnownNode> {
 
 /// The configuration of a node that founds `cluster` alone.
 fn alone(config: &Config, cluster: &str) -> Config {
-    let members = vec![config.me().clone()];
-    let data = std::path::absolute(&config.data).unwrap_or_else(|_| config.data.clone());
-    let mut peer_tls = config.peer_tls.clone();
+    let mut alone = Config { cluster: cluster.to_owned(), chain: None, system: None, ..config.clone() };
+    alone.members = vec![config.me().clone()];
+    alone.data = std::path::absolute(&config.data).unwrap_or(alone.data);
+    alone.client_tls = config.client_tls.clone().with_whole_paths().unwrap_or(alone.client_tls);
     // Nodes of the old cluster know its secret, so the new cluster draws a CA of its own.
-    if peer_tls.secret.take().is_some() {
-        peer_tls.auto_tls = Some(true);
+    if alone.peer_tls.secret.take().is_some() {
+        alone.peer_tls.auto_tls = Some(true);
     }
-    let client_tls = config.client_tls.clone().with_whole_paths().unwrap_or_else(|_| config.client_tls.clone());
-    Config {
-        cluster: cluster.to_owned(),
-        data,
-        client_tls,
-        peer_tls,
-        chain: None,
-        system: None,
-        members,
-        ..config.clone()
-    }
+    alone
 }

@@ -12,7 +12,7 @@ use quorate_protocols::chain::Sessions;
 use quorate_protocols::paxos::{Ballot, log};
 use quorate_storage::{Store, StoreOptions};
 
-use super::keyspace::{POLL_INTERVAL, wait_until_stored};
+use super::keyspace::wait_until_stored;
 use crate::keyspace::{CLIENT_KEY_BYTES_MAX, Kv, StoreTable, View};
 use crate::snapshot;
 
@@ -65,7 +65,7 @@ impl NewStore {
     pub fn push(&mut self, entry: HistoryEntry) -> io::Result<()> {
         check_key(&entry.kv.key)?;
         self.kv.import(entry);
-        wait_for_disk(&self.store, self.kv.table())
+        wait_until_stored(&self.store, || !self.kv.table().is_busy())
     }
 
     /// Raises the revision and the compacted revision to at least these.
@@ -85,7 +85,8 @@ impl NewStore {
 
     /// Fills the empty store from a snapshot in the first release's format. Returns the prefixes of the keyspaces that it lacks.
     pub(super) fn load_first_format(&mut self, file: impl Read) -> anyhow::Result<Vec<String>> {
-        let view = snapshot::read(file, self.kv.table().clone(), |table| wait_for_disk(&self.store, table))?;
+        let pause = |table: &StoreTable| wait_until_stored(&self.store, || !table.is_busy());
+        let view = snapshot::read(file, self.kv.table().clone(), pause)?;
         self.kv.restore(view);
         let mounted = self.view().mounted().to_vec();
         for (prefix, keyspace) in &mounted {
@@ -112,7 +113,7 @@ impl NewStore {
         // The store remembers some things with their index in the log, so the new log must continue after the highest of these indexes.
         let index = self.view().remembered().newest.max(1);
         self.kv.checkpoint(index, log_state);
-        wait_until_stored(&self.store, || self.kv.stored().unwrap_or(index) >= index)
+        Ok(wait_until_stored(&self.store, || self.kv.stored().unwrap_or(index) >= index)?)
     }
 }
 
@@ -124,14 +125,4 @@ pub(super) fn check_key(key: &[u8]) -> io::Result<()> {
     Err(io::Error::other(format!(
         "the key `{start}...` has more than {CLIENT_KEY_BYTES_MAX} bytes: delete it in etcd, and compact"
     )))
-}
-
-fn wait_for_disk(store: &Store, table: &StoreTable) -> io::Result<()> {
-    while table.is_busy() {
-        if let Some(failure) = store.failure() {
-            return Err(io::Error::other(failure));
-        }
-        std::thread::park_timeout(POLL_INTERVAL);
-    }
-    Ok(())
 }

@@ -11,7 +11,7 @@ use quorate_backup::{Checksum, SavedKeyspace, SavedSettings, Snapshot, Totals, d
 use quorate_control::auth::{self, Table as Auth};
 use quorate_control::settings::{self, Settings};
 use quorate_control::swami::{
-    Addresses, Answer, CHAIN_LENGTH_MAX, Command, Founded, INTERNAL_LEVEL, NewKeyspace, Replication, System,
+    Answer, CHAIN_LENGTH_MAX, Command, Founded, INTERNAL_LEVEL, NewKeyspace, Replication, System,
 };
 use quorate_kv::Revision;
 use quorate_model::time::HybridTime;
@@ -86,7 +86,7 @@ impl NewCluster {
         let folder = DraftFolder::new(&config.data)?;
         let store = NewStore::create(folder.path())?;
         let (config, cluster, mut system) = (config.clone(), cluster.to_owned(), System::default());
-        let addresses = Addresses { peer: config.me().peer.clone(), client: config.me().client.clone() };
+        let addresses = config.me().addresses();
         let wanted_len = (config.members.len() as u32).min(CHAIN_LENGTH_MAX);
         let chains = [(0, Founded { wanted_len, members: vec![config.node_id()] })].into();
         decide(&mut system, &Command::Found { nodes: [(config.node_id(), addresses)].into(), chains })?;

@@ -1,11 +1,12 @@
 //! How this node started with its log of a keyspace. This is recorded in the folder of the log: a node that loses the log also loses the
 //! record, and so cannot take itself for new.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::path::Path;
+use std::{fs, io};
 
 use quorate_model::NodeId;
+
+use crate::folder::replace_file;
 
 const NAME: &str = "begun";
 /// The name of the file that lists the members of a log by consensus at the time when this node started with the log.
@@ -25,13 +26,8 @@ pub struct LogStart {
 impl LogStart {
     /// Reads the record. If there is none, draws a number and writes it to disk before any other node can learn it.
     pub fn read_or_draw(folder: &Path) -> io::Result<Self> {
-        match fs::read_to_string(folder.join(NAME)) {
-            Ok(text) => Self::parse(&text).ok_or_else(|| damaged(NAME)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Self { name: rand::random(), is_after_loss: false }.write(folder)
-            }
-            Err(error) => Err(error),
-        }
+        let text = read_or_write(folder, NAME, &rand::random::<u64>().to_string())?;
+        Self::parse(&text).ok_or_else(|| damaged(NAME))
     }
 
     /// Records that the node had started before, with a log that it lost.
@@ -55,7 +51,7 @@ impl LogStart {
     }
 
     fn write(self, folder: &Path) -> io::Result<Self> {
-        write(folder, NAME, &format!("{}{}", self.name, if self.is_after_loss { " anew" } else { "" }))?;
+        replace_file(folder, NAME, format!("{}{}\n", self.name, if self.is_after_loss { " anew" } else { "" }))?;
         Ok(self)
     }
 }
@@ -63,32 +59,25 @@ impl LogStart {
 /// The members with which a log by consensus starts on this node: those that its folder lists. If there is no list, writes `now` and
 /// returns it. Later members are in the log itself. They must not be taken for the members that decided the earlier entries.
 pub(super) fn first_voters(folder: &Path, now: Vec<NodeId>) -> io::Result<Vec<NodeId>> {
-    match fs::read_to_string(folder.join(VOTERS)) {
-        Ok(text) => {
-            let nodes = text.split_whitespace().map(|node| node.parse().map(NodeId));
-            nodes.collect::<Result<_, _>>().map_err(|_| damaged(VOTERS))
-        }
+    let now: Vec<_> = now.iter().map(|node| node.0.to_string()).collect();
+    let text = read_or_write(folder, VOTERS, &now.join(" "))?;
+    let nodes = text.split_whitespace().map(|node| node.parse().map(NodeId));
+    nodes.collect::<Result<_, _>>().map_err(|_| damaged(VOTERS))
+}
+
+/// The text of a file. If there is no such file, it is written with the line `first`.
+fn read_or_write(folder: &Path, name: &str, first: &str) -> io::Result<String> {
+    match fs::read_to_string(folder.join(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let text: Vec<_> = now.iter().map(|node| node.0.to_string()).collect();
-            write(folder, VOTERS, &text.join(" "))?;
-            Ok(now)
+            replace_file(folder, name, format!("{first}\n"))?;
+            Ok(first.to_owned())
         }
-        Err(error) => Err(error),
+        read => read,
     }
 }
 
 fn damaged(name: &str) -> io::Error {
     io::Error::other(format!("the file {name} is damaged: put back a copy of the folder"))
-}
-
-/// Replaces a file as a whole.
-fn write(folder: &Path, name: &str, text: &str) -> io::Result<()> {
-    let new = folder.join(name).with_extension("new");
-    let mut file = File::create(&new)?;
-    writeln!(file, "{text}")?;
-    file.sync_all()?;
-    fs::rename(new, folder.join(name))?;
-    File::open(folder)?.sync_all()
 }
 
 #[cfg(test)]

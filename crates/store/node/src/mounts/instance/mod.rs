@@ -21,7 +21,7 @@ use quorate_model::NodeId;
 use quorate_protocols::paxos::log::{Outcome, Request};
 use quorate_runtime::host::{Host, HostAdapter, HostConfig};
 use quorate_runtime::net::{Exchange, NetConfig};
-use quorate_runtime::wal::{Folder, FolderIdentity, Identity, Options};
+use quorate_runtime::wal::{Folder, Options};
 use quorate_storage::{Store, StoreError};
 use quorate_timing::Backoff;
 use tokio::sync::{mpsc, watch};
@@ -197,10 +197,7 @@ impl KeyspaceInstance {
     async fn open_log(&self) -> anyhow::Result<(Arc<Folder>, LogStart)> {
         let (me, folder) = (self.context.config.node_id(), self.context.folder(self.number).join("log"));
         let disk = Arc::new(Folder::open(&folder).with_context(|| format!("cannot make {}", folder.display()))?);
-        let found = FolderIdentity::read(&*disk)?;
-        if let Some(found) = &found {
-            found.check(&Identity { cluster: self.context.config.cluster.clone(), node: me }, &*disk)?;
-        }
+        let has_log = self.context.config.identity().has_log(&*disk)?;
         let cannot = || format!("cannot write in {}", folder.display());
         let log_start = LogStart::read_or_draw(&folder).with_context(cannot)?;
         // A node that joins a chain or a set of registers later has promised nothing until it is told that it is a member.
@@ -209,7 +206,7 @@ impl KeyspaceInstance {
             Replication::Quorum => !self.nodes().contains(&me),
             Replication::Local | Replication::Consensus | Replication::Gossip => false,
         };
-        if found.is_some() || log_start.is_after_loss || joins_later {
+        if has_log || log_start.is_after_loss || joins_later {
             return Ok((disk, log_start));
         }
         let command = Command::Begin { keyspace: self.number, node: me, nonce: log_start.name };
