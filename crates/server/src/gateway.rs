@@ -11,7 +11,7 @@ use quorate_frontend::peers::ClientPorts;
 use quorate_frontend::{Cluster, Frontend, Limits, Member, NodeParts, serve_nodes};
 use quorate_gateway::{ClientTls, serve as serve_gateway};
 use quorate_node::config::{Config, GossipKey, MemberConfig};
-use quorate_node::keyspace::{Keyspace, Message};
+use quorate_node::keyspace::{Keyspace, Message, until_stopped};
 use quorate_node::membership::Membership;
 use quorate_node::metrics::Metrics;
 use quorate_node::mounts::Mounts;
@@ -22,7 +22,6 @@ use tokio::sync::watch;
 
 use crate::exposure;
 use crate::listen::listen;
-use crate::running::until_stopped;
 
 /// What a gateway needs, on any thread.
 #[derive(Clone)]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::LocalBoxFuture;
+use quorate_node::keyspace::until_stopped;
 use quorate_node::membership::Membership;
 use quorate_node::node::Node;
 use tokio::sync::watch;
@@ -64,9 +65,4 @@ impl Running {
         }
         outcome
     }
-}
-
-pub(crate) async fn until_stopped(mut stopped: watch::Receiver<bool>) {
-    // An error means that the sender is gone, which also means to stop.
-    let _ = stopped.wait_for(|stopped| *stopped).await;
 }

@@ -8,6 +8,7 @@ use futures_util::FutureExt as _;
 use quorate_frontend::auth::Auth;
 use quorate_gateway::{ClientTls, serve_metrics};
 use quorate_node::config::Config;
+use quorate_node::keyspace::until_stopped;
 use quorate_node::membership::Membership;
 use quorate_node::mounts::KeyspaceSupervisor;
 use quorate_node::node::Node;
@@ -20,7 +21,7 @@ use tokio::task::spawn_local;
 
 use crate::gateway::{self, GatewayParts};
 use crate::listen::{listen, listen_for_metrics};
-use crate::running::{Running, until_stopped};
+use crate::running::Running;
 use crate::{Launch, Server, metrics, systemd, tasks, workflows};
 
 /// Starts all parts of the node. Its first loop begins with [`Running::run`].

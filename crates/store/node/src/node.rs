@@ -11,9 +11,9 @@ use quorate_metrics::Page;
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::paxos::log;
 
-use quorate_runtime::host::{Host, HostConfig, HostError, panic_text};
-use quorate_runtime::net::{Exchange, Levels, NetConfig, Security};
-use quorate_runtime::wal::{Folder, Options, WalError};
+use quorate_runtime::host::{Host, HostError, panic_text};
+use quorate_runtime::net::{Exchange, Levels, Security};
+use quorate_runtime::wal::{Folder, WalError};
 use quorate_storage::{Store, StoreOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -22,8 +22,8 @@ use crate::bootstrap::{Agreement, Bootstrap, FirstMembers, known_cluster};
 use crate::config::Config;
 use crate::folder;
 use crate::keyspace::{
-    AdapterOptions, Directory, Founding, Keyspace, KeyspaceEnd, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter,
-    LoopMetrics, Message, OrderedBy, REQUESTS_LEN_MAX, Role, STORE_RUNS_HELP, Schedule, TickTimer, chain_processes,
+    AdapterOptions, Directory, Founding, Keyspace, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, LoopMetrics, Message,
+    OrderedBy, REQUESTS_LEN_MAX, Role, STORE_RUNS_HELP, Schedule, TickTimer, chain_processes, host_config,
     start_new_epoch, system_processes,
 };
 use crate::repair::{self, MismatchedFiles};
@@ -121,12 +121,8 @@ impl Node {
             me,
             keyspace: 0,
             ordered_by: OrderedBy::Chain,
-            checkpoint_growth_bytes: config.bounds.checkpoint_growth_bytes(me),
-            operation_ids: config.bounds.idempotency_ttl(),
-            compare_every: config.bounds.compare_every(),
+            bounds: config.bounds.clone(),
             auto_compaction: config.auto_compaction(None),
-            read_rounds: false, // neither log of this loop has the choice
-            failover_min: config.bounds.failover_min(),
             schedule: Schedule::default(),
             store: store.clone(),
         };
@@ -136,17 +132,11 @@ impl Node {
         processes.extend(system_processes(me, config.system(), bootstrap.knows_promises(), failover_min)?);
         start_new_epoch(&mut processes);
 
-        let others = config.members.iter().filter(|member| member.id != config.node);
-        let others = others.map(|member| (NodeId(member.id), member.peer.clone())).collect();
-        let mut host = HostConfig::new(NetConfig::new(config.cluster.clone(), me, others));
+        let mut host = host_config(&config, &config.data, config.bounds.cut_growth_bytes());
+        host.net.peers = config.others().map(|member| (NodeId(member.id), member.peer.clone())).collect();
         host.net.security = security.clone();
         host.net.introduction = first.introduction(&config, bootstrap);
         host.net.introduction.founders = agreement.founders.clone();
-        let (bytes_max, reserve_bytes) = (config.bounds.log_bytes, config.bounds.log_reserve_bytes());
-        host.wal = Options { bytes_max, reserve_bytes, ..Options::default() };
-        host.compact_growth_bytes = config.bounds.cut_growth_bytes();
-        host.flight_path = Some(config.data.join("flight.txt"));
-        let KeyspaceEnd { incoming, requests, revisions, views, signals } = end;
         let metrics = LoopMetrics::default();
         let known = Directory { state: Arc::new(known_cluster::read(&config.data)), ..Directory::default() };
         let (directory_sender, directory) = watch::channel(known);
@@ -154,8 +144,8 @@ impl Node {
         host.net.levels = Arc::clone(&levels);
         let side = KeyspaceSide::Default(founding, directory_sender, levels);
         let timer = TickTimer::default();
-        let adapter = LogAdapter::new(options, side, revisions, views, signals, metrics.clone(), timer.clone());
-        let (host, recovered) = Host::open(host, disk, peers, processes, adapter, incoming)?;
+        let adapter = LogAdapter::new(options, side, &end, metrics.clone(), timer.clone());
+        let (host, recovered) = Host::open(host, disk, peers, processes, adapter, end.incoming)?;
         let member = host.driver().process(Pid::chain(me.0, 0)).and_then(Role::chain);
         if let Some((lacks, member)) = member.and_then(|member| Some((member.lacks()?, member))) {
             let holds = member.applied();
@@ -180,7 +170,7 @@ impl Node {
                 "the log had a torn end of {bytes} bytes at {file}:{offset}, never acknowledged; it was cut"
             );
         }
-        Ok(Self { config, host, keyspace, requests, metrics, timer, store, directory, agreement })
+        Ok(Self { config, host, keyspace, requests: end.requests, metrics, timer, store, directory, agreement })
     }
 
     /// The configuration, completed with the members with which the node started, and with all nodes that it knows.
@@ -229,12 +219,7 @@ impl Node {
     pub async fn run(self, shutdown: impl Future<Output = ()>) -> anyhow::Result<()> {
         let security = self.exchange().security().clone();
         let Self { config, host, requests, store, timer, agreement, .. } = self;
-        let ticking = async {
-            // The store may fail in a gateway's thread, which ends with its request. So this loop checks for a failure, too.
-            while store.failure().is_none() && requests.send(KeyspaceRequest::Tick).await.is_ok() {
-                timer.wait().await;
-            }
-        };
+        let ticking = timer.run(&requests, || KeyspaceRequest::Tick, Some(&store));
         let outcome = tokio::select! {
             outcome = host.run(shutdown) => match outcome {
                 Err(HostError::Wal(error @ WalError::Full { .. })) => Err(OutOfRoom(error.to_string()).into()),

@@ -100,12 +100,6 @@ impl Bounds {
         Duration::from_millis(self.failover_min_ms)
     }
 
-    /// How often members compare their data; `None` if they never do.
-    #[must_use]
-    pub fn compare_every(&self) -> Option<Duration> {
-        (self.compare_ms > 0).then(|| Duration::from_millis(self.compare_ms))
-    }
-
     /// The number of threads that serve clients.
     #[must_use]
     pub fn gateway_thread_count(&self) -> usize {

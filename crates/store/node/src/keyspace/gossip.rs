@@ -14,7 +14,8 @@ use quorate_control::swami::Step;
 use quorate_kv::{Answer, Command, Delete, Done, Put, Range, Refused, Reply, Revision, Span};
 use quorate_metrics::Distribution;
 use quorate_model::{Instant, Machine as _, NodeId, Pid};
-use quorate_protocols::gossip::push_pull::{self, Request};
+use quorate_protocols::Message::Local;
+use quorate_protocols::gossip::push_pull::{LocalMessage, Request};
 use quorate_runtime::clock;
 use quorate_runtime::host::{AdapterContext, HostAdapter};
 use tokio::sync::{oneshot, watch};
@@ -97,19 +98,18 @@ impl GossipAdapter {
         me: NodeId,
         keyspace: u32,
         store: Kv,
-        end: KeyspaceEnd,
+        end: &KeyspaceEnd,
         reporter: MoveReporter,
         metrics: LoopMetrics,
     ) -> Self {
-        let KeyspaceEnd { revisions, views, signals, .. } = end;
         Self {
             me,
             keyspace,
             store,
             has_begun: false,
-            revisions,
-            views,
-            signals,
+            revisions: end.revisions.clone(),
+            views: end.views.clone(),
+            signals: Arc::clone(&end.signals),
             pending: BTreeMap::new(),
             // Requests of an earlier epoch may still be answered, so no token is ever used twice.
             token_next: clock::wall_ms() << 20,
@@ -142,8 +142,9 @@ impl GossipAdapter {
         self
     }
 
-    fn outside(&self) -> Pid {
-        Pid::outside(self.me.0, self.keyspace)
+    /// Sends a message to this node's replica. Returns whether it was accepted.
+    fn tell(&self, message: LocalMessage<Bytes, Bytes>, cx: &mut AdapterContext<'_, Role>) -> bool {
+        cx.push(Pid::outside(self.me.0, self.keyspace), self.replica_pid(), Local(message)).is_ok()
     }
 
     fn replica_pid(&self) -> Pid {
@@ -189,13 +190,11 @@ impl GossipAdapter {
                 continue; // the store had this entry when it was filled
             }
             self.store.skip_to(Revision(revision.0 - 1));
-            self.store.apply(
-                number,
-                &match value {
-                    Some(value) => Command::Put(Put::new(key, value)),
-                    None => Command::Delete(Delete { span: Span::Key(key), prev_kv: false }),
-                },
-            );
+            let command = match value {
+                Some(value) => Command::Put(Put::new(key, value)),
+                None => Command::Delete(Delete { span: Span::Key(key), prev_kv: false }),
+            };
+            self.store.apply(number, &command);
             // A deletion may arrive before the value that it deletes. It changes nothing in the store then, but has a revision.
             self.store.skip_to(revision);
         }
@@ -228,9 +227,7 @@ impl GossipAdapter {
         let (tokens, left) = (self.token_next..self.token_next + writes.len() as u64, writes.len());
         self.token_next = tokens.end;
         for (token, request) in tokens.clone().zip(writes) {
-            let message =
-                push_pull::Message::Local(push_pull::LocalMessage::Ask { token, wall_ms: clock::wall_ms(), request });
-            if cx.push(self.outside(), self.replica_pid(), message).is_err() {
+            if !self.tell(LocalMessage::Ask { token, wall_ms: clock::wall_ms(), request }, cx) {
                 // The writes before this one take effect, so only the first write can be refused.
                 let refusal = if token == tokens.start { Refusal::Busy } else { Refusal::Unknown };
                 return drop(caller.send(Err(refusal)));
@@ -260,16 +257,10 @@ impl GossipAdapter {
     /// Follows the decisions on which nodes have the keyspace. A newcomer answers requests when it has everything that another replica had.
     /// A replica that has to leave stops to answer, and leaves when all remaining replicas have everything that it had then.
     fn advance_move(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        let state = Arc::clone(&self.reporter.directory().state);
+        let state = self.reporter.state();
         let nodes = state.keyspaces.get(&self.keyspace).map(|keyspace| &keyspace.founders);
         if let Some(nodes) = nodes.filter(|nodes| **nodes != self.nodes)
-            && cx
-                .push(
-                    self.outside(),
-                    self.replica_pid(),
-                    push_pull::Message::Local(push_pull::LocalMessage::Replicas(nodes.clone())),
-                )
-                .is_ok()
+            && self.tell(LocalMessage::Replicas(nodes.clone()), cx)
         {
             self.nodes.clone_from(nodes); // else the next tick tries again
         }
@@ -320,11 +311,9 @@ impl GossipAdapter {
 
     fn tick(&mut self, cx: &mut AdapterContext<'_, Role>) {
         self.advance_move(cx);
-        if self.clock_sent_at.is_none_or(|sent_at| cx.now - sent_at >= CLOCK_INTERVAL) {
-            let now = push_pull::Message::Local(push_pull::LocalMessage::WallClock { wall_ms: clock::wall_ms() });
-            if cx.push(self.outside(), self.replica_pid(), now).is_ok() {
-                self.clock_sent_at = Some(cx.now);
-            } // else the next tick tries again
+        let is_due = self.clock_sent_at.is_none_or(|sent_at| cx.now - sent_at >= CLOCK_INTERVAL);
+        if is_due && self.tell(LocalMessage::WallClock { wall_ms: clock::wall_ms() }, cx) {
+            self.clock_sent_at = Some(cx.now); // else the next tick tries again
         }
         let view = self.store.view();
         let (revision, compacted) = (view.revision().0, view.compacted().0);
@@ -417,8 +406,7 @@ impl HostAdapter<Role> for GossipAdapter {
 
     fn after_batch(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let is_full = cx.wal().is_full();
-        let message = push_pull::Message::Local(push_pull::LocalMessage::HasSpace(!is_full));
-        if is_full != self.is_full && cx.push(self.outside(), self.replica_pid(), message).is_ok() {
+        if is_full != self.is_full && self.tell(LocalMessage::HasSpace(!is_full), cx) {
             self.is_full = is_full;
         }
         let Some(replica) = cx.process(self.replica_pid()).and_then(Role::replica) else { return };
@@ -443,12 +431,8 @@ impl HostAdapter<Role> for GossipAdapter {
     fn on_message(&mut self, _: Pid, _: Pid, message: Message, cx: &mut AdapterContext<'_, Role>) {
         self.fill_store(cx);
         match message {
-            Message::Gossip(push_pull::Message::Local(push_pull::LocalMessage::Changed { first, entries })) => {
-                self.on_entries(first, entries)
-            }
-            Message::Gossip(push_pull::Message::Local(push_pull::LocalMessage::Answered { token, .. })) => {
-                self.on_written(token)
-            }
+            Message::Gossip(Local(LocalMessage::Changed { first, entries })) => self.on_entries(first, entries),
+            Message::Gossip(Local(LocalMessage::Answered { token, .. })) => self.on_written(token),
             _ => {} // a message for a process
         }
     }

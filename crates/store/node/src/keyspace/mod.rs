@@ -37,10 +37,9 @@ pub(crate) use metrics::STORE_RUNS_HELP;
 pub use move_reporter::MoveReporter;
 pub use processes::{Message, Record, Role, Timer};
 pub use registers::{RegisterAdapter, RegisterAnswer, RegisterLoopRequest, RegisterRequest, Registers};
-pub use signals::InUse;
 pub(crate) use signals::LastUse;
-pub use signals::Signals;
-pub use start::{Processes, chain_processes, start_new_epoch, system_processes};
+pub use signals::{InUse, Signals};
+pub use start::{Processes, chain_processes, host_config, start_new_epoch, system_processes, until_stopped};
 pub use tick_timer::TickTimer;
 
 /// How many requests may wait for the loop of a keyspace.
@@ -199,7 +198,7 @@ pub struct Status {
     pub is_current: bool,
 }
 
-/// A handle to a keyspace's loop.
+/// A handle to a keyspace's loop. A call whose outcome is unknown ends with [`Refusal::Unknown`], never with another refusal.
 #[derive(Clone, Debug)]
 pub struct Keyspace {
     requests: mpsc::Sender<KeyspaceRequest>,
@@ -235,13 +234,6 @@ pub struct Views {
 }
 
 impl Views {
-    fn of(keyspace: Keyspace) -> Self {
-        keyspace.signals.observer_count.fetch_add(1, Ordering::Relaxed);
-        let views = Self { keyspace };
-        views.notify_loop();
-        views
-    }
-
     /// Tells the loop to look at the signals. If its queue is full, the loop does so at its next tick.
     fn notify_loop(&self) {
         let _ = self.keyspace.requests.try_send(KeyspaceRequest::Observe);
@@ -274,32 +266,21 @@ impl Keyspace {
     }
 
     /// Orders a command, and waits until it is committed and applied on this node.
-    ///
-    /// # Errors
-    /// See [`Refusal`]. An outcome that is unknown is reported as `Unknown`, never as a failure.
     pub async fn propose(&self, command: Command) -> Result<Answer, Refusal> {
         self.signals.used.note();
         if command.longest_key_bytes() > CLIENT_KEY_BYTES_MAX {
             return Err(Refusal::KeyTooLong);
         }
-        let (answer, answered) = oneshot::channel();
-        self.send(KeyspaceRequest::Propose(command, answer), answered).await?
+        self.ask(|answer| KeyspaceRequest::Propose(command, answer)).await?
     }
 
     /// A linearizable view of `spans`: it has every write to them that was acknowledged anywhere before this call.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub async fn read(&self, spans: Vec<Span>) -> Result<View, Refusal> {
         self.signals.used.note();
-        let (answer, answered) = oneshot::channel();
-        self.send(KeyspaceRequest::Read(spans, answer), answered).await?
+        self.ask(|answer| KeyspaceRequest::Read(spans, answer)).await?
     }
 
     /// The store as this node has it: serializable, perhaps older than on other nodes, and never older than when this node started.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub async fn peek(&self) -> Result<View, Refusal> {
         self.signals.used.note();
         self.look().await
@@ -307,8 +288,7 @@ impl Keyspace {
 
     /// Like [`Keyspace::peek`], for the node's own purposes: it does not count as a use of the keyspace.
     pub async fn look(&self) -> Result<View, Refusal> {
-        let (answer, answered) = oneshot::channel();
-        self.send(KeyspaceRequest::Peek(answer), answered).await?
+        self.ask(KeyspaceRequest::Peek).await?
     }
 
     /// How long ago a client last used the keyspace on this node.
@@ -340,7 +320,10 @@ impl Keyspace {
     /// Makes the loop publish views for as long as the result is held; see [`Keyspace::published`].
     #[must_use]
     pub fn observe(&self) -> Views {
-        Views::of(self.clone())
+        self.signals.observer_count.fetch_add(1, Ordering::Relaxed);
+        let views = Views { keyspace: self.clone() };
+        views.notify_loop();
+        views
     }
 
     /// The newest view that was published. It may be old if nothing holds the result of [`Keyspace::observe`].
@@ -369,9 +352,6 @@ impl Keyspace {
 
     /// Renews a lease and returns its term in milliseconds; `None` when it does not exist. A renewal waits for its turn, however full the
     /// queue is. It is never refused as `Busy`, because leases would end for that.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub async fn keep_alive(&self, lease: LeaseId) -> Result<Option<i64>, Refusal> {
         self.signals.used.note();
         let (answer, answered) = oneshot::channel();
@@ -383,12 +363,8 @@ impl Keyspace {
     }
 
     /// How long a lease has left; `None` when it does not exist.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub async fn remaining(&self, lease: LeaseId) -> Result<Option<LeaseTime>, Refusal> {
-        let (answer, answered) = oneshot::channel();
-        self.send(KeyspaceRequest::Remaining(lease, answer), answered).await?
+        self.ask(|answer| KeyspaceRequest::Remaining(lease, answer)).await?
     }
 
     /// Like [`Keyspace::remaining`], but returns the receiver of the answer instead of waiting. `None` if the queue is full.
@@ -398,15 +374,11 @@ impl Keyspace {
     }
 
     /// Sends a request to the log of the `_system` keyspace.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub async fn system(
         &self,
         request: Request<swami::Command, swami::Query>,
     ) -> Result<Outcome<swami::Answer>, Refusal> {
-        let (answer, answered) = oneshot::channel();
-        self.send(KeyspaceRequest::System(request, answer), answered).await?
+        self.ask(|answer| KeyspaceRequest::System(request, answer)).await?
     }
 
     /// Like [`Keyspace::system`], but does not wait. The caller sees the result in the published decisions, and repeats the request if need
@@ -417,21 +389,13 @@ impl Keyspace {
     }
 
     /// The cluster as this node knows it, perhaps older than on other nodes.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub async fn cluster(&self) -> Result<Box<Cluster>, Refusal> {
-        let (answer, answered) = oneshot::channel();
-        self.send(KeyspaceRequest::Cluster(answer), answered).await
+        self.ask(KeyspaceRequest::Cluster).await
     }
 
     /// The state of this node's member of the keyspace's chain.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub async fn own(&self) -> Result<Box<Own>, Refusal> {
-        let (answer, answered) = oneshot::channel();
-        self.send(KeyspaceRequest::Own(answer), answered).await
+        self.ask(KeyspaceRequest::Own).await
     }
 
     /// Tells the loop whether gossip reaches a node. This is a hint, on which no safety property depends.
@@ -440,12 +404,8 @@ impl Keyspace {
     }
 
     /// The status of the loop.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub async fn status(&self) -> Result<Status, Refusal> {
-        let (answer, answered) = oneshot::channel();
-        let status = self.send(KeyspaceRequest::Status(answer), answered).await?;
+        let status = self.ask(KeyspaceRequest::Status).await?;
         self.signals.on_configuration(status.configuration);
         Ok(status)
     }
@@ -457,16 +417,28 @@ impl Keyspace {
         self.signals.term.load(Ordering::Relaxed)
     }
 
-    async fn send<T>(&self, request: KeyspaceRequest, answered: oneshot::Receiver<T>) -> Result<T, Refusal> {
-        match self.requests.try_send(request) {
-            Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(_)) => return Err(Refusal::Busy),
-            Err(mpsc::error::TrySendError::Closed(_)) => return Err(Refusal::Stopped),
-        }
-        match tokio::time::timeout(self.request_timeout, answered).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => Err(Refusal::Unknown), // the loop ended with the request
-            Err(_) => Err(Refusal::Unknown),
-        }
+    fn ask<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> KeyspaceRequest,
+    ) -> impl Future<Output = Result<T, Refusal>> {
+        ask(&self.requests, request, self.request_timeout)
+    }
+}
+
+/// Sends a request to a loop, unless its queue is full, and waits for the answer.
+async fn ask<R, T>(
+    requests: &mpsc::Sender<R>,
+    request: impl FnOnce(oneshot::Sender<T>) -> R,
+    timeout: Duration,
+) -> Result<T, Refusal> {
+    let (answer, answered) = oneshot::channel();
+    match requests.try_send(request(answer)) {
+        Ok(()) => {}
+        Err(mpsc::error::TrySendError::Full(_)) => return Err(Refusal::Busy),
+        Err(mpsc::error::TrySendError::Closed(_)) => return Err(Refusal::Stopped),
+    }
+    match tokio::time::timeout(timeout, answered).await {
+        Ok(Ok(answer)) => Ok(answer),
+        Ok(Err(_)) | Err(_) => Err(Refusal::Unknown), // the loop ended with the request, or no answer came in time
     }
 }

@@ -33,10 +33,14 @@ impl MoveReporter {
         Self { keyspace, directory, system, last_report: None }
     }
 
+    /// The newest decisions.
+    pub(super) fn state(&self) -> Arc<State> {
+        Arc::clone(&self.directory.borrow().state)
+    }
+
     /// The decisions, if the keyspace is moving.
     pub(super) fn state_if_moving(&self) -> Option<Arc<State>> {
-        let state = Arc::clone(&self.directory.borrow().state);
-        state.moves.contains_key(&self.keyspace).then_some(state)
+        Some(self.state()).filter(|state| state.moves.contains_key(&self.keyspace))
     }
 
     /// All decisions.

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use quorate_kv::{Answer, LeaseId};
-use quorate_model::{DecodeError, Instant, Reader, Wire};
+use quorate_model::{Instant, Wire, wire_enum, wire_struct};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::Refusal;
@@ -115,51 +115,33 @@ impl Unconfirmed {
 }
 
 impl Wire for PeerRpc {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.id.node.encode(out);
-        self.id.number.encode(out);
-        match self.body {
-            PeerRpcBody::KeepAlive(lease) => {
-                out.push(1);
-                lease.0.encode(out);
-            }
-            PeerRpcBody::KeptAlive(term) => {
-                out.push(2);
-                term.encode(out);
-            }
-            PeerRpcBody::Remaining(lease) => {
-                out.push(3);
-                lease.0.encode(out);
-            }
-            PeerRpcBody::RemainingIs(time) => {
-                out.push(4);
-                time.encode(out);
-            }
-            PeerRpcBody::Holds(index, hash) => {
-                out.push(5);
-                index.encode(out);
-                hash.encode(out);
-            }
-        }
-    }
+    wire_struct!(id, body);
+}
 
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let id = PeerRpcId { node: u32::decode(input)?, number: u64::decode(input)? };
-        let body = match input.byte()? {
-            1 => PeerRpcBody::KeepAlive(LeaseId(i64::decode(input)?)),
-            2 => PeerRpcBody::KeptAlive(Wire::decode(input)?),
-            3 => PeerRpcBody::Remaining(LeaseId(i64::decode(input)?)),
-            4 => PeerRpcBody::RemainingIs(Wire::decode(input)?),
-            5 => PeerRpcBody::Holds(Wire::decode(input)?, Wire::decode(input)?),
-            other => return Err(DecodeError::Unknown { what: "note", value: other.into() }),
-        };
-        Ok(Self { id, body })
+impl Wire for PeerRpcId {
+    wire_struct!(node, number);
+}
+
+impl Wire for PeerRpcBody {
+    wire_enum! { "note",
+        1 => KeepAlive(lease),
+        2 => KeptAlive(term),
+        3 => Remaining(lease),
+        4 => RemainingIs(time),
+        5 => Holds(index, hash),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_rpc_is_its_id_a_tag_and_its_fields() {
+        let rpc = PeerRpc { id: PeerRpcId { node: 2, number: 77 }, body: PeerRpcBody::KeepAlive(LeaseId(-5)) };
+        let parts = [2_u32.to_bytes(), 77_u64.to_bytes(), vec![1].into(), (-5_i64).to_bytes()];
+        assert_eq!(rpc.to_bytes(), parts.concat());
+    }
 
     #[test]
     fn each_rpc_is_decoded_from_its_bytes() {

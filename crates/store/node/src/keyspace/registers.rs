@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_control::swami::Step;
+use quorate_control::swami::{State, Step};
 use quorate_model::{Instant, NodeId, Pid};
-use quorate_protocols::abd;
+use quorate_protocols::Message::{Local, Peer};
+use quorate_protocols::abd::{self, LocalMessage, PeerMessage};
 use quorate_runtime::clock;
 use quorate_runtime::host::{AdapterContext, HostAdapter};
 use tokio::sync::{mpsc, oneshot};
@@ -25,12 +26,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub type RegisterRequest = abd::Request<Bytes, Bytes>;
 /// An answer of registers.
 pub type RegisterAnswer = abd::Answer<Bytes, Bytes>;
+type Caller = oneshot::Sender<Result<RegisterAnswer, Refusal>>;
 
 /// A request to the loop.
 #[derive(Debug)]
 pub enum RegisterLoopRequest {
     /// A request to registers, and where the answer is sent.
-    Request(RegisterRequest, oneshot::Sender<Result<RegisterAnswer, Refusal>>),
+    Request(RegisterRequest, Caller),
     /// The connection to this node broke.
     Unreached(NodeId),
     /// Do everything that is due.
@@ -66,20 +68,10 @@ impl Registers {
     pub async fn ask(&self, request: RegisterRequest) -> Result<RegisterAnswer, Refusal> {
         self.used.note();
         let permit = self.admission.admit().ok_or(Refusal::Busy)?;
-        let (answer, answered) = oneshot::channel();
-        match self.requests.try_send(RegisterLoopRequest::Request(request, answer)) {
-            Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(_)) => return Err(Refusal::Busy),
-            Err(mpsc::error::TrySendError::Closed(_)) => return Err(Refusal::Stopped),
-        }
-        match tokio::time::timeout(self.request_timeout, answered).await {
-            Ok(Ok(Ok(answer))) => {
-                permit.answered();
-                Ok(answer)
-            }
-            Ok(Ok(refused)) => refused,
-            Ok(Err(_)) | Err(_) => Err(Refusal::Unknown), // the loop ended with the request, or a quorum is silent
-        }
+        let request = |answer| RegisterLoopRequest::Request(request, answer);
+        let answer = super::ask(&self.requests, request, self.request_timeout).await??;
+        permit.answered();
+        Ok(answer)
     }
 }
 
@@ -87,7 +79,7 @@ impl Registers {
 pub struct RegisterAdapter {
     me: NodeId,
     keyspace: u32,
-    callers: HashMap<u64, oneshot::Sender<Result<RegisterAnswer, Refusal>>>,
+    callers: HashMap<u64, Caller>,
     token_next: u64,
     /// The client was told to forget all requests with tokens below this one, because no caller waits for them.
     forgotten_below: u64,
@@ -125,6 +117,20 @@ impl RegisterAdapter {
         }
     }
 
+    fn pass_on(&mut self, request: RegisterRequest, caller: Caller, cx: &mut AdapterContext<'_, Role>) {
+        if matches!(request, RegisterRequest::Write(_, Some(_)))
+            && let Some(refusal) = self.lacks_room(cx)
+        {
+            return drop(caller.send(Err(refusal))); // the caller may have given up
+        }
+        let token = self.token_next;
+        self.token_next += 1;
+        self.callers.insert(token, caller);
+        if !self.send(Pid::client, Local(LocalMessage::Ask { token, request }), cx) {
+            self.answer(token, Err(Refusal::Busy));
+        }
+    }
+
     /// Forgets requests whose callers have given up.
     fn forget_requests(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let callers_len = self.callers.len();
@@ -133,51 +139,42 @@ impl RegisterAdapter {
             return;
         }
         let below = self.callers.keys().copied().min().unwrap_or(self.token_next);
-        if below > self.forgotten_below
-            && cx
-                .push(
-                    self.outside(),
-                    Pid::client(self.me.0, self.keyspace),
-                    abd::Message::Local(abd::LocalMessage::Forget { below }),
-                )
-                .is_ok()
-        {
+        if below > self.forgotten_below && self.send(Pid::client, Local(LocalMessage::Forget { below }), cx) {
             self.forgotten_below = below;
         }
     }
 
     /// Tells the processes which disks hold the registers, if that has changed.
     fn update_configuration(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        let state = Arc::clone(&self.reporter.directory().state);
-        let registers = state.keyspaces.get(&self.keyspace).and_then(|keyspace| keyspace.registers.as_ref());
-        let is_news = |it: &&abd::Configuration| it.number > self.configured;
-        let Some(configuration) = registers.filter(is_news) else { return };
-        let processes = [Pid::storage(self.me.0, self.keyspace), Pid::client(self.me.0, self.keyspace)];
-        let configured = || abd::Message::Peer(abd::PeerMessage::Configured(configuration.clone()));
-        if processes.iter().all(|process| cx.push(self.outside(), *process, configured()).is_ok()) {
+        let state = self.reporter.state();
+        let Some(configuration) = self.decided(&state).filter(|it| it.number > self.configured) else { return };
+        let configured = || Peer(PeerMessage::Configured(configuration.clone()));
+        if self.send(Pid::storage, configured(), cx) && self.send(Pid::client, configured(), cx) {
             self.configured = configuration.number;
         } // else the next tick tries again
     }
 
+    /// The disks that hold the registers, once the cluster has decided on them.
+    fn decided<'s>(&self, state: &'s State) -> Option<&'s abd::Configuration> {
+        state.keyspaces.get(&self.keyspace)?.registers.as_ref()
+    }
+
+    /// The decisions, if the registers are moving to this node.
+    fn state_if_arriving(&self) -> Option<Arc<State>> {
+        self.reporter.state_if_moving().filter(|state| state.lacks(self.keyspace, self.me))
+    }
+
     /// If the registers are moving to this node, sends its storage a query. The storage answers when it has copied everything to its disk.
     fn advance_move(&self, cx: &mut AdapterContext<'_, Role>) {
-        let Some(state) = self.reporter.state_if_moving().filter(|state| state.lacks(self.keyspace, self.me)) else {
-            return;
-        };
-        let registers = state.keyspaces.get(&self.keyspace).and_then(|keyspace| keyspace.registers.as_ref());
-        let Some(configuration) = registers.map(|registers| registers.number) else { return };
-        let query = abd::Message::Peer(abd::PeerMessage::Query {
-            configuration,
-            round: abd::Round { epoch: 0, number: 0 },
-            key: Bytes::new(),
-        });
-        // If this fails, the next tick tries again.
-        let _ = cx.push(self.outside(), Pid::storage(self.me.0, self.keyspace), query);
+        let Some(state) = self.state_if_arriving() else { return };
+        let Some(configuration) = self.decided(&state).map(|it| it.number) else { return };
+        let query = PeerMessage::Query { configuration, round: abd::Round { epoch: 0, number: 0 }, key: Bytes::new() };
+        self.send(Pid::storage, Peer(query), cx); // if this fails, the next tick tries again
     }
 
     /// The storage has answered that query.
     fn on_copied(&mut self, cx: &AdapterContext<'_, Role>) {
-        if let Some(state) = self.reporter.state_if_moving().filter(|state| state.lacks(self.keyspace, self.me)) {
+        if let Some(state) = self.state_if_arriving() {
             self.reporter.report(&state, Step::Holds(self.me), cx.now);
         }
     }
@@ -204,8 +201,14 @@ impl RegisterAdapter {
         Some(refusal)
     }
 
-    fn outside(&self) -> Pid {
-        Pid::outside(self.me.0, self.keyspace)
+    /// Sends a message to this node's client or storage. Returns whether it was accepted.
+    fn send(
+        &self,
+        to: fn(u32, u32) -> Pid,
+        message: abd::Message<Bytes, Bytes>,
+        cx: &mut AdapterContext<'_, Role>,
+    ) -> bool {
+        cx.push(Pid::outside(self.me.0, self.keyspace), to(self.me.0, self.keyspace), message).is_ok()
     }
 
     fn answer(&mut self, token: u64, answer: Result<RegisterAnswer, Refusal>) {
@@ -219,39 +222,23 @@ impl HostAdapter<Role> for RegisterAdapter {
     type Request = RegisterLoopRequest;
 
     fn on_request(&mut self, request: RegisterLoopRequest, cx: &mut AdapterContext<'_, Role>) {
-        let (request, caller) = match request {
-            RegisterLoopRequest::Request(request, caller) => (request, caller),
+        match request {
+            RegisterLoopRequest::Request(request, caller) => self.pass_on(request, caller, cx),
             RegisterLoopRequest::Unreached(node) => {
-                let client = Pid::client(self.me.0, self.keyspace);
                 // If this fails, the client finds out by its timeout.
-                let _ = cx.push(self.outside(), client, abd::Message::Local(abd::LocalMessage::Disconnected(node)));
-                return;
+                self.send(Pid::client, Local(LocalMessage::Disconnected(node)), cx);
             }
             RegisterLoopRequest::Tick => {
                 self.forget_requests(cx);
                 self.advance_move(cx);
-                return self.update_configuration(cx);
+                self.update_configuration(cx);
             }
-        };
-        if matches!(request, RegisterRequest::Write(_, Some(_)))
-            && let Some(refusal) = self.lacks_room(cx)
-        {
-            let _ = caller.send(Err(refusal)); // the caller may have given up
-            return;
-        }
-        let token = self.token_next;
-        self.token_next += 1;
-        let client = Pid::client(self.me.0, self.keyspace);
-        match cx.push(self.outside(), client, abd::Message::Local(abd::LocalMessage::Ask { token, request })) {
-            Ok(()) => drop(self.callers.insert(token, caller)),
-            Err(_) => drop(caller.send(Err(Refusal::Busy))),
         }
     }
 
     fn after_batch(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let is_full = cx.wal().is_full();
-        let room = || abd::Message::Local(abd::LocalMessage::HasSpace(!is_full));
-        if is_full != self.is_full && cx.push(self.outside(), Pid::storage(self.me.0, self.keyspace), room()).is_ok() {
+        if is_full != self.is_full && self.send(Pid::storage, Local(LocalMessage::HasSpace(!is_full)), cx) {
             self.is_full = is_full;
         }
         let storage = self.storage(cx);
@@ -269,13 +256,9 @@ impl HostAdapter<Role> for RegisterAdapter {
 
     fn on_message(&mut self, _: Pid, _: Pid, message: Message, cx: &mut AdapterContext<'_, Role>) {
         match message {
-            Message::Registers(abd::Message::Local(abd::LocalMessage::Answered { token, answer })) => {
-                self.answer(token, Ok(answer))
-            }
-            Message::Registers(abd::Message::Local(abd::LocalMessage::Busy { token })) => {
-                self.answer(token, Err(Refusal::Busy))
-            }
-            Message::Registers(abd::Message::Peer(abd::PeerMessage::QueryReply { .. })) => self.on_copied(cx),
+            Message::Registers(Local(LocalMessage::Answered { token, answer })) => self.answer(token, Ok(answer)),
+            Message::Registers(Local(LocalMessage::Busy { token })) => self.answer(token, Err(Refusal::Busy)),
+            Message::Registers(Peer(PeerMessage::QueryReply { .. })) => self.on_copied(cx),
             _ => {} // a message for a process
         }
     }

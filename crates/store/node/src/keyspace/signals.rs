@@ -10,7 +10,7 @@ use quorate_runtime::clock;
 use super::{Keyspace, View};
 
 /// See the module. Each side writes a value when it changes, and the other side reads the value when it needs it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Signals {
     /// How many gateways want views.
     pub(super) observer_count: AtomicUsize,
@@ -72,16 +72,9 @@ impl Drop for InUse {
 impl Signals {
     /// The signals of a loop whose store is as `view` shows it.
     pub(super) fn of(view: &View) -> Self {
-        Self {
-            observer_count: AtomicUsize::new(0),
-            reading_cost: AtomicUsize::new(view.reading_cost()),
-            has_prepared: AtomicBool::new(view.has_prepared()),
-            term: AtomicU64::new(0),
-            announced_term: AtomicU64::new(0),
-            head_changes: AtomicU64::new(0),
-            used: LastUse::default(),
-            user_count: AtomicUsize::new(0),
-        }
+        let signals = Self::default();
+        signals.on_change(view);
+        signals
     }
 
     /// How long ago the keyspace was last used.

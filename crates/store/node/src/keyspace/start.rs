@@ -1,5 +1,6 @@
-//! Creates the processes of a keyspace, as they are before they replay their log.
+//! Creates the processes of a keyspace, as they are before they replay their log, and what their host needs.
 
+use std::path::Path;
 use std::time::Duration;
 
 use quorate_control::cluster::SYSTEM_KEYSPACE;
@@ -8,8 +9,12 @@ use quorate_model::{NodeId, Pid};
 use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, NodeOptions, SILENCE_MAX};
 use quorate_protocols::paxos::log;
 use quorate_runtime::clock;
+use quorate_runtime::host::HostConfig;
+use quorate_runtime::net::NetConfig;
+use tokio::sync::watch;
 
 use super::{Kv, Role};
+use crate::config::Config;
 
 /// How many configuration events come before the first configuration of a chain.
 const CONFIGURATION_PREFIX_LEN: u64 = 1;
@@ -80,4 +85,20 @@ pub fn system_processes(
         (pid(Pid::client), Role::System(swami::Role::Client(client))),
         (pid(Pid::swami), Role::System(swami::Role::Swami(Box::new(swami)))),
     ])
+}
+
+/// For the loop of the keyspace in `folder`, whose log is cut when it has grown by `cut_growth_bytes`. It knows no other node yet.
+pub fn host_config(config: &Config, folder: &Path, cut_growth_bytes: u64) -> HostConfig {
+    let mut host = HostConfig::new(NetConfig::new(config.cluster.clone(), config.node_id(), [].into()));
+    host.wal.bytes_max = config.bounds.log_bytes;
+    host.wal.reserve_bytes = config.bounds.log_reserve_bytes();
+    host.compact_growth_bytes = cut_growth_bytes;
+    host.flight_path = Some(folder.join("flight.txt"));
+    host
+}
+
+/// Waits for the signal to stop.
+pub async fn until_stopped(mut stopped: watch::Receiver<bool>) {
+    // An error means that the sender is gone, which also means to stop.
+    let _ = stopped.wait_for(|stopped| *stopped).await;
 }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use quorate_model::Instant;
 use quorate_runtime::clock;
+use quorate_storage::Store;
+use tokio::sync::mpsc;
 
 /// The longest time between two ticks.
 const TICK: Duration = Duration::from_millis(50);
@@ -29,9 +31,12 @@ impl TickTimer {
         self.0.store(due.map_or(u64::MAX, |due| due.0), Ordering::Relaxed);
     }
 
-    /// Waits for the next tick.
-    pub async fn wait(&self) {
-        let due = Instant(self.0.load(Ordering::Relaxed));
-        tokio::time::sleep(due.since(clock::now()).clamp(SHORT_TICK, TICK)).await;
+    /// Sends `tick` to a loop whenever one is due, until the loop has ended or its store has failed. The store may fail in a gateway's
+    /// thread, which ends with its request, so this checks for a failure, too.
+    pub async fn run<R>(&self, requests: &mpsc::Sender<R>, tick: fn() -> R, store: Option<&Store>) {
+        while store.and_then(Store::failure).is_none() && requests.send(tick()).await.is_ok() {
+            let due = Instant(self.0.load(Ordering::Relaxed));
+            tokio::time::sleep(due.since(clock::now()).clamp(SHORT_TICK, TICK)).await;
+        }
     }
 }

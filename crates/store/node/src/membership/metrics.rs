@@ -16,7 +16,7 @@ impl Membership {
             });
         }
         page.gauge("quorate_gossip_health_signs", "Signs that this node hears badly; 0 is well.", self.health_signs());
-        page.gauge("quorate_gossip_rumours", "Rumours that this node tells.", self.rumours());
+        page.gauge("quorate_gossip_rumours", "Rumours that this node tells.", &self.0.gauges.rumours);
 
         let datagrams = self.datagrams();
         page.counter("quorate_gossip_sent_total", "Datagrams to other nodes.", &datagrams.sent);

@@ -101,29 +101,17 @@ impl Membership {
         let member = member(config, addresses, &records);
         let ring = key_ring(&config.cluster, &config.gossip_keys)?;
 
-        let seeds: Vec<_> = config.members.iter().map(|member| NodeId(member.id)).collect();
-        let (publish, roster) = watch::channel(Roster::of(seeds.iter().copied(), clock::now()));
+        let seeds = config.members.iter().map(|member| NodeId(member.id));
+        let (publish, roster) = watch::channel(Roster::of(seeds, clock::now()));
         let (requests, received) = mpsc::channel(REQUESTS_LEN_MAX);
         let gauges = Arc::<Gauges>::default();
-        let others = config.members.iter().filter(|member| member.id != config.node);
-        let others: Vec<_> = others.map(|member| (NodeId(member.id), member.peer.clone())).collect();
-        let inputs = thread::Inputs {
-            me,
-            member,
-            records,
-            ring,
-            socket,
-            others,
-            seeds,
-            publish,
-            requests: received,
-            gauges: Arc::clone(&gauges),
-        };
+        let others = config.others().map(|member| (NodeId(member.id), member.peer.clone())).collect();
+        let inputs = thread::Inputs { me, member, records, ring, socket, others, publish, gauges: Arc::clone(&gauges) };
         let (started, datagrams) = oneshot::channel();
         let (ends, ended) = oneshot::channel();
         std::thread::Builder::new()
             .name("gossip".to_owned())
-            .spawn(move || ends.send(thread::run(inputs, started)))
+            .spawn(move || ends.send(thread::run(inputs, received, started)))
             .context("cannot start the thread of gossip")?;
         let Ok(datagrams) = datagrams.await else {
             return Err(ended.await.ok().and_then(Result::err).unwrap_or_else(|| anyhow!("gossip did not start")));
@@ -166,12 +154,6 @@ impl Membership {
     #[must_use]
     pub fn health_signs(&self) -> u32 {
         self.0.gauges.health_signs.load(Ordering::Relaxed)
-    }
-
-    /// How many rumours this node spreads.
-    #[must_use]
-    pub fn rumours(&self) -> u64 {
-        self.0.gauges.rumours.load(Ordering::Relaxed)
     }
 
     /// Reports that a connection to `node` came up, and at which address. Gossip looks for the node there from then on.
@@ -226,14 +208,7 @@ fn member(config: &Config, addresses: Addresses, records: &RecordFile) -> Member
 }
 
 fn bind(listen: SocketAddr) -> anyhow::Result<UdpSocket> {
-    let open = || {
-        let socket = UdpSocket::bind(listen)?;
-        socket.set_nonblocking(true)?;
-        Ok::<_, std::io::Error>(socket)
-    };
-    open().with_context(|| {
-        format!(
-            "cannot listen on {listen} for datagrams (UDP): stop whoever listens there, or give this node another port"
-        )
-    })
+    let advice = "stop whoever listens there, or give this node another port";
+    let socket = UdpSocket::bind(listen).and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
+    socket.with_context(|| format!("cannot listen on {listen} for datagrams (UDP): {advice}"))
 }

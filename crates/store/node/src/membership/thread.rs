@@ -34,22 +34,24 @@ pub(super) struct Inputs {
     pub records: RecordFile,
     pub ring: KeyRing,
     pub socket: UdpSocket,
-    pub others: Vec<(NodeId, String)>,
-    pub seeds: Vec<NodeId>,
+    pub others: BTreeMap<NodeId, String>,
     pub publish: watch::Sender<Roster>,
-    pub requests: mpsc::Receiver<Request>,
     pub gauges: Arc<Gauges>,
 }
 
 /// Runs until a request to leave, or until the last handle is dropped. Sends the socket's counters to `started` once it runs.
-pub(super) fn run(inputs: Inputs, started: oneshot::Sender<Arc<DatagramMetrics>>) -> anyhow::Result<()> {
+pub(super) fn run(
+    inputs: Inputs,
+    mut requests: mpsc::Receiver<Request>,
+    started: oneshot::Sender<Arc<DatagramMetrics>>,
+) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start gossip")?;
     runtime.block_on(async {
         let is_ipv4 = inputs.socket.local_addr().is_ok_and(|address| address.is_ipv4());
         let (resolved, mut addresses) = mpsc::channel(RESOLVED_LEN_MAX);
-        let names = watch::Sender::new(inputs.others.iter().cloned().collect::<BTreeMap<_, _>>());
+        let names = watch::Sender::new(inputs.others.clone());
         tokio::spawn(resolver::run(names.subscribe(), is_ipv4, resolved));
-        let (mut gossip, mut requests) = Gossip::start(inputs, started).await?;
+        let mut gossip = Gossip::start(inputs, started).await?;
         let mut load_timer = interval_at(Instant::now() + LOAD_INTERVAL, LOAD_INTERVAL);
         load_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -94,16 +96,13 @@ struct Gossip {
 }
 
 impl Gossip {
-    async fn start(
-        inputs: Inputs,
-        started: oneshot::Sender<Arc<DatagramMetrics>>,
-    ) -> anyhow::Result<(Self, mpsc::Receiver<Request>)> {
-        let Inputs { me, member, records, ring, socket, others, seeds, publish, requests, gauges } = inputs;
+    async fn start(inputs: Inputs, started: oneshot::Sender<Arc<DatagramMetrics>>) -> anyhow::Result<Self> {
+        let Inputs { me, member, records, ring, socket, others, publish, gauges } = inputs;
         let socket = tokio::net::UdpSocket::from_std(socket).context("the socket for gossip is broken")?;
         let seal = Seal::new(me, member.next_epoch(), ring, Options::default().members_len_max);
         let mut datagrams = Datagrams::new(socket, seal).await.context("the socket for gossip is broken")?;
         let metrics = datagrams.metrics();
-        let mut located = BTreeSet::new();
+        let (mut located, load) = (BTreeSet::new(), LoadMeter::new());
         for (node, address) in others {
             // The resolver looks up host names later.
             if let Ok(address) = address.parse() {
@@ -112,19 +111,12 @@ impl Gossip {
             }
         }
         let roster = publish.borrow().clone();
-        let mut gossip = Self {
-            me,
-            configured: seeds.into_iter().collect(),
-            located,
-            host: DatagramHost::start(Pid::gossip(me.0), member, records, datagrams),
-            load: LoadMeter::new(),
-            roster,
-            publish,
-            gauges,
-        };
+        let configured = roster.iter().map(|(node, _)| node).collect();
+        let host = DatagramHost::start(Pid::gossip(me.0), member, records, datagrams);
+        let mut gossip = Self { me, configured, located, host, load, roster, publish, gauges };
         gossip.publish_changes();
         let _ = started.send(metrics); // fails if the caller stopped waiting; then no handle exists, and the thread ends
-        Ok((gossip, requests))
+        Ok(gossip)
     }
 
     fn set_address(&mut self, node: NodeId, address: SocketAddr) {

@@ -13,10 +13,9 @@ use std::time::Duration;
 
 use quorate_kv::{Command, Revision};
 use quorate_model::Instant;
-use quorate_protocols::chain::Request;
 use quorate_runtime::host::AdapterContext;
 
-use super::{LogAdapter, PendingRequest, Role};
+use super::{Chore, LogAdapter, Role};
 use crate::config::AutoCompaction;
 
 /// The time between two compactions by the number of revisions.
@@ -36,25 +35,18 @@ pub(super) struct Compactor {
     marks: VecDeque<(Instant, Revision)>,
     /// The time of the last compaction, or when this member started to count.
     since: Option<Instant>,
-    /// Whether a command that compacts is in flight.
-    is_ordering: bool,
 }
 
 impl Compactor {
     pub fn of(rule: AutoCompaction) -> Self {
-        Self { rule, marks: VecDeque::new(), since: None, is_ordering: false }
+        Self { rule, marks: VecDeque::new(), since: None }
     }
 
     /// Follows `rule` from now on. The records of another rule are dropped, since they may be too many or too far apart.
     pub fn set_rule(&mut self, rule: AutoCompaction) {
         if rule != self.rule {
-            *self = Self { is_ordering: self.is_ordering, ..Self::of(rule) };
+            *self = Self::of(rule);
         }
-    }
-
-    /// The command that compacts was applied or refused.
-    pub fn answered(&mut self) {
-        self.is_ordering = false;
     }
 
     /// Records the newest `revision`. If a compaction is due, returns the revision up to which versions should be forgotten.
@@ -90,13 +82,12 @@ impl LogAdapter {
         let view = self.member(cx).machine().view();
         let (revision, compacted) = (view.revision(), view.compacted());
         let Some(up_to) = self.compactor.due(revision, cx.now) else { return };
-        if self.compactor.is_ordering || !self.is_head(cx) {
+        if self.chores.contains(&Chore::Compaction) || !self.is_head(cx) {
             return;
         }
         self.compactor.since = Some(cx.now);
         if up_to > compacted {
-            self.compactor.is_ordering = true;
-            self.request(PendingRequest::Compaction, Request::Command(Command::Compact(up_to)), cx);
+            self.order(Chore::Compaction, Command::Compact(up_to), cx);
         }
     }
 }

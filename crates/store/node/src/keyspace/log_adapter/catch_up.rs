@@ -11,7 +11,7 @@ use quorate_model::Instant;
 use quorate_protocols::chain::Request;
 use quorate_runtime::host::AdapterContext;
 
-use super::{LogAdapter, PendingRequest, Role, Standing, View};
+use super::{Chore, LogAdapter, PendingRequest, Role, Standing, View};
 
 /// How long to wait before a read that was refused is sent again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -20,8 +20,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(super) struct CatchUp {
     is_done: bool,
-    /// Whether the read is in flight.
-    is_reading: bool,
     /// When the next read may be sent.
     due: Instant,
     /// The newest revision of the store, whether or not clients may see it.
@@ -32,11 +30,6 @@ impl CatchUp {
     pub fn is_done(&self) -> bool {
         self.is_done
     }
-
-    /// The read was refused, or its outcome is unknown.
-    pub fn refused(&mut self) {
-        self.is_reading = false;
-    }
 }
 
 impl LogAdapter {
@@ -46,15 +39,15 @@ impl LogAdapter {
             self.catch_up.is_done = false; // the other members continue without this node
             return;
         }
-        if !self.catch_up.is_done && !self.catch_up.is_reading && cx.now >= self.catch_up.due {
-            (self.catch_up.is_reading, self.catch_up.due) = (true, cx.now + RETRY_DELAY);
-            self.request(PendingRequest::CatchUp, Request::Query(Query(vec![Span::all()])), cx);
+        if !self.catch_up.is_done && cx.now >= self.catch_up.due && self.chores.insert(Chore::CatchUp) {
+            self.catch_up.due = cx.now + RETRY_DELAY;
+            self.request(PendingRequest::Chore(Chore::CatchUp), Request::Query(Query(vec![Span::all()])), cx);
         }
     }
 
     /// The read was answered: the store has everything that was committed when it was sent.
     pub(super) fn on_caught_up(&mut self, view: &View) {
-        (self.catch_up.is_done, self.catch_up.is_reading) = (true, false);
+        self.catch_up.is_done = true;
         self.on_revision(view.revision().max(self.catch_up.reached));
     }
 

@@ -57,7 +57,7 @@ impl LogAdapter {
             // The checkpoint would equal the last one. After a start, this is so until another node says what is committed.
             return;
         }
-        let has_grown = log_bytes - self.log_bytes_min >= self.options.checkpoint_growth_bytes;
+        let has_grown = log_bytes - self.log_bytes_min >= self.options.bounds.checkpoint_growth_bytes(self.options.me);
         let is_wanted = log_bytes > SMALL_LOG_BYTES
             && self.previous_checkpoint.is_none()
             && self.system.as_mut().is_some_and(|system| system.wants_log_rewrite(cx));

@@ -24,7 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::peer_rpc::{PeerRpc, PeerRpcBody, PeerRpcId};
 use super::super::{InUse, View};
-use super::{LogAdapter, PendingRequest, Role};
+use super::{Chore, LogAdapter, PendingRequest, Role};
 
 /// How long a member repeats its hash: messages may be lost, and other members may take longer to hash their stores.
 const SEND_FOR: Duration = Duration::from_secs(60);
@@ -39,7 +39,6 @@ pub(super) struct Comparison {
     every: Option<Duration>,
     /// When the next comparison is due. It stays due until this node orders one as the head, or sees one in the log.
     due: Option<Instant>,
-    is_ordering: bool,
     /// The index of the last comparison for which this node has hashed its store, or is doing so.
     hashed_index: u64,
     /// The comparison whose hash is being computed.
@@ -87,12 +86,9 @@ fn hash_of(view: &View) -> u64 {
 }
 
 impl Comparison {
-    pub fn every(every: Option<Duration>) -> Self {
-        Self { every, ..Self::default() }
-    }
-
-    /// Compares at this interval from now on.
-    pub fn set_interval(&mut self, every: Option<Duration>) {
+    /// Compares at this interval from now on; never if it is 0.
+    pub fn set_interval(&mut self, every: Duration) {
+        let every = Some(every).filter(|every| !every.is_zero());
         if every != self.every {
             (self.every, self.due) = (every, None);
         }
@@ -100,12 +96,7 @@ impl Comparison {
 
     /// What the next loop of the keyspace starts with. That loop replays the last comparison, and need not hash the store for it again.
     pub fn for_next_loop(&self) -> Self {
-        Self { due: self.due, hashed_index: self.hashed_index, ..Self::every(self.every) }
-    }
-
-    /// The command that orders a comparison was applied or refused.
-    pub fn answered(&mut self) {
-        self.is_ordering = false;
+        Self { every: self.every, due: self.due, hashed_index: self.hashed_index, ..Self::default() }
     }
 
     /// The alarm was raised at some time after the comparison at this index.
@@ -163,13 +154,13 @@ impl LogAdapter {
     fn order_comparison(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let Some(every) = self.comparison.every else { return };
         let due = *self.comparison.due.get_or_insert(cx.now + every);
-        if cx.now < due || self.comparison.is_ordering || !self.catch_up.is_done() {
+        if cx.now < due || self.chores.contains(&Chore::Comparison) || !self.catch_up.is_done() {
             return;
         }
         let member = self.member(cx);
         if self.is_head(cx) && member.machine().view().level() >= 1 && member.members().len() > 1 {
-            (self.comparison.is_ordering, self.comparison.due) = (true, Some(cx.now + every));
-            self.request(PendingRequest::Comparison, Request::Command(Command::Compare), cx);
+            self.comparison.due = Some(cx.now + every);
+            self.order(Chore::Comparison, Command::Compare, cx);
         }
     }
 
@@ -202,7 +193,7 @@ impl LogAdapter {
     }
 
     fn raise_corrupt(&mut self, index: u64, cx: &mut AdapterContext<'_, Role>) {
-        if index <= self.comparison.alarmed_index || self.is_alarm_pending || !self.is_head(cx) {
+        if index <= self.comparison.alarmed_index || self.chores.contains(&Chore::Alarm) || !self.is_head(cx) {
             return;
         }
         tracing::error!(
@@ -210,7 +201,7 @@ impl LogAdapter {
              somebody has looked. `docs/operate/recovery.md` says how to go on",
             self.options.keyspace
         );
-        self.is_alarm_pending = true;
+        self.chores.insert(Chore::Alarm);
         let alarm = Alarm { member: self.options.me.0.into(), kind: AlarmKind::Corrupt };
         self.request(PendingRequest::Corrupt(index), Request::Command(Command::AlarmRaise(alarm)), cx);
     }

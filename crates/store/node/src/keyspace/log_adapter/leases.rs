@@ -48,10 +48,7 @@ impl LogAdapter {
     /// Whether this node is certainly the head, because its own lease has not run out.
     pub(super) fn keeps_time(&self, cx: &AdapterContext<'_, Role>) -> bool {
         let is_sure = match self.member(cx) {
-            Member::Chain(node) => {
-                let is_alone = self.secondary.as_ref().is_some_and(super::SecondaryKeyspace::is_alone);
-                is_alone || !node.read_lease_left(cx.now).is_zero()
-            }
+            Member::Chain(node) => !self.needs_lease() || !node.read_lease_left(cx.now).is_zero(),
             Member::Consensus(_) => cx.now < self.leads_until,
         };
         self.is_head(cx) && is_sure
@@ -67,15 +64,19 @@ impl LogAdapter {
                 self.request_remaining(due, cx);
                 self.end_shadow_leases(cx);
             } else {
-                for lease in due {
-                    self.request(PendingRequest::Revoke(lease), Request::Command(Command::LeaseRevoke(lease)), cx);
-                }
+                self.revoke(due, cx);
             }
         }
         self.ticked = false;
         // Until its keys are counted, the store is slow to delete many of them. It counts some with each tick.
         let is_counting = self.member(cx).machine().view().is_counting();
         self.timer.set(if is_counting { Some(cx.now) } else { self.lessor.next() });
+    }
+
+    pub(super) fn revoke(&mut self, leases: Vec<LeaseId>, cx: &mut AdapterContext<'_, Role>) {
+        for lease in leases {
+            self.request(PendingRequest::Revoke(lease), Request::Command(Command::LeaseRevoke(lease)), cx);
+        }
     }
 
     /// Tries again to answer the RPCs that named an unknown lease, and sends the answers that are confirmed by now.
@@ -155,27 +156,8 @@ impl LogAdapter {
         }
     }
 
-    /// Renews a lease, here or at the head.
-    pub(super) fn keep_alive(
-        &mut self,
-        lease: LeaseId,
-        sender: oneshot::Sender<Result<Option<i64>, Refusal>>,
-        cx: &mut AdapterContext<'_, Role>,
-    ) {
-        self.call_head(PeerRpcBody::KeepAlive(lease), PeerRpcCaller::KeepAlive(sender), cx);
-    }
-
-    /// Finds out how long a lease has left, here or from the head.
-    pub(super) fn remaining(
-        &mut self,
-        lease: LeaseId,
-        sender: oneshot::Sender<Result<Option<LeaseTime>, Refusal>>,
-        cx: &mut AdapterContext<'_, Role>,
-    ) {
-        self.call_head(PeerRpcBody::Remaining(lease), PeerRpcCaller::Remaining(sender), cx);
-    }
-
-    fn call_head(&mut self, body: PeerRpcBody, caller: PeerRpcCaller, cx: &mut AdapterContext<'_, Role>) {
+    /// Asks the adapter of the head, which may be this one.
+    pub(super) fn call_head(&mut self, body: PeerRpcBody, caller: PeerRpcCaller, cx: &mut AdapterContext<'_, Role>) {
         let id = PeerRpcId { node: self.options.me.0, number: self.token_next };
         self.token_next += 1;
         let head = self.head(cx);

@@ -32,7 +32,7 @@ mod standing;
 mod system;
 mod upkeep;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use quorate_control::swami;
@@ -47,14 +47,14 @@ use quorate_runtime::net::Levels;
 use tokio::sync::{oneshot, watch};
 
 use super::lessor::Lessor;
-use super::peer_rpc::{PeerRpc, PeerRpcId};
+use super::peer_rpc::{PeerRpc, PeerRpcBody, PeerRpcId};
 use super::processes::{Message, Role};
 use super::tick_timer::TickTimer;
-use super::{DirectorySender, KeyspaceRequest, Kv, LoopMetrics, Refusal, Signals, View};
+use super::{DirectorySender, KeyspaceEnd, KeyspaceRequest, Kv, LoopMetrics, Refusal, Signals, View};
 use auto_compaction::Compactor;
 use catch_up::CatchUp;
 use comparison::Comparison;
-use leases::PendingRpc;
+use leases::{PeerRpcCaller, PendingRpc};
 pub(super) use member::Member;
 use member::Standing;
 pub use options::AdapterOptions;
@@ -75,19 +75,25 @@ enum PendingRequest {
     Read(oneshot::Sender<Result<View, Refusal>>),
     /// From the adapter: ends an expired lease.
     Revoke(LeaseId),
-    /// From the adapter: raises or lowers the alarm.
-    Alarm,
-    /// From the adapter: raises the alarm because of the comparison at this index.
+    Chore(Chore),
+    /// The [`Chore::Alarm`] for the comparison at this index.
     Corrupt(u64),
-    /// From the adapter: forgets operation ids.
+}
+
+/// A request of the adapter itself, of which only one is in flight at a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Chore {
+    /// Raises or lowers an alarm.
+    Alarm,
+    /// Forgets operation ids.
     Forget,
-    /// From the adapter: raises the feature level.
+    /// Raises the feature level.
     Level,
-    /// From the adapter: finds out how far the log is committed.
+    /// Finds out how far the log is committed.
     CatchUp,
-    /// From the adapter: forgets old versions.
+    /// Forgets old versions.
     Compaction,
-    /// From the adapter: lets the members compare their stores.
+    /// Lets the members compare their stores.
     Comparison,
 }
 
@@ -131,10 +137,10 @@ pub struct LogAdapter {
     previous_checkpoint: Option<u64>,
     /// Whether the node was a joiner when the size of the log was last checked.
     was_joining: bool,
-    /// Whether a command that raises or lowers the alarm is in flight.
-    is_alarm_pending: bool,
-    /// Whether a command that raises the feature level is in flight.
-    is_level_pending: bool,
+    /// The chores that are in flight.
+    chores: BTreeSet<Chore>,
+    /// The nodes whose swamis the member of the chain was last told to request its lease from.
+    swamis: Vec<NodeId>,
     /// The feature level that the members of this loop were last told.
     told_level: u32,
     /// The fault that was last reported.
@@ -161,9 +167,7 @@ impl LogAdapter {
     pub fn new(
         options: AdapterOptions,
         system: KeyspaceSide,
-        revisions: watch::Sender<Revision>,
-        views: watch::Sender<View>,
-        signals: Arc<Signals>,
+        end: &KeyspaceEnd,
         metrics: LoopMetrics,
         timer: TickTimer,
     ) -> Self {
@@ -173,7 +177,7 @@ impl LogAdapter {
             }
             KeyspaceSide::Secondary(secondary) => (None, Some(*secondary)),
         };
-        revisions.send_replace(Revision(0)); // until the node has caught up
+        end.revisions.send_replace(Revision(0)); // until the node has caught up
         let (retention, compactor, comparison) = schedule::resume(&options);
         Self {
             retention,
@@ -181,9 +185,9 @@ impl LogAdapter {
             comparison,
             space: Space::default(),
             options,
-            revisions,
-            views,
-            signals,
+            revisions: end.revisions.clone(),
+            views: end.views.clone(),
+            signals: Arc::clone(&end.signals),
             metrics,
             is_observing: false,
             ticked: false,
@@ -200,8 +204,8 @@ impl LogAdapter {
             log_bytes_min: 0,
             previous_checkpoint: None,
             was_joining: false,
-            is_alarm_pending: false,
-            is_level_pending: false,
+            chores: BTreeSet::new(),
+            swamis: Vec::new(),
             told_level: 0,
             fault: None,
             is_full: false,
@@ -259,18 +263,20 @@ impl LogAdapter {
         }
     }
 
+    /// Proposes the command of a chore.
+    fn order(&mut self, chore: Chore, command: Command, cx: &mut AdapterContext<'_, Role>) {
+        self.chores.insert(chore);
+        self.request(PendingRequest::Chore(chore), Request::Command(command), cx);
+    }
+
     /// Ends a request that gets no answer.
     fn refuse(&mut self, pending: PendingRequest, refusal: Refusal) {
         match pending {
             PendingRequest::Propose(sender) => drop(sender.send(Err(refusal))),
             PendingRequest::Read(sender) => drop(sender.send(Err(refusal))),
             PendingRequest::Revoke(lease) => self.lessor.ended(lease),
-            PendingRequest::Alarm | PendingRequest::Corrupt(_) => self.is_alarm_pending = false,
-            PendingRequest::Forget => self.retention.answered(),
-            PendingRequest::Level => self.is_level_pending = false,
-            PendingRequest::CatchUp => self.catch_up.refused(),
-            PendingRequest::Compaction => self.compactor.answered(),
-            PendingRequest::Comparison => self.comparison.answered(),
+            PendingRequest::Chore(chore) => _ = self.chores.remove(&chore),
+            PendingRequest::Corrupt(_) => _ = self.chores.remove(&Chore::Alarm),
         }
     }
 
@@ -309,15 +315,11 @@ impl HostAdapter<Role> for LogAdapter {
 
     fn on_request(&mut self, request: KeyspaceRequest, cx: &mut AdapterContext<'_, Role>) {
         match request {
-            KeyspaceRequest::Propose(_, sender) if self.is_lost() => {
-                let _ = sender.send(Err(Refusal::Lost));
-            }
+            KeyspaceRequest::Propose(_, sender) if self.is_lost() => drop(sender.send(Err(Refusal::Lost))),
             KeyspaceRequest::Read(_, sender) | KeyspaceRequest::Peek(sender) if self.is_lost() => {
-                let _ = sender.send(Err(Refusal::Lost));
+                drop(sender.send(Err(Refusal::Lost)))
             }
-            KeyspaceRequest::Peek(sender) if !self.catch_up.is_done() => {
-                let _ = sender.send(Err(Refusal::Behind));
-            }
+            KeyspaceRequest::Peek(sender) if !self.catch_up.is_done() => drop(sender.send(Err(Refusal::Behind))),
             KeyspaceRequest::Propose(command, sender) => {
                 // Under load the adapter still accepts compaction, which shrinks the store, and the lowering of an alarm, which is small
                 // and rare. A full log needs neither, because it frees itself.
@@ -331,11 +333,13 @@ impl HostAdapter<Role> for LogAdapter {
             KeyspaceRequest::Read(spans, sender) => {
                 self.request(PendingRequest::Read(sender), Request::Query(Query(spans)), cx);
             }
-            KeyspaceRequest::KeepAlive(lease, sender) => self.keep_alive(lease, sender, cx),
-            KeyspaceRequest::Remaining(lease, sender) => self.remaining(lease, sender, cx),
-            KeyspaceRequest::Status(sender) => {
-                let _ = sender.send(self.status(cx));
+            KeyspaceRequest::KeepAlive(lease, sender) => {
+                self.call_head(PeerRpcBody::KeepAlive(lease), PeerRpcCaller::KeepAlive(sender), cx);
             }
+            KeyspaceRequest::Remaining(lease, sender) => {
+                self.call_head(PeerRpcBody::Remaining(lease), PeerRpcCaller::Remaining(sender), cx);
+            }
+            KeyspaceRequest::Status(sender) => drop(sender.send(self.status(cx))),
             KeyspaceRequest::Peek(sender) => {
                 self.request(PendingRequest::Read(sender), Request::Peek(Query::default()), cx);
             }
@@ -363,14 +367,11 @@ impl HostAdapter<Role> for LogAdapter {
             KeyspaceRequest::Tick => {
                 self.ticked = true;
                 self.update_observation(cx);
-                let member = self.member_pid();
                 if let Some(system) = &mut self.system {
                     system.tick(cx);
                 }
-                if let Some(secondary) = &mut self.secondary {
-                    secondary.tick(member, cx);
-                    self.advance_move(cx);
-                }
+                self.tell_swamis(cx);
+                self.advance_move(cx);
                 self.follow_settings(cx);
                 self.resend_rpcs(cx);
                 self.advance_comparison(cx);
@@ -388,23 +389,19 @@ impl HostAdapter<Role> for LogAdapter {
         };
         match message {
             Message::Local(LocalMessage::Answered { token, answer }) => match (self.pending.remove(&token), answer) {
-                (Some(PendingRequest::Propose(sender)), Reply::Done(answer)) => {
-                    let _ = sender.send(Ok(answer));
-                }
-                (Some(PendingRequest::Read(sender)), Reply::View(view)) => {
-                    let _ = sender.send(Ok(view));
-                }
+                (Some(PendingRequest::Propose(sender)), Reply::Done(answer)) => drop(sender.send(Ok(answer))),
+                (Some(PendingRequest::Read(sender)), Reply::View(view)) => drop(sender.send(Ok(view))),
                 (Some(PendingRequest::Revoke(lease)), _) => self.lessor.ended(lease),
-                (Some(PendingRequest::Alarm), _) => self.is_alarm_pending = false,
+                (Some(PendingRequest::Chore(chore)), answer) => {
+                    self.chores.remove(&chore);
+                    if let (Chore::CatchUp, Reply::View(view)) = (chore, answer) {
+                        self.on_caught_up(&view);
+                    }
+                }
                 (Some(PendingRequest::Corrupt(index)), _) => {
-                    self.is_alarm_pending = false;
+                    self.chores.remove(&Chore::Alarm);
                     self.comparison.on_alarm(index);
                 }
-                (Some(PendingRequest::Forget), _) => self.retention.answered(),
-                (Some(PendingRequest::Level), _) => self.is_level_pending = false,
-                (Some(PendingRequest::CatchUp), Reply::View(view)) => self.on_caught_up(&view),
-                (Some(PendingRequest::Compaction), _) => self.compactor.answered(),
-                (Some(PendingRequest::Comparison), _) => self.comparison.answered(),
                 _ => {} // the adapter needs no answer, or the request has had one
             },
             Message::Local(LocalMessage::Busy { token }) => self.on_refused(token, Refusal::Busy),

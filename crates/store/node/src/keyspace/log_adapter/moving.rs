@@ -1,12 +1,11 @@
 //! The adapter's part in a move of its keyspace to other nodes, if consensus orders the log or if the keyspace is on one node. The swami
 //! moves chains.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_control::swami::{self, Pass, State, Step};
 use quorate_kv::Query;
-use quorate_model::{Instant, NodeId, Pid};
+use quorate_model::{Instant, Pid};
 use quorate_protocols::chain::membership;
 use quorate_protocols::chain::{Configuration, Request};
 use quorate_protocols::operation::LocalMessage;
@@ -14,7 +13,6 @@ use quorate_protocols::paxos::log;
 use quorate_runtime::host::AdapterContext;
 use tokio::sync::oneshot;
 
-use super::super::move_reporter::MoveReporter;
 use super::super::{Message, Refusal, Role, View};
 use super::{LogAdapter, Member, PendingRequest};
 
@@ -26,8 +24,8 @@ const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This node's part in a move.
+#[derive(Default)]
 pub(super) struct Moving {
-    reporter: MoveReporter,
     /// For a keyspace on one node: the length of the configuration prefix that the member last reported as durable, and whether the joiner
     /// behind the member has everything.
     configured: (u64, bool),
@@ -49,34 +47,6 @@ struct MemberChange {
     /// The slot since which the log had the members that are to be replaced.
     instead_of: u64,
     requested_at: Instant,
-}
-
-impl Moving {
-    /// The newest decisions of the cluster.
-    pub fn decisions(&self) -> Arc<State> {
-        Arc::clone(&self.reporter.directory().state)
-    }
-
-    pub fn new(reporter: MoveReporter) -> Self {
-        Self {
-            reporter,
-            configured: (0, false),
-            hands_over: false,
-            newcomer_read: None,
-            member_change: None,
-            checkpoint: Default::default(),
-        }
-    }
-
-    /// The members of the `_system` log.
-    pub fn system_members(&self) -> Vec<NodeId> {
-        self.reporter.directory().system.clone()
-    }
-
-    /// The feature level of the cluster.
-    pub fn level(&self) -> u32 {
-        self.reporter.directory().state.level
-    }
 }
 
 impl LogAdapter {
@@ -111,7 +81,7 @@ impl LogAdapter {
     /// Takes this node's next step in a move.
     pub(super) fn advance_move(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let Some(secondary) = &mut self.secondary else { return };
-        let Some(state) = secondary.moving.reporter.state_if_moving() else {
+        let Some(state) = secondary.reporter.state_if_moving() else {
             secondary.moving.hands_over = false;
             return;
         };
@@ -127,7 +97,7 @@ impl LogAdapter {
     /// For a keyspace on one node: hands it over, or takes it over.
     fn advance_handover(&mut self, state: &State, present: &Configuration, cx: &mut AdapterContext<'_, Role>) {
         let (me, keyspace) = (self.options.me, self.options.keyspace);
-        let Some(secondary) = self.secondary.as_mut().filter(|secondary| secondary.is_alone()) else { return };
+        let Some(secondary) = self.secondary.as_mut().filter(|secondary| secondary.is_alone) else { return };
         secondary.moving.hands_over = state.hands_over(keyspace, me);
         let (configured_len, is_joiner_complete) = secondary.moving.configured;
         if configured_len != present.prefix_len() {
@@ -138,9 +108,9 @@ impl LogAdapter {
         match state.pass(keyspace, me, present, is_joiner_complete) {
             Some(Pass::ActOn(next)) => self.configure(next, cx),
             Some(Pass::SayWhenIdle(step)) if self.pending.is_empty() => {
-                secondary.moving.reporter.report(state, step, cx.now);
+                secondary.reporter.report(state, step, cx.now);
             }
-            Some(Pass::Say(step)) => secondary.moving.reporter.report(state, step, cx.now),
+            Some(Pass::Say(step)) => secondary.reporter.report(state, step, cx.now),
             Some(Pass::SayWhenIdle(_)) | None => {} // the next step is not due yet
         }
     }
@@ -175,7 +145,7 @@ impl LogAdapter {
         };
         let moving = &mut secondary.moving;
         if present != *founders {
-            return moving.reporter.report(state, Step::Votes(present), now); // the log has decided on these members
+            return secondary.reporter.report(state, Step::Votes(present), now); // the log has decided on these members
         }
         let has_come = state.has_come(keyspace);
         if present == voters && !has_come {
@@ -183,7 +153,7 @@ impl LogAdapter {
         }
         if let Some(change) = moving.member_change.filter(|change| change.at == at) {
             if has_come && change.instead_of != since {
-                return moving.reporter.report(state, Step::Votes(present), now);
+                return secondary.reporter.report(state, Step::Votes(present), now);
             }
             if now - change.requested_at < MEMBER_CHANGE_TIMEOUT {
                 return;
@@ -207,13 +177,13 @@ impl LogAdapter {
     /// On a newcomer, sends a read. When it is answered, this node has everything that was decided before the read.
     fn advance_newcomer(&mut self, state: &State, cx: &mut AdapterContext<'_, Role>) {
         let (me, now) = (self.options.me, cx.now);
-        let Some(moving) = self.secondary.as_mut().map(|secondary| &mut secondary.moving) else { return };
-        match moving.newcomer_read.as_mut().map(oneshot::Receiver::try_recv) {
+        let Some(secondary) = &mut self.secondary else { return };
+        match secondary.moving.newcomer_read.as_mut().map(oneshot::Receiver::try_recv) {
             Some(Err(oneshot::error::TryRecvError::Empty)) => {}
-            Some(Ok(Ok(_))) => moving.reporter.report(state, Step::Holds(me), now),
+            Some(Ok(Ok(_))) => secondary.reporter.report(state, Step::Holds(me), now),
             None | Some(_) => {
                 let (sender, answer) = oneshot::channel();
-                moving.newcomer_read = Some(answer);
+                secondary.moving.newcomer_read = Some(answer);
                 self.request(PendingRequest::Read(sender), Request::Query(Query::default()), cx);
             }
         }

@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use quorate_kv::Command;
 use quorate_model::Instant;
-use quorate_protocols::chain::Request;
 use quorate_runtime::host::AdapterContext;
 
-use super::{LogAdapter, PendingRequest, Role};
+use super::{Chore, LogAdapter, Role};
 
 /// The largest number of marks. An id may be remembered for longer than the term, by the term divided by this number.
 const MARKS_LEN_MAX: u32 = 32;
@@ -20,25 +19,14 @@ const MARKS_LEN_MAX: u32 = 32;
 /// See the module.
 #[derive(Clone)]
 pub(super) struct Retention {
-    term: Duration,
+    pub term: Duration,
     /// The times of the marks, with the number of the id that was the newest then; oldest first.
     marks: VecDeque<(Instant, u64)>,
-    /// Whether a command that forgets ids is in flight.
-    is_ordering: bool,
 }
 
 impl Retention {
     pub fn of(term: Duration) -> Self {
-        Self { term, marks: VecDeque::new(), is_ordering: false }
-    }
-
-    pub fn set_term(&mut self, term: Duration) {
-        self.term = term;
-    }
-
-    /// The command that forgets ids was applied or refused.
-    pub fn answered(&mut self) {
-        self.is_ordering = false;
+        Self { term, marks: VecDeque::new() }
     }
 
     /// Marks the newest id, if a mark is due.
@@ -69,14 +57,13 @@ impl Retention {
 impl LogAdapter {
     /// On the head, orders the members to forget ids that have expired.
     pub(super) fn forget_operation_ids(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        if !self.ticked || self.retention.is_ordering || !self.catch_up.is_done() || !self.is_head(cx) {
+        if !self.ticked || self.chores.contains(&Chore::Forget) || !self.catch_up.is_done() || !self.is_head(cx) {
             return;
         }
         let view = self.member(cx).machine().view();
         self.retention.mark(view.remembered().newest, cx.now);
         if let Some(up_to) = self.retention.expired(cx.now, |number| view.remembers_up_to(number)) {
-            self.retention.is_ordering = true;
-            self.request(PendingRequest::Forget, Request::Command(Command::Forget(up_to)), cx);
+            self.order(Chore::Forget, Command::Forget(up_to), cx);
         }
     }
 }

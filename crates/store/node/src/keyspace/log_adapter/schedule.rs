@@ -18,17 +18,12 @@ pub struct Schedule(Arc<Mutex<Option<Timers>>>);
 /// The timers that the previous loop left, or new ones.
 pub(super) fn resume(options: &AdapterOptions) -> Timers {
     let left = options.schedule.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-    left.unwrap_or_else(|| {
-        let comparison = Comparison::every(options.compare_every);
-        (Retention::of(options.operation_ids), Compactor::of(options.auto_compaction), comparison)
-    })
+    let retention = Retention::of(options.bounds.idempotency_ttl());
+    left.unwrap_or((retention, Compactor::of(options.auto_compaction), Comparison::default()))
 }
 
 impl Drop for LogAdapter {
     fn drop(&mut self) {
-        // The next loop gets no answers to the commands of this one.
-        self.retention.answered();
-        self.compactor.answered();
         let timers = (self.retention.clone(), self.compactor.clone(), self.comparison.for_next_loop());
         *self.options.schedule.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(timers);
     }

@@ -9,17 +9,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_control::cluster::SYSTEM_KEYSPACE;
-use quorate_kv::{Command, LeaseId};
-use quorate_model::{NodeId, Pid};
-use quorate_protocols::chain::Request;
-use quorate_protocols::operation::LocalMessage;
+use quorate_control::swami::Replication;
+use quorate_kv::LeaseId;
 use quorate_runtime::host::AdapterContext;
 use tokio::sync::oneshot;
 
-use super::super::{Keyspace, Message, MoveReporter, Remaining, Role};
+use super::super::{Keyspace, MoveReporter, Remaining, Role};
+use super::LogAdapter;
 use super::moving::Moving;
-use super::{LogAdapter, PendingRequest};
 
 /// How soon to ask again for a lease that is about to end, or whose time is unknown.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -27,11 +24,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// See the module.
 pub struct SecondaryKeyspace {
     /// Whether the member serves without a lease.
-    is_alone: bool,
+    pub(super) is_alone: bool,
+    pub(super) reporter: MoveReporter,
     /// This node's part in a move of the keyspace to other nodes.
     pub(super) moving: Moving,
-    /// The nodes whose swamis the member of the chain was last told to request its lease from.
-    swamis: Vec<NodeId>,
     /// The default keyspace.
     default: Keyspace,
     /// Requests to the default keyspace for the time that a lease has left.
@@ -39,34 +35,11 @@ pub struct SecondaryKeyspace {
 }
 
 impl SecondaryKeyspace {
-    /// For a keyspace whose member serves without a lease.
+    /// For a keyspace of this kind. Only the members of a chain get leases from the swami.
     #[must_use]
-    pub fn alone(reporter: MoveReporter, default: Keyspace) -> Self {
-        let moving = Moving::new(reporter);
-        Self { is_alone: true, moving, swamis: Vec::new(), default, remaining: BTreeMap::new() }
-    }
-
-    /// For a chain whose members are decided by the swami.
-    #[must_use]
-    pub fn following(reporter: MoveReporter, default: Keyspace) -> Self {
-        Self { is_alone: false, ..Self::alone(reporter, default) }
-    }
-
-    pub(super) fn is_alone(&self) -> bool {
-        self.is_alone
-    }
-
-    /// Tells the member of the chain where to request its lease.
-    pub(super) fn tick(&mut self, member: Pid, cx: &mut AdapterContext<'_, Role>) {
-        let swamis = self.moving.system_members();
-        if self.is_alone || swamis == self.swamis {
-            return;
-        }
-        let pids = swamis.iter().map(|node| Pid::swami(node.0, SYSTEM_KEYSPACE)).collect();
-        let outside = Pid { service: quorate_model::Service::Outside, ..member };
-        if cx.push(outside, member, Message::Local(LocalMessage::Swamis(pids))).is_ok() {
-            self.swamis = swamis;
-        } // else the next tick tries again
+    pub fn new(replication: Replication, reporter: MoveReporter, default: Keyspace) -> Self {
+        let is_alone = replication != Replication::Chain;
+        Self { is_alone, reporter, moving: Moving::default(), default, remaining: BTreeMap::new() }
     }
 }
 
@@ -101,8 +74,6 @@ impl LogAdapter {
             }
             false
         });
-        for lease in gone {
-            self.request(PendingRequest::Revoke(lease), Request::Command(Command::LeaseRevoke(lease)), cx);
-        }
+        self.revoke(gone, cx);
     }
 }

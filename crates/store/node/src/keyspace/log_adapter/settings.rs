@@ -2,6 +2,7 @@
 //! this node's file.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_control::cluster::SYSTEM_KEYSPACE;
 use quorate_control::settings::{Setting, Value};
@@ -22,7 +23,7 @@ impl LogAdapter {
     pub(super) fn decisions(&self) -> Arc<State> {
         match (&self.system, &self.secondary) {
             (Some(system), _) => system.published(),
-            (None, Some(secondary)) => secondary.moving.decisions(),
+            (None, Some(secondary)) => secondary.reporter.state(),
             (None, None) => Arc::default(),
         }
     }
@@ -32,9 +33,9 @@ impl LogAdapter {
         let (state, own) = (self.decisions(), &self.options);
         let value = |setting| state.setting(own.keyspace, setting);
         let time = |setting| value(setting).and_then(Value::time);
-        self.retention.set_term(time(Setting::IdempotencyTtl).unwrap_or(own.operation_ids));
+        self.retention.term = time(Setting::IdempotencyTtl).unwrap_or(own.bounds.idempotency_ttl());
         self.compactor.set_rule(value(Setting::AutoCompaction).map_or(own.auto_compaction, AutoCompaction::of));
-        self.comparison.set_interval(time(Setting::Compare).or(own.compare_every).filter(|every| !every.is_zero()));
+        self.comparison.set_interval(time(Setting::Compare).unwrap_or(Duration::from_millis(own.bounds.compare_ms)));
         self.tune_consensus(&state, cx);
         self.limit_kept_log(&state, cx);
     }
@@ -60,9 +61,9 @@ impl LogAdapter {
     /// Tells this loop's member of a Paxos log its options, if they have changed. If a message cannot leave, the next tick tries again.
     fn tune_consensus(&self, state: &State, cx: &mut AdapterContext<'_, Role>) {
         let own = &self.options;
-        let patience_min = state.settings.failover_min().unwrap_or(own.failover_min);
+        let patience_min = state.settings.failover_min().unwrap_or(own.bounds.failover_min());
         let decided = state.setting(own.keyspace, Setting::ReadRounds);
-        let read_rounds = decided.map_or(own.read_rounds, |value| value == Value::Switch(true));
+        let read_rounds = decided.map_or(own.bounds.read_rounds, |value| value == Value::Switch(true));
         if let Member::Consensus(member) = self.member(cx)
             && (member.options().read_rounds, member.options().patience_min) != (read_rounds, patience_min)
         {

@@ -51,8 +51,8 @@ impl LogAdapter {
             return;
         }
         let bytes = self.member(cx).machine().view().bytes_in_use();
-        let (worth, reclaimed) = (self.options.checkpoint_growth_bytes, self.options.store.reclaimed());
-        if self.space.is_due(bytes, worth, reclaimed, cx.now)
+        let worth = self.options.bounds.checkpoint_growth_bytes(self.options.me);
+        if self.space.is_due(bytes, worth, self.options.store.reclaimed(), cx.now)
             && self.send_to_member(LocalMessage::Checkpoint, cx).is_ok()
         {
             self.space.held_bytes = bytes;

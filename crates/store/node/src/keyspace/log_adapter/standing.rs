@@ -88,8 +88,8 @@ impl LogAdapter {
     }
 
     /// Whether the member of the chain needs a lease to serve.
-    fn needs_lease(&self) -> bool {
-        self.secondary.as_ref().is_none_or(|secondary| !secondary.is_alone())
+    pub(super) fn needs_lease(&self) -> bool {
+        self.secondary.as_ref().is_none_or(|secondary| !secondary.is_alone)
     }
 
     /// The status of this node's member of the chain; `None` if consensus orders the log.

@@ -19,7 +19,7 @@ use quorate_runtime::net::Levels;
 use tokio::sync::oneshot;
 
 use super::super::{Cluster, Directory, DirectorySender, Own, Refusal};
-use super::{Message, Role};
+use super::Role;
 
 /// How long the adapter waits between two of its own requests to the log.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -49,12 +49,6 @@ pub struct Founding {
 }
 
 impl Founding {
-    /// The addresses of all nodes but `me`.
-    fn peers(&self, me: NodeId) -> BTreeMap<NodeId, String> {
-        let others = self.nodes.iter().filter(|(node, _)| **node != me);
-        others.map(|(node, addresses)| (*node, addresses.peer.clone())).collect()
-    }
-
     fn command(&self) -> Command {
         let wanted_len = u32::try_from(self.chain.len()).unwrap_or(u32::MAX);
         let chains = [(0, Founded { wanted_len, members: self.chain.clone() })].into();
@@ -86,8 +80,6 @@ pub(super) struct SystemAdapter {
     reachable: BTreeSet<NodeId>,
     callers: HashMap<u64, oneshot::Sender<Result<Outcome<Answer>, Refusal>>>,
     token_next: u64,
-    /// The nodes whose swamis the member of the chain was last told to request its lease from.
-    swamis: Vec<NodeId>,
     /// Where the other loops of this node read the decisions.
     directory: DirectorySender,
     /// The feature levels that the nodes support.
@@ -96,7 +88,8 @@ pub(super) struct SystemAdapter {
 
 impl SystemAdapter {
     pub fn new(me: NodeId, founding: Founding, directory: DirectorySender, levels: Arc<Levels>) -> Self {
-        let peers = founding.peers(me);
+        let others = founding.nodes.iter().filter(|(node, _)| **node != me);
+        let peers = others.map(|(node, addresses)| (*node, addresses.peer.clone())).collect();
         Self {
             me,
             founding,
@@ -113,7 +106,6 @@ impl SystemAdapter {
             callers: HashMap::new(),
             // Requests of an earlier epoch may still be answered, so no token is ever used twice.
             token_next: clock::wall_ms() << 20,
-            swamis: Vec::new(),
             directory,
             levels,
         }
@@ -197,8 +189,8 @@ impl SystemAdapter {
     pub fn tick(&mut self, cx: &mut AdapterContext<'_, Role>) {
         self.callers.retain(|_, sender| !sender.is_closed());
         let Some(log) = log_of(self.me, cx) else { return };
-        let (is_founded, swamis) = (log.machine().state().revision > 0, log.members().nodes().to_vec());
-        let is_member = swamis.contains(&self.me);
+        let is_founded = log.machine().state().revision > 0;
+        let is_member = log.members().nodes().contains(&self.me);
         let address_change = self.address_change(log.machine().state());
         if self.own_token.is_none() && cx.now >= self.own_request_due {
             if is_member && !is_founded {
@@ -215,7 +207,6 @@ impl SystemAdapter {
         self.replace_member(cx);
         self.raise_feature_level(cx);
         self.update_peers(cx);
-        self.update_swamis(swamis, cx);
     }
 
     /// The command that registers this node's new addresses, if its configuration has changed since they were registered.
@@ -316,16 +307,9 @@ impl SystemAdapter {
         }
     }
 
-    /// Tells the member of the chain where to request its lease.
-    fn update_swamis(&mut self, swamis: Vec<NodeId>, cx: &mut AdapterContext<'_, Role>) {
-        if swamis == self.swamis {
-            return;
-        }
-        let pids = swamis.iter().map(|node| Pid::swami(node.0, SYSTEM_KEYSPACE)).collect();
-        let member = Pid::chain(self.me.0, 0);
-        if cx.push(self.outside(), member, Message::Local(LocalMessage::Swamis(pids))).is_ok() {
-            self.swamis = swamis;
-        } // else the next tick tries again
+    /// The members of the log, as far as this node knows.
+    pub fn members(&self, cx: &AdapterContext<'_, Role>) -> Option<Vec<NodeId>> {
+        Some(log_of(self.me, cx)?.members().nodes().to_vec())
     }
 
     /// Passes the news that gossip reaches a node, or does not, on to the swami.

@@ -5,14 +5,11 @@ use std::fs;
 use quorate_model::Pid;
 use quorate_protocols::gossip::push_pull::{Replica, ReplicaOptions};
 use quorate_runtime::clock;
-use quorate_runtime::host::{Entrance, Host};
 use quorate_runtime::wal::FolderIdentity;
 use quorate_storage::{Store, StoreOptions};
-use tokio::sync::mpsc;
 
 use super::{KeyspaceInstance, Opened};
-use crate::keyspace::REQUESTS_LEN_MAX;
-use crate::keyspace::{GossipAdapter, Keyspace, KeyspaceRequest, Kv, Role, TickTimer};
+use crate::keyspace::{GossipAdapter, Keyspace, KeyspaceRequest, Kv, REQUESTS_LEN_MAX, Role, TickTimer};
 use crate::mounts::LocalBackend;
 
 /// The log is rewritten when it has grown by its size limit divided by this number. It has everything that the replica holds.
@@ -29,17 +26,13 @@ impl KeyspaceInstance {
         }
         let store = Store::open(view, &StoreOptions::default())?;
         let kv = Kv::new(store.table("kv")?, bounds.quota_bytes);
-        let (keyspace, mut end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, bounds.request_timeout());
-        let requests = end.requests.clone();
-        let incoming = std::mem::replace(&mut end.incoming, mpsc::channel(1).1);
+        let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, bounds.request_timeout());
 
         let options = ReplicaOptions::new(self.nodes());
         let replica = Replica::new(me, options).observed_by(Pid::outside(me.0, self.number));
         let replica = replica.with_epoch_min(clock::epoch_min());
         let processes = vec![(Pid::storage(me.0, self.number), Role::Gossip(replica))];
-        let mut host = self.host_config();
-        host.compact_growth_bytes = bounds.log_bytes / COMPACTED_SHARE;
-        let mut adapter = GossipAdapter::new(me, self.number, kv, end, self.move_reporter(), self.metrics.clone());
+        let mut adapter = GossipAdapter::new(me, self.number, kv, &end, self.move_reporter(), self.metrics.clone());
         if FolderIdentity::read(&*disk)?.is_some() {
             adapter = adapter.returning();
         }
@@ -47,15 +40,8 @@ impl KeyspaceInstance {
             let folder = self.context.folder(self.number).join("log");
             adapter = adapter.after_a_loss(Box::new(move || log_start.filled(&folder)));
         }
-        let entrance = Entrance::Secondary(self.context.exchange.clone());
-        let (host, _) = Host::open(host, disk, entrance, processes, adapter, incoming)?;
-        Ok(Opened {
-            host,
-            backend: LocalBackend::Store(keyspace),
-            requests,
-            tick: || KeyspaceRequest::Tick,
-            timer: TickTimer::default(),
-            store: Some(store),
-        })
+        let host = self.open_host(disk, bounds.log_bytes / COMPACTED_SHARE, processes, adapter, end.incoming)?;
+        let (backend, timer) = (LocalBackend::Store(keyspace), TickTimer::default());
+        Ok(Opened { host, backend, requests: end.requests, tick: || KeyspaceRequest::Tick, timer, store: Some(store) })
     }
 }

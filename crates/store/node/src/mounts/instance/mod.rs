@@ -19,9 +19,9 @@ use anyhow::{Context, anyhow, bail};
 use quorate_control::swami::{self, Answer, Command, Refusal, Replication};
 use quorate_model::NodeId;
 use quorate_protocols::paxos::log::{Outcome, Request};
-use quorate_runtime::host::{Host, HostAdapter, HostConfig};
-use quorate_runtime::net::{Exchange, NetConfig};
-use quorate_runtime::wal::{Folder, Options};
+use quorate_runtime::host::{Entrance, Host, HostAdapter};
+use quorate_runtime::net::Exchange;
+use quorate_runtime::wal::Folder;
 use quorate_storage::{Store, StoreError};
 use quorate_timing::Backoff;
 use tokio::sync::{mpsc, watch};
@@ -30,6 +30,7 @@ pub use self::log_start::LogStart;
 use super::{KnownCluster, LocalBackend, Mount};
 use crate::config::Config;
 use crate::keyspace::{Directory, Keyspace, LoopMetrics, Message, MoveReporter, Role, Schedule, TickTimer};
+use crate::keyspace::{Processes, host_config, until_stopped};
 use crate::parse::prefix_end;
 use crate::repair;
 
@@ -66,8 +67,7 @@ impl NodeContext {
     /// Tells the gateways where the loop of a keyspace is. `None` means that it does not run here.
     pub fn publish(&self, number: u32, backend: Option<LocalBackend>) {
         self.mounts.send_modify(|mounts| {
-            let mount = Arc::make_mut(mounts).iter_mut().find(|mount| mount.number == number);
-            if let Some(mount) = mount {
+            if let Some(mount) = Arc::make_mut(mounts).iter_mut().find(|mount| mount.number == number) {
                 mount.backend = backend;
             }
         });
@@ -125,7 +125,7 @@ impl KeyspaceInstance {
                 locked_since = None;
             }
             let pause = backoff.next_pause();
-            runtime.block_on(async { tokio::time::timeout(pause, when(stopped.clone())).await.ok() });
+            runtime.block_on(async { tokio::time::timeout(pause, until_stopped(stopped.clone())).await.ok() });
         }
     }
 
@@ -140,22 +140,18 @@ impl KeyspaceInstance {
         {
             return false;
         }
-        match repair::set_aside(&self.context.folder(self.number)) {
-            Ok(aside) => {
-                let aside = aside.display();
-                tracing::warn!(
-                    "what this node has of keyspace {name} is damaged ({what}), and other nodes have it, too: it copies from them. What is \
-                     damaged lies in {aside}; remove it when all is well"
-                );
-                true
-            }
-            Err(error) => {
-                tracing::error!(
-                    "cannot set aside what this node has of keyspace {name}, which is damaged ({what}): {error}"
-                );
-                false
-            }
+        let set_aside = repair::set_aside(&self.context.folder(self.number));
+        match &set_aside {
+            Ok(aside) => tracing::warn!(
+                "what this node has of keyspace {name} is damaged ({what}), and other nodes have it, too: it copies from them. What is \
+                 damaged lies in {}; remove it when all is well",
+                aside.display()
+            ),
+            Err(error) => tracing::error!(
+                "cannot set aside what this node has of keyspace {name}, which is damaged ({what}): {error}"
+            ),
         }
+        set_aside.is_ok()
     }
 
     /// Opens the instance and runs it once.
@@ -174,17 +170,12 @@ impl KeyspaceInstance {
     ) -> anyhow::Result<()> {
         let Opened { host, backend, requests, tick, timer, store } = opened;
         self.context.publish(self.number, Some(backend));
-        let failure = || store.as_ref().and_then(Store::failure);
-        let ticking = async {
-            while failure().is_none() && requests.send(tick()).await.is_ok() {
-                timer.wait().await;
-            }
-        };
+        let ticking = timer.run(&requests, tick, store.as_ref());
         let outcome = tokio::select! {
-            outcome = host.run(when(stopped)) => outcome.context("its loop failed"),
+            outcome = host.run(until_stopped(stopped)) => outcome.context("its loop failed"),
             () = ticking => Ok(()), // the loop has ended and reports why, or the store has failed
         };
-        match failure() {
+        match store.as_ref().and_then(Store::failure) {
             Some(failure) if store.as_ref().is_some_and(Store::is_condemned) => {
                 Err(repair::MismatchedFiles(failure).into())
             }
@@ -247,21 +238,21 @@ impl KeyspaceInstance {
         nodes
     }
 
-    fn host_config(&self) -> HostConfig {
-        let Config { cluster, bounds, .. } = &self.context.config;
-        let mut host = HostConfig::new(NetConfig::new(cluster.clone(), self.context.config.node_id(), [].into()));
-        host.wal =
-            Options { bytes_max: bounds.log_bytes, reserve_bytes: bounds.log_reserve_bytes(), ..Options::default() };
-        host.flight_path = Some(self.context.folder(self.number).join("flight.txt"));
-        host
+    /// Replays the log, which is cut whenever it has grown by `cut_growth_bytes`.
+    fn open_host<P: HostAdapter<Role>>(
+        &self,
+        disk: Arc<Folder>,
+        cut_growth_bytes: u64,
+        processes: Processes,
+        adapter: P,
+        incoming: mpsc::Receiver<P::Request>,
+    ) -> anyhow::Result<Host<Role, P>> {
+        let config = host_config(&self.context.config, &self.context.folder(self.number), cut_growth_bytes);
+        let entrance = Entrance::Secondary(self.context.exchange.clone());
+        Ok(Host::open(config, disk, entrance, processes, adapter, incoming)?.0)
     }
 }
 
 fn is_locked(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| matches!(cause.downcast_ref(), Some(StoreError::Locked(_))))
-}
-
-async fn when(mut stopped: watch::Receiver<bool>) {
-    // An error means that the sender is gone, which also means "stop".
-    let _ = stopped.wait_for(|stopped| *stopped).await;
 }

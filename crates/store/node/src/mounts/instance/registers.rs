@@ -11,7 +11,6 @@ use quorate_control::swami::{Answer, Command, Refusal, State, Step};
 use quorate_model::Pid;
 use quorate_protocols::abd;
 use quorate_protocols::paxos::log::{Outcome, Request};
-use quorate_runtime::host::{Entrance, Host};
 use quorate_runtime::net::LinkChange;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
@@ -39,23 +38,14 @@ impl KeyspaceInstance {
             (Pid::client(me.0, self.number), Role::Registers(abd::Role::Client(client))),
         ];
         start_new_epoch(&mut processes);
-        let mut host = self.host_config();
-        host.compact_growth_bytes = config.bounds.log_bytes / COMPACTED_SHARE;
         let (requests, incoming) = mpsc::channel(REQUESTS_LEN_MAX);
         let (reporter, metrics) = (self.move_reporter(), self.metrics.clone());
         let adapter = RegisterAdapter::new(me, self.number, reporter, metrics, config.bounds.quota_bytes);
-        let entrance = Entrance::Secondary(self.context.exchange.clone());
-        let (host, _) = Host::open(host, disk, entrance, processes, adapter, incoming)?;
+        let host = self.open_host(disk, config.bounds.log_bytes / COMPACTED_SHARE, processes, adapter, incoming)?;
         tokio::spawn(report_broken_links(self.context.exchange.link_changes(), requests.clone()));
         let backend = LocalBackend::Registers(Registers::new(requests.clone(), config.bounds.request_timeout()));
-        Ok(Opened {
-            host,
-            backend,
-            requests,
-            tick: || RegisterLoopRequest::Tick,
-            timer: TickTimer::default(),
-            store: None,
-        })
+        let timer = TickTimer::default();
+        Ok(Opened { host, backend, requests, tick: || RegisterLoopRequest::Tick, timer, store: None })
     }
 
     /// The disks that hold the registers. Waits until this node's disk is one of them.

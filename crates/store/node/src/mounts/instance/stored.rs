@@ -3,16 +3,14 @@
 use quorate_control::swami::{LEASE, PATIENCE_MAX, Replication};
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::paxos::log;
-use quorate_runtime::host::{Entrance, Host};
 use quorate_storage::{Store, StoreOptions};
 
 use super::log_start::first_voters;
 use super::{KeyspaceInstance, LogStart, Opened};
 use crate::keyspace::{
-    AdapterOptions, Keyspace, KeyspaceEnd, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, OrderedBy, Role,
-    SecondaryKeyspace, TickTimer,
+    AdapterOptions, Keyspace, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, OrderedBy, REQUESTS_LEN_MAX, Role,
+    SecondaryKeyspace, TickTimer, chain_processes, start_new_epoch,
 };
-use crate::keyspace::{REQUESTS_LEN_MAX, chain_processes, start_new_epoch};
 use crate::mounts::LocalBackend;
 use crate::repair::MismatchedFiles;
 
@@ -36,65 +34,35 @@ impl KeyspaceInstance {
         let store = Store::open(folder.join("store"), &options)?;
         let kv = Kv::new(store.table("kv")?, bounds.quota_bytes);
         let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, bounds.request_timeout());
-        let KeyspaceEnd { incoming, requests, revisions, views, signals } = end;
 
-        let default = self.context.system.clone();
-        let (ordered_by, secondary, mut processes) = match self.keyspace.replication {
-            Replication::Consensus => {
-                let processes = self.consensus_processes(me, log_start, kv)?;
-                (OrderedBy::Consensus, SecondaryKeyspace::alone(self.move_reporter(), default), processes)
-            }
-            Replication::Local => {
-                let processes = chain_processes(me, self.number, &self.members(log_start), None, kv);
-                (OrderedBy::Chain, SecondaryKeyspace::alone(self.move_reporter(), default), processes)
-            }
-            _ => {
-                let secondary = SecondaryKeyspace::following(self.move_reporter(), default);
-                let processes = chain_processes(me, self.number, &self.members(log_start), Some(LEASE.term), kv);
-                (OrderedBy::Chain, secondary, processes)
-            }
+        let replication = self.keyspace.replication;
+        let members = self.members(log_start);
+        let (ordered_by, mut processes) = match replication {
+            Replication::Consensus => (OrderedBy::Consensus, self.consensus_processes(me, log_start, kv)?),
+            Replication::Local => (OrderedBy::Chain, chain_processes(me, self.number, &members, None, kv)),
+            _ => (OrderedBy::Chain, chain_processes(me, self.number, &members, Some(LEASE.term), kv)),
         };
         start_new_epoch(&mut processes);
-        let mut host = self.host_config();
-        host.compact_growth_bytes = bounds.cut_growth_bytes();
         let options = AdapterOptions {
             me,
             keyspace: self.number,
             ordered_by,
-            checkpoint_growth_bytes: bounds.checkpoint_growth_bytes(me),
-            operation_ids: bounds.idempotency_ttl(),
-            compare_every: bounds.compare_every(),
+            bounds: bounds.clone(),
             auto_compaction: config.auto_compaction(Some(self.keyspace.called())),
-            read_rounds: bounds.read_rounds,
-            failover_min: bounds.failover_min(),
             schedule: self.schedule.clone(),
             store: store.clone(),
         };
-        let timer = TickTimer::default();
-        let adapter = LogAdapter::new(
-            options,
-            KeyspaceSide::Secondary(Box::new(secondary)),
-            revisions,
-            views,
-            signals,
-            self.metrics.clone(),
-            timer.clone(),
-        );
-        let entrance = Entrance::Secondary(self.context.exchange.clone());
-        let (host, _) = Host::open(host, disk, entrance, processes, adapter, incoming)?;
+        let secondary = SecondaryKeyspace::new(replication, self.move_reporter(), self.context.system.clone());
+        let (side, timer) = (KeyspaceSide::Secondary(Box::new(secondary)), TickTimer::default());
+        let adapter = LogAdapter::new(options, side, &end, self.metrics.clone(), timer.clone());
+        let host = self.open_host(disk, bounds.cut_growth_bytes(), processes, adapter, end.incoming)?;
         let member = host.driver().process(ordered_by.member(me, self.number));
         let lacks = member.and_then(|role| role.chain().map_or_else(|| role.consensus()?.lacks(), |node| node.lacks()));
         if lacks.is_some() {
             return Err(MismatchedFiles("the store's folder is older than the log's".to_owned()).into());
         }
-        Ok(Opened {
-            host,
-            backend: LocalBackend::Store(keyspace),
-            requests,
-            tick: || KeyspaceRequest::Tick,
-            timer,
-            store: Some(store),
-        })
+        let backend = LocalBackend::Store(keyspace);
+        Ok(Opened { host, backend, requests: end.requests, tick: || KeyspaceRequest::Tick, timer, store: Some(store) })
     }
 
     /// The member and the client of a log that is ordered by consensus.

@@ -155,9 +155,9 @@ impl KeyspaceSupervisor {
         }
         self.revision = state.revision;
         let me = self.context.config.node_id();
-        let left: Vec<_> = self.running.keys().copied().filter(|number| !state.has_part(*number, me)).collect();
-        let left = left.into_iter().filter(|number| !state.was_deleted(*number) && self.mark_left(*number));
-        let left: Vec<_> = left.collect();
+        // The mark is written before the node forgets that it had the keyspace. Until it can be written, the loop continues to run.
+        let has_moved = |number: &u32| !state.has_part(*number, me) && !state.was_deleted(*number);
+        let left: Vec<_> = self.running.keys().copied().filter(has_moved).filter(|it| self.mark(*it, LEFT)).collect();
         let is_written = |written: &State| {
             (&written.nodes, &written.keyspaces, written.level, &written.settings)
                 == (&state.nodes, &state.keyspaces, state.level, &state.settings)
@@ -222,12 +222,7 @@ impl KeyspaceSupervisor {
         metrics
     }
 
-    /// Records beside its folder that a keyspace has moved away, before the node forgets that it had the keyspace. If the file cannot be
-    /// written, the loop continues to run until it can.
-    fn mark_left(&self, number: u32) -> bool {
-        self.mark(number, LEFT)
-    }
-
+    /// Records beside its folder that a keyspace is [`LEFT`] or awake. Returns whether that is on disk.
     fn mark(&self, number: u32, what: &str) -> bool {
         let marked = File::create(self.context.folder(number).with_extension(what)).and_then(|file| file.sync_all());
         if let Err(error) = &marked {
@@ -272,10 +267,7 @@ impl KeyspaceSupervisor {
         let instance =
             KeyspaceInstance { context: self.context.clone(), number, keyspace: keyspace.clone(), metrics, schedule };
         let spawned = std::thread::Builder::new().name(format!("keyspace-{number}")).spawn(move || {
-            if let Some(leaving) = before {
-                leaving.thread().unpark();
-                let _ = leaving.join(); // `remove_left` checks whether it has removed everything
-            }
+            hasten(before); // `remove_left` checks whether it has removed everything
             while !remove_left(&folder) {
                 if *stopped.borrow() {
                     return;
@@ -301,6 +293,14 @@ impl KeyspaceSupervisor {
                 remove_left(&folder.path().with_extension(""));
             }
         }
+    }
+}
+
+/// Lets the thread that does the remaining work for a keyspace end its loop at once, and waits for the thread.
+fn hasten(leaving: Option<JoinHandle<()>>) {
+    if let Some(leaving) = leaving {
+        leaving.thread().unpark();
+        let _ = leaving.join(); // a panic of the thread was logged
     }
 }
 

@@ -11,7 +11,7 @@ use quorate_protocols::paxos::log::Request;
 use quorate_runtime::wal::Folder;
 
 use super::super::idle;
-use super::{KeyspaceSupervisor, LINGER, Running, remove, remove_left};
+use super::{KeyspaceSupervisor, LEFT, LINGER, Running, hasten, remove, remove_left};
 use crate::keyspace::Keyspace;
 
 /// The extension of a file beside the folder of a sleeping keyspace. It says that the keyspace was woken here, and that other nodes may not
@@ -137,7 +137,7 @@ impl KeyspaceSupervisor {
             let is_idle = || !self.running.contains_key(&number) && !self.leaving.contains_key(&number);
             if !self.absent.contains(&number) && is_idle() {
                 let folder = self.context.folder(number);
-                if !folder.exists() || self.mark_left(number) {
+                if !folder.exists() || self.mark(number, LEFT) {
                     self.absent.insert(number); // else the next decision repeats this
                 }
                 if folder.exists() {
@@ -161,10 +161,7 @@ impl KeyspaceSupervisor {
     pub(super) fn remove_without_loop(&mut self, number: u32) {
         let (folder, before) = (self.context.folder(number), self.leaving.remove(&number));
         std::thread::spawn(move || {
-            if let Some(leaving) = before {
-                leaving.thread().unpark(); // waits until its loop has ended
-                let _ = leaving.join(); // its loop has ended
-            }
+            hasten(before);
             remove(&folder);
         });
     }
