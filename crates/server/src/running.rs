@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::LocalBoxFuture;
-use quorate_node::keyspace::until_stopped;
 use quorate_node::membership::Membership;
-use quorate_node::node::Node;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -18,7 +16,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The parts that a node waits for.
 pub(crate) struct Running {
-    pub node: Node,
+    pub first_loop: LocalBoxFuture<'static, anyhow::Result<()>>,
     pub membership: Membership,
     /// Ends only when gossip fails.
     pub gossip: LocalBoxFuture<'static, anyhow::Result<()>>,
@@ -35,9 +33,8 @@ pub(crate) struct Running {
 impl Running {
     /// Runs the first loop until a signal comes or a part fails, and then stops all parts.
     pub async fn run(mut self) -> anyhow::Result<()> {
-        let mut first_loop = std::pin::pin!(self.node.run(until_stopped(self.stop_loops.subscribe())));
         let outcome = tokio::select! {
-            outcome = &mut first_loop => outcome,
+            outcome = &mut self.first_loop => outcome,
             outcome = &mut self.gateway => {
                 outcome.context("the gateway broke").and_then(|outcome| outcome.context("the gateway failed"))
             }
@@ -50,7 +47,7 @@ impl Running {
                     let _ = tokio::join!(answered, self.membership.leave()).0; // calls that are not done by then are cut off
                     self.stop_loops.send_replace(true);
                 };
-                tokio::join!(drained, &mut first_loop).1
+                tokio::join!(drained, &mut self.first_loop).1
             }
         };
         self.stop_gateways.send_replace(true);

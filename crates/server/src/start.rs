@@ -8,7 +8,6 @@ use futures_util::FutureExt as _;
 use quorate_frontend::auth::Auth;
 use quorate_gateway::{ClientTls, serve_metrics};
 use quorate_node::config::Config;
-use quorate_node::keyspace::until_stopped;
 use quorate_node::membership::Membership;
 use quorate_node::mounts::KeyspaceSupervisor;
 use quorate_node::node::Node;
@@ -32,27 +31,30 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
     let peer_tls = PeerTls::open(file).with_context(|| cannot_start(file))?;
     let auth = Arc::new(Auth::new(&file.auth, &file.data)?);
     let ports = Ports::open(file, &peer_tls, launch).await?;
-    let node = open_node(file, &peer_tls, ports.peers, launch).await?;
+    let (stop_loops, loops_stopped) = watch::channel(false);
+    let node = open_node(file, &peer_tls, ports.peers, launch, loops_stopped.clone()).await?;
 
     // From here on, the members are those that the data folder names.
-    let config = node.config().clone();
+    let config = node.config.clone();
     let keyed = Config { gossip_keys: peer_tls.gossip_keys(), ..config.clone() };
     let (membership, gossip) =
         Membership::start(&keyed, ports.peer_address).await.with_context(|| cannot_start(file))?;
     tasks::link_gossip(&node, &membership);
-    let (supervisor, mounts) = KeyspaceSupervisor::new(&config, node.exchange(), node.directory(), node.keyspace());
+    let (supervisor, mounts) =
+        KeyspaceSupervisor::new(&config, node.exchange.clone(), node.directory.clone(), node.keyspace.clone());
+    metrics::add(&node, membership.clone(), peer_tls.clone(), ports.client_tls.clone(), Arc::clone(&auth));
 
     let parts = GatewayParts {
-        keyspace: node.keyspace(),
+        keyspace: node.keyspace.clone(),
         cluster: gateway::cluster(&config),
         limits: gateway::limits(&config),
-        metrics: metrics::of_node(&node, &membership, &peer_tls, ports.client_tls.as_ref(), &auth),
+        metrics: Arc::clone(&node.metrics),
         address: config.client_address().to_owned(),
         client_tls: ports.client_tls,
         membership: membership.clone(),
         mounts,
         auth,
-        exchange: node.exchange(),
+        exchange: node.exchange.clone(),
         as_client: quorate_etcd::previous::nodes(),
     };
     let workflows = workflows::start(&config, &parts, launch.jsonata_arguments.clone())?;
@@ -79,11 +81,11 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
         config.data.display()
     );
 
-    let (stop_loops, loops_stopped) = watch::channel(false);
-    let supervisor = spawn_local(supervisor.run(until_stopped(loops_stopped)));
-    spawn_local(systemd::report(node.keyspace()));
+    let supervisor = spawn_local(supervisor.run(loops_stopped));
+    spawn_local(systemd::report(node.keyspace.clone()));
     let gossip = gossip.map(|outcome| outcome.context("the node failed")).boxed_local();
-    Ok(Running { node, membership, gossip, gateway, threads, supervisor, stop_gateways, stop_loops })
+    let first_loop = node.first_loop;
+    Ok(Running { first_loop, membership, gossip, gateway, threads, supervisor, stop_gateways, stop_loops })
 }
 
 /// The open ports of a node.
@@ -118,10 +120,16 @@ impl Ports {
 }
 
 /// Opens the data folder. If damaged files are set aside instead, the error is [`SetAside`], and the next start copies the data.
-async fn open_node(config: &Config, peer_tls: &PeerTls, peers: TcpListener, launch: &Launch) -> anyhow::Result<Node> {
+async fn open_node(
+    config: &Config,
+    peer_tls: &PeerTls,
+    peers: TcpListener,
+    launch: &Launch,
+    stopped: watch::Receiver<bool>,
+) -> anyhow::Result<Node> {
     let security = peer_tls.security();
     let is_new = bootstrap::ask_whether_new(config, security).await.with_context(|| cannot_start(config))?;
-    let error = match Node::open(config, peers, security, is_new && launch.may_found) {
+    let error = match Node::open(config, peers, security, is_new && launch.may_found, stopped) {
         Ok(node) => return Ok(node),
         Err(error) => repair::repaired(config, security, error).await,
     };

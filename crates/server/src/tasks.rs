@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use futures_util::FutureExt as _;
 use quorate_frontend::{Call, Frontend, RangeRequest};
 use quorate_kv::{Range, Span};
 use quorate_node::config::{Config, PeerTlsConfig};
@@ -20,40 +21,35 @@ use crate::{Server, exposure};
 
 /// Starts the tasks on this thread.
 pub(crate) fn start(server: &Server, node: &Node, tls: &PeerTls, membership: &Membership, frontend: &Frontend) {
-    let config = node.config();
+    let config = &node.config;
     let flags = server.overrides.peer_tls.clone();
     spawn_local(reload(server.path.clone(), config.clone(), flags, tls.clone(), membership.clone()));
-    spawn_local(tls.clone().run(config.clone(), node.keyspace(), node.directory(), membership.clone()));
-    spawn_local(settings::run(config.node_id(), config.settings(), node.keyspace(), node.directory()));
+    spawn_local(tls.clone().run(config.clone(), node.keyspace.clone(), node.directory.clone(), membership.clone()));
+    spawn_local(settings::run(config.node_id(), config.settings(), node.keyspace.clone(), node.directory.clone()));
     spawn_local(frontend.users.clone().serve_root_resets(config.data.clone()));
     answer_questions(node, tls, frontend.clone());
     spawn_local(frontend.users.follow());
     spawn_local(frontend.transactions.recover());
-    spawn_local(frontend.resharder.run(node.directory()));
+    spawn_local(frontend.resharder.run(node.directory.clone()));
 }
 
 /// Lets gossip, the links and the swami tell each other which nodes they reach.
 pub(crate) fn link_gossip(node: &Node, membership: &Membership) {
-    spawn_local(report_reachable_nodes(membership.clone(), node.keyspace()));
-    spawn_local(report_links(node.exchange(), membership.clone()));
+    spawn_local(report_reachable_nodes(membership.clone(), node.keyspace.clone()));
+    spawn_local(report_links(node.exchange.clone(), membership.clone()));
 }
 
 /// Answers the nodes that found a cluster, join it or repair their folders.
 fn answer_questions(node: &Node, tls: &PeerTls, frontend: Frontend) {
     let auth = frontend.auth.clone();
-    let audit = move |admitted: Result<u32, &anyhow::Error>| auth.audit_ticket(admitted);
-    let serves = async move |span: Span| {
-        let request = RangeRequest::new(Range { limit: 1, ..Range::of(span) });
-        frontend.keys.range_whole(&Call::of_node(), request).await.is_ok()
-    };
-    let responder = Responder {
-        cluster: node.config().cluster.clone(),
-        keyspace: node.keyspace(),
-        tls: tls.clone(),
-        serves,
-        audit,
-    };
-    spawn_local(responder.run(node.exchange()));
+    let audit = Box::new(move |admitted: Result<u32, &anyhow::Error>| auth.audit_ticket(admitted));
+    let serves = Box::new(move |span: Span| {
+        let (keys, request) = (frontend.keys.clone(), RangeRequest::new(Range { limit: 1, ..Range::of(span) }));
+        async move { keys.range_whole(&Call::of_node(), request).await.is_ok() }.boxed_local()
+    });
+    let cluster = node.config.cluster.clone();
+    let responder = Responder { cluster, keyspace: node.keyspace.clone(), tls: tls.clone(), serves, audit };
+    spawn_local(responder.run(node.exchange.clone()));
 }
 
 /// Reads `gossip_keys` and `[peer_tls]` again on each SIGHUP. All other settings wait for the next start.

@@ -1,18 +1,16 @@
 //! A node: its store, its log, its processes, and the loop that runs them.
 
-use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
+use futures_util::future::LocalBoxFuture;
 use quorate_control::cluster::SYSTEM_KEYSPACE;
 use quorate_control::swami;
-use quorate_metrics::Page;
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::paxos::log;
-
 use quorate_runtime::host::{Host, HostError, panic_text};
-use quorate_runtime::net::{Exchange, Levels, Security};
+use quorate_runtime::net::{Exchange, Levels, NetMetrics, Security};
 use quorate_runtime::wal::{Folder, WalError};
 use quorate_storage::{Store, StoreOptions};
 use tokio::net::TcpListener;
@@ -24,8 +22,9 @@ use crate::folder;
 use crate::keyspace::{
     AdapterOptions, Directory, Founding, Keyspace, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, LoopMetrics, Message,
     OrderedBy, REQUESTS_LEN_MAX, Role, STORE_RUNS_HELP, Schedule, TickTimer, chain_processes, host_config,
-    start_new_epoch, system_processes,
+    start_new_epoch, system_processes, until_stopped,
 };
+use crate::metrics::Metrics;
 use crate::repair::{self, MismatchedFiles};
 
 /// The disk ran out of space while the node ran. Everything that the node has promised is on disk, so the program can start again from
@@ -36,15 +35,21 @@ pub struct OutOfRoom(String);
 
 /// A node that is open, and does not run yet.
 pub struct Node {
-    config: Config,
-    host: Host<Role, LogAdapter>,
-    keyspace: Keyspace,
-    requests: mpsc::Sender<KeyspaceRequest>,
-    metrics: LoopMetrics,
-    timer: TickTimer,
-    store: Store,
-    directory: watch::Receiver<Directory>,
-    agreement: Agreement,
+    /// The configuration, completed with the members with which the node started, and with all nodes that it knows.
+    pub config: Config,
+    /// A handle to the default keyspace.
+    pub keyspace: Keyspace,
+    /// Gives the loops of other keyspaces access to the links.
+    pub exchange: Exchange<Message>,
+    /// The decisions on nodes, chains and keyspaces, as this node receives them.
+    pub directory: watch::Receiver<Directory>,
+    /// The metrics, so far of the first loop, its store and the links.
+    pub metrics: Arc<Metrics>,
+    /// Runs the first loop until it is stopped. It is boxed, so that other crates do not compile the protocols again.
+    ///
+    /// It fails when the log or the store fails, or an invariant is broken. The program must end then, and be started again. The error is
+    /// [`OutOfRoom`] if the failure may pass.
+    pub first_loop: LocalBoxFuture<'static, anyhow::Result<()>>,
 }
 
 /// How a node starts.
@@ -52,6 +57,7 @@ struct Start {
     bootstrap: Bootstrap,
     first: FirstMembers,
     agreement: Agreement,
+    stopped: watch::Receiver<bool>,
 }
 
 impl Node {
@@ -59,7 +65,13 @@ impl Node {
     ///
     /// # Errors
     /// When the folder belongs to another node, is in use, is damaged or cannot be written, or when it is empty and should not be.
-    pub fn open(config: &Config, peers: TcpListener, security: &Security, founds: bool) -> anyhow::Result<Self> {
+    pub fn open(
+        config: &Config,
+        peers: TcpListener,
+        security: &Security,
+        founds: bool,
+        stopped: watch::Receiver<bool>,
+    ) -> anyhow::Result<Self> {
         let cannot_make = || {
             let folder = config.data.display();
             format!("cannot make the data folder {folder}: let `data` name a folder that this user may write")
@@ -88,7 +100,7 @@ impl Node {
         // Replay panics if an invariant is broken. Usually the program is right and the folder is wrong: for example, one of its subfolders
         // may be an older copy.
         let opened = catch_unwind(AssertUnwindSafe(|| {
-            Self::replay(config, peers, security, disk, store.clone(), Start { bootstrap, first, agreement })
+            Self::replay(config, peers, security, disk, store.clone(), Start { bootstrap, first, agreement, stopped })
         }));
         opened.unwrap_or_else(|panic| {
             let text = panic_text(&*panic);
@@ -110,7 +122,7 @@ impl Node {
         security: &Security,
         disk: Arc<Folder>,
         store: Store,
-        Start { bootstrap, first, agreement }: Start,
+        Start { bootstrap, first, agreement, stopped }: Start,
     ) -> anyhow::Result<Self> {
         let me = config.node_id();
         let kv = Kv::new(store.table("kv")?, config.bounds.quota_bytes);
@@ -137,14 +149,14 @@ impl Node {
         host.net.security = security.clone();
         host.net.introduction = first.introduction(&config, bootstrap);
         host.net.introduction.founders = agreement.founders.clone();
-        let metrics = LoopMetrics::default();
+        let of_loop = LoopMetrics::default();
         let known = Directory { state: Arc::new(known_cluster::read(&config.data)), ..Directory::default() };
         let (directory_sender, directory) = watch::channel(known);
         let levels = config.feature_level_max.map_or_else(Arc::default, |level| Arc::new(Levels::agreed(level)));
         host.net.levels = Arc::clone(&levels);
         let side = KeyspaceSide::Default(founding, directory_sender, levels);
         let timer = TickTimer::default();
-        let adapter = LogAdapter::new(options, side, &end, metrics.clone(), timer.clone());
+        let adapter = LogAdapter::new(options, side, &end, of_loop.clone(), timer.clone());
         let (host, recovered) = Host::open(host, disk, peers, processes, adapter, end.incoming)?;
         let member = host.driver().process(Pid::chain(me.0, 0)).and_then(Role::chain);
         if let Some((lacks, member)) = member.and_then(|member| Some((member.lacks()?, member))) {
@@ -170,73 +182,52 @@ impl Node {
                 "the log had a torn end of {bytes} bytes at {file}:{offset}, never acknowledged; it was cut"
             );
         }
-        Ok(Self { config, host, keyspace, requests: end.requests, metrics, timer, store, directory, agreement })
+        let metrics = metrics(of_loop, store.clone(), host.net().metrics());
+        let exchange = host.net().exchange();
+        let first_loop = Box::pin(run(config.clone(), host, end.requests, timer, store, agreement, stopped));
+        Ok(Self { config, keyspace, exchange, directory, metrics, first_loop })
     }
+}
 
-    /// The configuration, completed with the members with which the node started, and with all nodes that it knows.
-    #[must_use]
-    pub fn config(&self) -> &Config {
-        &self.config
-    }
-
-    /// Gives the loops of other keyspaces access to the links.
-    #[must_use]
-    pub fn exchange(&self) -> Exchange<Message> {
-        self.host.net().exchange()
-    }
-
-    /// The decisions on nodes, chains and keyspaces, as this node receives them.
-    #[must_use]
-    pub fn directory(&self) -> watch::Receiver<Directory> {
-        self.directory.clone()
-    }
-
-    /// A handle to the default keyspace.
-    #[must_use]
-    pub fn keyspace(&self) -> Keyspace {
-        self.keyspace.clone()
-    }
-
-    /// A function that adds the metrics of the node's loop, store and links to the page for Prometheus.
-    pub fn metrics(&self) -> impl Fn(&mut Page) + Send + Sync + use<> {
-        let of_loop = self.metrics.clone();
-        let store = self.store.clone();
-        let net = self.host.net().metrics();
-        move |page| {
-            of_loop.put_metrics(page);
-            net.put_metrics(page);
-            let help = "How long making a checkpoint durable took, after it was written.";
-            page.histogram("etcd_disk_backend_commit_duration_seconds", help, store.commit_time());
-            page.gauge("quorate_store_runs", STORE_RUNS_HELP, store.run_count());
+async fn run(
+    config: Config,
+    host: Host<Role, LogAdapter>,
+    requests: mpsc::Sender<KeyspaceRequest>,
+    timer: TickTimer,
+    store: Store,
+    agreement: Agreement,
+    stopped: watch::Receiver<bool>,
+) -> anyhow::Result<()> {
+    let security = host.net().exchange().security().clone();
+    let ticking = timer.run(&requests, || KeyspaceRequest::Tick, Some(&store));
+    let outcome = tokio::select! {
+        outcome = host.run(until_stopped(stopped)) => match outcome {
+            Err(HostError::Wal(error @ WalError::Full { .. })) => Err(OutOfRoom(error.to_string()).into()),
+            outcome => outcome.context("the node failed"),
+        },
+        Err(error) = agreement.reach() => Err(error),
+        () = ticking => Ok(()), // the loop has ended and reports why, or the store has failed
+    };
+    match store.failure() {
+        Some(failure) if store.is_condemned() => {
+            Err(repair::repaired(&config, &security, MismatchedFiles(failure).into()).await)
         }
+        Some(failure) if store.is_failure_transient() => Err(OutOfRoom(failure).into()),
+        Some(failure) => Err(anyhow!(failure)),
+        None => outcome,
     }
+}
 
-    /// Runs the node until `shutdown` is ready.
-    ///
-    /// # Errors
-    /// When the log or the store fails, or an invariant is broken. The program must end then, and be started again. The error is
-    /// [`OutOfRoom`] if the failure may pass.
-    pub async fn run(self, shutdown: impl Future<Output = ()>) -> anyhow::Result<()> {
-        let security = self.exchange().security().clone();
-        let Self { config, host, requests, store, timer, agreement, .. } = self;
-        let ticking = timer.run(&requests, || KeyspaceRequest::Tick, Some(&store));
-        let outcome = tokio::select! {
-            outcome = host.run(shutdown) => match outcome {
-                Err(HostError::Wal(error @ WalError::Full { .. })) => Err(OutOfRoom(error.to_string()).into()),
-                outcome => outcome.context("the node failed"),
-            },
-            Err(error) = agreement.reach() => Err(error),
-            () = ticking => Ok(()), // the loop has ended and reports why, or the store has failed
-        };
-        match store.failure() {
-            Some(failure) if store.is_condemned() => {
-                Err(repair::repaired(&config, &security, MismatchedFiles(failure).into()).await)
-            }
-            Some(failure) if store.is_failure_transient() => Err(OutOfRoom(failure).into()),
-            Some(failure) => Err(anyhow!(failure)),
-            None => outcome,
-        }
-    }
+fn metrics(of_loop: LoopMetrics, store: Store, net: Arc<NetMetrics>) -> Arc<Metrics> {
+    let metrics = Metrics::default();
+    metrics.also(move |page| {
+        of_loop.put_metrics(page);
+        net.put_metrics(page);
+        let help = "How long making a checkpoint durable took, after it was written.";
+        page.histogram("etcd_disk_backend_commit_duration_seconds", help, store.commit_time());
+        page.gauge("quorate_store_runs", STORE_RUNS_HELP, store.run_count());
+    });
+    Arc::new(metrics)
 }
 
 /// The nodes and the chain with which the cluster is founded, from the configuration.
@@ -247,7 +238,7 @@ fn founding(config: &Config, agreement: &Agreement) -> Founding {
 
 /// The members of the chain as the node sees them before it receives a configuration. A node whose folder was lost does not count itself,
 /// because it has nothing of their data.
-pub(crate) fn first_chain(me: NodeId, founded: &[NodeId], bootstrap: Bootstrap) -> Vec<NodeId> {
+fn first_chain(me: NodeId, founded: &[NodeId], bootstrap: Bootstrap) -> Vec<NodeId> {
     let others: Vec<_> = founded.iter().copied().filter(|node| *node != me).collect();
     if bootstrap == Bootstrap::LostDisk && !others.is_empty() { others } else { founded.to_vec() }
 }

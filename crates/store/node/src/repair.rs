@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use quorate_control::swami::Addresses;
 use quorate_http_client::grpc::Dialer;
 use quorate_model::NodeId;
@@ -79,11 +80,19 @@ pub fn damage(error: &anyhow::Error) -> Option<String> {
 
 /// Sets the log and the store aside if `error` says that they are damaged and another node of the cluster serves. Returns [`SetAside`]
 /// then, and `error` otherwise.
-pub async fn repaired(config: &Config, security: &Security, error: anyhow::Error) -> anyhow::Error {
-    match damage(&error) {
-        Some(what) if any_answers(config, security, b"\0", b"").await => set_aside_node(config, what).unwrap_or(error),
-        _ => error,
-    }
+pub fn repaired<'a>(
+    config: &'a Config,
+    security: &'a Security,
+    error: anyhow::Error,
+) -> LocalBoxFuture<'a, anyhow::Error> {
+    Box::pin(async move {
+        match damage(&error) {
+            Some(what) if any_answers(config, security, b"\0", b"").await => {
+                set_aside_node(config, what).unwrap_or(error)
+            }
+            _ => error,
+        }
+    })
 }
 
 /// Sets the log and the store of a node aside. Returns `None` if that fails.

@@ -8,6 +8,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt as _, stream};
 use quorate_control::swami::{Registered, State};
 use quorate_kv::Span;
@@ -23,8 +24,11 @@ use crate::registration::{Newcomer, Registrar, current_state};
 /// How many questions are answered at once.
 const ANSWERING_COUNT_MAX: usize = 8;
 
+/// Hears which node a ticket has admitted, or why it was refused.
+pub type Audit = Box<dyn Fn(Result<u32, &anyhow::Error>)>;
+
 /// See the module.
-pub struct Responder<F, A> {
+pub struct Responder {
     /// The name of the cluster.
     pub cluster: String,
     /// The default keyspace.
@@ -32,16 +36,18 @@ pub struct Responder<F, A> {
     /// The secrets of this node.
     pub tls: PeerTls,
     /// Says whether a linearizable read of these keys succeeds.
-    pub serves: F,
-    /// Hears which node a ticket has admitted, or why it was refused.
-    pub audit: A,
+    pub serves: Box<dyn Fn(Span) -> LocalBoxFuture<'static, bool>>,
+    /// The audit log.
+    pub audit: Audit,
 }
 
-impl<F: AsyncFn(Span) -> bool, A: Fn(Result<u32, &anyhow::Error>)> Responder<F, A> {
+impl Responder {
     /// Answers until the future is dropped.
-    pub async fn run(self, exchange: Exchange<Message>) {
-        let questions = stream::repeat(()).then(|()| exchange.next_question());
-        questions.for_each_concurrent(ANSWERING_COUNT_MAX, |question| self.on_question(question)).await;
+    pub fn run(self, exchange: Exchange<Message>) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let questions = stream::repeat(()).then(|()| exchange.next_question());
+            questions.for_each_concurrent(ANSWERING_COUNT_MAX, |question| self.on_question(question)).await;
+        })
     }
 
     async fn on_question(&self, question: net::Question) {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use quorate_control::settings::{Change, Key, LEVEL, Settings, Source, Values};
 use quorate_control::swami::{Command, State};
 use quorate_metrics::Page;
@@ -100,25 +101,32 @@ impl fmt::Display for Difference {
 }
 
 /// Reports the file of the node `me` until the cluster has it, and logs each new difference. Runs until the node stops.
-pub async fn run(me: NodeId, own: Values, system: Keyspace, mut directory: watch::Receiver<Directory>) {
-    let report = Change::Report(me, own);
-    let mut logged = Vec::new();
-    loop {
-        let state = directory.borrow_and_update().state.clone();
-        if state.settings_after(&report).is_ok_and(|next| next != *state.settings) {
-            let _ = system.system(Request::Command(Command::Settings(report.clone()))).await; // the next look shows the outcome
-        } else {
-            let found = differences(&state);
-            for difference in found.iter().filter(|difference| !logged.contains(*difference)) {
-                tracing::warn!("{difference}");
+pub fn run(
+    me: NodeId,
+    own: Values,
+    system: Keyspace,
+    mut directory: watch::Receiver<Directory>,
+) -> LocalBoxFuture<'static, ()> {
+    Box::pin(async move {
+        let report = Change::Report(me, own);
+        let mut logged = Vec::new();
+        loop {
+            let state = directory.borrow_and_update().state.clone();
+            if state.settings_after(&report).is_ok_and(|next| next != *state.settings) {
+                let _ = system.system(Request::Command(Command::Settings(report.clone()))).await; // the next look shows the outcome
+            } else {
+                let found = differences(&state);
+                for difference in found.iter().filter(|difference| !logged.contains(*difference)) {
+                    tracing::warn!("{difference}");
+                }
+                logged = found;
+                if directory.changed().await.is_err() {
+                    return;
+                }
             }
-            logged = found;
-            if directory.changed().await.is_err() {
-                return;
-            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
-    }
+    })
 }
 
 /// Adds the metric to the page for Prometheus.

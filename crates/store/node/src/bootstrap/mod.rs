@@ -31,6 +31,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
+use futures_util::future::LocalBoxFuture;
 use quorate_http_client::grpc::Dialer;
 use quorate_model::NodeId;
 use quorate_runtime::net::{self, AskError, HelloError, NetConfig, Security};
@@ -166,23 +167,26 @@ fn cannot_write(data: &Path) -> String {
 ///
 /// # Errors
 /// When another node has met this one, or runs and does not let this one ask.
-pub async fn ask_whether_it_founds(config: &Config, security: &Security) -> anyhow::Result<()> {
-    if is_in_use(&config.data) {
-        return Ok(()); // the flag is ignored
-    }
-    let mut net = NetConfig::new(config.cluster.clone(), config.node_id(), [].into());
-    net.security = security.clone();
-    net.introduction = FirstMembers::configured(config).introduction(config, Bootstrap::Founds);
-    let asked =
-        config.others().map(async |member| match net::ask_whether_new(&net, NodeId(member.id), &member.peer).await {
-            Err(error) if error.is_about_tls() => Err(anyhow!(
-                "node {} runs and cannot be asked whether this node is new, so this node founds nothing: {error}",
-                member.id
-            )),
-            asked => Ok(asked?),
+pub fn ask_whether_it_founds<'a>(config: &'a Config, security: &'a Security) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        if is_in_use(&config.data) {
+            return Ok(()); // the flag is ignored
+        }
+        let mut net = NetConfig::new(config.cluster.clone(), config.node_id(), [].into());
+        net.security = security.clone();
+        net.introduction = FirstMembers::configured(config).introduction(config, Bootstrap::Founds);
+        let asked = config.others().map(async |member| {
+            match net::ask_whether_new(&net, NodeId(member.id), &member.peer).await {
+                Err(error) if error.is_about_tls() => Err(anyhow!(
+                    "node {} runs and cannot be asked whether this node is new, so this node founds nothing: {error}",
+                    member.id
+                )),
+                asked => Ok(asked?),
+            }
         });
-    futures_util::future::try_join_all(asked).await?;
-    Ok(())
+        futures_util::future::try_join_all(asked).await?;
+        Ok(())
+    })
 }
 
 /// If the folder says that this node is new, asks the cluster whether it has run before. `node join` may have created the folder before the
@@ -193,24 +197,26 @@ pub async fn ask_whether_it_founds(config: &Config, security: &Security) -> anyh
 ///
 /// # Errors
 /// When the folder cannot be written.
-pub async fn ask_whether_new(config: &Config, security: &Security) -> anyhow::Result<bool> {
-    if !config.data.join(NEW).exists() {
-        return Ok(true);
-    }
-    let began = Instant::now();
-    let why = loop {
-        match any_says_it_has_run(config, security).await {
-            Ok(false) => return Ok(true),
-            Ok(true) => break "this folder was made before the node ran from another one".to_owned(),
-            Err(error) if began.elapsed() > NEW_NODE_TIMEOUT => {
-                break format!("no node of the cluster says that this one is new ({error:#})");
-            }
-            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+pub fn ask_whether_new<'a>(config: &'a Config, security: &'a Security) -> LocalBoxFuture<'a, anyhow::Result<bool>> {
+    Box::pin(async move {
+        if !config.data.join(NEW).exists() {
+            return Ok(true);
         }
-    };
-    tracing::warn!("{why}: what node {} had is taken for lost, and it asks the others for it", config.node);
-    set_mark(&config.data, NEW, LOST)?;
-    Ok(false)
+        let began = Instant::now();
+        let why = loop {
+            match any_says_it_has_run(config, security).await {
+                Ok(false) => return Ok(true),
+                Ok(true) => break "this folder was made before the node ran from another one".to_owned(),
+                Err(error) if began.elapsed() > NEW_NODE_TIMEOUT => {
+                    break format!("no node of the cluster says that this one is new ({error:#})");
+                }
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+            }
+        };
+        tracing::warn!("{why}: what node {} had is taken for lost, and it asks the others for it", config.node);
+        set_mark(&config.data, NEW, LOST)?;
+        Ok(false)
+    })
 }
 
 /// The answer of the first node that gives one.

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use quorate_metrics::Page;
 use quorate_runtime::net::{Security, TlsMode};
 use serde::{Deserialize, Serialize};
@@ -107,20 +108,21 @@ impl PeerTls {
     }
 
     /// Reloads files, renews certificates and follows changes of the CA, until the future is dropped.
-    pub async fn run(
+    pub fn run(
         self,
         config: Config,
         keyspace: Keyspace,
         directory: watch::Receiver<Directory>,
         membership: Membership,
-    ) {
-        let rotation = rotation::Rotation { tls: &self, config, keyspace, directory, membership };
-        tokio::join!(
-            self.repeat("the certificates for other nodes stay as they are", async || self
-                .change(Source::refresh)
-                .await),
-            self.repeat("this node cannot follow the change of the CA yet", async || rotation.step().await),
-        );
+    ) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let rotation = rotation::Rotation { tls: &self, config, keyspace, directory, membership };
+            let refresh = async || self.change(Source::refresh).await;
+            tokio::join!(
+                self.repeat("the certificates for other nodes stay as they are", refresh),
+                self.repeat("this node cannot follow the change of the CA yet", async || rotation.step().await),
+            );
+        })
     }
 
     /// Adds the metrics to the page for Prometheus.

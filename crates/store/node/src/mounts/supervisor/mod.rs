@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use futures_util::future::LocalBoxFuture;
 use quorate_control::swami::{self, State};
 use quorate_runtime::net::Exchange;
 use tokio::sync::watch;
@@ -22,7 +23,7 @@ use super::instance::{KeyspaceInstance, NodeContext};
 use super::{KnownCluster, Mount, Mounts, handover, idle};
 use crate::bootstrap::known_cluster;
 use crate::config::Config;
-use crate::keyspace::{Directory, Keyspace, LoopMetrics, Message, Schedule};
+use crate::keyspace::{Directory, Keyspace, LoopMetrics, Message, Schedule, until_stopped};
 use crate::repair;
 
 /// See the module.
@@ -110,9 +111,13 @@ impl KeyspaceSupervisor {
         (supervisor, seen)
     }
 
-    /// Follows the decisions until `shutdown`. Then ends all loops and waits for them.
-    pub async fn run(mut self, shutdown: impl Future<Output = ()>) {
-        tokio::pin!(shutdown);
+    /// Follows the decisions until it is stopped. Then ends all loops and waits for them.
+    pub fn run(self, stopped: watch::Receiver<bool>) -> LocalBoxFuture<'static, ()> {
+        Box::pin(self.supervise(stopped))
+    }
+
+    async fn supervise(mut self, stopped: watch::Receiver<bool>) {
+        let mut shutdown = std::pin::pin!(until_stopped(stopped));
         let mut directory = self.context.directory.clone();
         let mut unserved = self.context.exchange.unserved_shards();
         let (handovers, idle_reports) = (handover::run(self.context.clone()), idle::run(self.context.clone()));
