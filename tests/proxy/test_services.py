@@ -309,6 +309,16 @@ def test_users_need_permission_for_the_keys(operator):
         assert "cannot find the proxies" in operator.do("service show web --user web:secret")
 
 
+def test_metrics_have_their_headings_without_a_service(operator):
+    admin = free_port()
+    operator.proxy("--admin", f"{HOST}:{admin}")
+    page = fetch(admin, "/metrics")
+    assert page.headers["content-type"] == "text/plain; version=0.0.4"
+    for heading in ("queued gauge", "latency_seconds histogram", "target_up gauge"):
+        assert f"# TYPE quorate_proxy_{heading}\n" in page.body.decode()
+    assert b"{" not in page.body
+
+
 def test_the_admin_port_reports_without_a_cluster(binary):
     port, admin = free_port(), free_port()
     with Origin() as origin, Proxy(binary, service("web", port, [origin.address]), "--admin", f"{HOST}:{admin}"), contextlib.ExitStack() as silent:

@@ -55,6 +55,15 @@ impl Page {
         self.labels = outer;
     }
 
+    /// Adds the names of all that `fill` adds, with help and type, and no samples. So a name is shown also while nothing has it.
+    pub fn headings(&mut self, fill: impl FnOnce(&mut Self)) {
+        let mut example = Self::default();
+        fill(&mut example);
+        for (name, family) in example.families {
+            self.families.entry(name).or_insert(Family { samples: Vec::new(), ..family });
+        }
+    }
+
     /// Adds all samples of another page.
     pub fn append(&mut self, other: &Self) {
         for (name, family) in &other.families {

@@ -11,12 +11,19 @@ use quorate_service_catalog::report::{Counts, ServiceReport, TargetReport, Targe
 
 use crate::Proxy;
 
+/// Unlike that of a node, which is etcd's, it names no character set.
+pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4";
 /// The buckets end at two to the power of these microseconds: from 128 µs to 67 s.
 const BUCKET_EXPONENTS: std::ops::RangeInclusive<u32> = 7..=26;
 
 pub(super) fn text(proxy: &Proxy) -> String {
     let mut page = Page::default();
     put_process(proxy, &mut page);
+    page.headings(|page| {
+        put_service(&ServiceReport::default(), page);
+        put_group(&Counts::default(), page);
+        put_target(&TargetReport::default(), page);
+    });
     for (name, served) in &proxy.table().services {
         page.labelled(&[("service", name)], |page| put_service(&served.backend.report(), page));
     }

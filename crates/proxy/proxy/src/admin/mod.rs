@@ -131,7 +131,7 @@ fn answer(proxy: &Proxy, request: &Request<Incoming>) -> Response<Full<Bytes>> {
             response(StatusCode::SERVICE_UNAVAILABLE, "text/plain", "draining\n".into())
         }
         "/health" => response(StatusCode::OK, "text/plain", "ok\n".into()),
-        "/metrics" => response(StatusCode::OK, quorate_metrics::CONTENT_TYPE, metrics::text(proxy)),
+        "/metrics" => response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::text(proxy)),
         "/report" if !proxy.admin().admits(proxy.admin_address(), request.headers()) => {
             let why = format!("the report needs a token: give the proxy and this command the same {TOKEN_VARIABLE}");
             with(refuse(StatusCode::UNAUTHORIZED, &why), header::WWW_AUTHENTICATE, "Bearer")

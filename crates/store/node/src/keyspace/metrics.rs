@@ -59,24 +59,40 @@ impl Directory {
     /// Adds how long each chain is, and how long it should be. A dead member stays where the chain has no copy to spare, so members for
     /// which `is_dead` holds do not count.
     pub fn put_metrics(&self, is_dead: impl Fn(NodeId) -> bool, page: &mut Page) {
+        page.headings(|page| put_chain(0, 0, 0, page));
         for (number, chain) in &self.state.chains {
             let name = self.state.keyspaces.get(number).map_or(DEFAULT, |keyspace| keyspace.name.as_str());
             let members = chain.configuration.members().iter().filter(|node| !is_dead(**node)).count() as u32;
-            page.labelled(&[("keyspace", name)], |page| {
-                let help = "How many members a chain has that gossip does not call dead or left.";
-                page.gauge("quorate_chain_members", help, members);
-                let help = "How many members a chain lacks for its wanted length.";
-                page.gauge("quorate_chain_members_missing", help, chain.wanted_len.saturating_sub(members));
-                let help = "How many members a chain keeps at least. Writes wait rather than go below it.";
-                page.gauge("quorate_chain_least_copies", help, self.state.least_copies(*number));
-            });
+            let least_copies = self.state.least_copies(*number);
+            page.labelled(&[("keyspace", name)], |page| put_chain(members, chain.wanted_len, least_copies, page));
         }
     }
+}
+
+fn put_chain(members: u32, wanted_len: u32, least_copies: u32, page: &mut Page) {
+    page.gauge(
+        "quorate_chain_members",
+        "How many members a chain has that gossip does not call dead or left.",
+        members,
+    );
+    let help = "How many members a chain lacks for its wanted length.";
+    page.gauge("quorate_chain_members_missing", help, wanted_len.saturating_sub(members));
+    let help = "How many members a chain keeps at least. Writes wait rather than go below it.";
+    page.gauge("quorate_chain_least_copies", help, least_copies);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_metrics_of_chains_have_their_headings_before_there_is_a_chain() {
+        let mut page = Page::default();
+        Directory::default().put_metrics(|_| false, &mut page);
+        let text = page.into_text();
+        assert!(text.contains("# TYPE quorate_chain_members gauge\n"), "{text}");
+        assert_eq!(text.lines().map(|line| &line[..6]).collect::<Vec<_>>(), ["# HELP", "# TYPE"].repeat(3));
+    }
 
     #[test]
     fn values_of_one_name_stand_together_under_one_heading() {
