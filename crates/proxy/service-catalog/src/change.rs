@@ -196,7 +196,7 @@ impl Change {
             0 => format!("nothing was changed: there is no {what}"),
             _ if self.if_revision == Some(0) || self.if_none_match == Some(Revisions::Any) => {
                 format!(
-                    "the {what} exists already: change it with `quorate service update`, `quorate target set` or PATCH"
+                    "the {what} exists already: change it with `quorate service update`, `quorate target update` or PATCH"
                 )
             }
             _ => format!("nothing was changed: the {what} is at revision {now}. Read it again before you change it"),

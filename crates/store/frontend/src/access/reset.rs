@@ -115,7 +115,7 @@ impl Users {
 
     async fn set_root_password(&self, hash: Secret) -> anyhow::Result<()> {
         let users = self.table().await.context("nothing was changed: see that a majority of the nodes runs")?;
-        let root = users.users.get(ROOT).context("there is no user root: add one with `quorate user add root`")?;
+        let root = users.users.get(ROOT).context("there is no user root: add one with `quorate user create root`")?;
         ensure!(root.password.is_some(), "root has no password: issue a certificate with the common name root instead");
         let state = self.commit(Change::SetPassword(ROOT.to_owned(), hash)).await?;
         self.spread(&state).await;
