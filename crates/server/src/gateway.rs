@@ -6,15 +6,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::FutureExt as _;
-use quorate_frontend::auth::Auth;
-use quorate_frontend::peers::ClientPorts;
 use quorate_frontend::{Cluster, Frontend, Limits, Member, NodeParts, serve_nodes};
 use quorate_gateway::{ClientTls, serve as serve_gateway};
 use quorate_node::config::{Config, GossipKey, MemberConfig};
 use quorate_node::keyspace::{Keyspace, Message, until_stopped};
-use quorate_node::membership::Membership;
 use quorate_node::metrics::Metrics;
-use quorate_node::mounts::Mounts;
 use quorate_runtime::net::Exchange;
 use quorate_workflow_host::Workflows;
 use tokio::net::TcpListener;
@@ -32,22 +28,13 @@ pub(crate) struct GatewayParts {
     pub metrics: Arc<Metrics>,
     pub address: String,
     pub client_tls: Option<ClientTls>,
-    pub membership: Membership,
-    pub mounts: Mounts,
-    pub auth: Arc<Auth>,
     pub exchange: Exchange<Message>,
-    pub as_client: Arc<dyn ClientPorts>,
+    pub node: NodeParts,
 }
 
 impl GatewayParts {
     pub fn frontend(&self) -> Frontend {
-        let node = NodeParts {
-            mounts: self.mounts.clone(),
-            membership: Some(self.membership.clone()),
-            auth: Arc::clone(&self.auth),
-            exchange: Some(self.exchange.clone()),
-            client_ports: Some(Arc::clone(&self.as_client)),
-        };
+        let node = self.node.clone();
         Frontend::new(self.keyspace.clone(), self.cluster.clone(), self.limits.clone(), Arc::clone(&self.metrics), node)
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures_util::FutureExt as _;
+use quorate_frontend::NodeParts;
 use quorate_frontend::auth::Auth;
 use quorate_gateway::{ClientTls, serve_metrics};
 use quorate_node::config::Config;
@@ -51,11 +52,14 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
         metrics: Arc::clone(&node.metrics),
         address: config.client_address().to_owned(),
         client_tls: ports.client_tls,
-        membership: membership.clone(),
-        mounts,
-        auth,
         exchange: node.exchange.clone(),
-        as_client: quorate_etcd::previous::nodes(),
+        node: NodeParts {
+            mounts,
+            membership: Some(membership.clone()),
+            auth,
+            exchange: Some(node.exchange.clone()),
+            client_ports: Some(quorate_etcd::previous::nodes()),
+        },
     };
     let workflows = workflows::start(&config, &parts, launch.jsonata_arguments.clone())?;
     let (stop_gateways, gateways_stopped) = watch::channel(false);

@@ -44,8 +44,8 @@ fn answer_questions(node: &Node, tls: &PeerTls, frontend: Frontend) {
     let auth = frontend.auth.clone();
     let audit = Box::new(move |admitted: Result<u32, &anyhow::Error>| auth.audit_ticket(admitted));
     let serves = Box::new(move |span: Span| {
-        let (keys, request) = (frontend.keys.clone(), RangeRequest::new(Range { limit: 1, ..Range::of(span) }));
-        async move { keys.range_whole(&Call::of_node(), request).await.is_ok() }.boxed_local()
+        let (frontend, request) = (frontend.clone(), RangeRequest::new(Range { limit: 1, ..Range::of(span) }));
+        async move { frontend.keys.range_whole(&Call::of_node(), request).await.is_ok() }.boxed_local()
     });
     let cluster = node.config.cluster.clone();
     let responder = Responder { cluster, keyspace: node.keyspace.clone(), tls: tls.clone(), serves, audit };

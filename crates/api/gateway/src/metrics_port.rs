@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -29,18 +30,22 @@ const STREAMS_MAX: u32 = 8;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Serves the pages on `listener` until the future is dropped.
-pub async fn serve_metrics(listener: TcpListener, frontend: Frontend, tls: Option<ClientTls>) {
-    let mut connections = VecDeque::<AbortHandle>::new();
-    loop {
-        let Ok((socket, address)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        connections.retain(|connection| !connection.is_finished());
-        connections.push_back(tokio::spawn(connection(socket, address, frontend.clone(), tls.clone())).abort_handle());
-        let excess = connections.len().saturating_sub(CONNECTIONS_MAX);
-        connections.drain(..excess).for_each(|oldest| oldest.abort());
-    }
+#[must_use]
+pub fn serve_metrics(listener: TcpListener, frontend: Frontend, tls: Option<ClientTls>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut connections = VecDeque::<AbortHandle>::new();
+        loop {
+            let Ok((socket, address)) = listener.accept().await else {
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            connections.retain(|connection| !connection.is_finished());
+            connections
+                .push_back(tokio::spawn(connection(socket, address, frontend.clone(), tls.clone())).abort_handle());
+            let excess = connections.len().saturating_sub(CONNECTIONS_MAX);
+            connections.drain(..excess).for_each(|oldest| oldest.abort());
+        }
+    })
 }
 
 async fn connection(socket: TcpStream, address: SocketAddr, frontend: Frontend, tls: Option<ClientTls>) {

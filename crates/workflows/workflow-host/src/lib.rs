@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use quorate_frontend::Frontend;
 use quorate_frontend::auth::Caller;
 use quorate_herd::Herd;
@@ -97,14 +97,17 @@ impl Workflows {
     }
 
     /// Starts the engine as soon as the cluster has workflows, so that this node does its part also if no client asks it.
-    pub async fn start_when_used(self, frontend: Frontend) {
-        tokio::select! {
-            () = stores::until_exists(&frontend, quorate_herd::FIRST_SHARD) => {}
-            () = tasks::watch_databases(frontend.clone(), &self.0.config) => {}
-        }
-        if let Err(why) = self.engine() {
-            tracing::error!("this node runs no workflows: {why}");
-        }
+    #[must_use]
+    pub fn start_when_used(self, frontend: Frontend) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                () = stores::until_exists(&frontend, quorate_herd::FIRST_SHARD) => {}
+                () = tasks::watch_databases(frontend.clone(), &self.0.config) => {}
+            }
+            if let Err(why) = self.engine() {
+                tracing::error!("this node runs no workflows: {why}");
+            }
+        })
     }
 
     /// Answers a request with its JSON. Dropping the future cancels the request.
