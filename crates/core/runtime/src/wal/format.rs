@@ -115,21 +115,10 @@ impl SegmentHead {
         out[0..8].copy_from_slice(&SEGMENT_MAGIC.to_le_bytes());
         out[8..12].copy_from_slice(&self.format.to_le_bytes());
         out[12..16].copy_from_slice(&u32::from(self.is_base).to_le_bytes());
-        for (index, number) in [
-            self.folder,
-            self.segment,
-            self.bytes,
-            self.generation,
-            self.previous_end,
-            self.first_batch,
-            self.first_sequence,
-            self.previous_checksum.into(),
-        ]
-        .into_iter()
-        .enumerate()
-        {
-            out[16 + 8 * index..24 + 8 * index].copy_from_slice(&number.to_le_bytes());
-        }
+        let Self { folder, segment, bytes, generation, previous_end, first_batch, first_sequence, .. } = *self;
+        let numbers = [folder, segment, bytes, generation, previous_end, first_batch, first_sequence];
+        out[16..72].copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        out[72..80].copy_from_slice(&u64::from(self.previous_checksum).to_le_bytes());
         let checksum = checksum(&[&out[..80], &out[84..]]);
         out[80..84].copy_from_slice(&checksum.to_le_bytes());
         out

@@ -39,7 +39,9 @@ pub use processes::{Message, Record, Role, Timer};
 pub use registers::{RegisterAdapter, RegisterAnswer, RegisterLoopRequest, RegisterRequest, Registers};
 pub(crate) use signals::LastUse;
 pub use signals::{InUse, Signals};
-pub use start::{Processes, chain_processes, host_config, start_new_epoch, system_processes, until_stopped};
+pub use start::{
+    Processes, chain_processes, host_config, register_processes, start_new_epoch, system_processes, until_stopped,
+};
 pub use tick_timer::TickTimer;
 
 /// How many requests may wait for the loop of a keyspace.

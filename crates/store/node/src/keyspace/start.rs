@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_control::cluster::SYSTEM_KEYSPACE;
 use quorate_control::swami::{self, Swami, System};
 use quorate_model::{NodeId, Pid};
+use quorate_protocols::abd;
 use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, NodeOptions, SILENCE_MAX};
 use quorate_protocols::paxos::log;
 use quorate_runtime::clock;
@@ -51,6 +52,16 @@ pub fn chain_processes(
     vec![
         (Pid::chain(me.0, keyspace), Role::Chain(chain::Role::Node(Box::new(member)))),
         (Pid::client(me.0, keyspace), Role::Chain(chain::Role::Client(client))),
+    ]
+}
+
+/// The storage of the registers of `keyspace` on the disk with the name `disk`, and their client.
+pub fn register_processes(me: NodeId, keyspace: u32, disk: u64, configuration: abd::Configuration) -> Processes {
+    let storage = abd::Storage::new(me, disk, configuration.clone());
+    let client = abd::Client::new(configuration, abd::ClientOptions::default()).measuring();
+    vec![
+        (Pid::storage(me.0, keyspace), Role::Registers(abd::Role::Storage(storage))),
+        (Pid::client(me.0, keyspace), Role::Registers(abd::Role::Client(client))),
     ]
 }
 

@@ -17,8 +17,18 @@ use serde::Serialize;
 use super::decisions::renew_identity;
 use super::folder::copy_store;
 use super::log::{self as logs, Replayed};
-use crate::keyspace::{Kv, Processes, Role, chain_processes};
+use crate::keyspace::{Kv, Processes, Role, chain_processes, register_processes};
 use crate::mounts::LogStart;
+
+/// Evaluates `$body` for the node of a [`Member`]. Both kinds have methods of the same names, and no common trait.
+macro_rules! either {
+    ($member:expr, $node:ident => $body:expr) => {
+        match $member {
+            Member::Chain($node) => $body,
+            Member::Consensus($node) => $body,
+        }
+    };
+}
 
 /// How many entries are applied in one step.
 pub const STEP_LEN: usize = 4_096;
@@ -186,7 +196,7 @@ impl Salvage<'_> {
         processes.extend(others);
         let replayed = replay(&mut processes)?;
         let mut member = member(&mut processes).expect("the processes of a log have its member");
-        if let Some(lacks) = member.lacks() {
+        if let Some(lacks) = either!(&member, node => node.lacks()) {
             bail!("its store is older than its log, and has not all that came of entry {lacks}");
         }
         let holding = member.holding(self.me, &replayed);
@@ -194,12 +204,12 @@ impl Salvage<'_> {
         if member.gaps() > 0 {
             warnings.push(format!("{} entries that others decided are missing in it", member.gaps()));
         }
-        while member.salvage() {}
+        while either!(&mut member, node => node.salvage(STEP_LEN)) {}
         if self.decisions == Some(number) {
-            renew_identity(member.machine_mut());
+            renew_identity(either!(&mut member, node => node.machine_mut()));
             wait_until_stored(&store, || member.machine().table().checkpoints_waiting() == 0)?; // or the next one may be skipped
         }
-        member.begin_alone();
+        either!(&mut member, node => node.begin_alone());
         let index = member.index();
         if self.decisions == Some(number) {
             // The log has not grown with the identity, so an earlier checkpoint may have the same index.
@@ -214,12 +224,7 @@ impl Salvage<'_> {
     /// Carries over registers, each with the value that this node's disk has.
     fn registers(&self, number: u32, disk: u64) -> anyhow::Result<SalvagedKeyspace> {
         let configuration = abd::Configuration::new([(self.me, disk)]);
-        let storage = abd::Storage::new(self.me, disk, configuration.clone());
-        let client = abd::Client::new(configuration.clone(), abd::ClientOptions::default());
-        let mut processes = vec![
-            (Pid::storage(self.me.0, number), Role::Registers(abd::Role::Storage(storage))),
-            (Pid::client(self.me.0, number), Role::Registers(abd::Role::Client(client))),
-        ];
+        let mut processes = register_processes(self.me, number, disk, configuration.clone());
         let replayed = logs::replay(&self.old.join(folder(number)).join("log"), self.me, &mut processes)?;
         // The new storage has the same registers, and a configuration in which this disk is the only one.
         let Some((_, Role::Registers(abd::Role::Storage(storage)))) = processes.first_mut() else {
@@ -291,24 +296,7 @@ fn member(processes: &mut Processes) -> Option<Member<'_>> {
 
 impl Member<'_> {
     fn machine(&self) -> &Kv {
-        match self {
-            Self::Chain(node) => node.machine(),
-            Self::Consensus(node) => node.machine(),
-        }
-    }
-
-    fn machine_mut(&mut self) -> &mut Kv {
-        match self {
-            Self::Chain(node) => node.machine_mut(),
-            Self::Consensus(node) => node.machine_mut(),
-        }
-    }
-
-    fn lacks(&self) -> Option<u64> {
-        match self {
-            Self::Chain(node) => node.lacks(),
-            Self::Consensus(node) => node.lacks(),
-        }
+        either!(self, node => node.machine())
     }
 
     fn index(&self) -> u64 {
@@ -335,20 +323,6 @@ impl Member<'_> {
         match self {
             Self::Chain(_) => 0, // the log of a chain has no gaps
             Self::Consensus(node) => node.gaps(),
-        }
-    }
-
-    fn salvage(&mut self) -> bool {
-        match self {
-            Self::Chain(node) => node.salvage(STEP_LEN),
-            Self::Consensus(node) => node.salvage(STEP_LEN),
-        }
-    }
-
-    fn begin_alone(&mut self) {
-        match self {
-            Self::Chain(node) => node.begin_alone(),
-            Self::Consensus(node) => node.begin_alone(),
         }
     }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use quorate_control::swami::{Answer, Command, Refusal, State, Step};
-use quorate_model::Pid;
 use quorate_protocols::abd;
 use quorate_protocols::paxos::log::{Outcome, Request};
 use quorate_runtime::net::LinkChange;
@@ -16,8 +15,8 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
 
 use super::{KeyspaceInstance, LogStart, Opened};
-use crate::keyspace::{REQUESTS_LEN_MAX, start_new_epoch};
-use crate::keyspace::{RegisterAdapter, RegisterLoopRequest, Registers, Role, TickTimer};
+use crate::keyspace::{REQUESTS_LEN_MAX, register_processes, start_new_epoch};
+use crate::keyspace::{RegisterAdapter, RegisterLoopRequest, Registers, TickTimer};
 use crate::mounts::LocalBackend;
 
 /// The log is rewritten when it has grown by its size limit divided by this number. It has all registers, and nothing else does.
@@ -31,12 +30,7 @@ impl KeyspaceInstance {
         let me = config.node_id();
         let (disk, log_start) = self.open_log().await?;
         let configuration = self.configuration(log_start).await?;
-        let storage = abd::Storage::new(me, log_start.name, configuration.clone());
-        let client = abd::Client::new(configuration, abd::ClientOptions::default()).measuring();
-        let mut processes = vec![
-            (Pid::storage(me.0, self.number), Role::Registers(abd::Role::Storage(storage))),
-            (Pid::client(me.0, self.number), Role::Registers(abd::Role::Client(client))),
-        ];
+        let mut processes = register_processes(me, self.number, log_start.name, configuration);
         start_new_epoch(&mut processes);
         let (requests, incoming) = mpsc::channel(REQUESTS_LEN_MAX);
         let (reporter, metrics) = (self.move_reporter(), self.metrics.clone());
