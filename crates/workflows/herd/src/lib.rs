@@ -40,7 +40,6 @@ mod driver;
 mod expiry;
 mod host;
 mod layout;
-mod memory;
 mod operations;
 mod parking;
 mod program;
@@ -69,7 +68,6 @@ use tokio::sync::{OnceCell, Semaphore};
 pub use activities::{Claimed, TokenError};
 pub use board::Counts;
 pub use catalog::Document;
-pub use memory::MemoryCluster;
 pub use parking::Parked;
 pub use program::Program;
 pub use record::{Record, Summary};
@@ -179,12 +177,6 @@ impl Herd {
             background_steps: Semaphore::new(BACKGROUND_STEPS_MAX),
             leads: false.into(),
         }))
-    }
-
-    /// An engine on a store in memory, with JSONata in this process. For tests.
-    #[must_use]
-    pub fn in_memory() -> Self {
-        Self::new(Arc::new(MemoryCluster::default()), None, Duration::from_secs(3_600))
     }
 
     /// Says what carries out tasks. Only the first call counts, and it must come before [`Herd::run`].

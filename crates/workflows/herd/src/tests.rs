@@ -1,5 +1,7 @@
 //! Several engines on one store in memory. Each takes itself for the head, as two nodes may for a moment.
 
+mod memory;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -9,9 +11,21 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::*;
+use memory::MemoryCluster;
 
 const ACTIVITY: &str = "arn:aws:states:local:0:activity:work";
 const PATIENCE: Duration = Duration::from_secs(60);
+
+impl MemoryCluster {
+    fn set_level(&self, level: u32) {
+        self.level.store(level, Ordering::Relaxed);
+    }
+
+    /// How many keys all stores have.
+    fn key_count(&self) -> u64 {
+        lock(&self.stores).values().map(|store| lock(&store.kv).view().keys()).sum()
+    }
+}
 
 /// Answers each call with its parameters.
 #[derive(Default)]

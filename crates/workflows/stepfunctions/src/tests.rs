@@ -1,12 +1,16 @@
 //! What a client cannot bring about from outside: lost answers, two nodes that lead, outages, and calls that the engine repeats.
 
+#[path = "../../herd/src/tests/memory.rs"]
+mod memory;
+
 use std::sync::Mutex;
 
-use quorate_herd::MemoryCluster;
+use quorate_herd::{Cluster, Error, Store};
 use quorate_states_language::definition::{Pattern, Resource};
 use serde_json::json;
 
 use super::*;
+use memory::MemoryCluster;
 
 const HOME: &str = "arn:aws:states:here:000000000000";
 const MACHINE: &str = "arn:aws:states:here:000000000000:stateMachine:m";
@@ -34,6 +38,13 @@ impl Caller for User {
 
     fn invoke(&self, _: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
         unreachable!("no test has a task without a mock")
+    }
+}
+
+impl MemoryCluster {
+    /// Stops the clock at so many seconds after its beginning.
+    fn set_clock(&self, seconds: u64) {
+        *self.stopped_at.lock().expect("no test has panicked") = Some(Duration::from_secs(seconds));
     }
 }
 
@@ -78,7 +89,7 @@ async fn every_operation_checks_a_permission_on_the_resource_that_it_names() {
         "executionArn": format!("{HOME}:execution:m/label:e"), "mapRunArn": format!("{HOME}:mapRun:m/label:1"),
         "routingConfiguration": [{"stateMachineVersionArn": format!("{MACHINE}:1"), "weight": 100}],
     });
-    let api = Api::new(Herd::in_memory());
+    let api = node(&Arc::default());
     for target in Api::TARGETS {
         let (operation, user) =
             (target.split('.').next_back().expect("it has a name"), User("eve", Some(Mutex::default())));
@@ -109,7 +120,7 @@ async fn every_operation_checks_a_permission_on_the_resource_that_it_names() {
 
 #[tokio::test]
 async fn whoever_gives_the_definition_becomes_its_author() {
-    let api = Api::new(Herd::in_memory());
+    let api = node(&Arc::default());
     create(&api, "STANDARD").await;
     for (member, value, author) in [("roleArn", "arn:::::other", "ann"), ("definition", DEFINITION, "bob")] {
         send(&api, &User("bob", None), "UpdateStateMachine", json!({"stateMachineArn": MACHINE, member: value}))
@@ -247,7 +258,7 @@ async fn a_schedule_is_corrected_also_if_the_clock_came_back_while_a_tick_fired(
 
 #[tokio::test]
 async fn a_start_that_arrives_after_its_cancellation_finds_an_aborted_child() {
-    let api = Api::new(Herd::in_memory());
+    let api = node(&Arc::default());
     create(&api, "STANDARD").await;
     let invocation = |attempt, name| Invocation {
         resource: Resource::Service {

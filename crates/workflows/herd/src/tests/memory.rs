@@ -1,8 +1,9 @@
 //! A cluster in memory, on the same store as a real one. Tests run several engines on it, and let its answers get lost.
+//! The tests of `stepfunctions` include this file, too.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -12,25 +13,26 @@ use quorate_states_language::time::Millis;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::{Cluster, Error, Store, lock};
+use super::{Cluster, Error, Store};
 
 /// Where its clock begins: in the year 2027.
 const EPOCH_MS: Millis = 1_800_000_000_000;
 
 /// See the module. It has two shards, and each engine on it takes itself for the head of both.
 pub struct MemoryCluster {
-    stores: Mutex<HashMap<String, Arc<MemoryStore>>>,
+    pub stores: Mutex<HashMap<String, Arc<MemoryStore>>>,
     begun: Instant,
     /// How much time has passed, if a test has stopped the clock.
-    stopped_at: Mutex<Option<Duration>>,
+    pub stopped_at: Mutex<Option<Duration>>,
     /// How far the wall clock is wrong.
     shift_ms: AtomicI64,
-    level: AtomicU32,
+    /// The feature level, which is the highest by default.
+    pub level: AtomicU32,
     lost_every: Arc<AtomicU64>,
 }
 
-struct MemoryStore {
-    kv: Mutex<Kv<MemoryTable>>,
+pub struct MemoryStore {
+    pub kv: Mutex<Kv<MemoryTable>>,
     revision: watch::Sender<Revision>,
     write_count: AtomicU64,
     lost_every: Arc<AtomicU64>,
@@ -55,25 +57,9 @@ impl MemoryCluster {
         self.lost_every.store(count, Ordering::Relaxed);
     }
 
-    /// Stops the clock at so many seconds after its beginning.
-    pub fn set_clock(&self, seconds: u64) {
-        *lock(&self.stopped_at) = Some(Duration::from_secs(seconds));
-    }
-
     /// Makes the wall clock wrong by so many seconds. 0 corrects it.
     pub fn shift_wall_clock(&self, seconds: i64) {
         self.shift_ms.store(seconds * 1000, Ordering::Relaxed);
-    }
-
-    /// Sets the feature level, which is the highest by default.
-    pub fn set_level(&self, level: u32) {
-        self.level.store(level, Ordering::Relaxed);
-    }
-
-    /// How many keys all stores have.
-    #[must_use]
-    pub fn key_count(&self) -> u64 {
-        lock(&self.stores).values().map(|store| lock(&store.kv).view().keys()).sum()
     }
 }
 
@@ -147,4 +133,8 @@ impl Store for MemoryStore {
     fn orders_here(&self) -> BoxFuture<'_, bool> {
         Box::pin(async { true })
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no test has panicked")
 }
