@@ -4,6 +4,7 @@
 //! answered, unless the worker has finished by then. A claim that stays unconfirmed is released, and the task is offered again with the
 //! same token and operation id.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_states_language::execution::{ActivityTask, Input, Refusal, Step, TaskId};
@@ -91,7 +92,7 @@ impl Herd {
             record.unconfirmed.push((task, step.now + UNCONFIRMED_MS_MAX));
             Ok(Claimed { token: record.execution.token(task), input, operation_id })
         };
-        let claimed = self.step(id, claim).await.map(|stepped| stepped.and_then(|(_, claimed)| claimed.ok()));
+        let claimed = self.step(id, Arc::new(claim)).await.map(|stepped| stepped.and_then(|(_, claimed)| claimed.ok()));
         if let Ok(shard) = self.shard_of(id).await {
             self.0.board.end_claim(shard.index, id, task);
         }
@@ -114,7 +115,7 @@ impl Herd {
             Ok(())
         };
         let (until, mut backoff) = (Instant::now() + Duration::from_millis(UNCONFIRMED_MS_MAX), BACKOFF);
-        while self.step(id, settle).await.is_err() && Instant::now() < until {
+        while self.step(id, Arc::new(settle)).await.is_err() && Instant::now() < until {
             sleep(backoff.next_pause()).await;
         }
     }
@@ -135,7 +136,7 @@ impl Herd {
             record.confirm(task);
             Ok(())
         };
-        Ok(match self.step(id, answer).await? {
+        Ok(match self.step(id, Arc::new(answer)).await? {
             Some((_, Ok(()))) => Ok(()),
             Some((_, Err(Refusal::TaskGone))) => Err(TokenError::TaskGone),
             _ => Err(TokenError::NoExecution),

@@ -11,7 +11,6 @@ use quorate_states_language::execution::{
 use serde_json::{Value, json};
 
 use crate::layout::Id;
-use crate::step::Role;
 use crate::{Error, Herd, Invocation, Launch, Program, Record};
 
 /// A child of a map run, and the call of its parent that concerns it.
@@ -31,7 +30,7 @@ impl Herd {
         redrive_token: Option<String>,
     ) -> Result<Result<Value, CallFailure>, Error> {
         let permit = self.0.background_steps.acquire().await;
-        let (_, is_new) = self.start_in(child.launch(), child.role()).await?;
+        let (_, is_new) = self.start_as(child.launch(), Some(&child)).await?;
         if !is_new && redrive_token.is_some() {
             let call = child.call;
             let redrive = move |record: &mut Record, step: &mut Step<'_>| {
@@ -42,7 +41,7 @@ impl Herd {
                 record.raise_fence(call, step);
                 Ok(())
             };
-            self.step(Id::of(&child.start.arn), redrive).await?;
+            self.step(Id::of(&child.start.arn), Arc::new(redrive)).await?;
         }
         drop(permit);
         self.outcome_of(&child.start.arn).await
@@ -60,8 +59,8 @@ impl Herd {
             Ok(())
         };
         let permit = self.0.background_steps.acquire().await;
-        while self.step(Id::of(&child.start.arn), stop).await?.is_none() {
-            self.start_in(child.launch(), Role { is_stopped: true, ..child.role() }).await?;
+        while self.step(Id::of(&child.start.arn), Arc::new(stop)).await?.is_none() {
+            self.start_as(Launch { is_stopped: true, ..child.launch() }, Some(&child)).await?;
         }
         drop(permit);
         self.until_settled(&child.start.arn).await
@@ -104,12 +103,7 @@ impl Herd {
 impl Iteration {
     fn launch(&self) -> Launch {
         let group = Some(self.map_run_arn.clone());
-        Launch { start: self.start.clone(), program: Arc::clone(&self.program), group, note: None }
-    }
-
-    fn role(&self) -> Role {
-        let map_run_arn = Some(self.map_run_arn.clone());
-        Role { map_run_arn, is_express: self.is_express, fence: self.call, is_stopped: false }
+        Launch { start: self.start.clone(), program: Arc::clone(&self.program), group, note: None, is_stopped: false }
     }
 }
 

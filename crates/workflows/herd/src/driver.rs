@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use quorate_kv::{EventKind, KeyValue, Range, Revision};
 use quorate_model::Wire as _;
 use tokio::sync::watch;
@@ -16,7 +16,7 @@ use crate::layout::{self, Id};
 use crate::record::Agenda;
 use crate::store::Shard;
 use crate::time::{Instant, sleep};
-use crate::{BACKOFF, Error, Herd};
+use crate::{BACKOFF, Error, FIRST_SHARD, Herd};
 
 /// How often a node checks whether it is the head of a shard.
 const HEAD_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -33,8 +33,12 @@ const SLEEP_MS_MAX: u64 = 1_000;
 
 impl Herd {
     /// Drives all executions that this node is responsible for, until the future is dropped.
-    pub async fn run(&self) {
-        self.until_used().await;
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.drive())
+    }
+
+    async fn drive(&self) {
+        self.0.cluster.until_exists(FIRST_SHARD).await;
         let mut backoff = BACKOFF;
         let shards = loop {
             match self.shards().await {

@@ -49,12 +49,8 @@ impl Herd {
                 }
             }
             if shard.first(layout::usages(program), 1).await?.is_empty() {
-                shard
-                    .write(
-                        vec![written(layout::usages(program), Comparison::Equal, Revision(0))],
-                        vec![delete(key.clone())],
-                    )
-                    .await?;
+                let is_unused = written(layout::usages(program), Comparison::Equal, Revision(0));
+                shard.write(vec![is_unused], vec![delete(key.clone())]).await?;
             }
             programs = layout::after(&key, &programs);
         }

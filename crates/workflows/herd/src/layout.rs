@@ -25,7 +25,7 @@ use ring::digest;
 use serde::{Deserialize, Serialize};
 
 /// The first 128 bits of the SHA-256 of a name.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub(crate) struct Id(u128);
 

@@ -80,10 +80,8 @@ impl Herd {
         let behind =
             || Error::Unavailable("this node is still reading the unfinished executions: try again".to_owned());
         timeout(CATCH_UP_MAX, self.catch_up()).await.ok_or_else(behind)??;
-        Ok(self
-            .0
-            .board
-            .parking(|parking| parking.parked.values().filter(|parked| is_wanted(parked)).cloned().collect()))
+        let wanted = |all: &mut Parking| all.parked.values().filter(|parked| is_wanted(parked)).cloned().collect();
+        Ok(self.0.board.parking(wanted))
     }
 
     /// Why each of these executions is parked, if it is. The answer may be a moment late.

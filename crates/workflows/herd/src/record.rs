@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 64 << 10;
 const SECOND_VERSION_LEVEL: u32 = 7;
 
 /// An execution as it is stored. A node refuses a record of a later version, since its next step would drop what it does not know.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Record {
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) version: Version,

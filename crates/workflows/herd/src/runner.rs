@@ -136,7 +136,7 @@ impl Herd {
             Ok(count)
         };
         let _permit = self.0.background_steps.acquire().await;
-        let Some((record, applied)) = self.step(id, apply).await? else { return Ok(None) };
+        let Some((record, applied)) = self.step(id, Arc::new(apply)).await? else { return Ok(None) };
         runner.returned.drain(..applied.unwrap_or(0));
         Ok(Some(record))
     }

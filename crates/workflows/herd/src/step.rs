@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
+use futures_util::future::BoxFuture;
 use quorate_kv::{Comparison, Revision, Span};
-use quorate_states_language::execution::{Execution, Input, Refusal, SKIP, Start, Status, Step, TaskId, Version};
+use quorate_states_language::execution::{Execution, Input, Refusal, SKIP, Start, Status, Step, Version};
 use quorate_states_language::time::Millis;
 use tokio::sync::OwnedMutexGuard;
 
+use crate::children::Iteration;
 use crate::host::offload;
 use crate::layout::{self, Id};
 use crate::program::Parsed;
@@ -29,24 +31,8 @@ pub struct Launch {
     pub group: Option<String>,
     /// A short text that its record keeps for the API.
     pub note: Option<String>,
-}
-
-/// What a new execution is to others.
-#[derive(Default)]
-pub(crate) struct Role {
-    pub map_run_arn: Option<String>,
-    pub is_express: bool,
-    /// The call of its parent that starts it, if it is the child of a map run.
-    pub fence: TaskId,
-    /// Its parent has given it up, so it is stored as aborted.
+    /// Its parent has given it up. It is stored as aborted before its first step, so that a start which is still on its way finds it.
     pub is_stopped: bool,
-}
-
-/// When a step happens, and in which version it stores the execution.
-#[derive(Clone, Copy)]
-struct Stamp {
-    now: Millis,
-    version: Version,
 }
 
 /// Lets the steps of one execution at this node take turns, since all but one of them would fail to commit.
@@ -80,67 +66,53 @@ impl Drop for Turn<'_> {
 
 /// The result of a step: `None` without such an execution. After a refusal the record is as it was loaded.
 pub(crate) type Stepped<T> = Option<(Record, Result<T, Refusal>)>;
+/// The record after an input, or why the input was refused. `None` without such an execution.
+type Applied = Option<Result<Record, Refusal>>;
+/// What a step does. If it refuses, it must have changed nothing.
+type Change<T> = Arc<dyn Fn(&mut Record, &mut Step<'_>) -> Result<T, Refusal> + Send + Sync>;
 
 impl Herd {
     /// Starts an execution, and runs it up to its first effects. If its ARN exists, returns that execution with `false`.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn start(&self, launch: Launch) -> Result<(Record, bool), Error> {
-        let is_express = launch.program.is_express;
-        self.start_in(launch, Role { is_express, ..Role::default() }).await
+    pub fn start(&self, launch: Launch) -> BoxFuture<'_, Result<(Record, bool), Error>> {
+        Box::pin(self.start_as(launch, None))
     }
 
-    /// Stores an execution as aborted before its first step, so that a start which is still on its way finds it. If its ARN exists,
-    /// returns that execution with `false`.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn start_stopped(&self, launch: Launch) -> Result<(Record, bool), Error> {
-        let is_express = launch.program.is_express;
-        self.start_in(launch, Role { is_express, is_stopped: true, ..Role::default() }).await
-    }
-
-    pub(crate) async fn start_in(
-        &self,
-        Launch { mut start, program, group, note }: Launch,
-        Role { map_run_arn, is_express, fence, is_stopped }: Role,
-    ) -> Result<(Record, bool), Error> {
+    /// The same, perhaps as the child of a map run.
+    pub(crate) async fn start_as(&self, launch: Launch, child: Option<&Iteration>) -> Result<(Record, bool), Error> {
+        let Launch { mut start, program, group, note, is_stopped } = launch;
+        let (map_run_arn, is_express, fence) = match child {
+            Some(child) => (Some(child.map_run_arn.clone()), child.is_express, child.call),
+            None => (None, program.is_express, 0),
+        };
         let (id, (program_id, program_bytes)) = (Id::of(&start.arn), program.stored().clone());
         let shard = self.shard_of(id).await?;
         let parsed = self.parsed(program).await?;
-        let stamp = Stamp { now: self.now(), version: Record::version_at(self.0.cluster.level()) };
+        let (now, version) = (self.now(), Record::version_at(self.0.cluster.level()));
         start.token_prefix = format!("{id}{:016x}{:016x}", self.random(), self.random());
         let (token_prefix, bytes) = (start.token_prefix.clone(), start.input.len());
         let work = move |step: &mut Step<'_>| {
+            let begin = if is_stopped { Execution::start_stopped } else { Execution::start };
             let mut record = Record {
-                version: step.version,
-                execution: if is_stopped {
-                    Execution::start_stopped(start, step)
-                } else {
-                    Execution::start(start, step)
-                },
+                version,
+                execution: begin(start, step),
                 map_run_arn,
                 note,
                 id,
                 program: program_id,
                 group: group.map(Id::of),
                 is_express,
-                stepped: step.now,
-                unconfirmed: Vec::new(),
-                redrive_token: None,
-                skip_token: None,
-                fence: if step.version >= Version::SECOND { fence } else { 0 },
-                caller: None,
-                repeated: 0,
-                revision: Revision(0),
-                stored_bytes: 0,
+                stepped: now,
+                fence: if version >= Version::SECOND { fence } else { 0 },
+                ..Record::default()
             };
             let indexed = record.indexed();
             let writes = record.writes(None, &indexed, &step.events);
             (record, indexed.agenda, writes)
         };
-        let (mut record, agenda, mut writes) = self.evaluate(parsed, stamp, bytes, work).await?;
+        let (mut record, agenda, mut writes) = self.evaluate(parsed, now, version, bytes, work).await?;
         let has_program = written(Span::Key(layout::program(program_id)), Comparison::Greater, Revision(0));
         let (mut conditions, mut unknown) = (vec![is_at(&layout::record(id), Revision(0)), has_program], None);
         for _ in 0..TRIES_MAX {
@@ -183,18 +155,16 @@ impl Herd {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn apply(&self, arn: &str, input: Input) -> Result<Option<Result<Record, Refusal>>, Error> {
-        let stepped = self.step(Id::of(arn), move |record, step| record.execution.on(input.clone(), step)).await?;
-        Ok(stepped.map(|(record, outcome)| outcome.map(|()| record)))
+    pub async fn apply(&self, arn: &str, input: Input) -> Result<Applied, Error> {
+        self.change(arn, Arc::new(move |record, step| record.execution.on(input.clone(), step))).await
     }
 
     /// Redrives an execution, unless its last redrive had this token.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn redrive(&self, arn: &str, token: Option<String>) -> Result<Option<Result<Record, Refusal>>, Error> {
-        let redrive = move |record: &mut Record, step: &mut Step<'_>| record.redrive(token.as_deref(), step);
-        Ok(self.step(Id::of(arn), redrive).await?.map(|(record, outcome)| outcome.map(|()| record)))
+    pub async fn redrive(&self, arn: &str, token: Option<String>) -> Result<Applied, Error> {
+        self.change(arn, Arc::new(move |record, step| record.redrive(token.as_deref(), step))).await
     }
 
     /// Skips the operation at which a compensation is parked, unless the last skip had this token. An execution that does not
@@ -207,7 +177,7 @@ impl Herd {
         arn: &str,
         cause: Option<String>,
         token: Option<String>,
-    ) -> Result<Option<Result<Record, Refusal>>, Error> {
+    ) -> Result<Applied, Error> {
         let skip = move |record: &mut Record, step: &mut Step<'_>| {
             if token.is_some() && record.skip_token == token {
                 return Ok(());
@@ -218,7 +188,13 @@ impl Herd {
             }
             Ok(())
         };
-        Ok(self.step(Id::of(arn), skip).await?.map(|(record, outcome)| outcome.map(|()| record)))
+        self.change(arn, Arc::new(skip)).await
+    }
+
+    /// A step without a result. It is boxed, so that other crates do not compile it again.
+    fn change(&self, arn: &str, change: Change<()>) -> BoxFuture<'_, Result<Applied, Error>> {
+        let stepping = self.step(Id::of(arn), change);
+        Box::pin(async { Ok(stepping.await?.map(|(record, outcome)| outcome.map(|()| record))) })
     }
 
     /// Whether a task of this run of the execution may still be attempted. Once that is false, it stays so.
@@ -253,21 +229,16 @@ impl Herd {
         }
     }
 
-    /// Loads an execution, changes it and commits it. Repeats that while other nodes are faster. If `change` refuses, it must have changed
-    /// nothing.
-    pub(crate) async fn step<T: Send + 'static>(
-        &self,
-        id: Id,
-        change: impl Fn(&mut Record, &mut Step<'_>) -> Result<T, Refusal> + Send + Sync + 'static,
-    ) -> Result<Stepped<T>, Error> {
-        let (shard, change) = (self.shard_of(id).await?, Arc::new(change));
+    /// Loads an execution, changes it and commits it. Repeats that while other nodes are faster.
+    pub(crate) async fn step<T: Send + 'static>(&self, id: Id, change: Change<T>) -> Result<Stepped<T>, Error> {
+        let shard = self.shard_of(id).await?;
         let _turn = self.0.turns.take(id).await;
         for _ in 0..TRIES_MAX {
             let Some(mut record) = self.load_by_id(id).await? else { return Ok(None) };
             record.execution = self.0.cluster.before_step(record.execution);
             let parsed = self.parsed_for(&record).await?;
             let version = record.version.max(Record::version_at(self.0.cluster.level()));
-            let stamp = Stamp { now: self.time_of(&record), version };
+            let now = self.time_of(&record);
             let (change, bytes) = (Arc::clone(&change), record.stored_bytes);
             let work = move |step: &mut Step<'_>| {
                 let before = record.indexed();
@@ -281,7 +252,7 @@ impl Herd {
                 let writes = record.writes(Some(&before), &indexed, &step.events);
                 (record, outcome, indexed.agenda, writes)
             };
-            let (mut record, outcome, agenda, writes) = self.evaluate(parsed, stamp, bytes, work).await?;
+            let (mut record, outcome, agenda, writes) = self.evaluate(parsed, now, version, bytes, work).await?;
             if outcome.is_ok() {
                 let Some(revision) = shard.write(vec![is_at(&layout::record(id), record.revision)], writes).await?
                 else {
@@ -306,7 +277,8 @@ impl Herd {
     async fn evaluate<T: Send + 'static>(
         &self,
         parsed: Arc<Parsed>,
-        Stamp { now, version }: Stamp,
+        now: Millis,
+        version: Version,
         bytes: usize,
         work: impl FnOnce(&mut Step<'_>) -> T + Send + 'static,
     ) -> Result<T, Error> {

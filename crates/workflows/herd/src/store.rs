@@ -104,10 +104,6 @@ impl Herd {
         Ok(self.0.shards.get_or_try_init(open).await?)
     }
 
-    pub(crate) async fn until_used(&self) {
-        self.0.cluster.until_exists(FIRST_SHARD).await;
-    }
-
     pub(crate) async fn first_shard(&self) -> Result<&Shard, Error> {
         Ok(&self.shards().await?[0])
     }

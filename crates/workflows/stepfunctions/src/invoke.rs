@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use quorate_herd::time::sleep;
 use quorate_herd::{Error, Invocation};
 use quorate_states_language::definition::Resource;
@@ -37,7 +38,8 @@ enum Integration {
 
 impl Api {
     /// Carries out a task on `states:startExecution` or `aws-sdk:sfn:*`. Returns `None` for any other resource.
-    pub async fn invoke(&self, invocation: &Invocation, caller: &dyn Caller) -> Option<Result<Value, CallFailure>> {
+    pub fn invoke<'a>(&'a self, invocation: &'a Invocation, caller: &'a dyn Caller) -> BoxFuture<'a, Option<Result<Value, CallFailure>>> {
+        Box::pin(async move {
         let Resource::Service { service, operation, .. } = &invocation.resource else { return None };
         let integration = match (service.as_str(), operation.as_str()) {
             ("states", "startExecution") => Integration::Optimized,
@@ -49,18 +51,20 @@ impl Api {
         let outcome = self.send(operation, &invocation.parameters, caller, origin).await;
         let outcome = outcome.and_then(|answer| result(&answer, integration, &request_id));
         Some(outcome.map_err(|exception| failure(&exception, integration, &request_id)))
+})
     }
 
     /// Does what [`quorate_herd::Tasks::cancel_start`] says.
     ///
     /// # Errors
     /// While the cluster does not answer.
-    pub async fn cancel_start(
-        &self,
-        invocation: &Invocation,
+    pub fn cancel_start<'a>(
+        &'a self,
+        invocation: &'a Invocation,
         arn: Option<String>,
-        caller: &dyn Caller,
-    ) -> Result<Option<String>, Error> {
+        caller: &'a dyn Caller,
+    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(async move {
         let origin = origin_of(invocation);
         if let Some(arn) = arn {
             return Ok(self.has_origin(&arn, origin).await?.then_some(arn));
@@ -81,6 +85,7 @@ impl Api {
             // After a refusal, the task may still have started its execution before the rights or the machine changed.
             _ => self.started_by(&order).await,
         }
+})
     }
 
     async fn send(&self, name: &str, parameters: &Value, caller: &dyn Caller, origin: u128) -> Answer {
@@ -103,10 +108,8 @@ impl Api {
         let (mut unknown, mut attempts) = (None, 0);
         loop {
             attempts += 1;
-            let exception = match self
-                .serve(operation, Request::new(members.clone(), operation.members())?, caller, Some(origin))
-                .await
-            {
+            let request = Request::new(members.clone(), operation.members())?;
+            let exception = match self.serve(operation, request, caller, Some(origin)).await {
                 Ok(answer) => return Ok(answer),
                 Err(exception) => exception,
             };

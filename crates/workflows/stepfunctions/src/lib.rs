@@ -94,7 +94,8 @@ impl Api {
     }
 
     /// Answers a request with JSON. `target` is its `X-Amz-Target`: `AWSStepFunctions.OPERATION`, or `Quorate.OPERATION` for our own.
-    pub async fn call(&self, target: &str, body: &[u8], caller: &dyn Caller) -> Result<String, Exception> {
+    pub fn call<'a>(&'a self, target: &'a str, body: &'a [u8], caller: &'a dyn Caller) -> BoxFuture<'a, Answer> {
+        Box::pin(async move {
         let Some(operation) = Operation::of_target(target) else {
             let message = format!("Unknown operation: '{}'", wire::excerpt(target));
             return Err(Exception::client("UnknownOperationException", message));
@@ -107,16 +108,19 @@ impl Api {
             })?,
         };
         self.serve(operation, Request::new(members, operation.members())?, caller, None).await
+})
     }
 
     /// Does the cluster's background work while this node leads: it starts scheduled executions and finishes deletions. Never returns.
-    pub async fn run(&self) {
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
         let last_checked = Mutex::default();
         tokio::join!(
             self.repeat("schedules", || self.correct_schedules(&last_checked)),
             self.repeat("schedules", || self.fire_schedules()),
             self.repeat("deletions", || self.finish_deletions())
         );
+})
     }
 
     /// Repeats `work`, which returns how long it may wait at most.

@@ -144,11 +144,9 @@ impl Api {
             program: runnable.program.clone(),
             group: (!machine.is_express).then_some(machine.id),
             note: (note.origin.is_some() || note.trace_header.is_some()).then(|| encode(&note)),
+            is_stopped: order.is_cancelled,
         };
-        let (record, is_new) = match order.is_cancelled {
-            true => self.herd.start_stopped(launch).await?,
-            false => self.herd.start(launch).await?,
-        };
+        let (record, is_new) = self.herd.start(launch).await?;
         let Some(input) = input_if_named.filter(|_| !is_new) else { return Ok(record) };
         let existing = record.execution.describe();
         let is_own = note.origin.is_some() && Note::of(&record).origin == note.origin;
