@@ -8,6 +8,7 @@ use std::sync::Arc;
 use quorate_states_language::execution::{
     CallFailure, Description, Input, Refusal, Start, Status, Step, TaskId, Version,
 };
+use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
 
 use crate::layout::Id;
@@ -94,7 +95,7 @@ impl Herd {
     pub(crate) async fn outcome_of(&self, arn: &str) -> Result<Result<Value, CallFailure>, Error> {
         let Some(record) = self.ended(arn).await? else {
             let cause = format!("the execution {arn} has expired");
-            return Ok(Err(CallFailure { error: "States.TaskFailed".to_owned(), cause, is_unknown: true }));
+            return Ok(Err(CallFailure::unknown("States.TaskFailed", cause)));
         };
         Ok(Ok(described(record.execution.describe())))
     }
@@ -119,15 +120,11 @@ impl Record {
 fn described(execution: Description) -> Value {
     let Description { start, status, started, stopped, output, error, cause, redrive_count, not_redrivable, .. } =
         execution;
-    let mut described = json!({
+    without_nulls(json!({
         "Cause": cause, "Error": error, "ExecutionArn": start.arn, "Input": start.input, "InputDetails": { "Included": true },
         "Name": start.name, "Output": output, "OutputDetails": (status == Status::Succeeded).then(|| json!({ "Included": true })),
         "RedriveCount": redrive_count, "RedriveStatus": if not_redrivable.is_some() { "NOT_REDRIVABLE" } else { "REDRIVABLE" },
         "RedriveStatusReason": not_redrivable, "StartDate": started, "StateMachineAliasArn": start.alias_arn,
         "StateMachineArn": start.machine_arn, "StateMachineVersionArn": start.version_arn, "Status": status.name(), "StopDate": stopped,
-    });
-    if let Some(members) = described.as_object_mut() {
-        members.retain(|_, value| !value.is_null());
-    }
-    described
+    }))
 }

@@ -90,17 +90,15 @@ impl Herd {
                     return Ok(Ok(json!({ "Result": parsed(known.result.as_deref()) })));
                 }
                 OperationState::Compensated => {
-                    return Ok(Err(failure(
-                        "Quorate.Compensated",
-                        format!("the operation {name} was compensated: use another id"),
-                    )));
+                    let cause = format!("the operation {name} was compensated: use another id");
+                    return Ok(Err(CallFailure::new("Quorate.Compensated", cause)));
                 }
                 OperationState::Started | OperationState::Unknown
                     if known.owner == owner || self.is_over(&known.owner).await? => {}
                 _ if self.load(&known.owner.execution_arn).await?.is_none() => {
                     let cause =
                         format!("the operation {name} was left {} by an execution that is gone", known.state.name());
-                    return Ok(Err(failure("Quorate.Conflict", cause)));
+                    return Ok(Err(CallFailure::new("Quorate.Conflict", cause)));
                 }
                 _ => return Err(waits()),
             }
@@ -122,7 +120,7 @@ impl Herd {
                         shard.write(vec![is_at(&kv.key, kv.mod_revision)], vec![delete(kv.key.clone())]).await?;
                     } else if has(Rule::Reject) {
                         let cause = format!("{resource} is in use by the operation {}", other.operation_id);
-                        return Ok(Err(failure("Quorate.Conflict", cause)));
+                        return Ok(Err(CallFailure::new("Quorate.Conflict", cause)));
                     }
                     return Err(waits());
                 }
@@ -230,8 +228,4 @@ fn revision_of(kv: Option<&KeyValue>) -> Revision {
 
 fn waits() -> Error {
     Error::Unavailable("another operation is in the way".to_owned())
-}
-
-fn failure(error: &str, cause: String) -> CallFailure {
-    CallFailure { error: error.to_owned(), cause, is_unknown: false }
 }

@@ -14,13 +14,12 @@ enum Focus {
 }
 
 /// The error is the reason.
-pub(crate) fn check(expression: &AstNode) -> Result<(), String> {
+pub(crate) fn check(expression: &mut AstNode) -> Result<(), String> {
     let mut open = vec![(expression, Focus::Nothing)];
     while let Some((node, focus)) = open.pop() {
         let at_top =
             |what: &str| Err(format!("Reference to '{what}' at the top level is not supported: use $states.input"));
-        let (mut same, mut inner): (Vec<&AstNode>, Vec<&AstNode>) = (Vec::new(), Vec::new());
-        match node {
+        match &*node {
             AstNode::ParentVariable(_) => {
                 return Err("Reference to '$$' is not supported: use $states.context".into());
             }
@@ -35,16 +34,29 @@ pub(crate) fn check(expression: &AstNode) -> Result<(), String> {
                     "The operators '??' and '?:' are not part of JSONata 2.0.6: use '$exists(a) ? a : b'".into()
                 );
             }
+            _ => {}
+        }
+        let (same, inner) = children(node);
+        open.extend(same.into_iter().map(|node| (node, focus)));
+        open.extend(inner.into_iter().map(|node| (node, Focus::Item)));
+    }
+    Ok(())
+}
+
+/// The parts of a node: those in which `$` is what it is around the node, and those in which it is an item.
+pub(crate) fn children(node: &mut AstNode) -> (Vec<&mut AstNode>, Vec<&mut AstNode>) {
+    let (mut same, mut inner): (Vec<&mut AstNode>, Vec<&mut AstNode>) = (Vec::new(), Vec::new());
+    match node {
             AstNode::Path { steps } => {
-                for (index, step) in steps.iter().enumerate() {
-                    if index == 0 { &mut same } else { &mut inner }.push(&step.node);
-                    inner.extend(step.stages.iter().filter_map(|stage| match stage {
-                        Stage::Filter(filter) => Some(&**filter),
+                for (index, step) in steps.iter_mut().enumerate() {
+                    if index == 0 { &mut same } else { &mut inner }.push(&mut step.node);
+                    inner.extend(step.stages.iter_mut().filter_map(|stage| match stage {
+                        Stage::Filter(filter) => Some(&mut **filter),
                         Stage::KeepArray | Stage::Index(_) => None,
                     }));
                 }
             }
-            AstNode::Binary { lhs, rhs, .. } => same.extend([&**lhs, rhs]),
+            AstNode::Binary { lhs, rhs, .. } => same.extend([&mut **lhs, rhs]),
             AstNode::Unary { operand: only, .. }
             | AstNode::Lambda { body: only, .. }
             | AstNode::FunctionApplication(only) => same.push(only),
@@ -52,27 +64,23 @@ pub(crate) fn check(expression: &AstNode) -> Result<(), String> {
             | AstNode::Array(all)
             | AstNode::Block(all)
             | AstNode::ArrayGroup(all) => same.extend(all),
-            AstNode::Call { procedure, args } => same.extend(args.iter().chain([&**procedure])),
-            AstNode::Object(pairs) => same.extend(pairs.iter().flat_map(|(name, value)| [name, value])),
+            AstNode::Call { procedure, args } => same.extend(args.iter_mut().chain([&mut **procedure])),
+            AstNode::Object(pairs) => same.extend(pairs.iter_mut().flat_map(|(name, value)| [name, value])),
             AstNode::Conditional { condition, then_branch, else_branch } => {
-                same.extend([&**condition, then_branch].into_iter().chain(else_branch.as_deref()));
+                same.extend([&mut **condition, then_branch].into_iter().chain(else_branch.as_deref_mut()));
             }
             AstNode::ObjectTransform { input, pattern } => {
                 same.push(input);
-                inner.extend(pattern.iter().flat_map(|(name, value)| [name, value]));
+                inner.extend(pattern.iter_mut().flat_map(|(name, value)| [name, value]));
             }
             AstNode::Sort { input, terms } => {
                 same.push(input);
-                inner.extend(terms.iter().map(|(term, _)| term));
+                inner.extend(terms.iter_mut().map(|(term, _)| term));
             }
             AstNode::Transform { location, update, delete } => {
-                inner.extend([&**location, update].into_iter().chain(delete.as_deref()))
+                inner.extend([&mut **location, update].into_iter().chain(delete.as_deref_mut()))
             }
             _ => {} // a leaf
         }
-        open.extend(
-            same.into_iter().map(|node| (node, focus)).chain(inner.into_iter().map(|node| (node, Focus::Item))),
-        );
-    }
-    Ok(())
+    (same, inner)
 }

@@ -28,8 +28,8 @@ pub fn evaluate_here(expression: &str, bindings: &Map<String, Value>) -> Result<
 }
 
 pub(crate) fn parse(expression: &str) -> Result<AstNode, String> {
-    let tree = jsonata_core::parser::parse(expression).map_err(|error| error.display_message())?;
-    dialect::check(&tree).map(|()| tree)
+    let mut tree = jsonata_core::parser::parse(expression).map_err(|error| error.display_message())?;
+    dialect::check(&mut tree).map(|()| tree)
 }
 
 /// `tree` is what [`parse`] has made of `expression`.

@@ -12,12 +12,13 @@
 
 use std::mem;
 
-use jsonata_core::ast::{AstNode, BinaryOp, Stage, UnaryOp};
+use jsonata_core::ast::{AstNode, BinaryOp, UnaryOp};
 use jsonata_core::evaluator::{Evaluator, EvaluatorError};
 use jsonata_core::value::JValue;
 use quorate_states_language::number;
 use serde_json::{Map, Number, Value};
 
+use crate::dialect::children;
 use crate::stand_ins::StandIns;
 
 /// The functions that are replaced. Each finds the library's own under its name with `__` in front.
@@ -107,7 +108,8 @@ impl Rewriter<'_> {
             *node = AstNode::String(self.stand_ins.add(&long));
             return Ok(());
         }
-        for child in children(node) {
+        let (same, inner) = children(node);
+        for child in same.into_iter().chain(inner) {
             self.rewrite(child)?;
         }
         match node {
@@ -238,45 +240,6 @@ fn numerals(text: &str) -> impl Iterator<Item = Number> {
 fn digits_end(text: &str, start: usize) -> Option<usize> {
     let count = text[start..].bytes().take_while(u8::is_ascii_digit).count();
     (count > 0).then_some(start + count)
-}
-
-fn children(node: &mut AstNode) -> Vec<&mut AstNode> {
-    fn both(pairs: &mut [(AstNode, AstNode)]) -> impl Iterator<Item = &mut AstNode> {
-        pairs.iter_mut().flat_map(|(name, value)| [name, value])
-    }
-    match node {
-        AstNode::Path { steps } => {
-            let mut all = Vec::new();
-            for step in steps {
-                all.push(&mut step.node);
-                all.extend(step.stages.iter_mut().filter_map(|stage| match stage {
-                    Stage::Filter(filter) => Some(&mut **filter),
-                    Stage::KeepArray | Stage::Index(_) => None,
-                }));
-            }
-            all
-        }
-        AstNode::Binary { lhs, rhs, .. } => vec![&mut **lhs, &mut **rhs],
-        AstNode::Unary { operand: only, .. }
-        | AstNode::Lambda { body: only, .. }
-        | AstNode::FunctionApplication(only) => {
-            vec![&mut **only]
-        }
-        AstNode::Function { args: all, .. } | AstNode::Array(all) | AstNode::Block(all) | AstNode::ArrayGroup(all) => {
-            all.iter_mut().collect()
-        }
-        AstNode::Call { procedure, args } => args.iter_mut().chain([&mut **procedure]).collect(),
-        AstNode::Object(pairs) => both(pairs).collect(),
-        AstNode::Conditional { condition, then_branch, else_branch } => {
-            [&mut **condition, &mut **then_branch].into_iter().chain(else_branch.as_deref_mut()).collect()
-        }
-        AstNode::ObjectTransform { input, pattern } => both(pattern).chain([&mut **input]).collect(),
-        AstNode::Sort { input, terms } => terms.iter_mut().map(|(term, _)| term).chain([&mut **input]).collect(),
-        AstNode::Transform { location, update, delete } => {
-            [&mut **location, &mut **update].into_iter().chain(delete.as_deref_mut()).collect()
-        }
-        _ => Vec::new(), // a leaf
-    }
 }
 
 fn take(node: &mut AstNode) -> AstNode {

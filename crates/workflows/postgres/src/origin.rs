@@ -102,7 +102,8 @@ impl Session<'_> {
     pub async fn origin(&mut self) -> Result<Origin, Reason> {
         let sql = format!("SELECT {SERVER}, pg_catalog.pg_current_xact_id(), pg_catalog.pg_current_wal_insert_lsn()");
         let host = self.database.host_name(self.lease.host);
-        let origin = self.ask(&sql).await?.first().and_then(|row| {
+        let rows = self.lease.query(&sql).await.map_err(|fault| self.database.reason(fault))?;
+        let origin = rows.first().and_then(|row| {
             let [Some(xid), Some(at)] = row.get(SERVER_COLUMN_COUNT..)? else { return None };
             Some(Origin { server: Server::of(row)?, host, xid: xid.parse().ok()?, position: position(at)? })
         });

@@ -4,7 +4,6 @@
 //! the name has the number of the branch. `CLUSTER` is the identity of the decisions. The execution and the operation may be shortened.
 
 use bytes::Bytes;
-use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::Kind;
 use quorate_model::{Wire, wire_enum, wire_struct};
 use ring::digest::{SHA256, digest};
@@ -88,10 +87,6 @@ pub(crate) struct Recorded {
 }
 
 impl Recorded {
-    pub fn decode(value: Bytes) -> Result<Self, Error> {
-        Ok(Self::from_bytes(value)?)
-    }
-
     /// The claim of a transaction that waits for a person's decision about `run`. Its result is no JSON, so a node that knows no such
     /// claims takes the outcome for unknown.
     pub fn held(id: TransactionId, run: String) -> Self {

@@ -8,21 +8,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::{
-    Ages, Branches, Decision, Decisions, Doubts, Entry, FORGET_INTERVAL, KEPT_FOR, Kind, Outcome, Report, Run, Trouble,
-    Vote, resolve,
+    Ages, Decision, Decisions, Doubts, Entry, FORGET_INTERVAL, KEPT_FOR, Kind, Outcome, Report, Run, Trouble,
 };
 use quorate_kv::Revision;
 use quorate_model::Wire as _;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::Shared;
+use crate::{Failure, Shared};
 use crate::database::Database;
 use crate::loss::{KEYS, record_sighting};
 use crate::record::{Name, Recorded};
@@ -31,6 +30,8 @@ use crate::roster::{self, Roster, Standing, Waited, outcome_of};
 /// How long a branch may be prepared before its coordinator is taken for dead.
 pub(crate) const IN_DOUBT_MAX: Duration = Duration::from_secs(1);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a look waits for the end of one branch.
+const FINISHED_WITHIN: Duration = Duration::from_secs(2);
 /// The least time between two audits that something has prompted.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(1);
 /// How many decisions an audit reads at once.
@@ -116,43 +117,13 @@ async fn resolve_one(shared: &Shared, database: &Database, host: usize, gid: &st
         };
         return decisions.report(report).await;
     };
-    let in_doubt = InDoubt { database, host, gid, outcome, trouble: OnceLock::new() };
-    resolve(&in_doubt).await;
-    match in_doubt.trouble.get() {
-        Some(trouble) => tracing::info!("the prepared transaction {gid} could not be ended at once: {trouble}"),
-        None => tracing::info!(?outcome, "the prepared transaction {gid} was ended in the place of its coordinator"),
+    // After a failure, the next look finds the branch again, or else prompts an audit.
+    let ended = timeout(FINISHED_WITHIN, database.finish(host, gid, outcome)).await;
+    match ended.unwrap_or_else(|_| Err((Failure::Unavailable, "its host does not answer".to_owned()))) {
+        Ok(()) => tracing::info!(?outcome, "the prepared transaction {gid} was ended in the place of its coordinator"),
+        Err((_, cause)) => tracing::info!("the prepared transaction {gid} could not be ended at once: {cause}"),
     }
     Ok(())
-}
-
-struct InDoubt<'d> {
-    database: &'d Database,
-    host: usize,
-    gid: &'d str,
-    /// What the register holds.
-    outcome: Outcome,
-    trouble: OnceLock<String>,
-}
-
-impl Branches for InDoubt<'_> {
-    fn count(&self) -> usize {
-        1
-    }
-
-    async fn prepare(&self, _: usize) -> Vote {
-        Vote::No // only the coordinator that began a run may ask for its commit
-    }
-
-    async fn decide(&self, _: Outcome) -> Option<Outcome> {
-        Some(self.outcome)
-    }
-
-    async fn finish(&self, _: usize, outcome: Outcome) -> bool {
-        if let Err((_, cause)) = self.database.finish(self.host, self.gid, outcome).await {
-            self.trouble.get_or_init(|| cause);
-        }
-        true // the next look finds the branch again, or else prompts an audit
-    }
 }
 
 /// The branches that are prepared at the hosts of a database.
@@ -357,7 +328,7 @@ pub(crate) async fn forget_claims(shared: &Shared, decisions: &Decisions, up_to:
 async fn settled(shared: &Shared, claims: Vec<Entry>) -> Vec<Bytes> {
     let mut settled = Vec::new();
     for (key, value) in claims {
-        if let Ok(recorded) = Recorded::decode(value)
+        if let Ok(recorded) = Recorded::from_bytes(value)
             && shared.engine.is_pending(&recorded.id).await == Some(false)
         {
             settled.push(key); // (2)

@@ -16,15 +16,15 @@ const BRANCHES_MAX: usize = 16;
 /// How many statements a branch may have, and how many parameters a statement.
 const STATEMENTS_MAX: usize = 100;
 const PARAMETERS_MAX: usize = 1_000;
+const ISOLATION_LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 /// The words with which a statement may begin.
 const VERBS: [&str; 13] = [
     "SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "WITH", "CALL", "DO", "LOCK", "TRUNCATE", "CREATE", "ALTER",
     "DROP",
 ];
 
-/// The branches of a transaction, in the order in which they were given.
-#[derive(Debug)]
-pub(crate) struct Request(pub Vec<Branch>);
+/// The branches of a transaction, in the order in which they were given, or why it is aborted.
+pub(crate) type Request = Result<Vec<Branch>, Reason>;
 
 #[derive(Debug)]
 pub(crate) enum Branch {
@@ -41,32 +41,17 @@ pub(crate) struct DatabaseBranch {
     pub statements: Vec<Statement>,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize)]
+/// One of [`ISOLATION_LEVELS`].
+#[derive(Debug, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) enum Isolation {
-    ReadCommitted,
-    RepeatableRead,
-    Serializable,
-}
-
-impl Isolation {
-    /// Its name in SQL.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::ReadCommitted => "READ COMMITTED",
-            Self::RepeatableRead => "REPEATABLE READ",
-            Self::Serializable => "SERIALIZABLE",
-        }
-    }
-}
+pub(crate) struct Isolation(pub String);
 
 impl TryFrom<String> for Isolation {
     type Error = String;
 
     fn try_from(name: String) -> Result<Self, String> {
-        let all = [Self::ReadCommitted, Self::RepeatableRead, Self::Serializable];
-        let found = all.into_iter().find(|level| level.name().eq_ignore_ascii_case(&name));
-        found.ok_or_else(|| format!("`IsolationLevel` is one of {}", all.map(Self::name).join(", ")))
+        let found = ISOLATION_LEVELS.into_iter().find(|level| level.eq_ignore_ascii_case(&name));
+        found.map(|level| Self(level.to_owned())).ok_or_else(|| format!("`IsolationLevel` is one of {}", ISOLATION_LEVELS.join(", ")))
     }
 }
 
@@ -88,8 +73,8 @@ pub fn keys_of(parameters: &Value) -> Option<&Value> {
     parameters.get("Branches")?.as_array()?.iter().find_map(|branch| branch.get("Keys"))
 }
 
-pub(crate) fn parse(parameters: &Value, keys: Option<Txn>) -> Result<Request, Reason> {
-    branches(parameters, keys).map(Request).map_err(|cause| (Failure::Invalid, cause))
+pub(crate) fn parse(parameters: &Value, keys: Option<Txn>) -> Request {
+    branches(parameters, keys).map_err(|cause| (Failure::Invalid, cause))
 }
 
 fn branches(parameters: &Value, mut keys: Option<Txn>) -> Result<Vec<Branch>, String> {

@@ -45,7 +45,7 @@ pub(crate) async fn to_its_end(
     shared: &Arc<Shared>,
     id: &TransactionId,
     mut run: Run,
-    request: Arc<Result<Request, Reason>>,
+    request: Arc<Request>,
 ) -> Result<Ended, String> {
     let permit = Arc::clone(&shared.admitted).acquire_owned().await.expect("it is never closed");
     let (shared, id) = (Arc::clone(shared), id.clone());
@@ -103,7 +103,7 @@ impl<'r> Running<'r> {
         }
     }
 
-    async fn complete(mut self, request: &Result<Request, Reason>) -> Result<Ended, String> {
+    async fn complete(mut self, request: &Request) -> Result<Ended, String> {
         let pending = timeout(WORK_MAX, self.shared.engine.is_pending(self.id)); // (3)
         let (worked, pending) = tokio::join!(timeout(WORK_MAX, self.work(request)), pending);
         let slow = || (Failure::Unavailable, format!("the branches took more than {} s", WORK_MAX.as_secs()));
@@ -162,8 +162,8 @@ impl<'r> Running<'r> {
         Ok(())
     }
 
-    async fn work(&mut self, request: &Result<Request, Reason>) -> Result<(), Reason> {
-        let Request(branches) = request.as_ref().map_err(Clone::clone)?;
+    async fn work(&mut self, request: &Request) -> Result<(), Reason> {
+        let branches = request.as_ref().map_err(Clone::clone)?;
         self.results = vec![Value::Null; branches.len()];
         let mut ordered: Vec<(usize, &Branch)> = branches.iter().enumerate().collect();
         ordered.sort_by_key(|(_, branch)| match branch {
@@ -197,7 +197,7 @@ impl<'r> Running<'r> {
             (Failure::Invalid, format!("the node's configuration has no database {name:.100} in [workflows.databases]"))
         };
         let database = self.shared.databases.get(name).ok_or_else(unknown)?;
-        let lease = database.begin(*isolation_level, exchange(self.shared, database)).await?;
+        let lease = database.begin(isolation_level.as_ref(), exchange(self.shared, database)).await?;
         self.databases.push(name.clone());
         self.sessions.push(Mutex::new(Session::new(database, lease)));
         let session = self.sessions.last_mut().expect("it was just added").get_mut();

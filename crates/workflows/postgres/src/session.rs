@@ -3,7 +3,6 @@
 use quorate_frontend::two_phase_commit::Outcome;
 
 use crate::Reason;
-use crate::connection::Rows;
 use crate::database::Database;
 use crate::pool::Lease;
 
@@ -16,11 +15,6 @@ pub(crate) struct Session<'d> {
 impl<'d> Session<'d> {
     pub fn new(database: &'d Database, lease: Lease<'d>) -> Self {
         Self { database, lease, may_be_prepared: false }
-    }
-
-    /// Runs a query of our own within the branch.
-    pub async fn ask(&mut self, sql: &str) -> Result<Rows, Reason> {
-        self.lease.query(sql).await.map_err(|fault| self.database.reason(fault))
     }
 
     /// Votes. All statements must have succeeded.

@@ -14,7 +14,7 @@ use crate::record::Recorded;
 use crate::recovery::{IN_DOUBT_MAX, prepared_anywhere};
 use crate::request::{Branch, Request};
 use crate::roster::{self, Roster, Standing, Waited, outcome_of};
-use crate::{Failure, Outcome, Reason, Shared, TransactionId, run};
+use crate::{Failure, Outcome, Shared, TransactionId, run};
 
 /// How often one call does the work, before it aborts the transaction. A run ends without an outcome of its transaction if recovery took its
 /// coordinator for dead.
@@ -29,7 +29,7 @@ pub(crate) const ASK_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) async fn transaction(
     shared: &Arc<Shared>,
     id: &TransactionId,
-    request: Result<Request, Reason>,
+    request: Request,
 ) -> Result<Outcome, Error> {
     let request = Arc::new(request);
     let mut call = Call { shared, decisions: shared.decisions().await?, id, request: &request, unstored: Vec::new() };
@@ -48,14 +48,14 @@ pub(crate) async fn transaction(
             claimed = call.decisions.read(&claim).await?;
         }
         if let Some(claimed) = claimed {
-            return call.answer(Recorded::decode(claimed)?).await;
+            return call.answer(Recorded::from_bytes(claimed)?).await;
         }
         let ended = match run::to_its_end(shared, id, run, request).await {
             Ok(ended) => ended,
             Err(why) => return Ok(Outcome::Unknown(why)),
         };
         call.unstored.extend(ended.roster.filter(|roster| !Run::has_roster(&roster.run)));
-        match ended.claimed.map(Recorded::decode).transpose()? {
+        match ended.claimed.map(Recorded::from_bytes).transpose()? {
             Some(recorded) if recorded.run == ended.run && ended.is_finished => return Ok(recorded.outcome()),
             Some(recorded) => return call.answer(recorded).await,
             None => {}
@@ -69,7 +69,7 @@ pub(crate) struct Call<'c> {
     pub shared: &'c Shared,
     pub decisions: &'c Decisions,
     pub id: &'c TransactionId,
-    request: &'c Result<Request, Reason>,
+    request: &'c Request,
     /// The rosters of this call's own runs, below the feature level that stores them.
     unstored: Vec<Roster>,
 }
@@ -88,7 +88,7 @@ impl Call<'_> {
     /// The names of the request's databases, as far as this node knows them.
     pub fn databases(&self) -> Vec<String> {
         let mut names = Vec::new();
-        for branch in self.request.iter().flat_map(|Request(branches)| branches) {
+        for branch in self.request.iter().flatten() {
             if let Branch::Database(branch) = branch
                 && self.shared.databases.contains_key(&branch.database)
             {
@@ -100,7 +100,7 @@ impl Call<'_> {
 
     /// The request's `Keys` branch.
     pub fn keys(&self) -> Option<&Txn> {
-        let mut branches = self.request.iter().flat_map(|Request(branches)| branches);
+        let mut branches = self.request.iter().flatten();
         branches.find_map(|branch| if let Branch::Keys(txn) = branch { Some(txn) } else { None })
     }
 

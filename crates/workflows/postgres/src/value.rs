@@ -102,7 +102,7 @@ impl Form {
         let value = match self {
             Self::Boolean => Some(Value::Bool(text == "t")),
             Self::Number => json::parse(text).ok(),
-            Self::Json => json::parse(text).ok().filter(|value| depth(value) <= JSON_DEPTH_MAX),
+            Self::Json => json::parse(text).ok().filter(|value| json::is_within(value, JSON_DEPTH_MAX)),
             Self::Timestamp => rfc_3339(text).map(Value::String),
             Self::Text => None,
             Self::Array(element, delimiter) => {
@@ -132,14 +132,6 @@ impl Form {
             });
         }
         Some(Value::Array(items))
-    }
-}
-
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
-        _ => 0,
     }
 }
 

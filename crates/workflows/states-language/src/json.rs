@@ -55,6 +55,14 @@ pub fn fits(value: &Value, bytes_max: usize) -> bool {
     is_within(value, DEPTH_MAX) && write(value, &mut Room(bytes_max)).is_ok() && flaw(value).is_none()
 }
 
+/// An object without its members that are `null`, which AWS leaves out.
+pub fn without_nulls(mut object: Value) -> Value {
+    if let Value::Object(members) = &mut object {
+        members.retain(|_, member| !member.is_null());
+    }
+    object
+}
+
 /// The name of a value's type, as AWS's messages have it.
 pub fn type_name(value: &Value) -> &'static str {
     match value {
@@ -80,7 +88,8 @@ fn flaw(value: &Value) -> Option<String> {
     }
 }
 
-fn is_within(value: &Value, levels: usize) -> bool {
+/// Whether at most so many arrays and objects lie within each other.
+pub fn is_within(value: &Value, levels: usize) -> bool {
     match value {
         Value::Array(items) => levels > 0 && items.iter().all(|item| is_within(item, levels - 1)),
         Value::Object(fields) => levels > 0 && fields.values().all(|field| is_within(field, levels - 1)),

@@ -1,11 +1,9 @@
 //! Activities, and the requests of workers: they poll for a task, and answer with its token.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_herd::TokenError;
-use quorate_states_language::definition::{Definition, Kind, Resource, Unknown};
 use quorate_states_language::execution::{Input, TaskId};
 use serde_json::{Value, json};
 
@@ -136,24 +134,6 @@ impl Api {
         let activity = self.read(&key::activity(arn)).await?;
         activity.ok_or_else(|| Exception::client("ActivityDoesNotExist", format!("Activity Does Not Exist: '{arn}'")))
     }
-}
-
-/// The ARNs of the activities that a definition's tasks and compensations call.
-pub fn named_in(definition: Definition) -> Vec<String> {
-    let mut resources = Vec::new();
-    for state in definition.states.into_values() {
-        let Kind::Task(task) = state.kind else { continue };
-        resources.push(task.resource);
-        let Some(compensate) = task.compensate else { continue };
-        resources.push(compensate.resource);
-        if let Unknown::QueryThenUndo(query) = compensate.unknown {
-            resources.push(query);
-        }
-    }
-    let arns = resources
-        .into_iter()
-        .filter_map(|resource| if let Resource::Activity(arn) = resource { Some(arn) } else { None });
-    arns.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn item(arn: &str, activity: &Stored<Activity>) -> Value {

@@ -76,7 +76,7 @@ impl Api {
     pub(crate) async fn delete_alias(&self, request: &Request) -> Answer {
         let (machine_arn, name) = named(request)?;
         for _ in 0..ATTEMPTS_MAX {
-            let Some(machine) = self.read::<StateMachine>(&key::machine(&machine_arn)).await? else { return empty() };
+            let Some(machine) = self.find_machine(&machine_arn).await? else { return empty() };
             let mut change = Change::default();
             change.delete(key::alias(&machine_arn, name));
             if self.commit_to(&machine, change).await? {
@@ -132,7 +132,7 @@ impl Api {
 
     /// The machine of an alias that is to be written.
     async fn owner(&self, machine_arn: &str) -> Result<Stored<StateMachine>, Exception> {
-        let machine = self.read::<StateMachine>(&key::machine(machine_arn)).await?.ok_or_else(not_found)?;
+        let machine = self.find_machine(machine_arn).await?.ok_or_else(not_found)?;
         if machine.value.is_deleting { Err(Exception::deleting(machine_arn)) } else { Ok(machine) }
     }
 

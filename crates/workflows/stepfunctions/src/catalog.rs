@@ -37,7 +37,7 @@ use crate::page::Page;
 pub const ATTEMPTS_MAX: usize = 32;
 
 /// A state machine.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct StateMachine {
     /// Tells it from earlier machines with its ARN. Its executions are listed under this id.
     pub id: String,
@@ -294,9 +294,13 @@ impl Api {
         Ok(Some(Source { settings, definition: definition.to_owned() }))
     }
 
+    pub(crate) async fn find_machine(&self, arn: &str) -> Result<Option<Stored<StateMachine>>, Exception> {
+        self.read(&key::machine(arn)).await
+    }
+
     /// A machine, also one that is being deleted.
     pub(crate) async fn machine(&self, arn: &str) -> Result<Stored<StateMachine>, Exception> {
-        self.read(&key::machine(arn)).await?.ok_or_else(|| Exception::no_machine(arn))
+        self.find_machine(arn).await?.ok_or_else(|| Exception::no_machine(arn))
     }
 
     /// A machine that is not being deleted.

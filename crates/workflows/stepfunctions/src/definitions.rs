@@ -8,14 +8,15 @@ use std::time::Duration;
 use quorate_herd::Invocation;
 use quorate_states_language::definition::{Definition, Diagnostic};
 use quorate_states_language::execution::{Call, CallFailure};
+use quorate_states_language::json::without_nulls;
 use quorate_states_language::test_state;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use crate::exception::Exception;
 use crate::shape::Request;
-use crate::wire::{answer, excerpt, present, uuid};
-use crate::{Answer, Api, Caller, Need, Right, activities, arn};
+use crate::wire::{answer, excerpt, uuid};
+use crate::{Answer, Api, Caller, Need, Right, arn};
 
 /// The definitions that a node parses at once. Further requests wait.
 pub const PARSES_MAX: usize = 4;
@@ -37,7 +38,7 @@ impl Api {
         let limit =
             request.number("maxResults").filter(|limit| *limit > 0).map_or(DIAGNOSTICS_MAX, |limit| limit as usize);
         let items = diagnostics.iter().take(limit).map(|diagnostic| {
-            present(json!({"severity": "ERROR", "code": diagnostic.code, "message": diagnostic.message, "location": diagnostic.location}))
+            without_nulls(json!({"severity": "ERROR", "code": diagnostic.code, "message": diagnostic.message, "location": diagnostic.location}))
         });
         answer(json!({
             "result": if diagnostics.is_empty() { "OK" } else { "FAIL" },
@@ -63,7 +64,7 @@ impl Api {
             test_state(&request, now, host, &mut |call| {
                 let (reply, outcome) = std::sync::mpsc::channel();
                 let outcome = calls.try_send((call, reply)).ok().and_then(|()| outcome.recv().ok());
-                outcome.unwrap_or_else(|| Err(failure("States.TaskFailed", "The test was cancelled")))
+                outcome.unwrap_or_else(|| Err(CallFailure::new("States.TaskFailed", "The test was cancelled")))
             })
         });
         let carry_out = async {
@@ -71,13 +72,10 @@ impl Api {
             let deadline = tokio::time::Instant::now() + STATE_TEST_DURATION_MAX;
             while let Some((call, reply)) = received.recv().await {
                 let outcome = match has_mock {
-                    true => Ok(Err(failure("States.TaskFailed", "A test with a mock carries out no task"))),
+                    true => Ok(Err(CallFailure::new("States.TaskFailed", "A test with a mock carries out no task"))),
                     false => tokio::time::timeout_at(deadline, carry_out(call, &id, caller)).await,
                 };
-                let late = || CallFailure {
-                    is_unknown: true,
-                    ..failure("States.Timeout", "The test took more than five minutes")
-                };
+                let late = || CallFailure::unknown("States.Timeout", "The test took more than five minutes");
                 reply.send(outcome.unwrap_or_else(|_| Err(late()))).ok();
             }
         };
@@ -97,7 +95,7 @@ impl Api {
                 diagnostics.iter().take(DIAGNOSTICS_MAX).map(Diagnostic::to_string).collect::<Vec<_>>().join(", ");
             Exception::client("InvalidDefinition", format!("Invalid State Machine Definition: '{}'", excerpt(&list)))
         })?;
-        for arn in activities::named_in(definition) {
+        for arn in definition.activities() {
             author.check(Need::Activity(Right::Run, arn.split_once(":activity:").map(|(_, name)| name))).await?;
         }
         Ok(())
@@ -121,7 +119,7 @@ impl Api {
 /// Carries out the task of a test, with the rights of the sender.
 async fn carry_out(call: Call, test_id: &str, caller: &dyn Caller) -> Result<Value, CallFailure> {
     let Call::Invoke { resource, parameters, attempt, .. } = call else {
-        return Err(failure("States.TaskFailed", "TestState can only call a task's resource. Give a mock."));
+        return Err(CallFailure::new("States.TaskFailed", "TestState can only call a task's resource. Give a mock."));
     };
     let execution_arn =
         format!("arn:aws:states:{}:000000000000:express:TestState:{test_id}:{test_id}", caller.region());
@@ -137,8 +135,4 @@ async fn carry_out(call: Call, test_id: &str, caller: &dyn Caller) -> Result<Val
             author: caller.user(),
         })
         .await
-}
-
-fn failure(error: &str, cause: &str) -> CallFailure {
-    CallFailure { error: error.to_owned(), cause: cause.to_owned(), is_unknown: false }
 }

@@ -35,7 +35,7 @@ impl Api {
     pub(crate) async fn delete_machine(&self, request: &Request) -> Answer {
         let arn = Arn::unqualified(request.text("stateMachineArn"))?.text;
         for _ in 0..ATTEMPTS_MAX {
-            let Some(mut machine) = self.read::<StateMachine>(&key::machine(arn)).await? else { return empty() };
+            let Some(mut machine) = self.find_machine(arn).await? else { return empty() };
             if machine.value.is_deleting {
                 return empty();
             }
@@ -146,6 +146,6 @@ impl Api {
 
     /// The machine, unless its deletion is finished: one with this ARN that is not being deleted is a new one.
     async fn doomed_machine(&self, arn: &str) -> Result<Option<Stored<StateMachine>>, Exception> {
-        Ok(self.read::<StateMachine>(&key::machine(arn)).await?.filter(|machine| machine.value.is_deleting))
+        Ok(self.find_machine(arn).await?.filter(|machine| machine.value.is_deleting))
     }
 }

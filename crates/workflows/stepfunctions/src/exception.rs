@@ -8,7 +8,8 @@ use std::fmt;
 use serde_json::json;
 
 /// The answer to a request that failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{name}: {message}")]
 pub struct Exception {
     /// The HTTP status.
     pub status: u16,
@@ -121,11 +122,3 @@ impl From<quorate_herd::Error> for Exception {
         }
     }
 }
-
-impl fmt::Display for Exception {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}: {}", self.name, self.message)
-    }
-}
-
-impl std::error::Error for Exception {}

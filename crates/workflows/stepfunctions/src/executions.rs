@@ -5,15 +5,15 @@ use std::time::Duration;
 use quorate_herd::time::timeout;
 use quorate_herd::{Record, Summary};
 use quorate_states_language::execution::{Description, Input, Refusal, SKIP, Status};
+use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
 
 use crate::arn::Arn;
-use crate::catalog::{StateMachine, key};
 use crate::exception::Exception;
 use crate::page::Page;
 use crate::shape::Request;
 use crate::start::Note;
-use crate::wire::{answer, date, present};
+use crate::wire::{answer, date};
 use crate::{Answer, Api, Caller};
 
 /// How often one request reads on to fill a page of executions. A filter that few executions pass gives a short page with a token.
@@ -92,20 +92,13 @@ impl Api {
         if record.map_run_arn.is_some() && record.execution.describe().status != Status::Running {
             return Err(refused("Execution was started by a Map Run. Redrive its parent execution."));
         }
-        if self
-            .read::<StateMachine>(&key::machine(&arn.machine()))
-            .await?
-            .is_none_or(|machine| machine.value.is_deleting)
+        if self.find_machine(&arn.machine()).await?.is_none_or(|machine| machine.value.is_deleting)
             && record.execution.describe().status != Status::Running
         {
             return Err(refused("State machine is in DELETING status"));
         }
-        match self
-            .herd
-            .redrive(arn.text, request.owned("clientToken"))
-            .await?
-            .ok_or_else(|| Exception::no_execution(arn.text))?
-        {
+        let redriven = self.herd.redrive(arn.text, request.owned("clientToken")).await?;
+        match redriven.ok_or_else(|| Exception::no_execution(arn.text))? {
             Ok(record) => answer(
                 json!({"redriveDate": date(record.execution.describe().redriven.unwrap_or_else(|| self.herd.now()))}),
             ),
@@ -237,7 +230,7 @@ pub fn outcome(record: &Record, described: &Description, request: &Request) -> V
 /// An execution in a list.
 pub fn item(summary: &Summary, map_run_arn: Option<&str>, parking_reason: Option<&str>) -> Value {
     let parking_reason = parking_reason.filter(|_| summary.status == Status::Running);
-    present(json!({
+    without_nulls(json!({
         "executionArn": summary.arn,
         "stateMachineArn": summary.machine_arn,
         "name": summary.name,

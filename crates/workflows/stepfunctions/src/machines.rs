@@ -35,7 +35,7 @@ impl Api {
         };
 
         for _ in 0..ATTEMPTS_MAX {
-            if let Some(Stored { value: machine, .. }) = self.read::<StateMachine>(&key::machine(&arn)).await? {
+            if let Some(Stored { value: machine, .. }) = self.find_machine(&arn).await? {
                 if machine.is_deleting {
                     return Err(Exception::deleting(&arn));
                 }
@@ -54,13 +54,9 @@ impl Api {
                 id: uuid(self.random_id()),
                 created: now,
                 is_express,
-                is_deleting: false,
                 source: uuid(self.random_id()),
-                published: None,
-                last_version: 0,
-                version_count: 0,
-                last_alias: 0,
                 publication,
+                ..StateMachine::default()
             };
             let mut change = Change::default();
             change.put_source(&machine.source, &source);
@@ -126,7 +122,7 @@ impl Api {
         }
         let missing = || Exception::no_machine(arn.text);
         for _ in 0..ATTEMPTS_MAX {
-            let machine = self.read::<StateMachine>(&key::machine(&arn.machine())).await?.ok_or_else(missing)?.value;
+            let machine = self.find_machine(&arn.machine()).await?.ok_or_else(missing)?.value;
             let (source, created, description) = match arn.version() {
                 None => (machine.source, machine.created, None),
                 Some(number) => {
@@ -252,7 +248,7 @@ fn is_same_creation(one: &Source, other: &Source) -> bool {
 
 /// The members that both kinds of description have.
 fn describe(arn: &Arn, source: &Source, definition: Option<&Definition>, request: &Request) -> Value {
-    let references = definition.filter(|_| request.wants_data()).map(Definition::variable_references);
+    let references = definition.filter(|_| request.wants_data()).map(|definition| &definition.references);
     json!({
         "stateMachineArn": arn.text,
         "name": arn.name,

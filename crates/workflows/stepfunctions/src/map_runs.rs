@@ -2,12 +2,13 @@
 
 use quorate_herd::Record;
 use quorate_states_language::execution::Input;
+use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
 
 use crate::exception::Exception;
 use crate::page::Page;
 use crate::shape::Request;
-use crate::wire::{answer, empty, present};
+use crate::wire::{answer, empty};
 use crate::{Answer, Api};
 
 impl Api {
@@ -24,7 +25,7 @@ impl Api {
         let token = page.cut(&mut runs, |(index, _)| index.to_string());
         let machine_arn = record.execution.describe().start.machine_arn;
         let items = runs.iter().map(|(_, run)| {
-            present(json!({
+            without_nulls(json!({
                 "executionArn": arn.text,
                 "mapRunArn": run["mapRunArn"],
                 "stateMachineArn": machine_arn,

@@ -15,17 +15,18 @@ use std::time::Duration;
 use chrono::DateTime;
 use croner::Cron;
 use futures_util::future::join_all;
+use quorate_states_language::json::without_nulls;
 use quorate_states_language::time::{self, Millis};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::arn::Arn;
-use crate::catalog::{ATTEMPTS_MAX, Change, Due, Schedule, StateMachine, Stored, Times, key};
+use crate::catalog::{ATTEMPTS_MAX, Change, Due, Schedule, Stored, Times, key};
 use crate::exception::Exception;
 use crate::shape::Request;
 use crate::start::{Order, check_input};
-use crate::wire::{answer, date, empty, present};
+use crate::wire::{answer, date, empty};
 use crate::{Answer, Api};
 
 /// The length of a name: with a hyphen and a time such as `20261225T180000Z`, it is the name of an execution.
@@ -97,7 +98,7 @@ impl Api {
     pub(crate) async fn delete_schedule(&self, request: &Request) -> Answer {
         let machine_arn = Arn::qualified(request.text("stateMachineArn"))?.machine();
         for _ in 0..ATTEMPTS_MAX {
-            let Some(machine) = self.read::<StateMachine>(&key::machine(&machine_arn)).await? else { return empty() };
+            let Some(machine) = self.find_machine(&machine_arn).await? else { return empty() };
             let Some(schedule) = self.read(&key::schedule(&machine_arn, request.text("name"))).await? else {
                 return empty();
             };
@@ -122,7 +123,7 @@ impl Api {
                 Times::Cron(cron) => item["cron"] = json!(cron),
                 Times::EverySeconds(seconds) => item["everySeconds"] = json!(seconds),
             }
-            present(item)
+            without_nulls(item)
         });
         answer(json!({"schedules": items.collect::<Value>()}))
     }
@@ -174,9 +175,7 @@ impl Api {
             origin: Some(xxh3_128(format!("{machine_arn}/{execution_name}").as_bytes())),
             name: Some(execution_name),
             input: stored.value.input.clone(),
-            trace_header: None,
-            needs_express: false,
-            is_cancelled: false,
+            ..Order::default()
         };
         match self.start(order).await {
             Ok(_) => {}

@@ -18,7 +18,7 @@ use crate::exception::Exception;
 use crate::programs::Runnable;
 use crate::shape::Request;
 use crate::wire::{answer, check_data, date, uuid};
-use crate::{Answer, Api, activities, executions};
+use crate::{Answer, Api, executions};
 
 /// AWS bills express executions in steps of this duration, and by at least this much memory.
 const BILLING_STEP_MILLIS: u64 = 100;
@@ -45,7 +45,7 @@ impl Note {
 }
 
 /// What to start.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Order {
     /// The ARN of a machine, version or alias.
     pub target: String,
@@ -66,8 +66,7 @@ impl Order {
             input: request.take("input").unwrap_or_else(|| "{}".to_owned()),
             trace_header: request.take("traceHeader"),
             origin,
-            needs_express: false,
-            is_cancelled: false,
+            ..Self::default()
         }
     }
 }
@@ -182,7 +181,7 @@ impl Api {
     ) -> Result<(StateMachine, Option<u32>, Arc<Runnable>), Exception> {
         let missing = || Exception::no_machine(target.text);
         for _ in 0..ATTEMPTS_MAX {
-            let machine = self.read::<StateMachine>(&key::machine(machine_arn)).await?.ok_or_else(missing)?.value;
+            let machine = self.find_machine(machine_arn).await?.ok_or_else(missing)?.value;
             if machine.is_deleting {
                 return Err(Exception::deleting(machine_arn));
             }
@@ -203,12 +202,12 @@ impl Api {
                 return Ok((machine, version, runnable));
             }
             let Some(read) = self.read_source(&source).await? else { continue };
-            let activities = match read.definition.contains(":activity:") {
-                false => Vec::new(),
-                true => {
-                    self.parse_definition(&read.definition, false).await?.map(activities::named_in).unwrap_or_default()
-                }
-            };
+            let mut activities = Vec::new();
+            if read.definition.contains(":activity:")
+                && let Ok(definition) = self.parse_definition(&read.definition, false).await?
+            {
+                activities.extend(definition.activities().into_iter().map(str::to_owned));
+            }
             let about = encode(&read.settings);
             let program = Program::new(read.definition, machine.is_express, read.settings.author, about);
             let runnable =

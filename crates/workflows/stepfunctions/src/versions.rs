@@ -51,7 +51,7 @@ impl Api {
         };
         let machine_arn = arn.machine();
         for _ in 0..ATTEMPTS_MAX {
-            let Some(mut machine) = self.read::<StateMachine>(&key::machine(&machine_arn)).await? else {
+            let Some(mut machine) = self.find_machine(&machine_arn).await? else {
                 return empty();
             };
             let Some(version) = self.read::<Version>(&key::version(&machine_arn, number)).await? else {

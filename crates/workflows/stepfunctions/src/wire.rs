@@ -17,17 +17,9 @@ pub fn date(at: Millis) -> f64 {
     at as f64 / 1000.0
 }
 
-/// A structure without its members that are `null`.
-pub fn present(mut structure: Value) -> Value {
-    if let Value::Object(members) = &mut structure {
-        members.retain(|_, value| !value.is_null());
-    }
-    structure
-}
-
 /// The answer that consists of this structure.
 pub fn answer(structure: Value) -> Answer {
-    Ok(present(structure).to_string())
+    Ok(json::without_nulls(structure).to_string())
 }
 
 /// The answer without members.

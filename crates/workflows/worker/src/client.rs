@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use quorate_cluster_client::{Cluster, Error, Repeat};
+use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -112,11 +113,8 @@ pub struct Call {
 impl Call {
     /// `operation` is such as `StartExecution`, or `Quorate.PutSchedule` for one of our own. Members that are null are left out.
     #[must_use]
-    pub fn new(operation: &'static str, mut request: Value) -> Self {
-        if let Some(members) = request.as_object_mut() {
-            members.retain(|_, member| !member.is_null());
-        }
-        Self { operation, body: request.to_string().into(), wait: Duration::ZERO, repeat: Repeat::Harmless }
+    pub fn new(operation: &'static str, request: Value) -> Self {
+        Self { operation, body: without_nulls(request).to_string().into(), wait: Duration::ZERO, repeat: Repeat::Harmless }
     }
 
     /// Lets the node take so long beyond the timeout, because it waits for something.

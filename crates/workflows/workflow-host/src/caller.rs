@@ -4,7 +4,7 @@ use futures_util::future::BoxFuture;
 use quorate_control::auth::{Resource, Verb};
 use quorate_frontend::auth::{Action, Caller};
 use quorate_frontend::{Call, Error};
-use quorate_herd::Invocation;
+use quorate_herd::{Invocation, Tasks as _};
 use quorate_states_language::execution::CallFailure;
 use quorate_stepfunctions::{Exception, Need, Right};
 use serde_json::Value;

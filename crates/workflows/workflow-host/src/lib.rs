@@ -157,7 +157,7 @@ impl Shared {
         let cluster = Arc::new(stores::NodeCluster { frontend: frontend.clone(), shard_count: self.config.shards });
         let herd = Herd::new(cluster, Some(self.sandbox.clone()), Duration::from_millis(self.config.retention_ms));
         let tasks = Arc::new(NodeTasks::new(frontend.clone(), &herd, Api::new(herd.clone()), &self.config)?);
-        herd.set_tasks(Arc::new(tasks::Shared(Arc::clone(&tasks))));
+        herd.set_tasks(tasks.clone());
         let (stop, stopped) = oneshot::channel();
         let engine = Engine { runtime: handle, herd: herd.clone(), tasks: Arc::clone(&tasks), _stop: stop };
         let run = move || {

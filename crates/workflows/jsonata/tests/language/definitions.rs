@@ -59,7 +59,7 @@ fn references_are_the_variables_that_a_state_reads_and_does_not_bind() {
         "A": {"Type": "Pass", "QueryLanguage": "JSONata", "Output": output, "Next": "B"},
         "B": {"Type": "Pass", "Parameters": {"x.$": "States.Array($d.e, $$.State)", "y": "$f"}, "InputPath": "$c", "End": true}});
     let definition = parse(&json!({"StartAt": "A", "States": states}).to_string()).expect("it is valid");
-    assert_eq!(json!(definition.variable_references()), json!({"A": ["a", "b"], "B": ["c", "d"]}));
+    assert_eq!(json!(definition.references), json!({"A": ["a", "b"], "B": ["c", "d"]}));
 }
 
 #[test]

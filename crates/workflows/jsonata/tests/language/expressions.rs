@@ -2,7 +2,7 @@
 
 use quorate_jsonata::Unconfined;
 use quorate_states_language::definition::{Kind, State};
-use quorate_states_language::expression::{Failure, ReferencePath};
+use quorate_states_language::expression::{Condition, Failure, ReferencePath};
 use quorate_states_language::{Definition, json, time};
 use serde_json::{Value, json};
 
@@ -116,7 +116,7 @@ fn a_comparison_of_the_wrong_type_is_false_and_a_missing_value_fails() {
         let choice =
             state(&json!({"Type": "Choice", "Choices": [{"Variable": variable, operator: operand, "Next": "Z"}]}));
         let Some(State { kind: Kind::Choice { rules, .. }, .. }) = choice else { panic!("{operator} does not parse") };
-        within(&data(), |scope| rules[0].condition.holds(scope, &mut Unconfined)).ok()
+        within(&data(), |scope| Condition::first([&rules[0].condition], scope, &mut Unconfined)).ok().map(|at| at.is_some())
     };
     assert_eq!(holds("$.list[0].n", "NumericEquals", json!(1.0)), Some(true));
     assert_eq!(holds("$.s", "NumericGreaterThanPath", json!("$.a-b")), Some(false));

@@ -1,6 +1,6 @@
 //! Reads a whole definition, and its branches: the sets of states among which transitions stay.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,7 +12,7 @@ use super::duplicates::duplicate_state;
 use super::object::{Field, Object};
 use super::parser::{Current, Location, Parser};
 use super::task::SECONDS_MAX;
-use super::{Definition, Diagnostic, Language, Saga};
+use super::{Definition, Diagnostic, Kind, Language, Resource, Saga, Unknown};
 use crate::{Host, json};
 
 /// The longest definition. Source: AWS's quotas.
@@ -52,9 +52,20 @@ impl Definition {
         self.states.values().any(|state| state.language == Language::Jsonata)
     }
 
-    /// The variables that each state reads, as `DescribeStateMachine` returns them.
-    pub fn variable_references(&self) -> BTreeMap<String, Vec<String>> {
-        self.references.clone()
+    /// The ARNs of the activities that its tasks and their compensations call.
+    pub fn activities(&self) -> BTreeSet<&str> {
+        let mut resources = Vec::new();
+        for state in self.states.values() {
+            let Kind::Task(task) = &state.kind else { continue };
+            resources.push(&task.resource);
+            let Some(compensate) = &task.compensate else { continue };
+            resources.push(&compensate.resource);
+            if let Unknown::QueryThenUndo(query) = &compensate.unknown {
+                resources.push(query);
+            }
+        }
+        let arns = resources.into_iter().map(|it| if let Resource::Activity(arn) = it { Some(&**arn) } else { None });
+        arns.flatten().collect()
     }
 }
 
@@ -138,7 +149,7 @@ impl Parser<'_> {
         if !self.names.insert(name.into()) {
             self.report("DUPLICATE_STATE_NAME", Some(&at), &format!("Duplicate State name: {name}"));
         }
-        let outer = mem::replace(&mut self.current, Current::new(self.machine_language));
+        let outer = mem::replace(&mut self.current, Current { language: self.machine_language, ..Current::default() });
         if let Some(state) = self.object(Field { value, at }, Self::state) {
             self.states.insert(name.into(), state);
         }

@@ -20,6 +20,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::expression::{Condition, Path, ReferencePath, Template};
@@ -38,14 +39,15 @@ pub struct Definition {
     pub timeout_seconds: Option<u64>,
     /// When completed steps are compensated.
     pub saga: Saga,
-    /// The variables that each state reads.
-    references: BTreeMap<String, Vec<String>>,
+    /// The variables that each state reads, as `DescribeStateMachine` returns them.
+    pub references: BTreeMap<String, Vec<String>>,
 }
 
 /// The language of a state's expressions.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Language {
     /// JSONPath with intrinsic functions.
+    #[default]
     JsonPath,
     /// JSONata.
     Jsonata,
@@ -56,6 +58,8 @@ pub enum Language {
 pub struct State {
     /// The language of its expressions.
     pub language: Language,
+    /// `Type`, such as `Wait`.
+    pub type_name: &'static str,
     /// What it does.
     pub kind: Kind,
     /// `Next`; `None` if the state ends its branch, or is a `Choice`.
@@ -152,8 +156,9 @@ pub struct Task {
     pub is_pivot: bool,
 }
 
-/// What a task calls.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// What a task calls. The names are a stored format.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Resource {
     /// An activity, by its ARN.
     Activity(String),
@@ -170,8 +175,9 @@ pub enum Resource {
     },
 }
 
-/// When a call of a service ends its task.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// When a call of a service ends its task. The names are a stored format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Pattern {
     /// With the response.
     RequestResponse,

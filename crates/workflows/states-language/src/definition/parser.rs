@@ -83,6 +83,7 @@ pub(super) struct Parser<'a> {
 }
 
 /// The state that is being read.
+#[derive(Default)]
 pub(super) struct Current {
     pub language: Language,
     /// Whether its type has `$states.result`.
@@ -93,13 +94,6 @@ pub(super) struct Current {
     pub inner_assigns: Vec<(String, Location)>,
     /// The states that it names.
     pub targets: Vec<(String, Location)>,
-}
-
-impl Current {
-    pub fn new(language: Language) -> Self {
-        let (assigns, inner_assigns, targets) = Default::default();
-        Self { language, has_result: false, reads: BTreeSet::new(), assigns, inner_assigns, targets }
-    }
 }
 
 impl<'a> Parser<'a> {
@@ -116,7 +110,7 @@ impl<'a> Parser<'a> {
             expression_count: 0,
             depth: 0,
             is_distributed: false,
-            current: Current::new(Language::JsonPath),
+            current: Current::default(),
         }
     }
 

@@ -29,6 +29,7 @@ impl Parser<'_> {
         (self.current.language, self.current.has_result) = (language, works);
         let mut state = State {
             language,
+            type_name: kind,
             kind: Kind::Succeed,
             next: None,
             input_path: Some(Path::root()),

@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 use serde_json::Value;
 
 use super::branch::{Branch, Errand, Phase, ROOT, Stage, value};
-use super::children::stop_nested_call;
 use super::map_run::child_name;
 use super::{ActivityTask, Agenda, Call, Description, Execution, Mutant, OperationState, Status, TaskId};
 use crate::definition::Resource;
@@ -58,7 +57,8 @@ impl Execution {
             return Some(match chore.errand.clone() {
                 Errand::StopExecution(arn) => Call::StopExecution(arn),
                 Errand::StopNested { operation_id, attempt, arn, arguments } => {
-                    stop_nested_call(operation_id, attempt, arn, arguments.as_deref())
+                    let parameters = arguments.as_deref().map(value).unwrap_or_default();
+Call::StopNested { operation_id, attempt, arn, parameters }
                 }
                 Errand::StopChild { map_run_arn, index, start_at } => {
                     self.stop_child_call(map_run_arn, index, start_at)

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{OperationState, Rule, TaskId};
-use crate::definition::{Pattern, Resource};
+use crate::definition::Resource;
 use crate::time::Millis;
 
 pub(super) type BranchId = u64;
@@ -113,7 +113,6 @@ pub(super) struct Lock {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Attempt {
     pub task: TaskId,
-    #[serde(with = "StoredResource")]
     pub resource: Resource,
     pub arguments: Text,
     pub stage: Stage,
@@ -168,7 +167,6 @@ pub(super) enum Answer {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Transfer {
     pub call: TaskId,
-    #[serde(with = "StoredResource")]
     pub resource: Resource,
     pub arguments: Text,
 }
@@ -280,28 +278,6 @@ pub(super) enum Errand {
         name: String,
         owner: u64,
     },
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Resource", rename_all = "snake_case")]
-enum StoredResource {
-    Activity(String),
-    Lambda(String),
-    Service {
-        service: String,
-        operation: String,
-        #[serde(with = "StoredPattern")]
-        pattern: Pattern,
-    },
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Pattern", rename_all = "snake_case")]
-enum StoredPattern {
-    RequestResponse,
-    Sync,
-    Sync2,
-    WaitForTaskToken,
 }
 
 impl Branch {

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 
 use serde_json::Value;
 
-use super::branch::{Attempt, Branch, BranchId, Chore, Errand, Phase, Stage, value};
+use super::branch::{Attempt, Branch, BranchId, Chore, Errand, Phase, Stage};
 use super::map_run::child_name;
 use super::run::Run;
 use super::{Call, Execution, Status, TaskId, Version};
@@ -115,16 +115,6 @@ impl Chore {
     fn stops_child(&self) -> bool {
         matches!(self.errand, Errand::StopNested { .. } | Errand::StopChild { start_at: Some(_), .. })
     }
-}
-
-/// The call that stops the child of a task.
-pub(super) fn stop_nested_call(
-    operation_id: String,
-    attempt: u64,
-    arn: Option<String>,
-    arguments: Option<&str>,
-) -> Call {
-    Call::StopNested { operation_id, attempt, arn, parameters: arguments.map(value).unwrap_or_default() }
 }
 
 /// Whether a task starts an execution and waits for its end.

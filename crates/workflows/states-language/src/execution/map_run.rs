@@ -64,24 +64,21 @@ struct Counts {
 
 impl MapRun {
     pub fn describe(&self, execution_arn: &str) -> Value {
-        let mut description = json!({
+        let date = |at: Millis| at as f64 / 1000.0;
+        json::without_nulls(json!({
             "mapRunArn": self.arn,
             "executionArn": execution_arn,
             "status": self.status.name(),
-            "startDate": self.started as f64 / 1000.0,
+            "startDate": date(self.started),
             "maxConcurrency": self.limits.concurrency_max,
             "toleratedFailurePercentage": self.limits.tolerated_percentage.unwrap_or(0.0),
             "toleratedFailureCount": self.limits.tolerated_count.unwrap_or(0),
             "itemCounts": self.items.describe(),
             "executionCounts": self.executions.describe(),
             "redriveCount": self.redrives,
-        });
-        for (name, at) in [("stopDate", self.stopped), ("redriveDate", self.redriven)] {
-            if let Some(at) = at {
-                description[name] = (at as f64 / 1000.0).into();
-            }
-        }
-        description
+            "stopDate": self.stopped.map(date),
+            "redriveDate": self.redriven.map(date),
+        }))
     }
 }
 
@@ -247,21 +244,16 @@ impl Run<'_, '_> {
         Ok(())
     }
 
-    pub fn delegate(&mut self, id: BranchId, child: BranchId) {
-        self.count_child(id, child, Status::Running);
-        let call = self.execution.next_id();
-        self.suspend(child, Phase::Delegating { call, redrives: false });
-    }
-
-    pub fn delegate_again(&mut self, id: BranchId, child: BranchId) {
+    /// Lets an execution of its own run a child. With `redrives`, that execution exists, and has halted.
+    pub fn delegate(&mut self, id: BranchId, child: BranchId, redrives: bool) {
         let items = self.execution.branch(child).more_items + 1;
-        if let Some(map_run) = self.execution.map_run_mut(id) {
+        if redrives && let Some(map_run) = self.execution.map_run_mut(id) {
             map_run.items.pending_redrive = map_run.items.pending_redrive.saturating_sub(items);
             map_run.executions.pending_redrive = map_run.executions.pending_redrive.saturating_sub(1);
         }
         self.count_child(id, child, Status::Running);
         let call = self.execution.next_id();
-        self.suspend(child, Phase::Delegating { call, redrives: true });
+        self.suspend(child, Phase::Delegating { call, redrives });
     }
 
     /// Counts the start or the end of a child, and returns the map run's ARN.

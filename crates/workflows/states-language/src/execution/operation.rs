@@ -108,6 +108,11 @@ impl Execution {
         let entered = self.branch(id).entered;
         self.ledger.iter().rposition(|operation| operation.entered == entered)
     }
+
+    /// The same, until its operation is done.
+    fn open_entry_of(&self, id: BranchId) -> Option<usize> {
+        self.entry_of(id).filter(|index| self.ledger[*index].sent.is_some())
+    }
 }
 
 impl Run<'_, '_> {
@@ -175,7 +180,7 @@ impl Run<'_, '_> {
 
     /// The branch makes no more attempts.
     pub fn abandon_operation(&mut self, id: BranchId) {
-        let Some(index) = self.execution.entry_of(id).filter(|index| self.execution.ledger[*index].sent.is_some())
+        let Some(index) = self.execution.open_entry_of(id)
         else {
             return;
         };
@@ -193,7 +198,7 @@ impl Run<'_, '_> {
 
     /// The id has a recorded result. Whoever carried the operation out answers for it.
     pub fn reuse_operation(&mut self, id: BranchId) {
-        if let Some(index) = self.execution.entry_of(id).filter(|index| self.execution.ledger[*index].sent.is_some()) {
+        if let Some(index) = self.execution.open_entry_of(id) {
             self.execution.ledger.remove(index);
         }
         if self.task_named(&self.execution.branch(id).state).is_pivot {
@@ -203,7 +208,7 @@ impl Run<'_, '_> {
 
     /// Step 3, for the operation of a branch.
     pub fn complete_operation(&mut self, id: BranchId, result: &Value) -> Result<(), Fault> {
-        let Some(index) = self.execution.entry_of(id).filter(|index| self.execution.ledger[*index].sent.is_some())
+        let Some(index) = self.execution.open_entry_of(id)
         else {
             return Ok(());
         };

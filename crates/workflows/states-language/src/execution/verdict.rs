@@ -14,6 +14,7 @@
 //! Source: "The Idempotency-Key HTTP Header Field" (IETF draft) for 409 and 422.
 
 use alloc::format;
+use alloc::string::ToString;
 
 use self::Callee::{Commit, Function, Http, Keys, Worker, Workflows};
 use self::Verdict::{NotDone, TurnedAway, Unknown};
@@ -138,6 +139,16 @@ impl Verdict {
 }
 
 impl CallFailure {
+    /// A failure whose name tells whether it had an effect.
+    pub fn new(error: &str, cause: impl ToString) -> Self {
+        Self { error: error.into(), cause: cause.to_string(), is_unknown: false }
+    }
+
+    /// A failure that may have had an effect, whatever its name.
+    pub fn unknown(error: &str, cause: impl ToString) -> Self {
+        Self { is_unknown: true, ..Self::new(error, cause) }
+    }
+
     /// What this failure says.
     pub fn verdict(&self, callee: Callee) -> Verdict {
         if self.is_unknown { Unknown } else { callee.verdict(&self.error) }

@@ -54,11 +54,6 @@ pub(crate) enum Operand {
 }
 
 impl Condition {
-    /// Whether the rule applies.
-    pub fn holds(&self, scope: &Scope, host: &mut dyn Host) -> Result<bool, Failure> {
-        self.0.holds(&mut Evaluation::new(scope), host)
-    }
-
     /// The position of the first condition that holds. All of them share one budget of work.
     pub fn first<'a>(
         conditions: impl IntoIterator<Item = &'a Self>,

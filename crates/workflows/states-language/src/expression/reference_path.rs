@@ -2,7 +2,6 @@
 
 use alloc::format;
 use alloc::string::String;
-use core::fmt;
 
 use serde_json::{Map, Value};
 
@@ -37,7 +36,7 @@ impl ReferencePath {
     /// Returns `target` with `value` at this place. Fails if something on the way has the wrong type.
     pub fn insert(&self, mut target: Value, value: Value) -> Result<Value, Failure> {
         if !self.applies_to(&target) {
-            let cause = format!("Unable to apply ReferencePath {self} to input {}", json::text(&target));
+            let cause = format!("Unable to apply ReferencePath {} to input {}", self.0, json::text(&target));
             return Err(Failure { error: "States.ResultPathMatchFailure", cause, location: None });
         }
         let mut place = &mut target;
@@ -65,11 +64,5 @@ impl ReferencePath {
             _ => None,
         });
         end.is_some()
-    }
-}
-
-impl fmt::Display for ReferencePath {
-    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
-        self.0.fmt(formatter)
     }
 }

@@ -34,11 +34,6 @@ pub(crate) enum Node {
 }
 
 impl Template {
-    /// A template that always has this value.
-    pub fn constant(value: Value) -> Self {
-        Self(Node::Constant(value))
-    }
-
     /// Computes the value. It may be larger and deeper than a state's data may be, but only within the budget of work.
     pub fn evaluate(&self, scope: &Scope, host: &mut dyn Host) -> Result<Value, Failure> {
         self.0.evaluate(&mut Evaluation::new(scope), host)

@@ -184,14 +184,8 @@ fn notes(state: &State) -> Vec<String> {
     };
     let mut notes = vec![match &state.kind {
         Kind::Task(task) => format!("Task {}", name(&task.resource)),
-        Kind::Pass(_) => "Pass".into(),
-        Kind::Choice { .. } => "Choice".into(),
-        Kind::WaitFor(_) | Kind::WaitUntil(_) => "Wait".into(),
-        Kind::Succeed => "Succeed".into(),
-        Kind::Fail { .. } => "Fail".into(),
-        Kind::Parallel(_) => "Parallel".into(),
-        Kind::Map(map) if map.mode == Mode::Inline => "Map".into(),
-        Kind::Map(_) => "Distributed Map".into(),
+        Kind::Map(map) if map.mode != Mode::Inline => "Distributed Map".into(),
+        _ => state.type_name.into(),
     }];
     if let Kind::Task(task) = &state.kind {
         notes.extend(task.compensate.iter().map(|compensate| format!("undo: {}", name(&compensate.resource))));

@@ -24,15 +24,8 @@ impl Mock {
         if mock.is_null() {
             return check_unmocked(request, state).map(|()| None);
         }
-        let kind = match state.kind {
-            Kind::Pass(_) => Some("Pass"),
-            Kind::Choice { .. } => Some("Choice"),
-            Kind::WaitFor(_) | Kind::WaitUntil(_) => Some("Wait"),
-            Kind::Succeed => Some("Succeed"),
-            Kind::Fail { .. } => Some("Fail"),
-            Kind::Task(_) | Kind::Parallel(_) | Kind::Map(_) => None,
-        };
-        if let Some(kind) = kind {
+        if !matches!(state.kind, Kind::Task(_) | Kind::Parallel(_) | Kind::Map(_)) {
+            let kind = state.type_name;
             return Err(invalid(format!("State type '{kind}' is not supported when a mock is specified")));
         }
         if request["revealSecrets"] == true {

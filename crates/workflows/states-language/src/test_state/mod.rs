@@ -227,8 +227,7 @@ impl Test<'_, '_> {
             }
         }
         self.details.extend((!details.is_empty()).then(|| ("errorDetails".into(), details.into())));
-        let members = [("status", Some(status.into())), ("error", fault.error), ("cause", fault.cause)];
-        (members.into_iter().filter_map(|(name, text)| Some((name, text?))).collect(), exit)
+        (json::without_nulls(json!({"status": status, "error": fault.error, "cause": fault.cause})), exit)
     }
 }
 

@@ -12,49 +12,37 @@ use quorate_postgres::{Committer, Engine, Failure, Outcome, TransactionId, keys_
 use quorate_states_language::execution::CallFailure;
 use serde_json::Value;
 
-use super::{RETRY_PAUSE, failed, insist, keys};
+use super::{RETRY_PAUSE, insist, keys};
 use crate::caller::call_of;
 
-struct Executions(Herd);
+/// The engine, unless the cluster has no workflows yet.
+struct Executions(Option<Herd>);
 
 impl Engine for Executions {
     fn is_pending<'a>(&'a self, id: &'a TransactionId) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async {
             let (run, arn) = id.execution.split_once(' ')?;
-            self.0.may_call(arn, run).await.ok()
+            self.0.as_ref()?.may_call(arn, run).await.ok()
         })
     }
 
     fn started_at_ms<'a>(&'a self, id: &'a TransactionId) -> BoxFuture<'a, Option<u64>> {
         Box::pin(async {
             let (_, arn) = id.execution.split_once(' ')?;
-            let record = self.0.load(arn).await.ok()??;
+            let record = self.0.as_ref()?.load(arn).await.ok()??;
             Some(record.execution.describe().started)
         })
     }
 }
 
-pub(super) fn committer(frontend: Frontend, herd: Herd, config: &WorkflowsConfig) -> Result<Committer, String> {
+pub(super) fn committer(frontend: &Frontend, herd: Option<Herd>, config: &WorkflowsConfig) -> Result<Committer, String> {
     Committer::new(frontend.transactions.clone(), &config.databases, Arc::new(Executions(herd)))
-}
-
-/// The engine of a cluster that has no workflows yet.
-struct NoExecutions;
-
-impl Engine for NoExecutions {
-    fn is_pending<'a>(&'a self, _: &'a TransactionId) -> BoxFuture<'a, Option<bool>> {
-        Box::pin(async { None })
-    }
-
-    fn started_at_ms<'a>(&'a self, _: &'a TransactionId) -> BoxFuture<'a, Option<u64>> {
-        Box::pin(async { None })
-    }
 }
 
 /// Looks for branches in doubt while the cluster has no workflows: it may be restored from before its first one. Never returns.
 pub(crate) async fn watch_databases(frontend: Frontend, config: &WorkflowsConfig) {
     if !config.databases.is_empty()
-        && let Ok(committer) = Committer::new(frontend.transactions.clone(), &config.databases, Arc::new(NoExecutions))
+        && let Ok(committer) = committer(&frontend, None, config)
     {
         committer.recover().await;
     }
@@ -68,7 +56,7 @@ pub(super) async fn run(
     invocation: &Invocation,
 ) -> Result<Value, CallFailure> {
     let txn = keys_of(&invocation.parameters).map(|value| keys::txn(frontend, value)).transpose();
-    let txn = txn.map_err(|wrong| failed(Failure::Invalid.name(), format!("Keys: {}", wrong.cause)))?;
+    let txn = txn.map_err(|wrong| CallFailure::new(Failure::Invalid.name(), format!("Keys: {}", wrong.cause)))?;
     let author = call_of(invocation.author.as_deref());
     if invocation.parameters["Branches"]
         .as_array()
@@ -83,24 +71,19 @@ pub(super) async fn run(
         execution: format!("{} {}", invocation.run, invocation.execution_arn),
         operation: invocation.operation_id.clone(),
         attempt: u32::try_from(invocation.attempt)
-            .map_err(|_| failed("States.Runtime", "there were too many attempts"))?,
+            .map_err(|_| CallFailure::new("States.Runtime", "there were too many attempts"))?,
     };
     let mut has_told = false;
     loop {
         match committer.commit(id.clone(), &invocation.parameters, txn.clone()).await {
             Outcome::Committed(result) => return Ok(result),
-            Outcome::Aborted { failure, cause } => return Err(failed(failure.name(), cause)),
-            Outcome::Mixed(cause) => return Err(unknown("Quorate.Commit.Mixed", cause)),
-            Outcome::InDoubt(cause) => return Err(unknown("Quorate.Commit.InDoubt", cause)),
+            Outcome::Aborted { failure, cause } => return Err(CallFailure::new(failure.name(), cause)),
+            Outcome::Mixed(cause) => return Err(CallFailure::unknown("Quorate.Commit.Mixed", cause)),
+            Outcome::InDoubt(cause) => return Err(CallFailure::unknown("Quorate.Commit.InDoubt", cause)),
             Outcome::Unknown(why) if !std::mem::replace(&mut has_told, true) => {
                 tracing::info!("a transaction of {} has no outcome yet: {why}", invocation.execution_arn);
             }
             Outcome::Unknown(_) => tokio::time::sleep(RETRY_PAUSE).await,
         }
     }
-}
-
-/// A failure after which some branches may have their effect.
-fn unknown(error: &str, cause: String) -> CallFailure {
-    CallFailure { is_unknown: true, ..failed(error, cause) }
 }

@@ -9,7 +9,7 @@ use quorate_states_language::json::DATA_BYTES_MAX;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{failed, insist, parameters};
+use super::{insist, parameters};
 use crate::caller::call_of;
 
 /// How many keys a `GetPrefix` returns at most.
@@ -63,7 +63,7 @@ pub(super) async fn run(frontend: &Frontend, invocation: &Invocation) -> Result<
         .filter_map(|answer| if let OpDone::Range(found) = answer { Some(&found.kvs) } else { None });
     if found.flatten().map(|kv| kv.key.len() + kv.value.len() + ROW_BYTES).sum::<usize>() > DATA_BYTES_MAX {
         let cause = format!("the keys that the transaction has read exceed {DATA_BYTES_MAX} bytes");
-        return Err(CallFailure { is_unknown: !txn.is_read_only(), ..failed("States.DataLimitExceeded", cause) });
+        return Err(CallFailure { is_unknown: !txn.is_read_only(), ..CallFailure::new("States.DataLimitExceeded", cause) });
     }
     let mut result = described(reply.done);
     result["Revision"] = reply.revision.0.into();
@@ -78,7 +78,7 @@ pub(super) fn txn(frontend: &Frontend, value: &Value) -> Result<Txn, CallFailure
         failure: r#else.into_iter().map(op).collect(),
     };
     let checked = quorate_kv::check::txn(&txn, frontend.limits.txn_ops_max);
-    checked.map_err(|refused| failed("Quorate.Refused", quorate_frontend::Error::from(refused)))?;
+    checked.map_err(|refused| CallFailure::new("Quorate.Refused", quorate_frontend::Error::from(refused)))?;
     Ok(txn)
 }
 
@@ -89,7 +89,7 @@ fn compare(condition: Condition) -> Result<Compare, CallFailure> {
         "!=" => Comparison::NotEqual,
         "<" => Comparison::Less,
         ">" => Comparison::Greater,
-        other => return Err(failed("States.Runtime", format!("`Is` is =, !=, < or >, not {other}"))),
+        other => return Err(CallFailure::new("States.Runtime", format!("`Is` is =, !=, < or >, not {other}"))),
     };
     let operand = match (value, version, create_revision, mod_revision) {
         (Some(value), None, None, None) => Operand::Value(bytes(value)),
@@ -97,10 +97,8 @@ fn compare(condition: Condition) -> Result<Compare, CallFailure> {
         (None, None, Some(revision), None) => Operand::Create(revision),
         (None, None, None, Some(revision)) => Operand::Mod(revision),
         _ => {
-            return Err(failed(
-                "States.Runtime",
-                "a condition has one of Value, Version, CreateRevision and ModRevision",
-            ));
+            let cause = "a condition has one of Value, Version, CreateRevision and ModRevision";
+            return Err(CallFailure::new("States.Runtime", cause));
         }
     };
     Ok(Compare { span: Span::Key(key.into()), result, operand })

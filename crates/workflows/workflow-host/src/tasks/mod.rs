@@ -6,7 +6,6 @@ mod keys;
 mod locks;
 mod web;
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -43,7 +42,7 @@ pub(crate) fn check(config: &WorkflowsConfig) -> Result<(), String> {
 
 impl NodeTasks {
     pub fn new(frontend: Frontend, herd: &Herd, api: Api, config: &WorkflowsConfig) -> Result<Self, String> {
-        let committer = commit::committer(frontend.clone(), herd.clone(), config)?;
+        let committer = commit::committer(&frontend, Some(herd.clone()), config)?;
         Ok(Self { frontend, api, web: Web::new(config)?, committer })
     }
 
@@ -52,7 +51,10 @@ impl NodeTasks {
         tokio::join!(self.api.run(), self.committer.create_decisions(), self.committer.clone().recover());
     }
 
-    pub fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
+}
+
+impl Tasks for NodeTasks {
+    fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
         Box::pin(async move {
             if let Some(outcome) = self.api.invoke(&invocation, &Sender::author_of(self, &invocation)).await {
                 return outcome;
@@ -68,23 +70,14 @@ impl NodeTasks {
                 ("quorate", "txn") => keys::run(&self.frontend, &invocation).await,
                 ("quorate", "commit") => commit::run(&self.frontend, &self.committer, &invocation).await,
                 ("quorate", _) => {
-                    Err(failed("Quorate.Unsupported", "Quorate's own tasks are quorate:txn and quorate:commit"))
+                    Err(CallFailure::new("Quorate.Unsupported", "Quorate's own tasks are quorate:txn and quorate:commit"))
                 }
                 _ => {
                     let cause = format!("Quorate cannot call {service}:{operation}. Let a worker of an activity do it");
-                    Err(failed("Quorate.Unsupported", cause))
+                    Err(CallFailure::new("Quorate.Unsupported", cause))
                 }
             }
         })
-    }
-}
-
-/// The tasks as the engine holds them.
-pub(crate) struct Shared(pub Arc<NodeTasks>);
-
-impl Tasks for Shared {
-    fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
-        self.0.invoke(invocation)
     }
 
     fn cancel_start(
@@ -93,30 +86,25 @@ impl Tasks for Shared {
         arn: Option<String>,
     ) -> BoxFuture<'_, Result<Option<String>, HerdError>> {
         Box::pin(
-            async move { self.0.api.cancel_start(&invocation, arn, &Sender::author_of(&self.0, &invocation)).await },
+            async move { self.api.cancel_start(&invocation, arn, &Sender::author_of(self, &invocation)).await },
         )
     }
 
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {
-        Box::pin(locks::lock(&self.0.frontend, holder))
+        Box::pin(locks::lock(&self.frontend, holder))
     }
 
     fn unlock(&self, holder: LockHolder) -> BoxFuture<'_, Result<(), HerdError>> {
-        Box::pin(async { locks::unlock(&self.0.frontend, holder).await.map_err(classified) })
+        Box::pin(async { locks::unlock(&self.frontend, holder).await.map_err(classified) })
     }
-}
-
-/// A failure whose name tells whether it had an effect, by the table of `quorate_states_language::execution::Callee`.
-fn failed(error: &str, cause: impl ToString) -> CallFailure {
-    CallFailure { error: error.to_owned(), cause: cause.to_string(), is_unknown: false }
 }
 
 fn parameters<T: DeserializeOwned>(value: &Value) -> Result<T, CallFailure> {
     if !value.is_object() {
-        return Err(failed("States.Runtime", "the task's parameters must be an object"));
+        return Err(CallFailure::new("States.Runtime", "the task's parameters must be an object"));
     }
     T::deserialize(value)
-        .map_err(|error| failed("States.Runtime", format!("the task's parameters are not valid: {error}")))
+        .map_err(|error| CallFailure::new("States.Runtime", format!("the task's parameters are not valid: {error}")))
 }
 
 /// Repeats a request to the cluster that is safe to repeat, while the cluster does not answer.
@@ -129,7 +117,7 @@ async fn insist<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F
         };
         let refusal = if error.is_about_access() { "States.Permissions" } else { "Quorate.Refused" };
         let (name, cause) = match classified(error) {
-            HerdError::Refused(cause) => return Err(CallFailure { is_unknown, ..failed(refusal, cause) }),
+            HerdError::Refused(cause) => return Err(CallFailure { is_unknown, ..CallFailure::new(refusal, cause) }),
             HerdError::Unavailable(cause) => ("Quorate.Unavailable", cause),
             HerdError::Unknown(cause) => {
                 is_unknown = true;
@@ -137,7 +125,7 @@ async fn insist<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F
             }
         };
         if since.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR {
-            return Err(CallFailure { is_unknown, ..failed(name, cause) });
+            return Err(CallFailure { is_unknown, ..CallFailure::new(name, cause) });
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }

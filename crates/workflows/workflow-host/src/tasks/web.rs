@@ -21,7 +21,7 @@ use serde_json::{Map, Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::{failed, parameters};
+use super::parameters;
 
 /// How many requests a node has under way. Further ones wait.
 const REQUESTS_MAX: usize = 256;
@@ -97,7 +97,7 @@ impl Web {
         let uri: Uri = format!("{endpoint}{separator}{query}").parse().map_err(invalid)?;
         if !self.allows(&uri) {
             let cause = format!("{endpoint} is not among `http_allowed` in [workflows] of the node's configuration");
-            return Err(failed("States.Permissions", cause));
+            return Err(CallFailure::new("States.Permissions", cause));
         }
         let (kind, body) = match task.request_body {
             body if task.transform["RequestBodyEncoding"] == "URL_ENCODED" => {
@@ -120,7 +120,7 @@ impl Web {
         }
         let (head, body) = self.send(request, HTTP_TIMEOUT, SOCKET).await?.into_parts();
         if !head.status.is_success() {
-            return Err(failed(&format!("States.Http.StatusCode.{}", head.status.as_u16()), body));
+            return Err(CallFailure::new(&format!("States.Http.StatusCode.{}", head.status.as_u16()), body));
         }
         let mut headers: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, value) in &head.headers {
@@ -152,13 +152,11 @@ impl Web {
 
     async fn invoke_function(&self, task: LambdaTask, invocation: &Invocation) -> Result<(u16, Value), CallFailure> {
         let unset =
-            || failed("Quorate.Unsupported", "set `lambda_endpoint` in [workflows] of the node's configuration");
+            || CallFailure::new("Quorate.Unsupported", "set `lambda_endpoint` in [workflows] of the node's configuration");
         let name = task.function_name.split_once(":function:").map_or(&*task.function_name, |(_, name)| name);
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_:$".contains(&byte)) {
-            return Err(failed(
-                "Lambda.InvalidParameterValueException",
-                format!("{name:?} is not the name of a function"),
-            ));
+            let cause = format!("{name:?} is not the name of a function");
+            return Err(CallFailure::new("Lambda.InvalidParameterValueException", cause));
         }
         let query =
             task.qualifier.map(|qualifier| format!("?Qualifier={}", encode(qualifier.as_bytes()))).unwrap_or_default();
@@ -193,7 +191,7 @@ impl Web {
         };
         // One name stands for many statuses.
         let is_unknown = !head.status.is_success() && Verdict::of_status(head.status.as_u16()) == Verdict::Unknown;
-        Err(CallFailure { is_unknown, ..failed(&error, body) })
+        Err(CallFailure { is_unknown, ..CallFailure::new(&error, body) })
     }
 
     fn allows(&self, uri: &Uri) -> bool {
@@ -214,20 +212,19 @@ impl Web {
         let _permit = self.requests.acquire().await;
         let uri = request.uri().clone();
         let (scheme, host, port) = origin(&uri).ok_or_else(|| invalid("the address has no scheme http or https"))?;
-        let tls = (scheme == "https").then_some(self.tls.as_ref()).transpose().map_err(|why| failed(broken, why))?;
+        let tls = (scheme == "https").then_some(self.tls.as_ref()).transpose().map_err(|why| CallFailure::new(broken, why))?;
         let address = format!("{host}:{port}");
-        let unreached = |why: String| failed(broken, format!("cannot connect to {address}: {why}"));
+        let unreached = |why: String| CallFailure::new(broken, format!("cannot connect to {address}: {why}"));
         let connected = timeout(CONNECT_TIMEOUT, Connection::open(&address, tls)).await;
         let connected = connected.map_err(|error| unreached(error.to_string()))?;
         let mut connection = connected.map_err(|error| unreached(error.to_string()))?;
         let authority = if port == default_port(scheme) { host } else { &address };
         request.headers_mut().insert(HOST, authority.parse().map_err(invalid)?);
         *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-        let unknown = |error: &str, cause: String| CallFailure { is_unknown: true, ..failed(error, cause) };
-        let cut = |error: &dyn std::fmt::Display| unknown(broken, format!("no answer from {address}: {error}"));
+        let cut = |error: &dyn std::fmt::Display| CallFailure::unknown(broken, format!("no answer from {address}: {error}"));
         match timeout(within, connection.fetch(request, DATA_BYTES_MAX)).await {
             Ok(Ok(answer)) => Ok(answer.map(|body| String::from_utf8_lossy(&body).into_owned())),
-            Ok(Err(error @ Error::TooLong(_))) => Err(unknown("States.DataLimitExceeded", error.to_string())),
+            Ok(Err(error @ Error::TooLong(_))) => Err(CallFailure::unknown("States.DataLimitExceeded", error)),
             Ok(Err(error)) => Err(cut(&error)),
             Err(elapsed) => Err(cut(&elapsed)),
         }
@@ -278,7 +275,7 @@ fn json_or_text(text: String) -> Value {
 }
 
 fn invalid(why: impl std::fmt::Display) -> CallFailure {
-    failed("States.Runtime", format!("the task's request is not valid: {why}"))
+    CallFailure::new("States.Runtime", format!("the task's request is not valid: {why}"))
 }
 
 #[cfg(test)]
