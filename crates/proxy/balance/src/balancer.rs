@@ -16,7 +16,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
-use core::{fmt, iter, mem};
+use core::{iter, mem};
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
@@ -97,16 +97,19 @@ struct Waiting {
 }
 
 /// Why a request gets no target. No target has seen it, so it is safe to send again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// All targets are down or draining, or there are none.
+    #[error("the service has no healthy target")]
     NoTarget,
     /// No target has a free place, and neither has the queue.
+    #[error("all targets are at their limits; try again later")]
     Full {
         /// When to try again: whole seconds, at least one.
         retry_after: Duration,
     },
     /// It has waited as long as the queue allows.
+    #[error("no target had a free place in time; try again later")]
     TimedOut,
 }
 
@@ -152,18 +155,15 @@ impl Balancer {
         for &settings in &self.settings.targets {
             let slot = *known.entry(settings.key).or_insert_with(|| {
                 free.pop().unwrap_or_else(|| {
-                    self.targets.push(TrackedTarget::new(settings));
+                    self.targets.push(TrackedTarget::default());
                     Slot(self.targets.len() as u32 - 1)
                 })
             });
             let target = &mut self.targets[slot.index()];
             if target.seat.is_none() {
                 // If it was removed a moment ago, its requests in flight still count against its limit.
-                *target = TrackedTarget {
-                    in_flight: target.in_flight,
-                    unanswered: target.unanswered,
-                    ..TrackedTarget::new(settings)
-                };
+                let TrackedTarget { in_flight, unanswered, .. } = *target;
+                *target = TrackedTarget { settings, in_flight, unanswered, ..TrackedTarget::default() };
                 target.awaits_check = is_running;
                 target.started = is_running.then_some(self.now);
             }
@@ -469,15 +469,3 @@ impl Place {
         self.started
     }
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
-        formatter.write_str(match self {
-            Self::NoTarget => "the service has no healthy target",
-            Self::Full { .. } => "all targets are at their limits; try again later",
-            Self::TimedOut => "no target had a free place in time; try again later",
-        })
-    }
-}
-
-impl core::error::Error for Refusal {}

@@ -33,8 +33,11 @@ mod target;
 mod tests;
 mod tournament;
 
+use quorate_service_catalog::report::TargetState;
+use quorate_service_catalog::{Outliers, Policy, Queue};
+
 pub use admission::{Announcement, Announcer};
 pub use balancer::{Admitted, Balancer, GroupId, Place, Refusal, Slot, Waiter, Wish};
 pub use retry_budget::RetryBudget;
-pub use settings::{Outliers, Policy, Queue, Settings, TargetSettings};
-pub use target::{Health, Outcome, State, Status};
+pub use settings::{Settings, TargetSettings};
+pub use target::{Health, Outcome, Status};

@@ -8,7 +8,7 @@ use core::time::Duration;
 use crate::admission::{Admission, lower};
 use crate::ejection::Ejection;
 use crate::peak_ewma::PeakEwma;
-use crate::{Policy, Settings, TargetSettings};
+use crate::{Policy, Settings, TargetSettings, TargetState};
 
 /// A slow start raises the weight in so many equal steps.
 const SLOW_START_STEPS: u32 = 10;
@@ -16,9 +16,10 @@ const SLOW_START_STEPS: u32 = 10;
 pub(crate) const WEIGHT_UNIT: u64 = 100 * SLOW_START_STEPS as u64;
 
 /// What the health checks say.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Health {
     /// No check has ended yet, or none run.
+    #[default]
     Unknown,
     /// It passes them.
     Up,
@@ -37,30 +38,11 @@ pub enum Outcome {
     Unreachable,
 }
 
-/// Whether a target gets requests, or the first reason why not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    /// The operator drains it, or gave it no weight.
-    Draining,
-    /// It fails its health checks.
-    Down,
-    /// It said that it takes nothing.
-    NotReady,
-    /// It failed too many requests in a row.
-    Ejected,
-    /// It waits for its first health check.
-    Unchecked,
-    /// It is in its slow start.
-    Starting,
-    /// It has its whole share.
-    Up,
-}
-
 /// A target as its balancer sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct Status {
-    /// Whether it gets requests.
-    pub state: State,
+    /// Whether it gets requests, or the first reason why not.
+    pub state: TargetState,
     /// What the health checks say.
     pub health: Health,
     /// Whether clients that bypass the balancer should use it. Ejection has no say, since only requests through the balancer end one.
@@ -86,7 +68,7 @@ pub(crate) enum Standing {
     Out,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct TrackedTarget {
     pub settings: TargetSettings,
     /// The index of its pool, and its position there. `None` when it was removed, and only finishes its requests.
@@ -107,22 +89,6 @@ pub(crate) struct TrackedTarget {
 }
 
 impl TrackedTarget {
-    pub fn new(settings: TargetSettings) -> Self {
-        Self {
-            settings,
-            seat: None,
-            in_flight: 0,
-            unanswered: 0,
-            health: Health::Unknown,
-            awaits_check: false,
-            admission: Admission::default(),
-            ejection: Ejection::default(),
-            latency: None,
-            started: None,
-            last_turn: 0,
-        }
-    }
-
     pub fn on_request(&mut self, settings: &Settings, now: Duration) {
         self.in_flight += 1;
         self.unanswered += 1;
@@ -210,14 +176,14 @@ impl TrackedTarget {
 
     pub fn status(&self, worst: Standing) -> Status {
         let state = match self.standing() {
-            _ if self.is_draining() || self.seat.is_none() => State::Draining,
-            _ if self.health == Health::Down => State::Down,
-            Standing::Out => State::NotReady,
-            _ if self.admission.paused_until().is_some() => State::NotReady,
-            Standing::Failing | Standing::Unreachable => State::Ejected,
-            Standing::Unchecked => State::Unchecked,
-            Standing::Good if self.started.is_some() => State::Starting,
-            Standing::Good => State::Up,
+            _ if self.is_draining() || self.seat.is_none() => TargetState::Draining,
+            _ if self.health == Health::Down => TargetState::Down,
+            Standing::Out => TargetState::NotReady,
+            _ if self.admission.paused_until().is_some() => TargetState::NotReady,
+            Standing::Failing | Standing::Unreachable => TargetState::Ejected,
+            Standing::Unchecked => TargetState::Unchecked,
+            Standing::Good if self.started.is_some() => TargetState::Starting,
+            Standing::Good => TargetState::Up,
         };
         let is_trusted = !self.awaits_check || worst >= Standing::Unchecked;
         Status {

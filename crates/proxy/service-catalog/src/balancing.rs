@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::words;
 
-/// How a target is chosen.
+/// How a target is chosen among those with a free place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Policy {
-    /// In turn, by weight.
+    /// Each in turn, as often as its weight says, and evenly interleaved.
     #[default]
     RoundRobin,
     /// At random, by weight.
     Random,
-    /// The first target that is below its limit.
+    /// The first in the list: a target is filled to its limit before the next one gets anything.
     MaxConnections,
-    /// The target with the fewest requests in flight.
+    /// The one with the fewest requests in flight for its weight; among equals, round robin.
     LeastConnections,
-    /// The better of two random targets, by latency and requests in flight.
+    /// The better of two random ones, by recent latency times requests in flight.
     TwoChoices,
-    /// By consistent hashing with bounded load.
+    /// The one that owns the request's key, unless it has much more than its share in flight.
     Hash,
 }
 words!(Policy {

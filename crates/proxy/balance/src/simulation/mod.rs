@@ -8,7 +8,6 @@ mod plot;
 mod world;
 
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 
 pub use plot::Plot;
@@ -75,12 +74,7 @@ impl Contender {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::Default(Policy::RoundRobin) => "round-robin",
-            Self::Default(Policy::Random) => "random",
-            Self::Default(Policy::MaxConnections) => "max-connections",
-            Self::Default(Policy::LeastConnections) => "least-connections",
-            Self::Default(Policy::TwoChoices) => "two-choices",
-            Self::Default(Policy::Hash) => "hash",
+            Self::Default(policy) => policy.as_str(),
             Self::Announced => "least-announced",
             Self::NoEjection => "least-no-ejection",
         }
@@ -122,7 +116,7 @@ impl Setup {
     }
 }
 
-/// What the clients of one run saw. It is displayed as a line below [`Row::HEADING`].
+/// What the clients of one run saw.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Row {
     /// The run.
@@ -142,19 +136,9 @@ pub struct Row {
 }
 
 impl Row {
-    /// The names of the columns.
-    pub const HEADING: &str = "scenario balancers policy              p50 ms   p99 ms p99.9 ms  spread   errors";
     /// What the table does not explain itself.
     pub const LEGEND: &str =
         "spread:            requests in flight on the busiest target, divided by those on the average one; 1 is even
 least-announced:   least-connections, where each target announces a weight that falls as its own queue grows
 least-no-ejection: least-connections without outlier ejection, as most balancers have it";
-}
-
-impl fmt::Display for Row {
-    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
-        let Self { setup, errors, p50_ms, p99_ms, p999_ms, spread, .. } = self;
-        write!(formatter, "{:<8} {:>9} {:<17}", setup.scenario.name(), setup.balancers, setup.contender.name())?;
-        write!(formatter, " {p50_ms:>8.1} {p99_ms:>8.0} {p999_ms:>8.0} {spread:>7.2} {errors:>8}")
-    }
 }

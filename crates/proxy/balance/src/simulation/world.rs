@@ -165,12 +165,8 @@ impl World {
         let Proxy { balancer, budget, .. } = &mut self.proxies[request.proxy];
         if self.setup.contender == Contender::Announced && outcome == Outcome::Success {
             let weight_percent = self.farm.weight_percent(slot.index(), now);
-            balancer.on_announcement(
-                slot,
-                Announcer::Header,
-                Announcement { weight_percent, ..Default::default() },
-                now,
-            );
+            let announcement = Announcement { weight_percent, ..Announcement::default() };
+            balancer.on_announcement(slot, Announcer::Header, announcement, now);
         }
         balancer.on_outcome(&mut place, outcome, now);
         balancer.release(place, now);

@@ -1,7 +1,7 @@
 //! Targets that fail, heal, start, or announce themselves.
 
 use super::*;
-use crate::{Admitted, Announcement, Announcer, Health, Refusal, RetryBudget, State};
+use crate::{Admitted, Announcement, Announcer, Health, Refusal, RetryBudget, TargetState};
 
 fn first_ones(count: usize, outcome: Outcome) -> impl Fn(usize) -> Outcome {
     move |position| if position < count { outcome } else { Outcome::Success }
@@ -30,9 +30,9 @@ fn only_failures_in_a_row_eject_and_only_a_later_success_readmits() {
     bench.shares(5, |_| Outcome::Error);
     bench.now += millis(1);
     bench.balancer.on_outcome(&mut early, Outcome::Success, bench.now);
-    assert_eq!(bench.balancer.status(early.slot()).state, State::Ejected);
+    assert_eq!(bench.balancer.status(early.slot()).state, TargetState::Ejected);
     bench.shares(1, success);
-    assert_eq!(bench.balancer.status(early.slot()).state, State::Up);
+    assert_eq!(bench.balancer.status(early.slot()).state, TargetState::Up);
 }
 
 #[test]

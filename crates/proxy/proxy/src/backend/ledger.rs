@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use quorate_balance::{Balancer, Outcome, Place, Refusal, Slot, State};
+use quorate_balance::{Balancer, Outcome, Place, Refusal, Slot};
 use quorate_service_catalog::Service;
 use quorate_service_catalog::report::{Counts, ServiceReport, TargetReport, TargetState};
 
@@ -108,15 +108,12 @@ impl Ledger {
     pub fn report(&self, balancer: &Balancer) -> ServiceReport {
         let mut report = ServiceReport { queued: balancer.queued() as u64, ..self.totals.clone() };
         for Account { target, counts, why } in self.in_order() {
-            let status = balancer.status(target.id.slot);
-            let (state, reason) = match status.state {
-                State::Up => (TargetState::Up, ""),
-                State::Starting => (TargetState::Starting, ""),
-                State::Unchecked => (TargetState::Unchecked, ""),
-                State::Draining => (TargetState::Draining, ""),
-                State::NotReady => (TargetState::NotReady, "it announced that it takes no requests"),
-                State::Ejected => (TargetState::Ejected, "too many requests in a row failed"),
-                State::Down => (TargetState::Down, why.as_str()),
+            let status = balancer.status(target.slot);
+            let reason = match status.state {
+                TargetState::Up | TargetState::Starting | TargetState::Unchecked | TargetState::Draining => "",
+                TargetState::NotReady => "it announced that it takes no requests",
+                TargetState::Ejected => "too many requests in a row failed",
+                TargetState::Down => why,
             };
             if let Some(group) = report.groups.get_mut(&*target.group) {
                 group.merge(counts);
@@ -125,7 +122,7 @@ impl Ledger {
                 address: target.address.clone(),
                 group: target.group.to_string(),
                 weight: target.weight(),
-                state,
+                state: status.state,
                 reason: reason.to_owned(),
                 in_flight: status.in_flight.into(),
                 limit: status.limit.map(u64::from),
@@ -141,6 +138,6 @@ impl Ledger {
     }
 
     fn account(&mut self, target: &LiveTarget) -> Option<&mut Account> {
-        self.accounts.get_mut(target.id.slot.index())?.as_mut().filter(|account| account.target.id == target.id)
+        self.accounts.get_mut(target.slot.index())?.as_mut().filter(|account| account.target.id == target.id)
     }
 }

@@ -17,10 +17,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use quorate_balance::{self as balance, Admitted, Balancer, Place, RetryBudget, Slot};
-pub use quorate_balance::{Announcement, Announcer, GroupId, Health, Outcome, Refusal};
+use quorate_balance::{self as balance, Admitted, Balancer, Place, RetryBudget};
+pub use quorate_balance::{Announcement, Announcer, GroupId, Health, Outcome, Refusal, Slot, Wish};
 use quorate_service_catalog::report::ServiceReport;
-use quorate_service_catalog::{DEFAULT_GROUP, Policy, Service};
+use quorate_service_catalog::{DEFAULT_GROUP, Service};
 
 use self::ledger::Ledger;
 pub use self::reservation::Reservation;
@@ -29,23 +29,10 @@ use self::waiting::{Mailboxes, Waiting};
 
 /// The response header with which a target announces itself.
 pub const ADMISSION_HEADER: &str = "quorate-admission";
-/// A request avoids at most so many targets, which is as often as it can be retried.
-const AVOIDED_MAX: usize = 10;
 
 /// The hash of a request's key. Every proxy of every release computes the same.
 pub fn hash(key: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
-}
-
-/// What a request asks for.
-#[derive(Clone, Copy, Debug)]
-pub struct Wish<'a> {
-    /// Its group. If that has no usable target, the heaviest group that has one stands in.
-    pub group: GroupId,
-    /// The [`hash`] of its key. Only the policy `hash` looks at it.
-    pub hash: u64,
-    /// Targets that have failed it. They are chosen only if no other has a free place.
-    pub avoid: &'a [TargetId],
 }
 
 /// The targets of one service.
@@ -129,8 +116,11 @@ impl Backend {
     /// # Errors
     /// Why no target takes the request.
     pub async fn acquire(self: &Arc<Self>, wish: Wish<'_>) -> Result<Reservation, Refusal> {
-        let admitted = self.ask(wish, |state, wish, now| {
-            Ok(match state.balancer.acquire(wish, now)? {
+        let now = self.now();
+        let admitted = self.with_state(|state| {
+            state.budget.on_attempt(now);
+            let admitted = state.balancer.acquire(&wish, now).inspect_err(|&refusal| state.ledger.on_refusal(refusal));
+            admitted.map(|admitted| match admitted {
                 Admitted::Placed(place) => Ok(state.ledger.grant(place)),
                 Admitted::Queued(waiter) => {
                     state.mailboxes.open(waiter);
@@ -171,22 +161,6 @@ impl Backend {
         })
     }
 
-    /// Counts an attempt, and its refusal.
-    fn ask<T>(
-        &self,
-        wish: Wish<'_>,
-        ask: impl FnOnce(&mut State, &balance::Wish, Duration) -> Result<T, Refusal>,
-    ) -> Result<T, Refusal> {
-        let mut slots = [Slot::default(); AVOIDED_MAX];
-        let avoided = slots.iter_mut().zip(wish.avoid).map(|(slot, id)| *slot = id.slot).count();
-        let wish = balance::Wish { group: wish.group, hash: wish.hash, avoid: &slots[..avoided] };
-        let now = self.now();
-        self.with_state(|state| {
-            state.budget.on_attempt(now);
-            ask(state, &wish, now).inspect_err(|&refusal| state.ledger.on_refusal(refusal))
-        })
-    }
-
     /// The only way to the state. So no decision about a waiting request can stay undelivered.
     fn with_state<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         // A panic under the lock is a bug of ours. It should cost one request, and not every later one.
@@ -209,12 +183,6 @@ impl Backend {
     }
 }
 
-impl std::fmt::Debug for Backend {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Backend").finish_non_exhaustive()
-    }
-}
-
 fn group_id(name: &str) -> GroupId {
     GroupId(hash(name.as_bytes()))
 }
@@ -228,25 +196,12 @@ fn settings(service: &Service, groups: &[(&str, u32)]) -> balance::Settings {
         in_flight_max: target.connections_max.or(service.connections_max),
         is_draining: target.draining,
     };
-    let Service { queue, outliers, .. } = service;
     balance::Settings {
-        policy: match service.policy {
-            Policy::RoundRobin => balance::Policy::RoundRobin,
-            Policy::Random => balance::Policy::Random,
-            Policy::MaxConnections => balance::Policy::MaxConnections,
-            Policy::LeastConnections => balance::Policy::LeastConnections,
-            Policy::TwoChoices => balance::Policy::TwoChoices,
-            Policy::Hash => balance::Policy::Hash,
-        },
+        policy: service.policy,
         targets: service.targets.iter().map(target).collect(),
         groups: groups.iter().map(|&(name, weight)| (group_id(name), weight)).collect(),
-        queue: balance::Queue { length_max: queue.length_max, wait_max: queue.wait_max },
-        outliers: balance::Outliers {
-            errors: outliers.errors,
-            ejection: outliers.ejection,
-            ejection_max: outliers.ejection_max,
-            panic_percent: outliers.panic_percent,
-        },
+        queue: service.queue,
+        outliers: service.outliers,
         slow_start: service.slow_start,
         is_checked: service.health.is_some(),
         has_agent: service.agent.is_some(),

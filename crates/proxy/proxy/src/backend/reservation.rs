@@ -8,7 +8,6 @@ use quorate_balance::{Outcome, Place};
 use super::{Backend, Grant, LiveTarget};
 
 /// A place on a target. A reservation that is dropped without an outcome says nothing about the target: the client has left.
-#[derive(Debug)]
 pub struct Reservation {
     backend: Arc<Backend>,
     target: Arc<LiveTarget>,

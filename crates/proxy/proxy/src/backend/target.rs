@@ -13,16 +13,14 @@ use super::{Backend, State};
 
 /// Tells a target from all others that this process has had, in any service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TargetId {
-    serial: u64,
-    pub(super) slot: Slot,
-}
+pub struct TargetId(u64);
 
 /// One target of a service.
-#[derive(Debug)]
 pub struct LiveTarget {
     /// Stays the same while the target keeps its address and its group.
     pub id: TargetId,
+    /// What the balancer calls it.
+    pub slot: Slot,
     /// `host:port`.
     pub address: String,
     /// The name of its group.
@@ -36,7 +34,8 @@ impl LiveTarget {
     pub(super) fn new(settings: &quorate_service_catalog::Target, slot: Slot, backend: Weak<Backend>) -> Self {
         static SERIALS: AtomicU64 = AtomicU64::new(0);
         Self {
-            id: TargetId { serial: SERIALS.fetch_add(1, Ordering::Relaxed), slot },
+            id: TargetId(SERIALS.fetch_add(1, Ordering::Relaxed)),
+            slot,
             address: settings.address.clone(),
             group: settings.group().into(),
             weight: AtomicU32::new(settings.weight),
@@ -68,14 +67,14 @@ impl LiveTarget {
     /// Takes the verdict of the health checks. Reports show `why` while the target is down.
     pub fn set_health(&self, health: Health, why: &str) {
         self.with_state(|state, now| {
-            state.balancer.on_health(self.id.slot, health, now);
+            state.balancer.on_health(self.slot, health, now);
             state.ledger.on_health(self, why);
         });
     }
 
-    /// Replaces what the target has announced in this way. Announce a header before calling [`super::Ticket::answered`].
+    /// Replaces what the target has announced in this way. Announce a header before calling [`super::Reservation::answered`].
     pub fn announce(&self, by: Announcer, announcement: Announcement) {
-        self.with_state(|state, now| state.balancer.on_announcement(self.id.slot, by, announcement, now));
+        self.with_state(|state, now| state.balancer.on_announcement(self.slot, by, announcement, now));
     }
 
     pub(super) fn set_weight(&self, weight: u32) {
@@ -87,7 +86,7 @@ impl LiveTarget {
     }
 
     fn status(&self) -> Option<Status> {
-        self.with_state(|state, _| state.balancer.status(self.id.slot))
+        self.with_state(|state, _| state.balancer.status(self.slot))
     }
 
     fn with_state<T>(&self, work: impl FnOnce(&mut State, Duration) -> T) -> Option<T> {

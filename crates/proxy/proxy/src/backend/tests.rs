@@ -130,7 +130,7 @@ fn a_removed_target_leaves_its_counts_to_its_group_and_has_no_say_about_its_succ
     let kept = backend.targets()[0].id;
     backend.configure(&checked(&["b:1", "c:1"]));
     let targets = backend.targets();
-    assert!(targets[0].id == kept && targets[1].id.slot == removed.id.slot && removed.is_removed());
+    assert!(targets[0].id == kept && targets[1].slot == removed.slot && removed.is_removed());
     removed.set_health(Health::Down, "too late");
     assert_eq!(targets[1].health(), Health::Unknown);
     let counts = &backend.report().groups[DEFAULT_GROUP];

@@ -135,7 +135,7 @@ async fn forward(
             Failure::Closed | Failure::Reset => head.is_idempotent() && !body.is_consumed(),
             _ => false,
         };
-        tried.push(reservation.target().id);
+        tried.push(reservation.target().slot);
         drop(reservation);
         if !(is_safe && tried.len() <= served.service.retries as usize && body.rewind() && served.backend.may_retry()) {
             return Err(failure.into());

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::Served;
-use crate::backend::{Refusal, Reservation, TargetId, Wish, hash};
+use crate::backend::{Refusal, Reservation, Slot, Wish, hash};
 
 /// A place at a target that is not in `avoid`, or why there is none, for the access log.
-pub(super) async fn choose(served: &Served, peer: SocketAddr, avoid: &[TargetId]) -> Result<Reservation, &'static str> {
+pub(super) async fn choose(served: &Served, peer: SocketAddr, avoid: &[Slot]) -> Result<Reservation, &'static str> {
     let hash = match peer.ip().to_canonical() {
         IpAddr::V4(ip) => hash(&ip.octets()),
         IpAddr::V6(ip) => hash(&ip.octets()),

@@ -58,7 +58,7 @@ async fn connect(
             chosen = choose(served, client.peer, &avoid) => chosen.map_err(|why| failure.unwrap_or_else(|| why.to_owned()))?,
             () = left(stream) => return Err("the client left the queue".to_owned()),
         };
-        avoid.push(reservation.target().id);
+        avoid.push(reservation.target().slot);
         tried.push(Arc::clone(reservation.target()));
         let why = match served.dialer.open(&reservation.target().address, Some(origin), None).await {
             Ok(target) => {
