@@ -71,7 +71,7 @@ impl Daemon {
 
     async fn stay_registered(&self, proxy: &Proxy, lease: &mut Lease) -> Infallible {
         // Processes in containers may have the same host name and process id.
-        let key = format!("{PROXIES_PREFIX}{}-{}", host(), proxy.admin().instance());
+        let key = format!("{PROXIES_PREFIX}{}-{}", host(), proxy.admin().instance);
         loop {
             let failure = self.renew(proxy, lease, &key).await.err();
             lease.pause(failure.map(|why| format!("{why:#}"))).await;
@@ -90,7 +90,7 @@ impl Daemon {
                 reachable(bound, &self.cluster).await?.to_string()
             }
         };
-        let running = RunningProxy { host: host(), admin, token: proxy.admin().token().to_owned() };
+        let running = RunningProxy { host: host(), admin, token: proxy.admin().token.clone() };
         lease.put(key, serde_json::to_string(&running)?).await?;
         tracing::info!("registered as {key}, with the admin address {}", running.admin);
         Ok(())

@@ -35,12 +35,10 @@ const LAST_FLUSH_MAX: Duration = Duration::from_secs(2);
 const PIPE_BUF: usize = 4_096;
 
 /// What is logged about a request, or about a TCP connection or UDP flow. What is `None` is left out.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Line<'a> {
     /// The service whose targets were asked.
     pub service: &'a str,
-    /// The client's address.
-    pub client: SocketAddr,
     /// What the client spoke.
     pub protocol: &'a str,
     /// The request's method.
@@ -69,35 +67,13 @@ pub struct Line<'a> {
     pub duration: Duration,
 }
 
-impl<'a> Line<'a> {
-    /// A line that says nothing else yet.
-    pub fn new(service: &'a str, client: SocketAddr, protocol: &'a str) -> Self {
-        Self {
-            service,
-            client,
-            protocol,
-            method: None,
-            host: None,
-            path: None,
-            status: None,
-            request_id: None,
-            target: None,
-            group: None,
-            error: None,
-            retries: 0,
-            bytes_in: 0,
-            bytes_out: 0,
-            duration: Duration::ZERO,
-        }
-    }
-
-    fn format(&self, now: OffsetDateTime, out: &mut Vec<u8>) -> io::Result<()> {
+impl Line<'_> {
+    fn format(&self, client: SocketAddr, now: OffsetDateTime, out: &mut Vec<u8>) -> io::Result<()> {
         let (hour, minute, second, ms) = now.to_hms_milli();
         write!(
             out,
-            r#"{{"time":"{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z","client":"{}""#,
-            now.date(),
-            self.client
+            r#"{{"time":"{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z","client":"{client}""#,
+            now.date()
         )?;
         let texts = [
             ("service", Some(self.service)),
@@ -153,14 +129,14 @@ impl AccessLog {
         self.buffer.is_some() && (self.sample >= 1.0 || rand::random::<f64>() < self.sample)
     }
 
-    /// Logs a line, or drops and counts it. Never waits for the file.
-    pub fn write(&self, line: Line<'_>) {
+    /// Logs a line about a client, or drops and counts it. Never waits for the file.
+    pub fn write(&self, client: SocketAddr, line: Line<'_>) {
         let Some(buffer) = &self.buffer else { return };
         let mut text = self.line.borrow_mut();
         text.clear();
         let now = clock_gettime(ClockId::Realtime);
         let now = OffsetDateTime::UNIX_EPOCH.saturating_add(time::Duration::new(now.tv_sec, now.tv_nsec as i32));
-        line.format(now, &mut text).expect("a vector takes every write");
+        line.format(client, now, &mut text).expect("a vector takes every write");
         let mut lines = buffer.lines();
         if lines.len() + text.len() <= BUFFER_BYTES_MAX {
             lines.extend_from_slice(&text);
@@ -301,9 +277,9 @@ mod tests {
     fn a_clients_text_stays_one_json_string_of_printable_ascii() -> io::Result<()> {
         let (path, host) = ("/\"}\n{\\\u{1b}[2J\u{7f}\u{9b}\u{2028}😀", "€".repeat(TEXT_BYTES_MAX));
         let line =
-            Line { path: Some(path), host: Some(&host), ..Line::new("web", ([127, 0, 0, 1], 1).into(), "HTTP/2") };
+            Line { path: Some(path), host: Some(&host), ..Line::default() };
         let mut text = Vec::new();
-        line.format(OffsetDateTime::UNIX_EPOCH, &mut text)?;
+        line.format(([127, 0, 0, 1], 1).into(), OffsetDateTime::UNIX_EPOCH, &mut text)?;
         assert_eq!(text.pop(), Some(b'\n'));
         assert!(text.iter().all(|byte| (b' '..=b'~').contains(byte)));
         let read: serde_json::Value = serde_json::from_slice(&text)?;

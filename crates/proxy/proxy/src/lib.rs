@@ -14,25 +14,16 @@
 //! ```
 
 pub mod access_log;
-
 mod admin;
-
 pub mod backend;
-
 mod command;
-
 mod dns;
-
 mod error;
-
 mod health;
-
 mod http;
-
 mod reload;
 mod server;
 mod table;
-
 pub mod transport;
 
 pub use admin::Admin;

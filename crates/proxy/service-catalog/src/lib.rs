@@ -30,7 +30,7 @@ pub use file::{FILE_BYTES_MAX, File, FileError};
 pub use health::{Agent, Health, HealthKind};
 pub use key::Key;
 pub use route::Route;
-pub use service::{Protocol, ProxyProtocol, Service, TARGETS_MAX, TargetProtocol};
+pub use service::{Protocol, ProxyProtocol, Retries, Service, TARGETS_MAX, TargetProtocol};
 pub use settings::ProxySettings;
 pub use target::{DEFAULT_GROUP, Target, WEIGHT_MAX};
 pub use timeouts::Timeouts;

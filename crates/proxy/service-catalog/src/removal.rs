@@ -4,7 +4,7 @@
 //! Only serde knows the names of the settings. So this lets it read a service that has just the removed name, with a type of errors that
 //! tells an unknown name from all else.
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
 use std::iter::once;
 
 use serde::de::value::{Error as TextError, MapDeserializer};
@@ -67,7 +67,8 @@ impl IntoDeserializer<'_, Misfit> for NullAt<'_> {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{self:?}")]
 enum Misfit {
     /// With serde's text, which lists the known names.
     UnknownName(String),
@@ -83,14 +84,6 @@ impl de::Error for Misfit {
         Self::UnknownName(TextError::unknown_field(name, known).to_string())
     }
 }
-
-impl Display for Misfit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
-}
-
-impl std::error::Error for Misfit {}
 
 #[cfg(test)]
 mod tests {

@@ -22,10 +22,9 @@ const LISTEN_ADDRESSES_MAX: usize = 16;
 const GROUPS_MAX: usize = 16;
 const TRUSTED_PROXIES_MAX: usize = 1_000;
 const RETRIES_MAX: u32 = 10;
-const DEFAULT_RETRIES: u32 = 2;
 
 /// One service.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
 #[serde(default, deny_unknown_fields)]
 pub struct Service {
     /// Where clients connect. Without an address, only a route or DNS leads here.
@@ -88,41 +87,12 @@ pub struct Service {
     /// The clients whose `X-Forwarded-*`, `Forwarded` and `X-Request-Id` are kept.
     #[serde(skip_serializing_if = "is_default")]
     pub trusted_proxies: Vec<Network>,
-    /// How often a request is sent again, where that is safe and the budget allows. 0 to 10. Default: 2.
-    #[serde(skip_serializing_if = "is_default_retries")]
-    pub retries: u32,
+    /// How often a request is sent again, where that is safe and the budget allows.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retries: Retries,
     /// How long each phase may take.
     #[serde(skip_serializing_if = "is_default")]
     pub timeouts: Timeouts,
-}
-
-impl Default for Service {
-    fn default() -> Self {
-        Self {
-            listen: Vec::new(),
-            protocol: Protocol::default(),
-            accept_proxy_protocol: false,
-            tls: None,
-            routes: Vec::new(),
-            targets: Vec::new(),
-            policy: Policy::default(),
-            hash_by: None,
-            groups: BTreeMap::new(),
-            sticky: None,
-            connections_max: None,
-            queue: Queue::default(),
-            outliers: Outliers::default(),
-            slow_start: Duration::ZERO,
-            health: None,
-            agent: None,
-            target_protocol: TargetProtocol::default(),
-            target_tls: None,
-            send_proxy_protocol: None,
-            trusted_proxies: Vec::new(),
-            retries: DEFAULT_RETRIES,
-            timeouts: Timeouts::default(),
-        }
-    }
 }
 
 impl Service {
@@ -150,7 +120,7 @@ impl Service {
             ("agent", self.agent.as_ref().map_or(Ok(()), Agent::check)),
             ("target_tls", self.target_tls.as_ref().map_or(Ok(()), TargetTls::check)),
             ("trusted_proxies", at_most(self.trusted_proxies.len(), TRUSTED_PROXIES_MAX)),
-            ("retries", at_most(self.retries as usize, RETRIES_MAX as usize)),
+            ("retries", at_most(self.retries.0 as usize, RETRIES_MAX as usize)),
             ("timeouts", self.timeouts.check()),
         ];
         let wrong = checks.into_iter().filter_map(|(key, check)| Some(Problem::new(name, key, check.err()?)));
@@ -235,6 +205,17 @@ impl Service {
     }
 }
 
+/// How often a request is sent again. 0 to 10. Default: 2.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(transparent)]
+pub struct Retries(pub u32);
+
+impl Default for Retries {
+    fn default() -> Self {
+        Self(2)
+    }
+}
+
 /// What clients speak.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Protocol {
@@ -284,8 +265,4 @@ fn refuse(is_wrong: bool, why: &str) -> Result<(), String> {
 
 fn at_most(count: usize, count_max: usize) -> Result<(), String> {
     if count > count_max { Err(format!("{count} are too many: at most {count_max} are allowed")) } else { Ok(()) }
-}
-
-fn is_default_retries(retries: &u32) -> bool {
-    *retries == DEFAULT_RETRIES
 }

@@ -376,7 +376,7 @@ mod tests {
             listed.inherit(&good);
             for (catalog, problems) in [watched.catalog(), listed.catalog()] {
                 let web = &catalog.services["web"];
-                assert_eq!((web.retries, web.targets[0].weight, web.targets.len(), problems.len()), (1, 3, 2, 2));
+                assert_eq!((web.retries.0, web.targets[0].weight, web.targets.len(), problems.len()), (1, 3, 2, 2));
             }
         }
     }

@@ -34,22 +34,9 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(super) fn bytes(&self) -> [u8; 64] {
-        let Self {
-            tokens,
-            address,
-            roles,
-            ifindex,
-            mtu,
-            egress_count,
-            spacing_ns,
-            generation,
-            limit,
-            load,
-            bucket_mask,
-        } = *self;
-        let words =
-            [roles, ifindex, mtu, egress_count, spacing_ns, generation, limit, load, bucket_mask].map(u32::to_ne_bytes);
-        concatenated(&[tokens.as_flattened(), &address, words.as_flattened()])
+        let Self { roles, ifindex, mtu, egress_count, spacing_ns, generation, limit, load, bucket_mask, .. } = *self;
+        let words = [roles, ifindex, mtu, egress_count, spacing_ns, generation, limit, load, bucket_mask];
+        concatenated(&[self.tokens.as_flattened(), &self.address, words.map(u32::to_ne_bytes).as_flattened()])
     }
 }
 

@@ -42,18 +42,15 @@ impl Programs {
         fleet: &Fleet,
     ) -> anyhow::Result<Option<Self>> {
         let folder = folder(&settings.pins, settings.address);
-        match (
-            settings.path,
-            (settings.path != Some(Path::UserSpace)).then(|| Self::load(settings, device, own, fleet, &folder)),
-        ) {
-            (_, Some(Ok(programs))) => return Ok(Some(programs)),
-            (Some(path), Some(Err(error))) => {
+        if settings.path != Some(Path::UserSpace) {
+            let error = match Self::load(settings, device, own, fleet, &folder) {
+                Ok(programs) => return Ok(Some(programs)),
+                Err(error) => error,
+            };
+            if let Some(path) = settings.path {
                 return Err(error.context(format!("cannot use {}: choose another --path", path.name())));
             }
-            (None, Some(Err(error))) => {
-                tracing::info!("cannot use XDP: {}", format!("{error:#}").lines().next().unwrap_or_default())
-            }
-            (_, None) => {}
+            tracing::info!("cannot use XDP: {}", format!("{error:#}").lines().next().unwrap_or_default());
         }
         unpin(&folder)?; // earlier programs would go on with maps that nobody keeps
         Ok(None)

@@ -45,8 +45,10 @@ const JSON: &str = "application/json";
 
 /// What the admin port knows besides the services.
 pub struct Admin {
-    instance: String,
-    token: String,
+    /// A random name of this process.
+    pub instance: String,
+    /// What `/report` demands beyond loopback: the value of `QUORATE_REPORT_TOKEN`, or else a random one.
+    pub token: String,
     cluster: Mutex<Option<Following>>,
 }
 
@@ -62,16 +64,6 @@ impl Admin {
         let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty());
         let token = token.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
         Self { instance: format!("{:08x}", rand::random::<u32>()), token, cluster: Mutex::default() }
-    }
-
-    /// A random name of this process.
-    pub fn instance(&self) -> &str {
-        &self.instance
-    }
-
-    /// What `/report` demands beyond loopback: the value of `QUORATE_REPORT_TOKEN`, or else a random one.
-    pub fn token(&self) -> &str {
-        &self.token
     }
 
     /// Notes which keys of the cluster cannot be read, and why the cluster cannot be followed.

@@ -25,7 +25,7 @@ use super::refusal::Refusal;
 use super::request_body::RequestBody;
 use super::response_body::ResponseBody;
 use super::session::{InFlight, Session};
-use super::target::{Attempt, Exchange, Failure, Reuse};
+use super::target::{self, Attempt, Exchange, Failure, Reuse};
 use super::{route, validate};
 use crate::backend::{self, Announcement, Announcer, GroupId, Outcome, Reservation, Wish};
 use crate::{Served, Table};
@@ -94,7 +94,7 @@ async fn forward(
     head: &Outgoing<'_>,
     body: &RequestBody,
     record: &mut Option<Box<Record>>,
-) -> Result<(response::Parts, Exchange, Reservation), Refusal> {
+) -> Result<(response::Parts, Box<dyn Exchange>, Reservation), Refusal> {
     if let Some(record) = record {
         record.service = served.name.clone();
     }
@@ -137,7 +137,7 @@ async fn forward(
         };
         tried.push(reservation.target().slot);
         drop(reservation);
-        if !(is_safe && tried.len() <= served.service.retries as usize && body.rewind() && served.backend.may_retry()) {
+        if !(is_safe && tried.len() <= served.service.retries.0 as usize && body.rewind() && served.backend.may_retry()) {
             return Err(failure.into());
         }
         reservation = served.backend.acquire(Wish { group, hash, avoid: &tried }).await.map_err(|_| failure)?;
@@ -145,11 +145,11 @@ async fn forward(
 }
 
 /// Sends the request to one target, and waits for the head of the response.
-async fn exchange(attempt: &Attempt<'_>) -> Result<(response::Parts, Exchange), Failure> {
+async fn exchange(attempt: &Attempt<'_>) -> Result<(response::Parts, Box<dyn Exchange>), Failure> {
     let mut stale_count = 0;
     loop {
         let reuse = if stale_count == 0 { Reuse::Allowed } else { Reuse::Never };
-        let (failure, is_reused) = match Exchange::start(attempt, reuse).await {
+        let (failure, is_reused) = match target::start(attempt, reuse).await {
             Err(failure) => (failure, true),
             Ok(mut exchange) => match poll_fn(|cx| exchange.poll_head(cx)).await {
                 Ok(parts) if switches_unasked(&parts, attempt) => return Err(Failure::Malformed),
@@ -197,7 +197,7 @@ fn value_of<'a>(key: &Key, session: &'a Session, head: &Outgoing<'a>) -> Option<
 }
 
 fn set_cookie(fields: &mut HeaderMap, name: &str, group: &str, session: &Session) {
-    let secure = if session.is_tls() { "; Secure" } else { "" };
+    let secure = if session.is_tls { "; Secure" } else { "" };
     if let Ok(cookie) = HeaderValue::try_from(format!("{name}={group}; Path=/; HttpOnly; SameSite=Lax{secure}")) {
         fields.append(header::SET_COOKIE, cookie);
     }

@@ -66,7 +66,9 @@ impl Drop for Record {
             Version::HTTP_10 => "HTTP/1.0",
             _ => "HTTP/1.1",
         };
-        self.session.worker.log.write(Line {
+        let line = Line {
+service: &self.service,
+protocol,
             method: Some(self.method.as_str()),
             host: Some(&self.host),
             // Without the query, which often holds secrets.
@@ -80,7 +82,7 @@ impl Drop for Record {
             bytes_in: self.body.received_bytes() + self.tunnel_bytes_in,
             bytes_out: self.bytes_out,
             duration: self.began.elapsed(),
-            ..Line::new(&self.service, self.session.client.peer, protocol)
-        });
+        };
+        self.session.worker.log.write(self.session.client.peer, line);
     }
 }

@@ -30,14 +30,14 @@ pub(super) struct ResponseBody {
 }
 
 enum Content {
-    Target(Exchange),
+    Target(Box<dyn Exchange>),
     Own { text: Bytes, refusal: Option<Box<Refusal>> },
     Failed(Failure),
 }
 
 impl ResponseBody {
     pub fn of_target(
-        exchange: Exchange,
+        exchange: Box<dyn Exchange>,
         reservation: Reservation,
         record: Option<Box<Record>>,
         in_flight: InFlight,

@@ -17,7 +17,7 @@ pub(super) struct Session {
     pub worker: Rc<Worker>,
     /// The client's IP address as text.
     pub address: Box<str>,
-    is_tls: bool,
+    pub is_tls: bool,
     owns_connections: Cell<bool>,
     in_flight: Cell<u32>,
 }
@@ -30,10 +30,6 @@ impl Session {
         let address = client.peer.ip().to_canonical().to_string().into();
         let is_tls = stream.is_tls();
         Rc::new(Self { client, worker, address, is_tls, owns_connections: Cell::new(false), in_flight: Cell::new(0) })
-    }
-
-    pub fn is_tls(&self) -> bool {
-        self.is_tls
     }
 
     pub fn scheme(&self) -> &'static str {

@@ -46,7 +46,8 @@ pub fn log_refusal(worker: &Worker, client: &Client, served: &Served, error: &io
         _ => format!("the client is refused: {error}"),
     };
     if worker.log.is_sampled() {
-        worker.log.write(Line { error: Some(&why), ..Line::new(&served.name, client.peer, "tcp") });
+        let line = Line { service: &served.name, protocol: "tcp", error: Some(&why), ..Line::default() };
+worker.log.write(client.peer, line);
     }
 }
 

@@ -18,8 +18,6 @@ use super::Stream;
 use super::credentials::Credentials;
 use super::names::Names;
 use super::proxy_protocol::{self, Origin};
-use crate::Client;
-use crate::backend::LiveTarget;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
@@ -78,16 +76,10 @@ impl Dialer {
         self.settings.proxy_protocol.is_some()
     }
 
-    /// Connects for `client`, or for the proxy itself.
+    /// Connects for a client, or without an `origin` for the proxy itself.
     ///
     /// # Errors
     /// When the target cannot be reached in time, or the TLS handshake fails. Nothing of the client's was sent.
-    pub async fn dial(&self, target: &LiveTarget, client: Option<&Client>) -> io::Result<Stream> {
-        let origin = client.map(|client| Origin { peer: client.peer, local: client.local, server_name: None });
-        self.open(&target.address, origin, self.settings.speaks).await
-    }
-
-    /// [`Dialer::dial`] with all choices left to the caller.
     pub(crate) async fn open(
         &self,
         address: &str,

@@ -31,7 +31,9 @@ pub async fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) {
         Err(why) => (0, 0, Some(why)),
     };
     if worker.log.is_sampled() {
-        worker.log.write(Line {
+        let line = Line {
+service: &client.service,
+protocol: "tcp",
             target: tried.last().map(|target| &*target.address),
             group: tried.last().map(|target| &*target.group),
             error: error.as_deref(),
@@ -39,8 +41,9 @@ pub async fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) {
             bytes_in,
             bytes_out,
             duration: began.elapsed(),
-            ..Line::new(&client.service, client.peer, "tcp")
-        });
+            ..Line::default()
+};
+worker.log.write(client.peer, line);
     }
 }
 
@@ -68,7 +71,7 @@ async fn connect(
             Err(error) => format!("cannot connect to the target: {error}"),
         };
         reservation.answered(Outcome::Unreachable);
-        if tried.len() > served.service.retries as usize || !served.backend.may_retry() {
+        if tried.len() > served.service.retries.0 as usize || !served.backend.may_retry() {
             return Err(why);
         }
         failure = Some(why);

@@ -221,15 +221,18 @@ impl Listener {
         }
         if self.worker.log.is_sampled() {
             let target = reservation.as_ref().map(Reservation::target);
-            self.worker.log.write(Line {
+            let line = Line {
+service: &self.service,
+protocol: "udp",
                 target: target.map(|target| &*target.address),
                 group: target.map(|target| &*target.group),
                 error: ended.as_ref().map_or_else(|why| Some(why.as_str()), |end| end.error()),
                 bytes_in: flow.bytes_in.get(),
                 bytes_out: flow.bytes_out.get(),
                 duration: began.elapsed(),
-                ..Line::new(&self.service, client.peer, "udp")
-            });
+                ..Line::default()
+};
+self.worker.log.write(client.peer, line);
         }
     }
 

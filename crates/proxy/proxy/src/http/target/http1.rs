@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::decode::{self, Decoder};
 use super::pool::{Link, Slot};
-use super::{Attempt, Failure, Reuse};
+use super::{Attempt, Exchange as _, Failure, Reuse};
 use crate::http::headers;
 use crate::http::pipe::Source;
 use crate::http::request_body::RequestBody;
@@ -39,10 +39,10 @@ thread_local! {
 }
 
 /// The state of both directions. Dropping it returns the connection to the pool, if both have ended cleanly.
-pub(in crate::http) struct Exchange {
+pub(super) struct Exchange {
     link: Option<Box<Link>>,
     slot: Rc<Slot>,
-    pub is_reused: bool,
+    is_reused: bool,
     response_head_timeout: Duration,
     body_timeout: Duration,
 
@@ -104,78 +104,10 @@ impl Exchange {
         }))
     }
 
-    pub(super) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, Failure>> {
-        loop {
-            while let Some(head) = if self.input.is_empty() { None } else { decode::head(&mut self.input)? } {
-                let status = head.parts.status;
-                if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
-                    if status == StatusCode::CONTINUE {
-                        self.end_wait_for_continue();
-                    }
-                    continue;
-                }
-                self.decoder = if self.is_head { Decoder::Done } else { head.body };
-                self.keeps_alive &= head.keeps_alive;
-                // A target that accepts the request wants its body.
-                self.awaits_continue &= !status.is_success();
-                self.link().timer.restart();
-                return Poll::Ready(Ok(head.parts));
-            }
-            self.poll_upload(cx)?;
-            match self.poll_fill(cx) {
-                Poll::Ready(Ok(1..)) => continue,
-                Poll::Ready(_) if !self.has_written => return Poll::Ready(Err(Failure::NotAccepted)),
-                Poll::Ready(_) if !self.has_read => return Poll::Ready(Err(Failure::Closed)),
-                Poll::Ready(_) => return Poll::Ready(Err(Failure::Truncated)),
-                Poll::Pending => {}
-            }
-            let (limit, failure) = match self.sending {
-                _ if self.awaits_continue => (CONTINUE_WAIT, None),
-                Sending::Done | Sending::Broken => (self.response_head_timeout, Some(Failure::TargetTimeout)),
-                Sending::Flushing => (self.body_timeout, Some(Failure::TargetTimeout)),
-                _ if self.has_output() => (self.body_timeout, Some(Failure::TargetTimeout)),
-                Sending::Length(_) | Sending::Chunks => (self.body_timeout, Some(Failure::ClientTimeout)),
-            };
-            match (self.link().timer.has_expired(cx, limit), failure) {
-                (false, _) => return Poll::Pending,
-                (true, Some(failure)) => return Poll::Ready(Err(failure)),
-                (true, None) => self.end_wait_for_continue(),
-            }
-        }
-    }
-
     fn end_wait_for_continue(&mut self) {
         if std::mem::take(&mut self.awaits_continue) {
             self.link().timer.restart();
         }
-    }
-
-    pub(super) fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), Failure> {
-        while !matches!(self.sending, Sending::Done | Sending::Broken) {
-            // The first piece of the body joins the head, if it is already here.
-            let wants_body = self.sending != Sending::Flushing && self.output.1.is_empty() && self.output.2.is_empty();
-            if self.sending == Sending::Length(0) && self.body.is_at_end() {
-                self.sending = Sending::Flushing;
-            } else if wants_body
-                && !self.awaits_continue
-                && let Poll::Ready(frame) = self.body.poll_frame(cx)
-            {
-                self.encode_frame(frame.transpose()?)?;
-            } else if self.has_output() {
-                match self.poll_write(cx) {
-                    Poll::Ready(Ok(1..)) => {}
-                    Poll::Ready(_) => self.sending = Sending::Broken,
-                    Poll::Pending => break,
-                }
-            } else {
-                match Pin::new(&mut self.link().stream).poll_flush(cx) {
-                    Poll::Ready(Err(_)) => self.sending = Sending::Broken,
-                    Poll::Ready(Ok(())) if self.sending == Sending::Flushing => self.sending = Sending::Done,
-                    _ => break,
-                }
-            }
-        }
-        Ok(())
     }
 
     fn has_output(&self) -> bool {
@@ -251,8 +183,82 @@ impl Exchange {
     fn link(&mut self) -> &mut Link {
         self.link.as_mut().expect("only the end of the exchange takes the link")
     }
+}
 
-    pub(super) fn into_tunnel(mut self) -> Option<(Stream, Bytes)> {
+impl super::Exchange for Exchange {
+    fn is_reused(&self) -> bool {
+        self.is_reused
+    }
+
+    fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, Failure>> {
+        loop {
+            while let Some(head) = if self.input.is_empty() { None } else { decode::head(&mut self.input)? } {
+                let status = head.parts.status;
+                if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
+                    if status == StatusCode::CONTINUE {
+                        self.end_wait_for_continue();
+                    }
+                    continue;
+                }
+                self.decoder = if self.is_head { Decoder::Done } else { head.body };
+                self.keeps_alive &= head.keeps_alive;
+                // A target that accepts the request wants its body.
+                self.awaits_continue &= !status.is_success();
+                self.link().timer.restart();
+                return Poll::Ready(Ok(head.parts));
+            }
+            self.poll_upload(cx)?;
+            match self.poll_fill(cx) {
+                Poll::Ready(Ok(1..)) => continue,
+                Poll::Ready(_) if !self.has_written => return Poll::Ready(Err(Failure::NotAccepted)),
+                Poll::Ready(_) if !self.has_read => return Poll::Ready(Err(Failure::Closed)),
+                Poll::Ready(_) => return Poll::Ready(Err(Failure::Truncated)),
+                Poll::Pending => {}
+            }
+            let (limit, failure) = match self.sending {
+                _ if self.awaits_continue => (CONTINUE_WAIT, None),
+                Sending::Done | Sending::Broken => (self.response_head_timeout, Some(Failure::TargetTimeout)),
+                Sending::Flushing => (self.body_timeout, Some(Failure::TargetTimeout)),
+                _ if self.has_output() => (self.body_timeout, Some(Failure::TargetTimeout)),
+                Sending::Length(_) | Sending::Chunks => (self.body_timeout, Some(Failure::ClientTimeout)),
+            };
+            match (self.link().timer.has_expired(cx, limit), failure) {
+                (false, _) => return Poll::Pending,
+                (true, Some(failure)) => return Poll::Ready(Err(failure)),
+                (true, None) => self.end_wait_for_continue(),
+            }
+        }
+    }
+
+    fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), Failure> {
+        while !matches!(self.sending, Sending::Done | Sending::Broken) {
+            // The first piece of the body joins the head, if it is already here.
+            let wants_body = self.sending != Sending::Flushing && self.output.1.is_empty() && self.output.2.is_empty();
+            if self.sending == Sending::Length(0) && self.body.is_at_end() {
+                self.sending = Sending::Flushing;
+            } else if wants_body
+                && !self.awaits_continue
+                && let Poll::Ready(frame) = self.body.poll_frame(cx)
+            {
+                self.encode_frame(frame.transpose()?)?;
+            } else if self.has_output() {
+                match self.poll_write(cx) {
+                    Poll::Ready(Ok(1..)) => {}
+                    Poll::Ready(_) => self.sending = Sending::Broken,
+                    Poll::Pending => break,
+                }
+            } else {
+                match Pin::new(&mut self.link().stream).poll_flush(cx) {
+                    Poll::Ready(Err(_)) => self.sending = Sending::Broken,
+                    Poll::Ready(Ok(())) if self.sending == Sending::Flushing => self.sending = Sending::Done,
+                    _ => break,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn into_tunnel(mut self: Box<Self>) -> Option<(Stream, Bytes)> {
         let link = self.link.take().filter(|_| self.sending == Sending::Done)?;
         Some((link.stream, std::mem::take(&mut self.input)))
     }

@@ -21,7 +21,7 @@ use http_body::Frame;
 use tokio::task::AbortHandle;
 
 use super::pool::Slot;
-use super::{Attempt, Failure};
+use super::{Attempt, Exchange as _, Failure};
 use crate::http::pipe::{self, Broken, Pipe, Source};
 use crate::http::request_body::RequestBody;
 use crate::http::timer::Timer;
@@ -88,9 +88,9 @@ impl Drop for Connection {
 }
 
 /// One stream. Dropping it before its end resets it.
-pub(in crate::http) struct Exchange {
+pub(super) struct Exchange {
     connection: Rc<Connection>,
-    pub is_reused: bool,
+    is_reused: bool,
     response_head_timeout: Duration,
     body_timeout: Duration,
     timer: Timer,
@@ -127,7 +127,27 @@ impl Exchange {
         }))
     }
 
-    pub(super) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, Failure>> {
+    /// RFC 9113, 8.7: the target has not worked on a refused stream, nor on one above the last stream of its GOAWAY.
+    fn on_error(&self, error: &h2::Error) -> Failure {
+        if !error.is_reset() {
+            self.connection.is_retired.set(true);
+        }
+        match (error.is_remote(), error.reason()) {
+            (true, Some(Reason::REFUSED_STREAM)) if error.is_reset() => Failure::NotAccepted,
+            (true, Some(Reason::NO_ERROR)) if error.is_go_away() => Failure::NotAccepted,
+            (true, _) if error.is_reset() => Failure::Reset,
+            (false, Some(_)) => Failure::Malformed,
+            _ => Failure::Closed,
+        }
+    }
+}
+
+impl super::Exchange for Exchange {
+    fn is_reused(&self) -> bool {
+        self.is_reused
+    }
+
+    fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, Failure>> {
         self.poll_upload(cx)?;
         if let Poll::Ready(response) = Pin::new(&mut self.response).poll(cx) {
             let (mut parts, download) = response.map_err(|error| self.on_error(&error))?.into_parts();
@@ -154,21 +174,7 @@ impl Exchange {
         Poll::Ready(Err(failure))
     }
 
-    /// RFC 9113, 8.7: the target has not worked on a refused stream, nor on one above the last stream of its GOAWAY.
-    fn on_error(&self, error: &h2::Error) -> Failure {
-        if !error.is_reset() {
-            self.connection.is_retired.set(true);
-        }
-        match (error.is_remote(), error.reason()) {
-            (true, Some(Reason::REFUSED_STREAM)) if error.is_reset() => Failure::NotAccepted,
-            (true, Some(Reason::NO_ERROR)) if error.is_go_away() => Failure::NotAccepted,
-            (true, _) if error.is_reset() => Failure::Reset,
-            (false, Some(_)) => Failure::Malformed,
-            _ => Failure::Closed,
-        }
-    }
-
-    pub(super) fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), Failure> {
+    fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), Failure> {
         let Some((pipe, body)) = &mut self.upload else { return Ok(()) };
         let sent = pipe.poll_send(cx, body);
         if pipe.take_progress() || sent.is_ready() {

@@ -19,7 +19,6 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http::response::Parts;
-use http_body::Frame;
 use quorate_service_catalog::TargetProtocol;
 
 pub(super) use self::pool::{Pool, Slot};
@@ -29,12 +28,23 @@ use super::request_body::RequestBody;
 use super::session::Session;
 use crate::backend::LiveTarget;
 use crate::table::Served;
-use crate::transport::Stream;
+use crate::transport::{Origin, Stream};
 
-/// One request to one target, and its response.
-pub(super) enum Exchange {
-    Http1(Box<http1::Exchange>),
-    Http2(Box<http2::Exchange>),
+/// One request to one target, and its response, whose body it is the source of.
+pub(super) trait Exchange: Source {
+    /// Whether the connection was open before. If such a one fails, the target may just have closed it as idle.
+    fn is_reused(&self) -> bool;
+
+    /// The head of the final response, without the fields that describe the connection.
+    fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, Failure>>;
+
+    /// Goes on sending the request's body while nobody reads the response.
+    fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), Failure>;
+
+    /// After `101 Switching Protocols`: the connection, and what the target has sent behind the head.
+    fn into_tunnel(self: Box<Self>) -> Option<(Stream, Bytes)> {
+        None
+    }
 }
 
 /// Why an exchange failed.
@@ -84,7 +94,9 @@ pub(super) struct Attempt<'a> {
 
 impl Attempt<'_> {
     async fn dial(&self) -> Result<Stream, Failure> {
-        self.served.dialer.dial(self.target, Some(&self.session.client)).await.map_err(|error| {
+        let (client, dialer) = (&self.session.client, &self.served.dialer);
+        let origin = Origin { peer: client.peer, local: client.local, server_name: None };
+        dialer.open(&self.target.address, Some(origin), dialer.speaks()).await.map_err(|error| {
             tracing::debug!(service = %self.served.name, target = self.target.address, %error, "cannot connect");
             Failure::Unreachable
         })
@@ -95,61 +107,11 @@ impl Attempt<'_> {
     }
 }
 
-impl Exchange {
-    /// Finds or opens a connection. The request is sent while the exchange is polled.
-    pub async fn start(attempt: &Attempt<'_>, reuse: Reuse) -> Result<Self, Failure> {
-        let slot = attempt.session.slot(attempt.target, &attempt.served.dialer);
-        Ok(match attempt.served.service.target_protocol {
-            TargetProtocol::Http1 => Self::Http1(http1::Exchange::start(attempt, slot, reuse).await?),
-            TargetProtocol::Http2 => Self::Http2(Box::pin(http2::Exchange::start(attempt, &slot)).await?),
-        })
-    }
-
-    /// Whether the connection was open before. If such a one fails, the target may just have closed it as idle.
-    pub fn is_reused(&self) -> bool {
-        match self {
-            Self::Http1(exchange) => exchange.is_reused,
-            Self::Http2(exchange) => exchange.is_reused,
-        }
-    }
-
-    /// The head of the final response, without the fields that describe the connection.
-    pub fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, Failure>> {
-        match self {
-            Self::Http1(exchange) => exchange.poll_head(cx),
-            Self::Http2(exchange) => exchange.poll_head(cx),
-        }
-    }
-
-    /// Goes on sending the request's body while nobody reads the response.
-    pub fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), Failure> {
-        match self {
-            Self::Http1(exchange) => exchange.poll_upload(cx),
-            Self::Http2(exchange) => exchange.poll_upload(cx),
-        }
-    }
-
-    /// After `101 Switching Protocols`: the connection, and what the target has sent behind the head.
-    pub fn into_tunnel(self) -> Option<(Stream, Bytes)> {
-        match self {
-            Self::Http1(exchange) => exchange.into_tunnel(),
-            Self::Http2(_) => None,
-        }
-    }
-}
-
-impl Source for Exchange {
-    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Failure>>> {
-        match self {
-            Self::Http1(exchange) => exchange.poll_frame(cx),
-            Self::Http2(exchange) => exchange.poll_frame(cx),
-        }
-    }
-
-    fn is_at_end(&self) -> bool {
-        match self {
-            Self::Http1(exchange) => exchange.is_at_end(),
-            Self::Http2(exchange) => exchange.is_at_end(),
-        }
-    }
+/// Finds or opens a connection. The request is sent while the exchange is polled.
+pub(super) async fn start(attempt: &Attempt<'_>, reuse: Reuse) -> Result<Box<dyn Exchange>, Failure> {
+    let slot = attempt.session.slot(attempt.target, &attempt.served.dialer);
+    Ok(match attempt.served.service.target_protocol {
+        TargetProtocol::Http1 => http1::Exchange::start(attempt, slot, reuse).await?,
+        TargetProtocol::Http2 => Box::pin(http2::Exchange::start(attempt, &slot)).await?,
+    })
 }
