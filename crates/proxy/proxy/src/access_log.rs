@@ -70,11 +70,7 @@ pub struct Line<'a> {
 impl Line<'_> {
     fn format(&self, client: SocketAddr, now: OffsetDateTime, out: &mut Vec<u8>) -> io::Result<()> {
         let (hour, minute, second, ms) = now.to_hms_milli();
-        write!(
-            out,
-            r#"{{"time":"{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z","client":"{client}""#,
-            now.date()
-        )?;
+        write!(out, r#"{{"time":"{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z","client":"{client}""#, now.date())?;
         let texts = [
             ("service", Some(self.service)),
             ("protocol", Some(self.protocol)),
@@ -276,8 +272,7 @@ mod tests {
     #[test]
     fn a_clients_text_stays_one_json_string_of_printable_ascii() -> io::Result<()> {
         let (path, host) = ("/\"}\n{\\\u{1b}[2J\u{7f}\u{9b}\u{2028}😀", "€".repeat(TEXT_BYTES_MAX));
-        let line =
-            Line { path: Some(path), host: Some(&host), ..Line::default() };
+        let line = Line { path: Some(path), host: Some(&host), ..Line::default() };
         let mut text = Vec::new();
         line.format(([127, 0, 0, 1], 1).into(), OffsetDateTime::UNIX_EPOCH, &mut text)?;
         assert_eq!(text.pop(), Some(b'\n'));

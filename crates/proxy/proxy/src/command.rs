@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use quorate_service_catalog::{Catalog, ListenAddress, Policy, Problem, Protocol, ProxySettings, Service, Target};
 use quorate_timing::duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -107,7 +108,11 @@ impl Options {
 ///
 /// # Errors
 /// When it cannot start.
-pub async fn run(options: Options) -> Result<(), Error> {
+pub fn run(options: Options) -> LocalBoxFuture<'static, Result<(), Error>> {
+    Box::pin(serve(options))
+}
+
+async fn serve(options: Options) -> Result<(), Error> {
     if !options.is_standalone() {
         return Err(Error::configuration("name the services: give --listen and --to, or --config".to_owned()));
     }

@@ -172,12 +172,7 @@ impl Herd {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn skip(
-        &self,
-        arn: &str,
-        cause: Option<String>,
-        token: Option<String>,
-    ) -> Result<Applied, Error> {
+    pub async fn skip(&self, arn: &str, cause: Option<String>, token: Option<String>) -> Result<Applied, Error> {
         let skip = move |record: &mut Record, step: &mut Step<'_>| {
             if token.is_some() && record.skip_token == token {
                 return Ok(());

@@ -85,8 +85,13 @@ fn arn(name: impl std::fmt::Display) -> String {
 
 async fn start(herd: &Herd, name: impl std::fmt::Display, program: &Arc<Program>) {
     let start = Start { arn: arn(&name), name: name.to_string(), input: "{}".into(), ..Start::default() };
-    let launch =
-        || Launch { start: start.clone(), program: program.clone(), group: Some("machine".into()), note: None, is_stopped: false };
+    let launch = || Launch {
+        start: start.clone(),
+        program: program.clone(),
+        group: Some("machine".into()),
+        note: None,
+        is_stopped: false,
+    };
     timeout(PATIENCE, async { while herd.start(launch()).await.is_err() {} }).await.expect("it starts");
 }
 

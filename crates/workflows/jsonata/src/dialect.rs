@@ -47,40 +47,39 @@ pub(crate) fn check(expression: &mut AstNode) -> Result<(), String> {
 pub(crate) fn children(node: &mut AstNode) -> (Vec<&mut AstNode>, Vec<&mut AstNode>) {
     let (mut same, mut inner): (Vec<&mut AstNode>, Vec<&mut AstNode>) = (Vec::new(), Vec::new());
     match node {
-            AstNode::Path { steps } => {
-                for (index, step) in steps.iter_mut().enumerate() {
-                    if index == 0 { &mut same } else { &mut inner }.push(&mut step.node);
-                    inner.extend(step.stages.iter_mut().filter_map(|stage| match stage {
-                        Stage::Filter(filter) => Some(&mut **filter),
-                        Stage::KeepArray | Stage::Index(_) => None,
-                    }));
-                }
+        AstNode::Path { steps } => {
+            for (index, step) in steps.iter_mut().enumerate() {
+                if index == 0 { &mut same } else { &mut inner }.push(&mut step.node);
+                inner.extend(step.stages.iter_mut().filter_map(|stage| match stage {
+                    Stage::Filter(filter) => Some(&mut **filter),
+                    Stage::KeepArray | Stage::Index(_) => None,
+                }));
             }
-            AstNode::Binary { lhs, rhs, .. } => same.extend([&mut **lhs, rhs]),
-            AstNode::Unary { operand: only, .. }
-            | AstNode::Lambda { body: only, .. }
-            | AstNode::FunctionApplication(only) => same.push(only),
-            AstNode::Function { args: all, .. }
-            | AstNode::Array(all)
-            | AstNode::Block(all)
-            | AstNode::ArrayGroup(all) => same.extend(all),
-            AstNode::Call { procedure, args } => same.extend(args.iter_mut().chain([&mut **procedure])),
-            AstNode::Object(pairs) => same.extend(pairs.iter_mut().flat_map(|(name, value)| [name, value])),
-            AstNode::Conditional { condition, then_branch, else_branch } => {
-                same.extend([&mut **condition, then_branch].into_iter().chain(else_branch.as_deref_mut()));
-            }
-            AstNode::ObjectTransform { input, pattern } => {
-                same.push(input);
-                inner.extend(pattern.iter_mut().flat_map(|(name, value)| [name, value]));
-            }
-            AstNode::Sort { input, terms } => {
-                same.push(input);
-                inner.extend(terms.iter_mut().map(|(term, _)| term));
-            }
-            AstNode::Transform { location, update, delete } => {
-                inner.extend([&mut **location, update].into_iter().chain(delete.as_deref_mut()))
-            }
-            _ => {} // a leaf
         }
+        AstNode::Binary { lhs, rhs, .. } => same.extend([&mut **lhs, rhs]),
+        AstNode::Unary { operand: only, .. }
+        | AstNode::Lambda { body: only, .. }
+        | AstNode::FunctionApplication(only) => same.push(only),
+        AstNode::Function { args: all, .. } | AstNode::Array(all) | AstNode::Block(all) | AstNode::ArrayGroup(all) => {
+            same.extend(all)
+        }
+        AstNode::Call { procedure, args } => same.extend(args.iter_mut().chain([&mut **procedure])),
+        AstNode::Object(pairs) => same.extend(pairs.iter_mut().flat_map(|(name, value)| [name, value])),
+        AstNode::Conditional { condition, then_branch, else_branch } => {
+            same.extend([&mut **condition, then_branch].into_iter().chain(else_branch.as_deref_mut()));
+        }
+        AstNode::ObjectTransform { input, pattern } => {
+            same.push(input);
+            inner.extend(pattern.iter_mut().flat_map(|(name, value)| [name, value]));
+        }
+        AstNode::Sort { input, terms } => {
+            same.push(input);
+            inner.extend(terms.iter_mut().map(|(term, _)| term));
+        }
+        AstNode::Transform { location, update, delete } => {
+            inner.extend([&mut **location, update].into_iter().chain(delete.as_deref_mut()))
+        }
+        _ => {} // a leaf
+    }
     (same, inner)
 }

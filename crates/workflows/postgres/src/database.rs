@@ -152,8 +152,7 @@ impl Database {
 
     /// Takes no snapshot, so that a branch may begin with `LOCK`.
     async fn begin_on(&self, connection: &mut Connection, isolation: Option<&Isolation>) -> Result<(), Fault> {
-        let mut statements =
-            vec![isolation.map_or("BEGIN".to_owned(), |it| format!("BEGIN ISOLATION LEVEL {}", it.0))];
+        let mut statements = vec![isolation.map_or("BEGIN".to_owned(), |it| format!("BEGIN ISOLATION LEVEL {}", it.0))];
         // Behind a pooler, another program may have left settings in the session.
         statements.extend(["RESET ROLE", "RESET ALL"].map(str::to_owned));
         statements.extend(connection.own_settings());

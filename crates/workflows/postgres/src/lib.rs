@@ -209,19 +209,19 @@ impl Committer {
     pub fn commit(&self, id: TransactionId, parameters: &Value, keys: Option<Txn>) -> BoxFuture<'_, Outcome> {
         let request = request::parse(parameters, keys);
         Box::pin(async move {
-        let outcome = transaction::transaction(&self.0, &id, request).await;
-        outcome.unwrap_or_else(|error| Outcome::Unknown(format!("the decisions do not answer: {error}")))
-})
+            let outcome = transaction::transaction(&self.0, &id, request).await;
+            outcome.unwrap_or_else(|error| Outcome::Unknown(format!("the decisions do not answer: {error}")))
+        })
     }
 
     /// Creates the decisions if there are databases, and tries until that works. A restore marks the decisions, so a snapshot that has
     /// executions needs them even before the first commit.
     pub fn create_decisions(&self) -> BoxFuture<'_, ()> {
-Box::pin(async {
-        while !self.0.databases.is_empty() && self.0.decisions().await.is_err() {
-            tokio::time::sleep(recovery::IN_DOUBT_MAX).await;
-        }
-})
+        Box::pin(async {
+            while !self.0.databases.is_empty() && self.0.decisions().await.is_err() {
+                tokio::time::sleep(recovery::IN_DOUBT_MAX).await;
+            }
+        })
     }
 
     /// Finishes this cluster's branches whose coordinator is gone, and forgets old decisions. Every node runs it, until the node stops.

@@ -21,11 +21,11 @@ use quorate_kv::Revision;
 use quorate_model::Wire as _;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{Failure, Shared};
 use crate::database::Database;
 use crate::loss::{KEYS, record_sighting};
 use crate::record::{Name, Recorded};
 use crate::roster::{self, Roster, Standing, Waited, outcome_of};
+use crate::{Failure, Shared};
 
 /// How long a branch may be prepared before its coordinator is taken for dead.
 pub(crate) const IN_DOUBT_MAX: Duration = Duration::from_secs(1);

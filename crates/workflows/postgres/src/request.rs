@@ -51,7 +51,9 @@ impl TryFrom<String> for Isolation {
 
     fn try_from(name: String) -> Result<Self, String> {
         let found = ISOLATION_LEVELS.into_iter().find(|level| level.eq_ignore_ascii_case(&name));
-        found.map(|level| Self(level.to_owned())).ok_or_else(|| format!("`IsolationLevel` is one of {}", ISOLATION_LEVELS.join(", ")))
+        found
+            .map(|level| Self(level.to_owned()))
+            .ok_or_else(|| format!("`IsolationLevel` is one of {}", ISOLATION_LEVELS.join(", ")))
     }
 }
 

@@ -26,11 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 pub(crate) const ASK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs a transaction until it has an outcome.
-pub(crate) async fn transaction(
-    shared: &Arc<Shared>,
-    id: &TransactionId,
-    request: Request,
-) -> Result<Outcome, Error> {
+pub(crate) async fn transaction(shared: &Arc<Shared>, id: &TransactionId, request: Request) -> Result<Outcome, Error> {
     let request = Arc::new(request);
     let mut call = Call { shared, decisions: shared.decisions().await?, id, request: &request, unstored: Vec::new() };
     let too_slow = (Failure::Unavailable, "a branch took more than a second longer to prepare than another".to_owned());

@@ -38,20 +38,24 @@ enum Integration {
 
 impl Api {
     /// Carries out a task on `states:startExecution` or `aws-sdk:sfn:*`. Returns `None` for any other resource.
-    pub fn invoke<'a>(&'a self, invocation: &'a Invocation, caller: &'a dyn Caller) -> BoxFuture<'a, Option<Result<Value, CallFailure>>> {
+    pub fn invoke<'a>(
+        &'a self,
+        invocation: &'a Invocation,
+        caller: &'a dyn Caller,
+    ) -> BoxFuture<'a, Option<Result<Value, CallFailure>>> {
         Box::pin(async move {
-        let Resource::Service { service, operation, .. } = &invocation.resource else { return None };
-        let integration = match (service.as_str(), operation.as_str()) {
-            ("states", "startExecution") => Integration::Optimized,
-            ("aws-sdk:sfn", _) => Integration::Sdk,
-            _ => return None,
-        };
-        let origin = origin_of(invocation);
-        let request_id = uuid(origin.rotate_left(64));
-        let outcome = self.send(operation, &invocation.parameters, caller, origin).await;
-        let outcome = outcome.and_then(|answer| result(&answer, integration, &request_id));
-        Some(outcome.map_err(|exception| failure(&exception, integration, &request_id)))
-})
+            let Resource::Service { service, operation, .. } = &invocation.resource else { return None };
+            let integration = match (service.as_str(), operation.as_str()) {
+                ("states", "startExecution") => Integration::Optimized,
+                ("aws-sdk:sfn", _) => Integration::Sdk,
+                _ => return None,
+            };
+            let origin = origin_of(invocation);
+            let request_id = uuid(origin.rotate_left(64));
+            let outcome = self.send(operation, &invocation.parameters, caller, origin).await;
+            let outcome = outcome.and_then(|answer| result(&answer, integration, &request_id));
+            Some(outcome.map_err(|exception| failure(&exception, integration, &request_id)))
+        })
     }
 
     /// Does what [`quorate_herd::Tasks::cancel_start`] says.
@@ -65,27 +69,27 @@ impl Api {
         caller: &'a dyn Caller,
     ) -> BoxFuture<'a, Result<Option<String>, Error>> {
         Box::pin(async move {
-        let origin = origin_of(invocation);
-        if let Some(arn) = arn {
-            return Ok(self.has_origin(&arn, origin).await?.then_some(arn));
-        }
-        let members = Operation::StartExecution.members();
-        let given = invocation.parameters.as_object().map(|parameters| request_members(parameters, members));
-        // A request that is not valid has started nothing.
-        let Some(Ok(mut request)) = given.map(|given| Request::new(given, members)) else { return Ok(None) };
-        let Ok(need) = permission::need(Operation::StartExecution, &request) else { return Ok(None) };
-        let permission = caller.check(need).await;
-        let order = Order { is_cancelled: true, ..Order::new(&mut request, Some(origin)) };
-        let stored = match permission {
-            Ok(()) => self.start(order.clone()).await.map(drop),
-            Err(refusal) => Err(refusal),
-        };
-        match stored {
-            Err(exception) if exception.status >= 500 => Err(Error::Unavailable(exception.message)),
-            // After a refusal, the task may still have started its execution before the rights or the machine changed.
-            _ => self.started_by(&order).await,
-        }
-})
+            let origin = origin_of(invocation);
+            if let Some(arn) = arn {
+                return Ok(self.has_origin(&arn, origin).await?.then_some(arn));
+            }
+            let members = Operation::StartExecution.members();
+            let given = invocation.parameters.as_object().map(|parameters| request_members(parameters, members));
+            // A request that is not valid has started nothing.
+            let Some(Ok(mut request)) = given.map(|given| Request::new(given, members)) else { return Ok(None) };
+            let Ok(need) = permission::need(Operation::StartExecution, &request) else { return Ok(None) };
+            let permission = caller.check(need).await;
+            let order = Order { is_cancelled: true, ..Order::new(&mut request, Some(origin)) };
+            let stored = match permission {
+                Ok(()) => self.start(order.clone()).await.map(drop),
+                Err(refusal) => Err(refusal),
+            };
+            match stored {
+                Err(exception) if exception.status >= 500 => Err(Error::Unavailable(exception.message)),
+                // After a refusal, the task may still have started its execution before the rights or the machine changed.
+                _ => self.started_by(&order).await,
+            }
+        })
     }
 
     async fn send(&self, name: &str, parameters: &Value, caller: &dyn Caller, origin: u128) -> Answer {

@@ -96,31 +96,31 @@ impl Api {
     /// Answers a request with JSON. `target` is its `X-Amz-Target`: `AWSStepFunctions.OPERATION`, or `Quorate.OPERATION` for our own.
     pub fn call<'a>(&'a self, target: &'a str, body: &'a [u8], caller: &'a dyn Caller) -> BoxFuture<'a, Answer> {
         Box::pin(async move {
-        let Some(operation) = Operation::of_target(target) else {
-            let message = format!("Unknown operation: '{}'", wire::excerpt(target));
-            return Err(Exception::client("UnknownOperationException", message));
-        };
-        let members = match body {
-            [] => serde_json::Map::new(),
-            _ => serde_json::from_slice(body).map_err(|error| {
-                let reason = wire::excerpt(&error.to_string());
-                Exception::client("SerializationException", format!("The request is not a JSON object: {reason}"))
-            })?,
-        };
-        self.serve(operation, Request::new(members, operation.members())?, caller, None).await
-})
+            let Some(operation) = Operation::of_target(target) else {
+                let message = format!("Unknown operation: '{}'", wire::excerpt(target));
+                return Err(Exception::client("UnknownOperationException", message));
+            };
+            let members = match body {
+                [] => serde_json::Map::new(),
+                _ => serde_json::from_slice(body).map_err(|error| {
+                    let reason = wire::excerpt(&error.to_string());
+                    Exception::client("SerializationException", format!("The request is not a JSON object: {reason}"))
+                })?,
+            };
+            self.serve(operation, Request::new(members, operation.members())?, caller, None).await
+        })
     }
 
     /// Does the cluster's background work while this node leads: it starts scheduled executions and finishes deletions. Never returns.
     pub fn run(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-        let last_checked = Mutex::default();
-        tokio::join!(
-            self.repeat("schedules", || self.correct_schedules(&last_checked)),
-            self.repeat("schedules", || self.fire_schedules()),
-            self.repeat("deletions", || self.finish_deletions())
-        );
-})
+            let last_checked = Mutex::default();
+            tokio::join!(
+                self.repeat("schedules", || self.correct_schedules(&last_checked)),
+                self.repeat("schedules", || self.fire_schedules()),
+                self.repeat("deletions", || self.finish_deletions())
+            );
+        })
     }
 
     /// Repeats `work`, which returns how long it may wait at most.

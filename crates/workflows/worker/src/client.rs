@@ -114,7 +114,12 @@ impl Call {
     /// `operation` is such as `StartExecution`, or `Quorate.PutSchedule` for one of our own. Members that are null are left out.
     #[must_use]
     pub fn new(operation: &'static str, request: Value) -> Self {
-        Self { operation, body: without_nulls(request).to_string().into(), wait: Duration::ZERO, repeat: Repeat::Harmless }
+        Self {
+            operation,
+            body: without_nulls(request).to_string().into(),
+            wait: Duration::ZERO,
+            repeat: Repeat::Harmless,
+        }
     }
 
     /// Lets the node take so long beyond the timeout, because it waits for something.

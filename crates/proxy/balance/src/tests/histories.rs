@@ -144,7 +144,8 @@ impl History {
     }
 
     fn assert_no_target(&self) {
-        let is_up = |&slot: &Slot| matches!(self.bench.balancer.status(slot).state, TargetState::Up | TargetState::Starting);
+        let is_up =
+            |&slot: &Slot| matches!(self.bench.balancer.status(slot).state, TargetState::Up | TargetState::Starting);
         assert!(!self.bench.slots.iter().any(is_up), "seed {}: refused while a target is up", self.seed);
     }
 
@@ -169,7 +170,8 @@ impl History {
         for (&slot, target) in self.bench.slots.iter().zip(&balancer.settings().targets) {
             let status = balancer.status(slot);
             assert_eq!(status.in_flight, self.in_flight(slot), "seed {seed}: a place is lost or counted twice");
-            let is_free = matches!(status.state, TargetState::Up | TargetState::Starting) && Some(status.in_flight) < status.limit;
+            let is_free = matches!(status.state, TargetState::Up | TargetState::Starting)
+                && Some(status.in_flight) < status.limit;
             let is_awaited = self.waiting.iter().any(|other| other.1 == target.group);
             assert!(!(is_free && is_awaited), "seed {seed}: a request waits while a place is free");
         }

@@ -137,7 +137,8 @@ async fn forward(
         };
         tried.push(reservation.target().slot);
         drop(reservation);
-        if !(is_safe && tried.len() <= served.service.retries.0 as usize && body.rewind() && served.backend.may_retry()) {
+        if !(is_safe && tried.len() <= served.service.retries.0 as usize && body.rewind() && served.backend.may_retry())
+        {
             return Err(failure.into());
         }
         reservation = served.backend.acquire(Wish { group, hash, avoid: &tried }).await.map_err(|_| failure)?;

@@ -67,8 +67,8 @@ impl Drop for Record {
             _ => "HTTP/1.1",
         };
         let line = Line {
-service: &self.service,
-protocol,
+            service: &self.service,
+            protocol,
             method: Some(self.method.as_str()),
             host: Some(&self.host),
             // Without the query, which often holds secrets.

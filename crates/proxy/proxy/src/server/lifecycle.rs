@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use quorate_timing::duration;
 use sd_notify::NotifyState;
 use tokio::net::UnixListener;
@@ -71,7 +72,11 @@ impl Proxy {
     ///
     /// # Panics
     /// When it is called twice for one proxy.
-    pub async fn until_drained(self) {
+    pub fn until_drained(self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(self.serve_and_drain())
+    }
+
+    async fn serve_and_drain(self) {
         let taken = self.0.state.lock().await.signals_and_door.take();
         let (mut signals, door) = taken.expect("only one caller waits for the end of a proxy");
         if self.is_draining() {

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use quorate_service_catalog::{Catalog, Problem, ProxySettings};
 use socket2::Socket;
 use tokio::net::{TcpListener, UdpSocket, UnixListener};
@@ -87,7 +88,11 @@ impl Proxy {
     ///
     /// # Errors
     /// When a setting is wrong, or its port or file cannot be had.
-    pub async fn start(settings: ProxySettings) -> Result<Self, Error> {
+    pub fn start(settings: ProxySettings) -> LocalBoxFuture<'static, Result<Self, Error>> {
+        Box::pin(Self::set_up(settings))
+    }
+
+    async fn set_up(settings: ProxySettings) -> Result<Self, Error> {
         let wrong = |key: &str, why: String| Error::configuration(format!("proxy.{key}: {why}"));
         settings.check().map_err(|(key, why)| wrong(key, why))?;
         // The allocator asks for huge pages, which double the resident memory of a small proxy. A kernel may refuse.
@@ -166,21 +171,25 @@ impl Proxy {
     ///
     /// A successor does not know how a service was. So if a service with a problem has a port of the predecessor, nothing changes, the
     /// predecessor goes on, and [`Self::is_serving`] stays false.
-    pub async fn apply(&self, catalog: Catalog) -> Vec<Problem> {
-        let mut state = self.0.state.lock().await;
-        if self.is_draining() {
-            return Vec::new();
-        }
-        let is_inherited = |port: Port| state.sockets.keys().any(|held| held.overlaps(port));
-        let inheriting =
-            catalog.services.iter().filter(|(_, service)| !self.is_serving() && Port::of(service).any(is_inherited));
-        let inheriting: Vec<String> = inheriting.map(|(name, _)| name.clone()).collect();
-        let change = Change::prepare(catalog, &self.table(), &state.sockets, &state.reserved);
-        let problems = change.problems.clone();
-        if !problems.iter().any(|problem| inheriting.contains(&problem.service)) {
-            self.commit(&mut state, change).await;
-        }
-        problems
+    pub fn apply(&self, catalog: Catalog) -> LocalBoxFuture<'_, Vec<Problem>> {
+        Box::pin(async {
+            let mut state = self.0.state.lock().await;
+            if self.is_draining() {
+                return Vec::new();
+            }
+            let is_inherited = |port: Port| state.sockets.keys().any(|held| held.overlaps(port));
+            let inheriting = catalog
+                .services
+                .iter()
+                .filter(|(_, service)| !self.is_serving() && Port::of(service).any(is_inherited));
+            let inheriting: Vec<String> = inheriting.map(|(name, _)| name.clone()).collect();
+            let change = Change::prepare(catalog, &self.table(), &state.sockets, &state.reserved);
+            let problems = change.problems.clone();
+            if !problems.iter().any(|problem| inheriting.contains(&problem.service)) {
+                self.commit(&mut state, change).await;
+            }
+            problems
+        })
     }
 
     /// Puts a catalog into force, unless any of its services has a problem.

@@ -47,7 +47,7 @@ pub fn log_refusal(worker: &Worker, client: &Client, served: &Served, error: &io
     };
     if worker.log.is_sampled() {
         let line = Line { service: &served.name, protocol: "tcp", error: Some(&why), ..Line::default() };
-worker.log.write(client.peer, line);
+        worker.log.write(client.peer, line);
     }
 }
 

@@ -32,8 +32,8 @@ pub async fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) {
     };
     if worker.log.is_sampled() {
         let line = Line {
-service: &client.service,
-protocol: "tcp",
+            service: &client.service,
+            protocol: "tcp",
             target: tried.last().map(|target| &*target.address),
             group: tried.last().map(|target| &*target.group),
             error: error.as_deref(),
@@ -42,8 +42,8 @@ protocol: "tcp",
             bytes_out,
             duration: began.elapsed(),
             ..Line::default()
-};
-worker.log.write(client.peer, line);
+        };
+        worker.log.write(client.peer, line);
     }
 }
 

@@ -222,8 +222,8 @@ impl Listener {
         if self.worker.log.is_sampled() {
             let target = reservation.as_ref().map(Reservation::target);
             let line = Line {
-service: &self.service,
-protocol: "udp",
+                service: &self.service,
+                protocol: "udp",
                 target: target.map(|target| &*target.address),
                 group: target.map(|target| &*target.group),
                 error: ended.as_ref().map_or_else(|why| Some(why.as_str()), |end| end.error()),
@@ -231,8 +231,8 @@ protocol: "udp",
                 bytes_out: flow.bytes_out.get(),
                 duration: began.elapsed(),
                 ..Line::default()
-};
-self.worker.log.write(client.peer, line);
+            };
+            self.worker.log.write(client.peer, line);
         }
     }
 

@@ -116,7 +116,9 @@ fn a_comparison_of_the_wrong_type_is_false_and_a_missing_value_fails() {
         let choice =
             state(&json!({"Type": "Choice", "Choices": [{"Variable": variable, operator: operand, "Next": "Z"}]}));
         let Some(State { kind: Kind::Choice { rules, .. }, .. }) = choice else { panic!("{operator} does not parse") };
-        within(&data(), |scope| Condition::first([&rules[0].condition], scope, &mut Unconfined)).ok().map(|at| at.is_some())
+        within(&data(), |scope| Condition::first([&rules[0].condition], scope, &mut Unconfined))
+            .ok()
+            .map(|at| at.is_some())
     };
     assert_eq!(holds("$.list[0].n", "NumericEquals", json!(1.0)), Some(true));
     assert_eq!(holds("$.s", "NumericGreaterThanPath", json!("$.a-b")), Some(false));

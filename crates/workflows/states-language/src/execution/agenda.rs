@@ -58,7 +58,7 @@ impl Execution {
                 Errand::StopExecution(arn) => Call::StopExecution(arn),
                 Errand::StopNested { operation_id, attempt, arn, arguments } => {
                     let parameters = arguments.as_deref().map(value).unwrap_or_default();
-Call::StopNested { operation_id, attempt, arn, parameters }
+                    Call::StopNested { operation_id, attempt, arn, parameters }
                 }
                 Errand::StopChild { map_run_arn, index, start_at } => {
                     self.stop_child_call(map_run_arn, index, start_at)

@@ -180,8 +180,7 @@ impl Run<'_, '_> {
 
     /// The branch makes no more attempts.
     pub fn abandon_operation(&mut self, id: BranchId) {
-        let Some(index) = self.execution.open_entry_of(id)
-        else {
+        let Some(index) = self.execution.open_entry_of(id) else {
             return;
         };
         let operation = &self.execution.ledger[index];
@@ -208,8 +207,7 @@ impl Run<'_, '_> {
 
     /// Step 3, for the operation of a branch.
     pub fn complete_operation(&mut self, id: BranchId, result: &Value) -> Result<(), Fault> {
-        let Some(index) = self.execution.open_entry_of(id)
-        else {
+        let Some(index) = self.execution.open_entry_of(id) else {
             return Ok(());
         };
         self.execution.ledger[index..].rotate_left(1);

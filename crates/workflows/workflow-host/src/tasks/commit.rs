@@ -35,7 +35,11 @@ impl Engine for Executions {
     }
 }
 
-pub(super) fn committer(frontend: &Frontend, herd: Option<Herd>, config: &WorkflowsConfig) -> Result<Committer, String> {
+pub(super) fn committer(
+    frontend: &Frontend,
+    herd: Option<Herd>,
+    config: &WorkflowsConfig,
+) -> Result<Committer, String> {
     Committer::new(frontend.transactions.clone(), &config.databases, Arc::new(Executions(herd)))
 }
 

@@ -63,7 +63,10 @@ pub(super) async fn run(frontend: &Frontend, invocation: &Invocation) -> Result<
         .filter_map(|answer| if let OpDone::Range(found) = answer { Some(&found.kvs) } else { None });
     if found.flatten().map(|kv| kv.key.len() + kv.value.len() + ROW_BYTES).sum::<usize>() > DATA_BYTES_MAX {
         let cause = format!("the keys that the transaction has read exceed {DATA_BYTES_MAX} bytes");
-        return Err(CallFailure { is_unknown: !txn.is_read_only(), ..CallFailure::new("States.DataLimitExceeded", cause) });
+        return Err(CallFailure {
+            is_unknown: !txn.is_read_only(),
+            ..CallFailure::new("States.DataLimitExceeded", cause)
+        });
     }
     let mut result = described(reply.done);
     result["Revision"] = reply.revision.0.into();

@@ -50,7 +50,6 @@ impl NodeTasks {
     pub async fn run(&self) {
         tokio::join!(self.api.run(), self.committer.create_decisions(), self.committer.clone().recover());
     }
-
 }
 
 impl Tasks for NodeTasks {
@@ -69,9 +68,10 @@ impl Tasks for NodeTasks {
                 ("lambda", "invoke") => self.web.invoke_lambda(&invocation).await,
                 ("quorate", "txn") => keys::run(&self.frontend, &invocation).await,
                 ("quorate", "commit") => commit::run(&self.frontend, &self.committer, &invocation).await,
-                ("quorate", _) => {
-                    Err(CallFailure::new("Quorate.Unsupported", "Quorate's own tasks are quorate:txn and quorate:commit"))
-                }
+                ("quorate", _) => Err(CallFailure::new(
+                    "Quorate.Unsupported",
+                    "Quorate's own tasks are quorate:txn and quorate:commit",
+                )),
                 _ => {
                     let cause = format!("Quorate cannot call {service}:{operation}. Let a worker of an activity do it");
                     Err(CallFailure::new("Quorate.Unsupported", cause))
@@ -85,9 +85,7 @@ impl Tasks for NodeTasks {
         invocation: Invocation,
         arn: Option<String>,
     ) -> BoxFuture<'_, Result<Option<String>, HerdError>> {
-        Box::pin(
-            async move { self.api.cancel_start(&invocation, arn, &Sender::author_of(self, &invocation)).await },
-        )
+        Box::pin(async move { self.api.cancel_start(&invocation, arn, &Sender::author_of(self, &invocation)).await })
     }
 
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {

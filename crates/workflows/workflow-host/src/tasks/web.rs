@@ -151,8 +151,9 @@ impl Web {
     }
 
     async fn invoke_function(&self, task: LambdaTask, invocation: &Invocation) -> Result<(u16, Value), CallFailure> {
-        let unset =
-            || CallFailure::new("Quorate.Unsupported", "set `lambda_endpoint` in [workflows] of the node's configuration");
+        let unset = || {
+            CallFailure::new("Quorate.Unsupported", "set `lambda_endpoint` in [workflows] of the node's configuration")
+        };
         let name = task.function_name.split_once(":function:").map_or(&*task.function_name, |(_, name)| name);
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_:$".contains(&byte)) {
             let cause = format!("{name:?} is not the name of a function");
@@ -212,7 +213,10 @@ impl Web {
         let _permit = self.requests.acquire().await;
         let uri = request.uri().clone();
         let (scheme, host, port) = origin(&uri).ok_or_else(|| invalid("the address has no scheme http or https"))?;
-        let tls = (scheme == "https").then_some(self.tls.as_ref()).transpose().map_err(|why| CallFailure::new(broken, why))?;
+        let tls = (scheme == "https")
+            .then_some(self.tls.as_ref())
+            .transpose()
+            .map_err(|why| CallFailure::new(broken, why))?;
         let address = format!("{host}:{port}");
         let unreached = |why: String| CallFailure::new(broken, format!("cannot connect to {address}: {why}"));
         let connected = timeout(CONNECT_TIMEOUT, Connection::open(&address, tls)).await;
@@ -221,7 +225,8 @@ impl Web {
         let authority = if port == default_port(scheme) { host } else { &address };
         request.headers_mut().insert(HOST, authority.parse().map_err(invalid)?);
         *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-        let cut = |error: &dyn std::fmt::Display| CallFailure::unknown(broken, format!("no answer from {address}: {error}"));
+        let cut =
+            |error: &dyn std::fmt::Display| CallFailure::unknown(broken, format!("no answer from {address}: {error}"));
         match timeout(within, connection.fetch(request, DATA_BYTES_MAX)).await {
             Ok(Ok(answer)) => Ok(answer.map(|body| String::from_utf8_lossy(&body).into_owned())),
             Ok(Err(error @ Error::TooLong(_))) => Err(CallFailure::unknown("States.DataLimitExceeded", error)),
