@@ -44,7 +44,8 @@ fn answer_questions(node: &Node, tls: &PeerTls, frontend: Frontend) {
     let auth = frontend.auth.clone();
     let audit = Box::new(move |admitted: Result<u32, &anyhow::Error>| auth.audit_ticket(admitted));
     let serves = Box::new(move |span: Span| {
-        let (frontend, request) = (frontend.clone(), RangeRequest::new(Range { limit: 1, ..Range::of(span) }));
+        let frontend = frontend.clone();
+        let request = RangeRequest::new(Range { limit: 1, ..Range::of(span) });
         async move { frontend.keys.range_whole(&Call::of_node(), request).await.is_ok() }.boxed_local()
     });
     let cluster = node.config.cluster.clone();

@@ -13,6 +13,7 @@ use crate::call::{Answer, CallContext};
 use crate::errors::{self, EtcdError, OrStatus};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_frontend::{Answers, Call, Error, Frontend, Granted, Request};
+use quorate_node::keyspace::LeaseTime;
 
 /// Another thread encodes an answer that lists more keys or leases.
 const SHORT_LIST_LEN_MAX: usize = 4_096;
@@ -55,9 +56,9 @@ pub async fn time_to_live(
     request: pb::LeaseTimeToLiveRequest,
 ) -> Answer<pb::LeaseTimeToLiveResponse> {
     let asked = Request::TimeToLive(LeaseId(request.id), request.keys);
-    let (revision, time, keys): (_, Option<(i64, i64)>, Vec<Bytes>) =
+    let (revision, time, keys): (_, Option<LeaseTime>, Vec<Bytes>) =
         cx.frontend.gate.ask(&cx.call()?, asked).await.or_status()?;
-    let (ttl, granted_ttl) = time.map_or((-1, 0), |(granted_ms, left_ms)| (left_ms / 1_000, in_seconds(granted_ms)));
+    let (ttl, granted_ttl) = time.map_or((-1, 0), |time| (time.remaining_ms / 1_000, in_seconds(time.granted_ms)));
     cx.hold(None, keys.len() > SHORT_LIST_LEN_MAX);
     Ok(pb::LeaseTimeToLiveResponse { header: cx.header(revision), id: request.id, ttl, granted_ttl, keys })
 }

@@ -13,10 +13,10 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, future};
+use futures_util::{FutureExt as _, StreamExt as _, future};
 use http::{HeaderMap, HeaderValue, Request, Response, Version, header};
 use http_body::{Frame, SizeHint};
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::Incoming;
 use quorate_etcd::rpc::{Kind, Rpc};
 use quorate_etcd::{Form, SlowItem, SlowToEncode, StreamedResponse, errors, grpc};
@@ -215,12 +215,16 @@ fn code(headers: &HeaderMap) -> Option<Code> {
     headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
 }
 
-/// Counts the outcome of a stream when its trailers pass, in which tonic ends every stream.
+/// Counts the outcome of a stream when it ends, with trailers or with an error.
 fn count_at_end(body: Body, mut outcome: CallOutcome) -> Body {
-    Body::new(body.map_frame(move |frame| {
-        if let Some(code) = frame.trailers_ref().and_then(code) {
+    let frames = BodyStream::new(body).inspect(move |frame| {
+        let end = match frame {
+            Ok(frame) => frame.trailers_ref().and_then(code),
+            Err(status) => Some(status.code()),
+        };
+        if let Some(code) = end {
             outcome.record(code);
         }
-        frame
-    }))
+    });
+    Body::new(StreamBody::new(frames))
 }

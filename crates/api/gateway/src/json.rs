@@ -79,7 +79,10 @@ pub(super) async fn call(
         Err(error) => return error_response(&errors::status(&error)),
     };
     let answered = answer(services, rpc, &headers, body, framing, &mut outcome).await;
-    answered.inspect_err(|status| outcome.record(status.code())).unwrap_or_else(|status| error_response(&status))
+    answered.unwrap_or_else(|status| {
+        outcome.record(status.code());
+        error_response(&status)
+    })
 }
 
 /// The longest request. JSON needs more bytes than gRPC, because it encodes bytes as base64.

@@ -9,7 +9,7 @@
 //! | possible | from every state there is a way to a state where it is true | on the finished graph, backwards | - |
 //! | steps until | every state where it is not true has a next step | each state | - |
 //! | finally | true when everything has come to rest | states without a next step | after the faults are healed |
-//! | history | true of what was asked and answered | each new history | at the end |
+//! | linearizable | one order explains what was asked and answered | each new history | at the end |
 //!
 //! Losses, duplicates and crashes are faults, and count neither as a way nor as a next step. Restarts do count: a process that is down
 //! comes up again.
@@ -96,7 +96,7 @@ impl<P: Castable> Cast<P> {
         self.says(Asker { pid: outside, to, asks: asks.into_iter().map(AnyMessage::new).collect(), waits: true })
     }
 
-    /// Adds an asker for each of `people`, a node and its wishes. The askers are numbered on from those that ask already. `to` gives the
+    /// Adds an asker for each of `people`, a node and its wishes. They are numbered after the askers that wait for answers already. `to` gives the
     /// process that is asked on a node. `ask` makes the request for a wish, with a token that counts from 1.
     #[must_use]
     pub fn people<W>(

@@ -97,7 +97,7 @@ fn a_failing_run_is_shrunk_to_its_necessary_parts() {
     let whole = failure.plan.faults.len() + 120;
     let shrunk = shrink(make, &seeds, &failure, Duration::from_secs(20)).expect("it fails again");
     println!("{whole} parts, {} left: {:?} {:?}", shrunk.part_count(), shrunk.plan.faults, shrunk.scripts);
-    println!("{} events, {} steps", shrunk.run.events, shrunk.run.trace.len());
+    println!("seed {}: {} events, {} steps", shrunk.seed, shrunk.run.events, shrunk.run.trace.len());
     assert_eq!(shrunk.run.failure.as_ref(), Some(&failure.property));
     // A write, a crash that forgets it, and a read that misses it; some runs need a little more to get there.
     assert!(shrunk.part_count() <= 20, "{} of {whole} parts are left", shrunk.part_count());

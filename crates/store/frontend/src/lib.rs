@@ -6,7 +6,7 @@
 //!                                                       -> Peers -> the frontend of another node
 //! ```
 //!
-//! Public futures are boxed ([`Pending`]), since each calling crate would compile an `async fn` again. Only a put and a get are not.
+//! Large public futures are boxed ([`Pending`]), since each calling crate would compile an `async fn` again. Those of a put and a get are not.
 //!
 //! The layers of rooms, highest first:
 //!

@@ -20,7 +20,6 @@ pub(crate) type Mounted = Arc<Vec<(Bytes, u32)>>;
 /// The prefixes in the table.
 pub(crate) fn read<T: Table>(table: &T) -> Mounted {
     let entries = table.range(&[layout::MOUNTED], Some(&[layout::MOUNTED + 1]));
-
     Arc::new(entries.map(|(key, bytes)| (key.slice(1..), decoded(bytes))).collect())
 }
 

@@ -95,7 +95,7 @@ impl Node {
         if bootstrap.knows_promises() {
             first.write(&config.data)?; // before other nodes learn of them
         }
-        let options = StoreOptions { cache_bytes: config.bounds.cache_bytes, ..StoreOptions::default() };
+        let options = StoreOptions { cache_bytes: config.bounds.cache_bytes };
         let store = Store::open(config.data.join("store"), &options)?;
         // Replay panics if an invariant is broken. Usually the program is right and the folder is wrong: for example, one of its subfolders
         // may be an older copy.

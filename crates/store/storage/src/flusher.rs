@@ -206,7 +206,8 @@ impl Shared {
                 state = self.wake.wait(state).unwrap_or_else(PoisonError::into_inner);
             }
             let garbage = std::mem::take(&mut state.garbage);
-            let (next, is_closing) = (take_one_table(&mut state.waiting), state.is_closing);
+            let next = take_one_table(&mut state.waiting);
+            let is_closing = state.is_closing;
             drop(state);
             drop(garbage);
             let Some((stored, layers)) = next else {

@@ -98,7 +98,7 @@ pub enum StoreError {
     /// The disk is full. Data that was durable before still is.
     #[error("the disk is full: the store in {0} cannot be written; make room and start again")]
     Full(String),
-    /// The engine failed with this message. Data that was durable before still is, unless the disk has lost it.
+    /// The engine of this folder failed with this message. Data that was durable before still is, unless the disk has lost it.
     #[error("the store in {0} failed: {1}. Check the disk and the folder's permissions, then start the node again")]
     Engine(String, String),
     /// Merging sorted runs failed. Data that was durable before still is.
@@ -160,7 +160,7 @@ impl Store {
         let merge_gate: Arc<dyn Factory> = Arc::new(MergeGate(Arc::clone(&disk_space)));
         let builder = Database::builder(path)
             .cache_size(options.cache_bytes)
-            .worker_threads(1)
+            .worker_threads(1) // the thread that merges runs
             .max_cached_files(Some(cached_files_max()))
             .with_compaction_filter_factories(Arc::new(move |_: &str| Some(Arc::clone(&merge_gate))));
         // The engine may panic on unexpected bytes instead of returning an error.

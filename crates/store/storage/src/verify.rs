@@ -201,7 +201,9 @@ pub(super) fn take<const LEN: usize>(rest: &mut &[u8]) -> Option<[u8; LEN]> {
 }
 
 fn checksum(path: &Path) -> io::Result<u128> {
-    let (mut file, mut sum, mut part) = (File::open(path)?, Xxh3Default::new(), vec![0; PART_BYTES]);
+    let mut file = File::open(path)?;
+    let mut sum = Xxh3Default::new();
+    let mut part = vec![0; PART_BYTES];
     while let count @ 1.. = file.read(&mut part)? {
         sum.update(&part[..count]);
     }

@@ -68,7 +68,7 @@ impl Database {
     /// Begins a branch at a host that takes writes. `learn_timelines` runs only if a host has to be chosen.
     pub async fn begin(
         &self,
-        isolation: Option<&Isolation>,
+        isolation: Option<Isolation>,
         learn_timelines: impl Future<Output = Result<(), Reason>>,
     ) -> Result<Lease<'_>, Reason> {
         let place = self.branches.place().await;
@@ -122,7 +122,7 @@ impl Database {
     }
 
     /// Tries the hosts in their order. As in libpq, a host that refuses the login ends the search.
-    async fn begin_anew(&self, isolation: Option<&Isolation>) -> Result<Connection, Fault> {
+    async fn begin_anew(&self, isolation: Option<Isolation>) -> Result<Connection, Fault> {
         let mut causes = Vec::new();
         let mut failure = Failure::Unavailable;
         for host in 0..self.host_count() {
@@ -151,8 +151,9 @@ impl Database {
     }
 
     /// Takes no snapshot, so that a branch may begin with `LOCK`.
-    async fn begin_on(&self, connection: &mut Connection, isolation: Option<&Isolation>) -> Result<(), Fault> {
-        let mut statements = vec![isolation.map_or("BEGIN".to_owned(), |it| format!("BEGIN ISOLATION LEVEL {}", it.0))];
+    async fn begin_on(&self, connection: &mut Connection, isolation: Option<Isolation>) -> Result<(), Fault> {
+        let mut statements =
+            vec![isolation.map_or("BEGIN".to_owned(), |it| format!("BEGIN ISOLATION LEVEL {}", it.name()))];
         // Behind a pooler, another program may have left settings in the session.
         statements.extend(["RESET ROLE", "RESET ALL"].map(str::to_owned));
         statements.extend(connection.own_settings());

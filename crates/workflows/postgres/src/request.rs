@@ -16,7 +16,6 @@ const BRANCHES_MAX: usize = 16;
 /// How many statements a branch may have, and how many parameters a statement.
 const STATEMENTS_MAX: usize = 100;
 const PARAMETERS_MAX: usize = 1_000;
-const ISOLATION_LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 /// The words with which a statement may begin.
 const VERBS: [&str; 13] = [
     "SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "WITH", "CALL", "DO", "LOCK", "TRUNCATE", "CREATE", "ALTER",
@@ -41,19 +40,32 @@ pub(crate) struct DatabaseBranch {
     pub statements: Vec<Statement>,
 }
 
-/// One of [`ISOLATION_LEVELS`].
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct Isolation(pub String);
+pub(crate) enum Isolation {
+    ReadCommitted,
+    RepeatableRead,
+    Serializable,
+}
+
+impl Isolation {
+    /// Its name in SQL.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ReadCommitted => "READ COMMITTED",
+            Self::RepeatableRead => "REPEATABLE READ",
+            Self::Serializable => "SERIALIZABLE",
+        }
+    }
+}
 
 impl TryFrom<String> for Isolation {
     type Error = String;
 
     fn try_from(name: String) -> Result<Self, String> {
-        let found = ISOLATION_LEVELS.into_iter().find(|level| level.eq_ignore_ascii_case(&name));
-        found
-            .map(|level| Self(level.to_owned()))
-            .ok_or_else(|| format!("`IsolationLevel` is one of {}", ISOLATION_LEVELS.join(", ")))
+        let all = [Self::ReadCommitted, Self::RepeatableRead, Self::Serializable];
+        let found = all.into_iter().find(|level| level.name().eq_ignore_ascii_case(&name));
+        found.ok_or_else(|| format!("`IsolationLevel` is one of {}", all.map(Self::name).join(", ")))
     }
 }
 

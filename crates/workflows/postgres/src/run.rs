@@ -197,7 +197,7 @@ impl<'r> Running<'r> {
             (Failure::Invalid, format!("the node's configuration has no database {name:.100} in [workflows.databases]"))
         };
         let database = self.shared.databases.get(name).ok_or_else(unknown)?;
-        let lease = database.begin(isolation_level.as_ref(), exchange(self.shared, database)).await?;
+        let lease = database.begin(*isolation_level, exchange(self.shared, database)).await?;
         self.databases.push(name.clone());
         self.sessions.push(Mutex::new(Session::new(database, lease)));
         let session = self.sessions.last_mut().expect("it was just added").get_mut();

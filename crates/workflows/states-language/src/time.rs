@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 
-use chrono::{DateTime, NaiveDate, SecondsFormat};
+use chrono::{DateTime, NaiveDate, SecondsFormat, Utc};
 
 /// Milliseconds since 1970.
 pub type Millis = u64;
@@ -42,9 +42,9 @@ pub(crate) fn parse_exactly(text: &str) -> Option<(i64, i64)> {
     Some((local.and_utc().timestamp() - offset_minutes * 60, nanoseconds))
 }
 
-/// Prints a time as `2026-12-25T18:00:00.000Z`.
+/// Prints a time as `2026-12-25T18:00:00.000Z`. A time after the year 262,142, which no clock shows, is printed as that year's end.
 pub fn text(at: Millis) -> String {
-    let time = DateTime::from_timestamp_millis(at.cast_signed()).unwrap_or_default();
+    let time = i64::try_from(at).ok().and_then(DateTime::from_timestamp_millis).unwrap_or(DateTime::<Utc>::MAX_UTC);
     time.to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 

@@ -19,6 +19,7 @@ use quorate_kv::lock::{Mode, Place, queue_of};
 use quorate_kv::once::ForwardedId;
 use quorate_kv::{Answer, Command, Done, Event, EventKind, LeaseId, Revision};
 use quorate_model::Wire;
+use quorate_node::keyspace::LeaseTime;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::client::Grpc;
@@ -235,8 +236,8 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall<'_>, request: FrontendRequ
         FrontendRequest::TimeToLive(LeaseId(id), keys) => {
             let request = pb::LeaseTimeToLiveRequest { id, keys };
             let answer: pb::LeaseTimeToLiveResponse = outgoing.unary(Rpc::LeaseTimeToLive, request).await?;
-            let time = (answer.ttl >= 0).then_some((1_000 * answer.granted_ttl, 1_000 * answer.ttl));
-            Reply::TimeToLive(client::at(answer.header), time, answer.keys)
+            let time = LeaseTime { granted_ms: 1_000 * answer.granted_ttl, remaining_ms: 1_000 * answer.ttl };
+            Reply::TimeToLive(client::at(answer.header), (answer.ttl >= 0).then_some(time), answer.keys)
         }
         FrontendRequest::Leases => {
             let answer: pb::LeaseLeasesResponse = outgoing.unary(Rpc::LeaseLeases, pb::LeaseLeasesRequest {}).await?;

@@ -170,7 +170,10 @@ async fn next_text(rest: Option<(Watcher, Interval)>) -> Option<(String, Option<
             Ok(":\n\n".to_owned())
         }
     };
-    Some(text.map_or_else(|last| (last, None), |text| (text, Some((watcher, heartbeat)))))
+    match text {
+        Ok(text) => Some((text, Some((watcher, heartbeat)))),
+        Err(last) => Some((last, None)),
+    }
 }
 
 #[derive(Serialize)]

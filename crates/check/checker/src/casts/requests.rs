@@ -8,6 +8,8 @@ use super::{ListSpec, Lists};
 use crate::cast::{Call, Cast, Castable, Status, View};
 use crate::simulate::Draw;
 
+const ASKER_COUNT_MAX: u64 = 5;
+
 /// A message that may be the local message `L` of a log.
 pub trait Carries<L> {
     /// The local message, if this is one.
@@ -41,7 +43,7 @@ pub(super) fn drawn_people<W>(
     wish: impl Fn(&mut Draw, u32) -> W,
 ) -> Vec<(u32, Vec<W>)> {
     let mut numbers = 1..;
-    let people = (0..=draw.below(5)).map(|_| {
+    let people = (0..=draw.below(ASKER_COUNT_MAX)).map(|_| {
         let node = draw.up_to(node_count);
         let wishes = (0..=draw.below(len_max)).zip(&mut numbers).map(|(_, number)| wish(draw, number));
         (node, wishes.collect())

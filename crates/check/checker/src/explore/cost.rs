@@ -44,7 +44,7 @@ struct Depth {
 /// The cost of each operation of the scripts, asker by asker, run one after the other.
 ///
 /// # Panics
-/// If an operation sends messages without end.
+/// If an operation sends messages without end, or to a pid that is neither in the cast nor absent.
 #[must_use]
 pub fn cost<P: Explorable>(cast: &Cast<P>) -> Vec<Cost> {
     costs(&Explorer::new(cast))

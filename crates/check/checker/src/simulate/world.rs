@@ -305,7 +305,8 @@ impl<'a> World<'a> {
             ScheduledEvent::Ring { seat, timer, setting } => {
                 let it = &mut self.seats[seat];
                 if it.alarm(timer).take_if(|set| *set == setting).is_some() {
-                    let (pid, label) = (it.pid, self.trace.is_some().then(|| format!("{:?}", it.process.timer(timer))));
+                    let pid = it.pid;
+                    let label = self.trace.is_some().then(|| format!("{:?}", it.process.timer(timer)));
                     self.note(pid, 2, setting, || What::Alarm { label: label.unwrap_or_default() });
                     self.step(seat, Input::Alarm { timer });
                 }

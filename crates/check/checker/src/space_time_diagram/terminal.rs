@@ -107,8 +107,14 @@ fn arrow(row: &mut Row, from: usize, to: usize, right: char, left: char) {
     row.places[to] = '│';
     match from.cmp(&to) {
         Ordering::Equal => row.places[from] = '●',
-        Ordering::Less => (row.places[from], row.places[to - 1]) = ('├', right),
-        Ordering::Greater => (row.places[from], row.places[to + 1]) = ('┤', left),
+        Ordering::Less => {
+            row.places[from] = '├';
+            row.places[to - 1] = right;
+        }
+        Ordering::Greater => {
+            row.places[from] = '┤';
+            row.places[to + 1] = left;
+        }
     }
 }
 

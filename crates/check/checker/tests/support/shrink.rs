@@ -61,6 +61,8 @@ pub struct Shrunk {
     pub plan: Plan,
     /// What is left of the scripts.
     pub scripts: Vec<(Pid, Vec<AnyMessage>)>,
+    /// The seed of the random choices during the run.
+    pub seed: u64,
     /// The run, with its trace.
     pub run: Simulation,
 }
@@ -107,7 +109,7 @@ pub fn shrink<P: Simulated>(
     let again = catch_unwind(AssertUnwindSafe(|| run(&cast, &plan, &seeds.bounds, seed, true))).ok()?;
     let scripts = cast.outline.askers.iter().filter(|asker| !asker.asks.is_empty());
     let scripts = scripts.map(|asker| (asker.pid, asker.asks.clone())).collect();
-    again.failure.is_some().then_some(Shrunk { plan, scripts, run: again })
+    again.failure.is_some().then_some(Shrunk { plan, scripts, seed, run: again })
 }
 
 fn fails_alike<P: Simulated>(

@@ -129,8 +129,14 @@ impl Wire for Duration {
 impl Wire for SocketAddr {
     fn encode(&self, out: &mut Vec<u8>) {
         match self.ip() {
-            IpAddr::V4(ip) => out.extend([4].into_iter().chain(ip.octets())),
-            IpAddr::V6(ip) => out.extend([6].into_iter().chain(ip.octets())),
+            IpAddr::V4(ip) => {
+                out.push(4);
+                out.extend(ip.octets());
+            }
+            IpAddr::V6(ip) => {
+                out.push(6);
+                out.extend(ip.octets());
+            }
         }
         out.extend(self.port().to_le_bytes());
     }

@@ -164,6 +164,7 @@ impl Wire for Profile {
         Ok(profile)
     }
 }
+
 #[cfg(test)]
 mod tests {
     use alloc::string::ToString;

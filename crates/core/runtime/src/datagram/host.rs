@@ -146,7 +146,10 @@ where
     }
 
     fn write_records(&mut self) {
-        let record_count = std::iter::from_fn(|| self.outbox.take_record().map(drop)).count();
+        let mut record_count = 0;
+        while self.outbox.take_record().is_some() {
+            record_count += 1;
+        }
         if record_count == 0 {
             return;
         }

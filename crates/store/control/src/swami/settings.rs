@@ -3,8 +3,10 @@
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
-use super::{Answer, DEFAULT, Refusal, State};
+use super::{Answer, CHAIN_COUNT_MAX, DEFAULT, Refusal, State};
 use crate::settings::{Change, Key, LEVEL, Setting, Settings, VALUES_LEN_MAX, Value, Values};
+
+const _: () = assert!(VALUES_LEN_MAX == 4 * CHAIN_COUNT_MAX, "each keyspace has room for four values");
 
 impl State {
     /// The cluster's value for the keyspace with this number; `None` if the cluster has none, and the node's own file decides.

@@ -44,6 +44,7 @@ impl Gate {
     }
 
     /// Checks a request, and answers it at this node or at a member of its keyspace. A lock or a campaign without a lease gets a new one.
+    /// A client that repeats its request with the same lease, perhaps at another node, finds its place again.
     pub fn answer<'a>(&'a self, call: &'a Call, mut request: Request) -> Pending<'a, Reply> {
         Box::pin(async move {
             if let Request::Lock(LockRequest { lease, .. }) | Request::Campaign { lease, .. } = &mut request

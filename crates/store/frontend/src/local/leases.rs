@@ -59,7 +59,7 @@ pub(super) async fn time_to_live(
             keys.extend(keys_of(&view, lease).await?);
         }
     }
-    Ok(Reply::TimeToLive(view.revision(), time.map(|time| (time.granted_ms, time.remaining_ms)), keys))
+    Ok(Reply::TimeToLive(view.revision(), time, keys))
 }
 
 pub(super) async fn list(stores: &Stores) -> Result<Reply, Declined> {

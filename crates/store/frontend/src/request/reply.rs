@@ -7,6 +7,7 @@ use quorate_kv::lock::Place;
 use quorate_kv::share::Page;
 use quorate_kv::{Alarm, Answer, Done, Event, Found, KeyValue, LeaseId, OpDone, Revision, TxnDone};
 use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
+use quorate_node::keyspace::LeaseTime;
 
 use crate::error::Error;
 use crate::limits::MemoryPermit;
@@ -27,8 +28,8 @@ pub enum Reply {
     Granted(Revision, LeaseId, i64),
     /// The request was carried out, and has no other result.
     At(Revision),
-    /// The granted and the remaining time of a lease in milliseconds, if the lease exists, and its keys.
-    TimeToLive(Revision, Option<(i64, i64)>, Vec<Bytes>),
+    /// The time of a lease, if the lease exists, and its keys.
+    TimeToLive(Revision, Option<LeaseTime>, Vec<Bytes>),
     /// All leases.
     Leases(Revision, Vec<LeaseId>),
     /// The queue place with which the client now holds a lock, or leads an election.

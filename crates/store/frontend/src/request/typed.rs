@@ -6,7 +6,7 @@ use quorate_control::swami::{self, State};
 use quorate_kv::lock::Place;
 use quorate_kv::share::Page;
 use quorate_kv::{Alarm, Answer, Done, Event, KeyValue, LeaseId, Revision, TxnDone};
-use quorate_node::keyspace::RegisterAnswer;
+use quorate_node::keyspace::{LeaseTime, RegisterAnswer};
 use quorate_protocols::abd::{self, Version, Versioned};
 
 use super::reply::{Granted, LeaderEvent, RangeReply, Reply, TxnReply, Written};
@@ -62,7 +62,7 @@ table! { Reply:
     Revision { Reply::At(revision) => revision }
     Granted { Reply::Granted(revision, lease, term_ms) => (revision, lease, term_ms) }
     (Revision, Vec<LeaseId>) { Reply::Leases(revision, leases) => (revision, leases) }
-    (Revision, Option<(i64, i64)>, Vec<Bytes>) { Reply::TimeToLive(revision, time, keys) => (revision, time, keys) }
+    (Revision, Option<LeaseTime>, Vec<Bytes>) { Reply::TimeToLive(revision, time, keys) => (revision, time, keys) }
     (Revision, Place) { Reply::Holds(revision, place) => (revision, place) }
     LeaderEvent { Reply::Leader(revision, leader) => LeaderEvent { revision, leader } }
     Answer { Reply::Resharded(answer) => answer }

@@ -8,7 +8,7 @@ use quorate_kv::{Answer, LeaseId};
 use quorate_model::{Instant, Wire, wire_enum, wire_struct};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use super::Refusal;
+use super::{LeaseTime, Refusal};
 
 /// How many answers may wait for the next confirmation. Further ones are dropped, and their requests are sent again.
 const UNCONFIRMED_MAX: usize = 1 << 16;
@@ -34,8 +34,8 @@ pub enum PeerRpcBody {
     KeptAlive(Option<i64>),
     /// How long does this lease have left?
     Remaining(LeaseId),
-    /// The answer: the granted and the remaining time, in milliseconds; `None` if the lease does not exist.
-    RemainingIs(Option<(i64, i64)>),
+    /// The answer; `None` if the lease does not exist.
+    RemainingIs(Option<LeaseTime>),
     /// At this index of the log, the sender's store had this hash.
     Holds(u64, u64),
 }
@@ -118,6 +118,10 @@ impl Wire for PeerRpc {
     wire_struct!(id, body);
 }
 
+impl Wire for LeaseTime {
+    wire_struct!(granted_ms, remaining_ms);
+}
+
 impl Wire for PeerRpcId {
     wire_struct!(node, number);
 }
@@ -150,7 +154,7 @@ mod tests {
             PeerRpcBody::KeepAlive(LeaseId(-5)),
             PeerRpcBody::KeptAlive(None),
             PeerRpcBody::Remaining(LeaseId(i64::MAX)),
-            PeerRpcBody::RemainingIs(Some((60, 3))),
+            PeerRpcBody::RemainingIs(Some(LeaseTime { granted_ms: 60, remaining_ms: 3 })),
             PeerRpcBody::Holds(9, u64::MAX),
         ] {
             let rpc = PeerRpc { id, body };

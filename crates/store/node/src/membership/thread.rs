@@ -102,7 +102,8 @@ impl Gossip {
         let seal = Seal::new(me, member.next_epoch(), ring, Options::default().members_len_max);
         let mut datagrams = Datagrams::new(socket, seal).await.context("the socket for gossip is broken")?;
         let metrics = datagrams.metrics();
-        let (mut located, load) = (BTreeSet::new(), LoadMeter::new());
+        let load = LoadMeter::new();
+        let mut located = BTreeSet::new();
         for (node, address) in others {
             // The resolver looks up host names later.
             if let Ok(address) = address.parse() {

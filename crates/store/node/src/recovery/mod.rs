@@ -112,7 +112,8 @@ impl Draft {
         let cannot_read =
             || format!("{} is no data folder of a node: `data` in the configuration names it", data.display());
         let disk = Folder::existing(data.join("log")).with_context(cannot_read)?;
-        ensure!(config.identity().has_log(&disk)?, cannot_read());
+        let has_log = config.identity().has_log(&disk)?;
+        ensure!(has_log, cannot_read());
         let lock = disk.lock().with_context(|| format!("node {} runs: stop it first", config.node))?;
         let folder = DraftFolder::new(&data)?;
         let survey = Survey {

@@ -422,22 +422,25 @@ impl Execution {
         };
         let operations: Vec<_> = self.ledger.iter().enumerate().map(describe).collect();
         let done = self.ledger.iter().filter(|operation| operation.state == OperationState::Compensated).count();
-        let under_way = self.compensation.as_ref();
-        let (end, failing) = (under_way.map(|it| &it.end), under_way.and_then(|it| it.failing.as_ref()));
-        let children = under_way.map(|_| self.children_to_stop()).filter(|children| !children.is_empty());
-        Some(json::without_nulls(json!({
-            "status": status,
-            "done": done,
-            "total": operations.len(),
-            "operations": operations,
-            "failing": failing.map(|(error, count)| json!({"error": error, "attempts": count})),
-            "endsAs": end.map(|end| end.status.name()),
-            "error": end.map(|end| &end.error),
-            "cause": end.map(|end| &end.cause),
-            "reason": self.parking_reason(),
-            "childCount": children.as_ref().map(Vec::len),
-            "children": children.map(|all| Vec::from_iter(all.into_iter().flatten().take(CHILDREN_NAMED_MAX))),
-        })))
+        let mut description =
+            json!({"status": status, "done": done, "total": operations.len(), "operations": operations});
+        if let Some(Compensation { end, parked, failing, .. }) = &self.compensation {
+            if let Some((error, count)) = failing {
+                description["failing"] = json!({"error": error, "attempts": count});
+            }
+            description["endsAs"] = end.status.name().into();
+            for (name, text) in [("error", &end.error), ("cause", &end.cause), ("reason", parked)] {
+                if let Some(text) = text {
+                    description[name] = text.as_str().into();
+                }
+            }
+            let children = self.children_to_stop();
+            if !children.is_empty() {
+                description["childCount"] = children.len().into();
+                description["children"] = children.into_iter().flatten().take(CHILDREN_NAMED_MAX).collect();
+            }
+        }
+        Some(description)
     }
 }
 

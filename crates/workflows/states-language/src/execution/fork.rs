@@ -132,7 +132,7 @@ impl Run<'_, '_> {
                 fork.running.insert(child);
                 let after = fork.after;
                 match fork.map_run {
-                    Some(_) => self.delegate(id, child, true),
+                    Some(_) => self.delegate_again(id, child),
                     None => self.resume(child, after),
                 }
                 continue;
@@ -219,7 +219,7 @@ impl Run<'_, '_> {
         let branch = Branch { parent: Some(id), index, more_items: items - 1, previous, ..Branch::default() };
         if is_distributed {
             self.execution.branches.insert(child, Branch { state: first.into(), input, ..branch });
-            return self.delegate(id, child, false);
+            return self.delegate(id, child);
         }
         self.execution.branches.insert(child, branch);
         if let Some(started) = self.tell_iteration(id, child, "MapIterationStarted") {

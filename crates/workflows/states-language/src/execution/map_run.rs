@@ -244,16 +244,21 @@ impl Run<'_, '_> {
         Ok(())
     }
 
-    /// Lets an execution of its own run a child. With `redrives`, that execution exists, and has halted.
-    pub fn delegate(&mut self, id: BranchId, child: BranchId, redrives: bool) {
+    pub fn delegate(&mut self, id: BranchId, child: BranchId) {
+        self.count_child(id, child, Status::Running);
+        let call = self.execution.next_id();
+        self.suspend(child, Phase::Delegating { call, redrives: false });
+    }
+
+    pub fn delegate_again(&mut self, id: BranchId, child: BranchId) {
         let items = self.execution.branch(child).more_items + 1;
-        if redrives && let Some(map_run) = self.execution.map_run_mut(id) {
+        if let Some(map_run) = self.execution.map_run_mut(id) {
             map_run.items.pending_redrive = map_run.items.pending_redrive.saturating_sub(items);
             map_run.executions.pending_redrive = map_run.executions.pending_redrive.saturating_sub(1);
         }
         self.count_child(id, child, Status::Running);
         let call = self.execution.next_id();
-        self.suspend(child, Phase::Delegating { call, redrives });
+        self.suspend(child, Phase::Delegating { call, redrives: true });
     }
 
     /// Counts the start or the end of a child, and returns the map run's ARN.

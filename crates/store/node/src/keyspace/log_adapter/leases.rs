@@ -138,7 +138,7 @@ impl LogAdapter {
             PeerRpcBody::Remaining(lease) => {
                 let member = self.member(cx);
                 let Some(time) = self.lessor.time(lease, member, now) else { return self.defer_rpc(from, rpc) };
-                let body = PeerRpcBody::RemainingIs(time.map(|time| (time.granted_ms, time.remaining_ms)));
+                let body = PeerRpcBody::RemainingIs(time);
                 self.answer_rpc(PeerRpc { id: rpc.id, body }, cx);
             }
             PeerRpcBody::Holds(index, hash) => self.comparison.on_hash(from.node, index, hash),
@@ -149,7 +149,6 @@ impl LogAdapter {
             }
             PeerRpcBody::RemainingIs(time) => {
                 if let Some(PendingRpc { caller: PeerRpcCaller::Remaining(sender), .. }) = self.rpcs.remove(&rpc.id) {
-                    let time = time.map(|(granted_ms, remaining_ms)| LeaseTime { granted_ms, remaining_ms });
                     let _ = sender.send(Ok(time));
                 }
             }

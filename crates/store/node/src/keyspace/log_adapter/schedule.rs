@@ -19,6 +19,7 @@ pub struct Schedule(Arc<Mutex<Option<Timers>>>);
 pub(super) fn resume(options: &AdapterOptions) -> Timers {
     let left = options.schedule.0.lock().unwrap_or_else(PoisonError::into_inner).take();
     let retention = Retention::of(options.bounds.idempotency_ttl());
+    // `follow_settings` gives the comparison its interval at the first tick.
     left.unwrap_or((retention, Compactor::of(options.auto_compaction), Comparison::default()))
 }
 

@@ -41,7 +41,8 @@ impl KeyspaceInstance {
             adapter = adapter.after_a_loss(Box::new(move || log_start.filled(&folder)));
         }
         let host = self.open_host(disk, bounds.log_bytes / COMPACTED_SHARE, processes, adapter, end.incoming)?;
-        let (backend, timer) = (LocalBackend::Store(keyspace), TickTimer::default());
+        let backend = LocalBackend::Store(keyspace);
+        let timer = TickTimer::default();
         Ok(Opened { host, backend, requests: end.requests, tick: || KeyspaceRequest::Tick, timer, store: Some(store) })
     }
 }

@@ -30,7 +30,7 @@ impl KeyspaceInstance {
         }
         let (disk, log_start) = self.open_log().await?;
         let folder = self.context.folder(self.number);
-        let options = StoreOptions { cache_bytes: bounds.cache_bytes / CACHE_SHARE, ..StoreOptions::default() };
+        let options = StoreOptions { cache_bytes: bounds.cache_bytes / CACHE_SHARE };
         let store = Store::open(folder.join("store"), &options)?;
         let kv = Kv::new(store.table("kv")?, bounds.quota_bytes);
         let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, bounds.request_timeout());
@@ -53,7 +53,8 @@ impl KeyspaceInstance {
             store: store.clone(),
         };
         let secondary = SecondaryKeyspace::new(replication, self.move_reporter(), self.context.system.clone());
-        let (side, timer) = (KeyspaceSide::Secondary(Box::new(secondary)), TickTimer::default());
+        let side = KeyspaceSide::Secondary(Box::new(secondary));
+        let timer = TickTimer::default();
         let adapter = LogAdapter::new(options, side, &end, self.metrics.clone(), timer.clone());
         let host = self.open_host(disk, bounds.cut_growth_bytes(), processes, adapter, end.incoming)?;
         let member = host.driver().process(ordered_by.member(me, self.number));
