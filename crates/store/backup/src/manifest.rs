@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_control::settings::Values;
 use quorate_control::swami::{DEFAULT, NewKeyspace, Replication, State};
 use quorate_kv::Revision;
-use quorate_model::{Wire, wire_struct};
+use quorate_model::wire_struct;
 
 /// The bucket that etcd does not have, and its keys.
 pub const OWN_BUCKET: &str = "quorate";
@@ -95,14 +95,6 @@ pub fn bucket(number: u32, part: &str) -> String {
     if number == 0 { part.to_owned() } else { format!("{OWN_BUCKET}/{number}/{part}") }
 }
 
-impl Wire for SavedKeyspace {
-    wire_struct!(number, name, wish, totals);
-}
-
-impl Wire for SavedSettings {
-    wire_struct!(commanded, adopted, least_copies);
-}
-
-impl Wire for Totals {
-    wire_struct!(revision, compacted, keys, leases);
-}
+wire_struct!(SavedKeyspace { number, name, wish, totals });
+wire_struct!(SavedSettings { commanded, adopted, least_copies });
+wire_struct!(Totals { revision, compacted, keys, leases });

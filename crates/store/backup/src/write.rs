@@ -44,9 +44,7 @@ impl Piece {
     }
 }
 
-impl Wire for Piece {
-    wire_enum! { "piece of a snapshot", 1 => Entries(entries), 2 => Bucket(name), 3 => End(totals), }
-}
+wire_enum! { Piece, "piece of a snapshot", 1 => Entries(entries), 2 => Bucket(name), 3 => End(totals), }
 
 /// Exports a keyspace on a log, until `send` breaks off.
 pub fn export_history<T: Table>(view: &View<T>, send: impl FnMut(Piece) -> ControlFlow<()>) -> ControlFlow<()> {

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_kv::Refused;
-use quorate_model::{DecodeError, Wire, wire_enum};
+use quorate_model::{DecodeError, wire_enum};
 use quorate_node::keyspace::Refusal;
 use quorate_node::mounts::RoutingError;
 
@@ -259,25 +259,23 @@ fn ring(names: &[Bytes]) -> String {
     }
 }
 
-impl Wire for Error {
-    wire_enum! { "error",
-        1 => EmptyKey, 2 => KeyNotFound, 3 => ValueProvided, 4 => LeaseProvided, 5 => TooManyOps, 6 => DuplicateKey,
-        7 => Compacted, 8 => FutureRevision, 9 => NoSpace, 10 => LeaseNotFound, 11 => LeaseExists,
-        12 => RequestTooLarge, 13 => ReadsTooMuch, 14 => KeyTooLong, 15 => TooManyRequests, 16 => LogFull,
-        17 => KeysMoved, 18 => InvalidOperationId, 19 => OperationIdReused, 20 => TooManyOperationIds,
-        21 => AnswerNotRemembered, 22 => AnswerTooLarge, 23 => AnswerNotRead, 24 => NoLeader, 25 => Removed,
-        26 => Stopped, 27 => TimedOut, 28 => Corrupt, 29 => Unhealthy, 30 => SessionExpired, 31 => LockHeld,
-        32 => ElectionNoLeader, 33 => ElectionNotLeader, 34 => ShardsHaveNoRevision, 35 => ShardsTakeNoId,
-        36 => WatchMoved, 37 => DuplicateWatchId, 38 => EmptyWatch, 39 => ReshardedByAnother, 40 => UnexpectedReply,
-        41 => SeveralKeyspaces(one, other), 42 => SeveralShards(name), 43 => Unsupported { name, kind, can, others },
-        44 => OperationIdsUnsupported { name, kind }, 45 => Deadlock(names), 46 => Other { code, text },
-        47 => NodesOnly, 50 => NotUpgraded,
-        60 => Users(refusal), 61 => NodeSilent(node), 62 => NoCredentials, 63 => InvalidToken, 64 => OldToken,
-        65 => InvalidSignature, 66 => PermissionDenied, 67 => AuthNotEnabled, 68 => AuthFailed, 69 => NoPassword,
-        70 => TooManyLogins, 71 => InvalidHash, 72 => VerifyOnly,
-        80 => KeysPrepared,
-        90 => ReadTimedOut, 91 => KeyspaceLeaderless(name), 92 => KeyspaceTimedOut(name),
-    }
+wire_enum! { Error, "error",
+    1 => EmptyKey, 2 => KeyNotFound, 3 => ValueProvided, 4 => LeaseProvided, 5 => TooManyOps, 6 => DuplicateKey,
+    7 => Compacted, 8 => FutureRevision, 9 => NoSpace, 10 => LeaseNotFound, 11 => LeaseExists,
+    12 => RequestTooLarge, 13 => ReadsTooMuch, 14 => KeyTooLong, 15 => TooManyRequests, 16 => LogFull,
+    17 => KeysMoved, 18 => InvalidOperationId, 19 => OperationIdReused, 20 => TooManyOperationIds,
+    21 => AnswerNotRemembered, 22 => AnswerTooLarge, 23 => AnswerNotRead, 24 => NoLeader, 25 => Removed,
+    26 => Stopped, 27 => TimedOut, 28 => Corrupt, 29 => Unhealthy, 30 => SessionExpired, 31 => LockHeld,
+    32 => ElectionNoLeader, 33 => ElectionNotLeader, 34 => ShardsHaveNoRevision, 35 => ShardsTakeNoId,
+    36 => WatchMoved, 37 => DuplicateWatchId, 38 => EmptyWatch, 39 => ReshardedByAnother, 40 => UnexpectedReply,
+    41 => SeveralKeyspaces(one, other), 42 => SeveralShards(name), 43 => Unsupported { name, kind, can, others },
+    44 => OperationIdsUnsupported { name, kind }, 45 => Deadlock(names), 46 => Other { code, text },
+    47 => NodesOnly, 50 => NotUpgraded,
+    60 => Users(refusal), 61 => NodeSilent(node), 62 => NoCredentials, 63 => InvalidToken, 64 => OldToken,
+    65 => InvalidSignature, 66 => PermissionDenied, 67 => AuthNotEnabled, 68 => AuthFailed, 69 => NoPassword,
+    70 => TooManyLogins, 71 => InvalidHash, 72 => VerifyOnly,
+    80 => KeysPrepared,
+    90 => ReadTimedOut, 91 => KeyspaceLeaderless(name), 92 => KeyspaceTimedOut(name),
 }
 
 impl From<Refused> for Error {

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_model::{Wire, wire_struct};
+use quorate_model::wire_struct;
 use tokio::time::timeout;
 
 use crate::connection::Connection;
@@ -283,13 +283,8 @@ fn position(text: &str) -> Option<u64> {
     Some((high << 32) | low)
 }
 
-impl Wire for Server {
-    wire_struct!(system, database, timeline, life);
-}
-
-impl Wire for Origin {
-    wire_struct!(server, host, xid, position);
-}
+wire_struct!(Server { system, database, timeline, life });
+wire_struct!(Origin { server, host, xid, position });
 
 #[cfg(test)]
 mod tests {

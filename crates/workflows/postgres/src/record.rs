@@ -106,17 +106,10 @@ impl Recorded {
     }
 }
 
-impl Wire for Recorded {
-    wire_struct!(id, run, databases, result);
-}
+wire_struct!(Recorded { id, run, databases, result });
+wire_struct!(TransactionId { execution, operation, attempt });
 
-impl Wire for TransactionId {
-    wire_struct!(execution, operation, attempt);
-}
-
-impl Wire for Failure {
-    wire_enum! { "failure of a commit", 1 => Invalid, 2 => Rejected, 3 => Conflict, 4 => Unavailable, }
-}
+wire_enum! { Failure, "failure of a commit", 1 => Invalid, 2 => Rejected, 3 => Conflict, 4 => Unavailable, }
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::{Decision, Decisions, Kind, Outcome, Report, Run, Trouble};
-use quorate_model::{Wire, wire_struct};
+use quorate_model::wire_struct;
 
 use crate::loss::record_sighting;
 use crate::origin::{Fate, Origin};
@@ -218,10 +218,5 @@ impl Roster {
     }
 }
 
-impl Wire for Roster {
-    wire_struct!(id, run, branches);
-}
-
-impl Wire for Listed {
-    wire_struct!(database, gid, origin);
-}
+wire_struct!(Roster { id, run, branches });
+wire_struct!(Listed { database, gid, origin });

@@ -113,6 +113,4 @@ impl Shared {
     }
 }
 
-impl Wire for Latest {
-    wire_struct!(system, timeline, host, fork);
-}
+wire_struct!(Latest { system, timeline, host, fork });

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_kv::lock::{Mode, Place, QueueRequest, queue, queue_of};
 use quorate_kv::{Command, Expiry, Kv, LeaseId, MemoryTable, Op, Put, Revision, Txn, View};
-use quorate_model::{Context, Event, Instant, Machine as _, Pid, Process, Wire, wire_enum};
+use quorate_model::{Context, Event, Instant, Machine as _, Pid, Process, wire_enum};
 use quorate_protocols::alf::{Holder, Message, Terms, Timer};
 use quorate_protocols::part::{self, Contains};
 
@@ -235,9 +235,7 @@ impl From<Infallible> for AlfRecord {
     }
 }
 
-impl Wire for AlfRecord {
-    wire_enum! { "record", 1 => Command(command), 2 => Base(store), }
-}
+wire_enum! { AlfRecord, "record", 1 => Command(command), 2 => Base(store), }
 
 impl Process for AlfRole {
     type Message = Message;

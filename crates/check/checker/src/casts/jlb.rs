@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_model::{Context, Event, NodeId, Pid, Process, Service, Wire, wire_enum};
+use quorate_model::{Context, Event, NodeId, Pid, Process, Service, wire_enum};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{
     self, Fleet, Flow, HostAgent, Options, Packet, PeerMessage, ServiceAddress, Stage, Tracker, Transport, pid,
@@ -284,11 +284,9 @@ pub enum Message {
     FleetAndRequest(Arc<Fleet>, Packet),
 }
 
-impl Wire for Message {
-    wire_enum! { "message of a fleet",
-        1 => Peer(message), 2 => Request(packet), 3 => Reply(packet), 4 => Close(flow), 5 => Register(machine, revision),
-        6 => Dead, 7 => Suspect(nodes), 8 => Fleet(fleet), 9 => FleetAndRequest(fleet, packet),
-    }
+wire_enum! { Message, "message of a fleet",
+    1 => Peer(message), 2 => Request(packet), 3 => Reply(packet), 4 => Close(flow), 5 => Register(machine, revision),
+    6 => Dead, 7 => Suspect(nodes), 8 => Fleet(fleet), 9 => FleetAndRequest(fleet, packet),
 }
 
 // Short, since traces and diagrams are full of them.

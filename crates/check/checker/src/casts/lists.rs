@@ -125,9 +125,7 @@ impl Machine for Lists {
     }
 }
 
-impl Wire for Append {
-    wire_struct!(key, item);
-}
+wire_struct!(Append { key, item });
 
 /// The sequential specification of lists.
 #[derive(Clone, Copy, Debug, Default)]

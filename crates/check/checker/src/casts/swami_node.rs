@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_control::swami::Message;
-use quorate_model::{Context, Event, Instant, NodeId, Pid, Process, Wire, wire_enum};
+use quorate_model::{Context, Event, Instant, NodeId, Pid, Process, wire_enum};
 use quorate_protocols::chain::Configuration;
 use quorate_protocols::chain::membership;
 
@@ -207,6 +207,4 @@ impl Process for ChainNode {
     }
 }
 
-impl Wire for NodeRecord {
-    wire_enum! { "stand-in's record", 1 => Configured(configuration), 2 => CaughtUp(prefix_len), }
-}
+wire_enum! { NodeRecord, "stand-in's record", 1 => Configured(configuration), 2 => CaughtUp(prefix_len), }

@@ -1,7 +1,7 @@
 //! The processes of the swami's casts, as one type.
 
 use quorate_control::swami::{self, Message, State, Swami};
-use quorate_model::{Context, Event, Process, Wire, wire_enum};
+use quorate_model::{Context, Event, Process, wire_enum};
 use quorate_protocols::part::{self, Contains};
 
 use super::stub_system_log::{StubSystemLog, Turn};
@@ -62,9 +62,7 @@ impl From<NodeRecord> for SwamiRecord {
     }
 }
 
-impl Wire for SwamiRecord {
-    wire_enum! { "record", 1 => System(record), 2 => Node(record), }
-}
+wire_enum! { SwamiRecord, "record", 1 => System(record), 2 => Node(record), }
 
 impl Process for SwamiRole {
     type Message = Message;

@@ -14,7 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use quorate_model::{NodeId, Wire, wire_struct};
+use quorate_model::{NodeId, wire_struct};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -34,9 +34,7 @@ pub struct Founding {
     pub is_first_epoch: bool,
 }
 
-impl Wire for Founding {
-    wire_struct!(members, number, is_first_epoch);
-}
+wire_struct!(Founding { members, number, is_first_epoch });
 
 /// Remembers, across restarts, which nodes this one has met.
 pub trait KnownNodes: fmt::Debug + Send + Sync {

@@ -74,9 +74,7 @@ pub struct Supported {
     pub agreed: u32,
 }
 
-impl Wire for Supported {
-    wire_struct!(built, agreed);
-}
+wire_struct!(Supported { built, agreed });
 
 /// Why a connection was refused. It is closed, and nothing was delivered. The dialer tries again later.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -15,7 +15,7 @@
 //! Rejected: one connection whose writer takes urgent messages first. They would still wait behind the bytes that the kernels already hold,
 //! and behind the retransmission of a lost packet.
 
-use quorate_model::{Wire, wire_enum};
+use quorate_model::wire_enum;
 
 /// The most bytes that may wait on the urgent lane, in the send queue of a peer and in the mailbox of a host.
 pub(super) const URGENT_BYTES_MAX: usize = 4 << 20;
@@ -39,6 +39,4 @@ impl Lane {
     pub const BOTH: [Self; 2] = [Self::Urgent, Self::Bulk];
 }
 
-impl Wire for Lane {
-    wire_enum! { "lane", 0 => Urgent, 1 => Bulk, 2 => Requests, }
-}
+wire_enum! { Lane, "lane", 0 => Urgent, 1 => Bulk, 2 => Requests, }

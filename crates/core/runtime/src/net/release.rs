@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use quorate_model::{Wire, wire_struct};
+use quorate_model::wire_struct;
 
 /// The number of a release. Source: semantic versioning, where a minor release may add features and not remove any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,9 +47,7 @@ impl fmt::Display for Release {
     }
 }
 
-impl Wire for Release {
-    wire_struct!(major, minor, patch);
-}
+wire_struct!(Release { major, minor, patch });
 
 #[cfg(test)]
 mod tests {

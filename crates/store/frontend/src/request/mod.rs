@@ -21,7 +21,7 @@ use bytes::Bytes;
 use quorate_kv::lock::{Mode, Place};
 use quorate_kv::share::{Copied, Leaving};
 use quorate_kv::{Alarm, Command, LeaseId, Op, Range, Reshard, Span, Txn};
-use quorate_model::{Wire, wire_enum, wire_struct};
+use quorate_model::{wire_enum, wire_struct};
 use quorate_node::keyspace::View;
 
 pub use caller::{Caller, Connection};
@@ -289,36 +289,22 @@ pub fn spans_of(txn: &Txn) -> Vec<Span> {
     spans
 }
 
-impl Wire for LockRequest {
-    wire_struct!(name, lease, mode, value, has_other_locks, is_resumable, wait_ms);
+wire_struct!(LockRequest { name, lease, mode, value, has_other_locks, is_resumable, wait_ms });
+wire_struct!(Call { caller, requires_leader, operation_id, forwarded_for });
+
+wire_enum! { Request, "request",
+    1 => Range(request), 2 => Read(txn, serializable), 3 => Change(command), 4 => GrantLease { id, term_ms, prolongs },
+    5 => RevokeLease(lease), 6 => TimeToLive(lease, keys), 7 => Leases, 8 => Lock(request), 9 => Unlock(key),
+    10 => Campaign { name, lease, value }, 11 => Proclaim(place, value), 12 => Leader(name),
+    13 => Resign(place), 14 => Reshard(shard, request), 15 => CorruptAlarms(number), 16 => LowerAlarm(number, alarm),
+    40 => RefreshUsers, 41 => CheckLease(check), 50 => Internal(number, request),
+    60 => Branch(number, request),
 }
 
-impl Wire for Call {
-    wire_struct!(caller, requires_leader, operation_id, forwarded_for);
-}
+wire_struct!(RangeRequest { range, serializable, page_bytes, accepts_stream, shard });
+wire_struct!(Shard { number, count });
 
-impl Wire for Request {
-    wire_enum! { "request",
-        1 => Range(request), 2 => Read(txn, serializable), 3 => Change(command), 4 => GrantLease { id, term_ms, prolongs },
-        5 => RevokeLease(lease), 6 => TimeToLive(lease, keys), 7 => Leases, 8 => Lock(request), 9 => Unlock(key),
-        10 => Campaign { name, lease, value }, 11 => Proclaim(place, value), 12 => Leader(name),
-        13 => Resign(place), 14 => Reshard(shard, request), 15 => CorruptAlarms(number), 16 => LowerAlarm(number, alarm),
-        40 => RefreshUsers, 41 => CheckLease(check), 50 => Internal(number, request),
-        60 => Branch(number, request),
-    }
-}
-
-impl Wire for RangeRequest {
-    wire_struct!(range, serializable, page_bytes, accepts_stream, shard);
-}
-
-impl Wire for Shard {
-    wire_struct!(number, count);
-}
-
-impl Wire for ReshardRequest {
-    wire_enum! { "request of a resharder", 1 => Order(claim, order), 2 => Leaving(leaving, copied), }
-}
+wire_enum! { ReshardRequest, "request of a resharder", 1 => Order(claim, order), 2 => Leaving(leaving, copied), }
 
 /// All keys that a write compares, reads or writes.
 pub(crate) fn spans_of_command(command: &Command) -> Vec<Span> {

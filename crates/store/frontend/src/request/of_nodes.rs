@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_kv::prepared::{Branch, Commit};
 use quorate_kv::{Command, LeaseId, Revision, Span, Txn};
-use quorate_model::{Wire, wire_enum, wire_struct};
+use quorate_model::{wire_enum, wire_struct};
 
 /// A request to an internal keyspace.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,20 +57,12 @@ pub(crate) enum Right {
     Write,
 }
 
-impl Wire for InternalRequest {
-    wire_enum! { "request to an internal keyspace", 1 => Read(txn), 2 => Change(command), 3 => Changes(span, from), }
+wire_enum! { InternalRequest, "request to an internal keyspace", 1 => Read(txn), 2 => Change(command), 3 => Changes(span, from), }
+
+wire_enum! { BranchRequest, "request of a coordinator",
+    1 => Prepare(branch), 2 => Rehearse { run, chosen }, 3 => Finish { run, commit }, 4 => List,
 }
 
-impl Wire for BranchRequest {
-    wire_enum! { "request of a coordinator",
-        1 => Prepare(branch), 2 => Rehearse { run, chosen }, 3 => Finish { run, commit }, 4 => List,
-    }
-}
+wire_struct!(LeaseCheck { keyspace, user, right, lease, is_required });
 
-impl Wire for LeaseCheck {
-    wire_struct!(keyspace, user, right, lease, is_required);
-}
-
-impl Wire for Right {
-    wire_enum! { "right", 1 => Read, 2 => Write, }
-}
+wire_enum! { Right, "right", 1 => Read, 2 => Write, }

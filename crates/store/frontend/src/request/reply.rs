@@ -184,24 +184,18 @@ pub(crate) fn kvs_bytes(kvs: &[KeyValue]) -> usize {
     kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
 }
 
-impl Wire for Outline {
-    wire_struct!(revision, count, more, message_bytes);
+wire_struct!(Outline { revision, count, more, message_bytes });
+
+wire_enum! { Reply, "reply",
+    1 => Range(reply), 2 => Read(reply), 3 => Changed(revision, done), 4 => Granted(revision, lease, term_ms), 5 => At(revision),
+    6 => TimeToLive(revision, time, keys), 7 => Leases(revision, leases), 8 => Holds(revision, place),
+    9 => Leader(revision, leader), 10 => Resharded(answer), 11 => Leaving(page), 12 => Alarms(alarms),
+    40 => Allowed(is_allowed), 50 => Changes(revision, events),
+    60 => Runs(runs),
 }
 
-impl Wire for Reply {
-    wire_enum! { "reply",
-        1 => Range(reply), 2 => Read(reply), 3 => Changed(revision, done), 4 => Granted(revision, lease, term_ms), 5 => At(revision),
-        6 => TimeToLive(revision, time, keys), 7 => Leases(revision, leases), 8 => Holds(revision, place),
-        9 => Leader(revision, leader), 10 => Resharded(answer), 11 => Leaving(page), 12 => Alarms(alarms),
-        40 => Allowed(is_allowed), 50 => Changes(revision, events),
-        60 => Runs(runs),
-    }
-}
-
-/// The message of a [`RangeReply::Streamed`] has only the outline. The keys follow in further messages.
-impl Wire for RangeReply {
-    wire_enum! { "reply to a range", 1 => Whole(whole), 2 => Streamed(streamed), }
-}
+// The message of a streamed range has only the outline. The keys follow in further messages.
+wire_enum! { RangeReply, "reply to a range", 1 => Whole(whole), 2 => Streamed(streamed), }
 
 impl Wire for StreamedRange {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -235,6 +229,4 @@ impl Wire for TxnReply {
     }
 }
 
-impl Wire for LeaderEvent {
-    wire_struct!(revision, leader);
-}
+wire_struct!(LeaderEvent { revision, leader });

@@ -1,7 +1,7 @@
 //! The requests and the answers of a watch stream.
 
 use quorate_kv::{Revision, Span};
-use quorate_model::{Wire, wire_enum, wire_struct};
+use quorate_model::{wire_enum, wire_struct};
 
 use super::events::Events;
 use crate::error::Error;
@@ -105,22 +105,11 @@ pub enum WatchEnd {
     Refused(Error),
 }
 
-impl Wire for WatchRequest {
-    wire_enum! { "request of a watch", 1 => Create(spec), 2 => Cancel(watch_id), 3 => Progress, 4 => Refuse(error), }
-}
+wire_enum! { WatchRequest, "request of a watch", 1 => Create(spec), 2 => Cancel(watch_id), 3 => Progress, 4 => Refuse(error), }
 
-impl Wire for WatchSpec {
-    wire_struct!(span, start, watch_id, prev_kv, puts, deletes, progress_notify, splits);
-}
+wire_struct!(WatchSpec { span, start, watch_id, prev_kv, puts, deletes, progress_notify, splits });
+wire_struct!(WatchAnswer { watch_id, revision, created, end, events, splits });
 
-impl Wire for WatchAnswer {
-    wire_struct!(watch_id, revision, created, end, events, splits);
-}
+wire_enum! { WatchEnd, "end of a watch", 1 => Cancelled, 2 => Compacted(revision), 3 => Refused(error), }
 
-impl Wire for WatchEnd {
-    wire_enum! { "end of a watch", 1 => Cancelled, 2 => Compacted(revision), 3 => Refused(error), }
-}
-
-impl Wire for Listener {
-    wire_struct!(requires_leader, forwarded_for);
-}
+wire_struct!(Listener { requires_leader, forwarded_for });

@@ -359,9 +359,7 @@ fn values(done: TxnDone) -> impl Iterator<Item = Option<Bytes>> {
     found(done).map(|mut kvs| kvs.pop().map(|kv| kv.value))
 }
 
-impl Wire for Decision {
-    wire_enum! { "decision", 1 => Abort, 2 => Commit { keys, databases }, }
-}
+wire_enum! { Decision, "decision", 1 => Abort, 2 => Commit { keys, databases }, }
 
 #[cfg(test)]
 pub(super) mod tests {

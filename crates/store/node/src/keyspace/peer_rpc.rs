@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use quorate_kv::{Answer, LeaseId};
-use quorate_model::{Instant, Wire, wire_enum, wire_struct};
+use quorate_model::{Instant, wire_enum, wire_struct};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::{LeaseTime, Refusal};
@@ -114,30 +114,22 @@ impl Unconfirmed {
     }
 }
 
-impl Wire for PeerRpc {
-    wire_struct!(id, body);
-}
+wire_struct!(PeerRpc { id, body });
+wire_struct!(LeaseTime { granted_ms, remaining_ms });
+wire_struct!(PeerRpcId { node, number });
 
-impl Wire for LeaseTime {
-    wire_struct!(granted_ms, remaining_ms);
-}
-
-impl Wire for PeerRpcId {
-    wire_struct!(node, number);
-}
-
-impl Wire for PeerRpcBody {
-    wire_enum! { "note",
-        1 => KeepAlive(lease),
-        2 => KeptAlive(term),
-        3 => Remaining(lease),
-        4 => RemainingIs(time),
-        5 => Holds(index, hash),
-    }
+wire_enum! { PeerRpcBody, "note",
+    1 => KeepAlive(lease),
+    2 => KeptAlive(term),
+    3 => Remaining(lease),
+    4 => RemainingIs(time),
+    5 => Holds(index, hash),
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_model::Wire;
+
     use super::*;
 
     #[test]
