@@ -18,7 +18,7 @@ use quorate_herd::Record;
 use quorate_states_language::execution::{Description, Status};
 use serde_json::Value;
 
-use crate::Claim;
+use crate::Guarantee;
 use crate::machines::{ASKS, GIVES_UP, KEEPS};
 use crate::people::Intervention;
 use crate::services::{Effect, Kind};
@@ -235,7 +235,7 @@ impl State {
     fn on_skipped(&mut self, arn: &str, before: &Value) {
         self.log.reach("skipped");
         if !self.judge.is_wished(Intervention::Skip, arn) {
-            self.log.refute(Claim::Steps, format!("{} skips an undo, and nobody asked", self.judge.name(arn)));
+            self.log.refute(Guarantee::Steps, format!("{} skips an undo, and nobody asked", self.judge.name(arn)));
         }
         let after = self.judge.execution(arn).compensation.clone();
         let is_open = |operation: &&Value| operation["state"] != "COMPENSATED";
@@ -254,7 +254,7 @@ impl State {
         let count = self.effects_of(arn).filter(|(_, effect)| effect.step == *step).count();
         let execution = self.judge.execution(arn);
         if count > execution.visits.get(step).copied().unwrap_or(0) {
-            self.log.refute(Claim::Steps, format!("{step} of {} takes effect twice", execution.name));
+            self.log.refute(Guarantee::Steps, format!("{step} of {} takes effect twice", execution.name));
         }
         if *kind == Kind::Pivot {
             self.log.reach("pivot");
@@ -270,7 +270,7 @@ impl State {
         let undone = self.services.effects.iter().find(|(_, effect)| is_undone(effect));
         if let Some((id, effect)) = undone.filter(|_| self.confirms(arn)) {
             let reason = format!("{} has confirmed {} ({id:.8}), and undone it", self.judge.name(arn), effect.step);
-            self.log.refute(Claim::Steps, reason);
+            self.log.refute(Guarantee::Steps, reason);
         }
     }
 
@@ -283,7 +283,7 @@ impl State {
         let remaining = self.effects_of(arn).find(|(_, effect)| remains(effect));
         if let Some((id, effect)) = remaining {
             let reason = format!("{} has ended, and {} ({id:.8}) is not undone", self.judge.name(arn), effect.step);
-            self.log.refute(Claim::Steps, reason);
+            self.log.refute(Guarantee::Steps, reason);
         }
     }
 
@@ -304,14 +304,14 @@ impl State {
         let parent = execution.parent.as_ref().map(|parent| &executions[parent]);
         if let Some(parent) = parent.filter(|parent| has_run && parent.is_done_with_children()) {
             let reason = format!("{} runs after {} is {}", execution.name, parent.name, parent.status.name());
-            self.log.refute(Claim::Children, reason);
+            self.log.refute(Guarantee::Children, reason);
         }
         let runs = |child: &&Execution| child.status == Status::Running && child.parent.as_deref() == Some(arn);
         if execution.is_done_with_children()
             && let Some(child) = executions.values().find(runs)
         {
             let reason = format!("{} is {} while {} runs", execution.name, execution.status.name(), child.name);
-            self.log.refute(Claim::Children, reason);
+            self.log.refute(Guarantee::Children, reason);
         }
     }
 
@@ -329,18 +329,18 @@ impl State {
         } else if self.judge.is_wished(Intervention::Park, arn) {
             self.log.reach("parked on request");
         } else {
-            self.log.refute(Claim::Parking, reason);
+            self.log.refute(Guarantee::Parking, reason);
         }
     }
 
     /// The history is over. `operations` still hold the resource.
     pub fn judge_rest(&mut self, operations: &[Value]) {
         if let Some(name) = self.judge.unfinished() {
-            self.log.refute(Claim::Ending, format!("{name} does not end"));
+            self.log.refute(Guarantee::Ending, format!("{name} does not end"));
         } else if !self.services.locks.is_empty() {
-            self.log.refute(Claim::Ending, "a lock is never released".to_owned());
+            self.log.refute(Guarantee::Ending, "a lock is never released".to_owned());
         } else if let Some(operation) = operations.first() {
-            self.log.refute(Claim::Ending, format!("the resource is never released by {operation}"));
+            self.log.refute(Guarantee::Ending, format!("the resource is never released by {operation}"));
         }
     }
 }

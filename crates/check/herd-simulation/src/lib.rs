@@ -62,7 +62,7 @@ const SOMETIMES: [&str; 12] = [
 
 /// What a history can refute.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Claim {
+pub enum Guarantee {
     /// Every completed step is either confirmed or undone exactly once.
     Steps,
     /// No child outlives its parent.
@@ -81,7 +81,7 @@ pub enum Claim {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Flaw {
     /// The claim.
-    pub claim: Claim,
+    pub claim: Guarantee,
     /// What happened.
     pub reason: String,
 }
@@ -89,12 +89,12 @@ pub struct Flaw {
 impl fmt::Display for Flaw {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let claim = match self.claim {
-            Claim::Steps => "every completed step is either confirmed or undone exactly once",
-            Claim::Children => "no child outlives its parent",
-            Claim::Parking => "nothing parks without a reason",
-            Claim::Ending => "when faults cease, everything ends",
-            Claim::Timers => "a jump of a clock costs no more than its length",
-            Claim::Assertions => "no assertion fails",
+            Guarantee::Steps => "every completed step is either confirmed or undone exactly once",
+            Guarantee::Children => "no child outlives its parent",
+            Guarantee::Parking => "nothing parks without a reason",
+            Guarantee::Ending => "when faults cease, everything ends",
+            Guarantee::Timers => "a jump of a clock costs no more than its length",
+            Guarantee::Assertions => "no assertion fails",
         };
         write!(formatter, "{claim}: {}", self.reason)
     }
@@ -119,7 +119,7 @@ pub struct Settings {
     /// A rule that the engine breaks on purpose.
     pub mutant: Option<Mutant>,
     /// The only claim that counts, so that a history goes on after it has refuted another one. A panic ends it in any case.
-    pub claim: Option<Claim>,
+    pub claim: Option<Guarantee>,
 }
 
 /// What happened in one history, or in many together.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::Claim;
+use crate::Guarantee;
 use crate::world::State;
 
 /// How many requests a service refuses while there are faults.
@@ -109,7 +109,7 @@ impl State {
         let has_result = request.arguments["result"] == result_of(id) || request.arguments["nested"] == true;
         if !(has_result && self.services.effects.contains_key(id)) && request.arguments["lenient"] != true {
             let reason = format!("{} undoes {id:.8}, which is not known to have happened", self.judge.name(by));
-            self.log.refute(Claim::Steps, reason);
+            self.log.refute(Guarantee::Steps, reason);
         }
         self.revert(id, by, &request.operation_id);
         Some(json!({}))
@@ -128,7 +128,7 @@ impl State {
             Some((_, first)) if first == undo_id => {}
             Some((_, first)) => {
                 let reason = format!("{} ({id:.8}) is undone as {first} and again as {undo_id}", effect.step);
-                self.log.refute(Claim::Steps, reason);
+                self.log.refute(Guarantee::Steps, reason);
             }
         }
     }

@@ -17,7 +17,7 @@ use crate::machines::{machine_arn, sequence};
 use crate::node::EPOCH_MS;
 use crate::people::{create_machine, must};
 use crate::world::{State, World};
-use crate::{Claim, LOOK_INTERVAL};
+use crate::{Guarantee, LOOK_INTERVAL};
 
 /// The machine that waits twice for a second, and the one that the schedule starts.
 pub const PROBE: &str = "probe";
@@ -121,7 +121,7 @@ impl State {
             };
             if now > since + time + excused + TOLERANCE {
                 let reason = format!("{name} should wait {time:?}, and has waited {:?}", now - since);
-                return self.log.refute(Claim::Timers, format!("{reason}, of which faults excuse {excused:?}"));
+                return self.log.refute(Guarantee::Timers, format!("{reason}, of which faults excuse {excused:?}"));
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::node::{NODE_COUNT, Node};
 use crate::services::Services;
 use crate::store::{SHARD_COUNT, Shard};
 use crate::timers::Timers;
-use crate::{Claim, Flaw, History, Settings, Totals, lock};
+use crate::{Flaw, Guarantee, History, Settings, Totals, lock};
 
 pub struct World {
     pub settings: Settings,
@@ -42,7 +42,7 @@ pub struct State {
 pub struct Log {
     begun: Instant,
     lines: Option<Vec<String>>,
-    claim: Option<Claim>,
+    claim: Option<Guarantee>,
     pub totals: Totals,
     pub flaw: Option<Flaw>,
 }
@@ -95,7 +95,7 @@ impl World {
     pub fn finish(&self, panic: Option<String>) -> History {
         let mut state = self.state();
         if let Some(words) = panic {
-            state.log.refute(Claim::Assertions, words);
+            state.log.refute(Guarantee::Assertions, words);
         }
         for node in &mut state.nodes {
             node.process = None; // it refers to the world
@@ -125,8 +125,8 @@ impl Log {
         *self.totals.outcomes.entry(outcome).or_default() += 1;
     }
 
-    pub fn refute(&mut self, claim: Claim, reason: String) {
-        if self.claim.is_some_and(|only| only != claim) && claim != Claim::Assertions {
+    pub fn refute(&mut self, claim: Guarantee, reason: String) {
+        if self.claim.is_some_and(|only| only != claim) && claim != Guarantee::Assertions {
             return;
         }
         let flaw = Flaw { claim, reason };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_herd_simulation::{Claim, Mutant, Report, Seeds, Settings, run};
+use quorate_herd_simulation::{Guarantee, Mutant, Report, Seeds, Settings, run};
 use quorate_states_language::execution::Mutant as Rule;
 
 fn simulate(seeds: std::ops::Range<u64>, settings: Settings) -> Report {
@@ -29,47 +29,50 @@ fn a_seed_gives_the_same_history_twice_also_on_another_thread() {
 }
 
 /// Any change to the engine changes the histories, so this searches for a seed instead of naming one.
-fn assert_refuted(claim: Claim, mutant: Mutant) {
+fn assert_refuted(claim: Guarantee, mutant: Mutant) {
     let report = simulate(0..300, Settings { mutant: Some(mutant), claim: Some(claim), ..Settings::default() });
     assert_eq!(report.failure.as_ref().map(|(_, flaw)| flaw.claim), Some(claim), "{report}");
 }
 
 #[test]
 fn a_parent_that_leaves_its_children_is_refuted() {
-    assert_refuted(Claim::Children, Mutant::LeavesChildren);
+    assert_refuted(Guarantee::Children, Mutant::LeavesChildren);
 }
 
 #[test]
 fn a_repeated_stop_that_parks_is_refuted() {
-    assert_refuted(Claim::Parking, Mutant::Interpreter(|execution| execution.breaking(Rule::ParksOnRepeatedStop)));
+    assert_refuted(Guarantee::Parking, Mutant::Interpreter(|execution| execution.breaking(Rule::ParksOnRepeatedStop)));
 }
 
 #[test]
 fn trust_in_the_wall_clock_is_refuted() {
-    assert_refuted(Claim::Timers, Mutant::TrustsWallClock);
+    assert_refuted(Guarantee::Timers, Mutant::TrustsWallClock);
 }
 
 #[test]
 fn an_unknown_outcome_that_counts_as_failed_is_refuted() {
-    assert_refuted(Claim::Steps, Mutant::Interpreter(|execution| execution.breaking(Rule::TakesUnknownForFailed)));
+    assert_refuted(Guarantee::Steps, Mutant::Interpreter(|execution| execution.breaking(Rule::TakesUnknownForFailed)));
 }
 
 #[test]
 fn a_stop_that_undoes_nothing_is_refuted() {
-    assert_refuted(Claim::Steps, Mutant::Interpreter(|execution| execution.breaking(Rule::CompensatesOnlyFailures)));
+    assert_refuted(
+        Guarantee::Steps,
+        Mutant::Interpreter(|execution| execution.breaking(Rule::CompensatesOnlyFailures)),
+    );
 }
 
 #[test]
 fn an_undo_after_the_pivot_is_refuted() {
-    assert_refuted(Claim::Steps, Mutant::Interpreter(|execution| execution.breaking(Rule::IgnoresPivot)));
+    assert_refuted(Guarantee::Steps, Mutant::Interpreter(|execution| execution.breaking(Rule::IgnoresPivot)));
 }
 
 #[test]
 fn an_undo_that_is_not_retried_is_refuted() {
-    assert_refuted(Claim::Ending, Mutant::Interpreter(|execution| execution.breaking(Rule::NeverRetriesUndo)));
+    assert_refuted(Guarantee::Ending, Mutant::Interpreter(|execution| execution.breaking(Rule::NeverRetriesUndo)));
 }
 
 #[test]
 fn an_assertion_that_a_runner_survives_is_noticed() {
-    assert_refuted(Claim::Assertions, Mutant::Interpreter(|_| panic!("on purpose")));
+    assert_refuted(Guarantee::Assertions, Mutant::Interpreter(|_| panic!("on purpose")));
 }
