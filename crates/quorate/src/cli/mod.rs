@@ -1,4 +1,5 @@
-//! The commands, in the groups of `quorate --help`. A command has its flags and what it prints; the work is done in other crates.
+//! The commands, in the groups of `quorate --help`. A command has its flags and what it prints; daemons are in other crates.
+//! Only `dev`, `latency` and `snapshot load` do their work here.
 //!
 //! Every command fails when no node answers, when the cluster refuses it, or when its output is closed. Its docs name only other errors.
 

@@ -21,7 +21,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
 
-use crate::cli::shared::{Output, Remote, say};
+use crate::cli::shared::{Output, Remote, aside, say};
 
 /// How long a node may take to assemble a snapshot, before it sends the first byte.
 const ASSEMBLY_MAX: Duration = Duration::from_secs(3_600);
@@ -253,7 +253,7 @@ impl Contents {
         let Self { file_bytes, users, roles, .. } = self;
         let Totals { revision, keys, leases, .. } = self.keyspaces[0].totals.unwrap_or_default();
         if self.is_first_format {
-            eprintln!("warning: the first release wrote this snapshot, so it holds only the default keyspace");
+            aside("warning: the first release wrote this snapshot, so it holds only the default keyspace");
         }
         if output == Output::Json {
             let keyspaces = self.keyspaces.iter().map(|SavedKeyspace { name, wish, totals, .. }| {
@@ -299,8 +299,8 @@ fn restore(file: &Path, path: &Path, new_cluster: Option<String>, bump: Bump, ou
     let restored = NewCluster::begin(&config, &cluster, bump)?.restore(file, Checksum::Required, &versions_counter());
     let restored = restored.with_context(|| format!("cannot restore {}", file.display()))?;
     if bump.bump_revision.is_none() {
-        eprintln!(
-            "warning: later revisions and fences will be used again. If clients remember any, restore with --bump-revision"
+        aside(
+            "warning: later revisions and fences will be used again. If clients remember any, restore with --bump-revision",
         );
     }
     report(&restored, &config, path, &cluster, output)

@@ -6,9 +6,8 @@ use std::io::IsTerminal as _;
 use anyhow::ensure;
 use http::Method;
 use quorate_gateway::v1::{
-    CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceRow, Places, Revision, Shards,
+    CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceRow, KeyspaceWish, Places, Revision, Shards,
 };
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cli::operate::chain::node_number;
@@ -84,8 +83,8 @@ moves, and no other.")]
     },
 }
 
-/// What a new keyspace should be like. As JSON, this is the request of `/v1`.
-#[derive(clap::Args, Debug, Serialize)]
+/// What a new keyspace should be like.
+#[derive(clap::Args, Debug)]
 pub struct CreateArgs {
     /// What to call it.
     name: String,
@@ -119,14 +118,13 @@ pub struct CreateArgs {
     write_quorum: Option<u32>,
     /// Hide keys that exist under the prefix already, until the keyspace is deleted.
     #[arg(long)]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     hide_existing: bool,
 }
 
 /// Runs `quorate keyspace`.
 pub async fn keyspace(remote: &Remote, command: KeyspaceCommand) -> anyhow::Result<()> {
     match command {
-        KeyspaceCommand::Create(args) => create(remote, &args).await,
+        KeyspaceCommand::Create(args) => create(remote, args).await,
         KeyspaceCommand::List => list(remote, KEYSPACES_PATH).await,
         KeyspaceCommand::Show { name } => list(remote, &format!("{KEYSPACES_PATH}/{name}")).await,
         KeyspaceCommand::Move { name, on } => {
@@ -167,9 +165,21 @@ pub async fn keyspace(remote: &Remote, command: KeyspaceCommand) -> anyhow::Resu
     }
 }
 
-async fn create(remote: &Remote, wish: &CreateArgs) -> anyhow::Result<()> {
-    let CreateArgs { name, prefix, .. } = wish;
-    let done: Value = remote.http(Method::POST, KEYSPACES_PATH, Some(wish)).await?;
+async fn create(remote: &Remote, args: CreateArgs) -> anyhow::Result<()> {
+    let wish = KeyspaceWish {
+        name: args.name,
+        prefix: args.prefix,
+        replication: args.replication,
+        nodes: args.nodes,
+        on: args.on,
+        layout: Some(args.layout),
+        shards: args.shards,
+        read_quorum: args.read_quorum,
+        write_quorum: args.write_quorum,
+        hide_existing: args.hide_existing,
+    };
+    let KeyspaceWish { name, prefix, .. } = &wish;
+    let done: Value = remote.http(Method::POST, KEYSPACES_PATH, Some(&wish)).await?;
     let mut line = if done["ready"] == true {
         format!("keys that begin with {prefix} are in keyspace {name} now")
     } else {

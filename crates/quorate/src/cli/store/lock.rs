@@ -38,7 +38,7 @@ const DURATION_MIN: Duration = Duration::from_millis(200);
 /// Parses the duration of a lock.
 ///
 /// # Errors
-/// When the text is no time, or a time too short for a holder to renew its lock.
+/// When the text is no duration, or one too short for a holder to renew its lock.
 pub(super) fn lock_duration(text: &str) -> Result<Duration, String> {
     let lasts = duration::parse(text)?;
     if lasts < DURATION_MIN { Err("a lock lasts 200ms or longer".to_owned()) } else { Ok(lasts) }

@@ -35,7 +35,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cli::operate::chain;
-use crate::cli::shared::mention;
+use crate::cli::shared::{aside, mention};
 use certificates::DevCertificates;
 use launcher::Launcher;
 
@@ -213,7 +213,7 @@ impl Node {
         if has_served || self.deaths == 0 {
             mention!("{name} died with {status}; starting it again");
         } else if self.deaths == 1 {
-            eprintln!("{}; trying again", self.why_it_ended(has_served));
+            aside(&format!("{}; trying again", self.why_it_ended(has_served)));
         }
         Ok(())
     }
