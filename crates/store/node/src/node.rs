@@ -132,6 +132,7 @@ impl Node {
         let options = AdapterOptions {
             me,
             keyspace: 0,
+            name: swami::DEFAULT.to_owned(),
             ordered_by: OrderedBy::Chain,
             bounds: config.bounds.clone(),
             auto_compaction: config.auto_compaction(None),

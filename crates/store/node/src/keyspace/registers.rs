@@ -195,8 +195,10 @@ impl RegisterAdapter {
         };
         if cx.now >= self.warning_due {
             self.warning_due = cx.now + WARNING_INTERVAL;
-            let (keyspace, log_bytes) = (self.keyspace, cx.wal().bytes());
-            tracing::warn!(keyspace, weight, deleted_len, log_bytes, "registers take nothing new: {refusal}");
+            let directory = self.reporter.directory();
+            let keyspace = directory.state.keyspaces.get(&self.keyspace).map_or("", |keyspace| &keyspace.name);
+            let log_bytes = cx.wal().bytes();
+            tracing::warn!(%keyspace, weight, deleted_len, log_bytes, "registers take nothing new: {refusal}");
         }
         Some(refusal)
     }

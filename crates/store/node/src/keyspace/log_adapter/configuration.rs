@@ -20,7 +20,7 @@ impl LogAdapter {
         let changes = before.map(|before| changes(&before, now).join(", ")).unwrap_or_default();
         let colon = if changes.is_empty() { "" } else { ": " };
         tracing::info!(
-            keyspace = self.options.keyspace,
+            keyspace = %self.options.name,
             "chain {members} (configuration {prefix_len}){colon}{changes}"
         );
     }

@@ -12,6 +12,8 @@ pub struct AdapterOptions {
     pub me: NodeId,
     /// The number of the keyspace.
     pub keyspace: u32,
+    /// Its name, for the node's log.
+    pub name: String,
     /// What orders the keyspace's log.
     pub ordered_by: OrderedBy,
     /// What this node's file says.

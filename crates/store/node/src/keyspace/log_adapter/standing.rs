@@ -70,15 +70,15 @@ impl LogAdapter {
             (Place::Joiner, _) if status.has_slow_disk => Some(Slowness::Disk),
             _ => return,
         };
-        let (keyspace, round_trip_ms, sync_ms) =
-            (self.options.keyspace, status.round_trip.as_millis(), status.sync.as_millis());
+        let keyspace = &self.options.name;
+        let (round_trip_ms, sync_ms) = (status.round_trip.as_millis(), status.sync.as_millis());
         match slowness.filter(|_| slowness != self.slowness) {
             Some(Slowness::Disk) => tracing::warn!(
-                keyspace,
+                %keyspace,
                 "a sync takes {sync_ms} ms here: while that is far longer than at the members, this node only follows the chain"
             ),
             Some(Slowness::NoLease) => tracing::warn!(
-                keyspace,
+                %keyspace,
                 "this member gets no lease, so each read has to ask the others: no node decides on members, or that node is far away \
                  (the last round trip took {round_trip_ms} ms)"
             ),

@@ -46,6 +46,7 @@ impl KeyspaceInstance {
         let options = AdapterOptions {
             me,
             keyspace: self.number,
+            name: self.keyspace.name.clone(),
             ordered_by,
             bounds: bounds.clone(),
             auto_compaction: config.auto_compaction(Some(self.keyspace.called())),
