@@ -182,11 +182,14 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-fn what_the_node_said(status: &Status) -> String {
-    // Only etcd's clients look for these prefixes.
-    let text = status.message();
+/// A node's message without the prefixes that only etcd's clients look for.
+pub(crate) fn without_prefix(text: &str) -> &str {
     let text = ["etcdserver: ", "quorate: "].iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(text);
-    let text = text.strip_prefix("mvcc: ").unwrap_or(text);
+    text.strip_prefix("mvcc: ").unwrap_or(text)
+}
+
+fn what_the_node_said(status: &Status) -> String {
+    let text = without_prefix(status.message());
     match status.metadata().get(ADVICE).and_then(|advice| advice.to_str().ok()) {
         Some(advice) => format!("{text} ({:?}). {advice}", status.code()),
         None => format!("{text} ({:?})", status.code()),

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use crate::error::Detail;
+use crate::error::{Detail, without_prefix};
 use crate::{Channel, Cluster, Error, ErrorKind, MESSAGE_BYTES_MAX};
 
 /// After so much silence, a follower asks its node for a sign of life; after as much again, it leaves the node.
@@ -146,7 +146,8 @@ impl WatchStream {
             return Err(error.with(Detail::CompactedAt(answer.compact_revision)));
         }
         if answer.canceled {
-            return Err(Error::new(ErrorKind::Refused, format!("the watch was cancelled: {}", answer.cancel_reason)));
+            let reason = without_prefix(&answer.cancel_reason);
+            return Err(Error::new(ErrorKind::Refused, format!("the watch was cancelled: {reason}")));
         }
         Ok(answer)
     }

@@ -239,7 +239,7 @@ async fn list(remote: &Remote, path: &str) -> anyhow::Result<()> {
 
 /// Where a keyspace is, and what is special about that.
 fn nodes_of(row: &KeyspaceRow) -> String {
-    let mut nodes = listed(&row.nodes, " > ");
+    let mut nodes = listed(&row.nodes, if row.replication == "chain" { " > " } else { ", " });
     if let (Some(read), Some(write)) = (row.read_quorum, row.write_quorum) {
         nodes += &format!(" (reads ask {read}, writes need {write})");
     }

@@ -27,7 +27,7 @@ pub enum NodeCommand {
 
 A node is alive, suspected (it did not answer, and has time to), dead, left (it was stopped in good order), or unknown
 (configured and never heard of). One that is removed can be stopped, and is forgotten some time after. `seen` is how long ago the
-node that answers last heard of it.")]
+node that answers last had news of it. Answers to pings are no news, so for a healthy node this may be long ago.")]
     List,
     /// Show a node: its addresses, its version, and the keyspaces that it holds.
     #[command(after_help = "Examples:
