@@ -145,7 +145,7 @@ fn a_host_that_was_taken_for_dead_gets_back_the_flow_that_no_other_has() {
         holds(
             &cast(&safety(evicting)),
             alarms(0).crashes(1),
-            expect!["holds: 18114392 states, 84215127 transitions, depth 41"],
+            expect!["holds: 18301168 states, 85041619 transitions, depth 41"],
         );
     }
 }
@@ -155,8 +155,8 @@ fn a_host_that_was_taken_for_dead_gets_back_the_flow_that_no_other_has() {
 fn a_flow_stays_at_one_host_when_two_machines_are_taken_for_dead() {
     let evicting = |evicts| cast(&Shape { evicts, ..safety(one()) });
     holds(&evicting(&[TRACKER, TRACKER]), alarms(0), expect!["holds: 5560849 states, 28495055 transitions, depth 40"]);
-    holds(&evicting(&[TRACKER, HOST]), alarms(0), expect!["holds: 18004501 states, 92000372 transitions, depth 42"]);
-    holds(&evicting(&[HOST, TRACKER]), alarms(0), expect!["holds: 13073789 states, 71581750 transitions, depth 47"]);
+    holds(&evicting(&[TRACKER, HOST]), alarms(0), expect!["holds: 18110189 states, 92527728 transitions, depth 42"]);
+    holds(&evicting(&[HOST, TRACKER]), alarms(0), expect!["holds: 13268563 states, 72549761 transitions, depth 47"]);
 }
 
 #[test]
