@@ -31,9 +31,9 @@ use tonic::Code;
 use tonic::body::Body;
 
 use super::error::{Refused, sentence};
-use super::events::Watcher;
 use super::fence::{FENCE, fence};
 use super::request::{Form, Query, Tags, call, conditions, parse_json, read_body};
+use super::watch::Watcher;
 use crate::offload::hold_share;
 use crate::pages::{JSON, json_response, response, to_json};
 use crate::service::Services;

@@ -6,7 +6,7 @@
 //! | requests | answered by |
 //! |----------|-------------|
 //! | keys and transactions | `kv` |
-//! | changes, as a stream | `events` |
+//! | changes, as a stream | `watch` |
 //! | locks | `locks` |
 //! | versions of a base, and the details that belong to each | `versions` |
 //! | nodes and chains | `nodes`, `chains`, and `admin` for changes |
@@ -23,7 +23,6 @@ mod admin;
 mod chains;
 mod commits;
 mod error;
-mod events;
 mod fence;
 mod keyspaces;
 mod kv;
@@ -37,6 +36,7 @@ mod time;
 mod trust;
 mod users;
 mod versions;
+mod watch;
 
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
@@ -204,7 +204,7 @@ async fn answer(
         Route::PutKey => return kv::put(services, decoded(parameter), head, body).await,
         Route::DeleteKey => return kv::delete(services, decoded(parameter), head).await,
         Route::Txn => return kv::txn(services, head, body).await,
-        Route::Watch => return events::watch(services, head).await,
+        Route::Watch => return watch::watch(services, head).await,
         Route::GetVersion => return versions::get(frontend, decoded(parameter), head).await,
         Route::PutVersion => return versions::put(frontend, decoded(parameter), head, body).await,
         Route::ForgetVersions => return versions::forget(frontend, decoded(parameter), head).await,
