@@ -12,6 +12,7 @@ for library in $(ldd "$binary" | grep -o '/[^ ]*'); do
 done
 install -D -m 644 -t "$root/etc/ssl/certs" /etc/ssl/certs/ca-certificates.crt # for backups to S3
 install -D -m 644 -t "$root/usr/share/doc/quorate" "$repository/LICENSE"
+install -D -m 644 "$repository/crates/api/console/dist/licenses.txt" "$root/usr/share/doc/quorate/console-licenses.txt"
 echo "quorate:x:$user:$user::/var/lib/quorate:/sbin/nologin" >"$root/etc/passwd"
 echo "quorate:x:$user:" >"$root/etc/group"
 install -d -m 1777 "$root/tmp"

@@ -36,6 +36,7 @@ put $root/lib/systemd/system/quorate.service <"$here/quorate.service"
 install -D -m 600 "$here/default" $root/etc/default/quorate # it may get secrets
 install -D -m 644 -t $share/quorate "$here/../quorate.toml" "$here"/../monitoring/{rules.yml,dashboard.json}
 put $share/doc/quorate/copyright <"$here/copyright"
+put $share/doc/quorate/console-licenses.txt <"$here/../../crates/api/console/dist/licenses.txt"
 gzip -9n <debian/changelog | put $share/doc/quorate/changelog.gz
 "$binary" completion bash | put $share/bash-completion/completions/quorate
 "$binary" completion zsh | put $share/zsh/vendor-completions/_quorate

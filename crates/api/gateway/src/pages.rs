@@ -84,9 +84,15 @@ pub(super) async fn page(frontend: &Frontend, request: &Request<Incoming>) -> Re
         }
         _ => match probed(path) {
             Some(checks) => checked(frontend, checks, query).await,
-            None => not_found(),
+            None => console(request).unwrap_or_else(not_found),
         },
     }
+}
+
+/// A file of the web console, or the way there.
+fn console(request: &Request<Incoming>) -> Option<Response<Body>> {
+    let response = quorate_console::respond(request.uri().path(), request.headers())?;
+    Some(response.map(|file| Body::new(Full::new(bytes::Bytes::from_static(file)))))
 }
 
 /// The checks that a path names: all of `/livez` or of `/readyz`, or one of them.

@@ -303,6 +303,7 @@ fn announce(nodes: &[Node], places: Option<&BTreeMap<u32, &'static str>>, home: 
     let last = nodes.last().expect("a cluster has at least one node");
     let kept = if home.is_ephemeral { "deleted at the end" } else { "kept" };
     mention!("\n  data: {} ({kept})", home.data.display());
+    mention!("  console: {scheme}://{}/console/", nodes[0].member.client);
     mention!("\nTry, in another terminal:");
     if let Some(folder) = folder_not_on_path() {
         mention!("  export PATH=$PATH:{}", folder.display());

@@ -1,0 +1,132 @@
+// Who is logged in, and what that user may do. The node decides each request; the pages use this only to explain what is missing, instead
+// of asking for it again and again, which would fill the audit log with refusals.
+
+import { type Bytes, escaped, fromBase64 } from "../bytes";
+import { Failure, get, needsLogin, request, token } from "./http";
+
+type Resource = "node" | "keyspace";
+
+interface Grant {
+  verb: string;
+  resource: string;
+  /** A final `*` stands for any rest. */
+  name: string;
+}
+
+/** The keys from `start` up to, and without, `end`. */
+interface Permission {
+  reads: boolean;
+  writes: boolean;
+  start: Bytes;
+  end: string;
+}
+
+/** Compares as greater than every key. */
+const BEYOND = "\u0100";
+
+export class User {
+  /** `name` is missing while authentication is off. */
+  constructor(
+    readonly name: string | undefined,
+    private readonly isAdministrator: boolean,
+    private readonly grants: Grant[],
+    private readonly permissions: Permission[],
+  ) {}
+
+  mayList(resource: Resource): boolean {
+    return this.isAdministrator || this.grants.some((grant) => grant.resource === resource && grant.name === "*");
+  }
+
+  /** The grant that is missing to change this node or keyspace, if one is. */
+  lacksGrant(resource: Resource, name: string): string | undefined {
+    const names = (pattern: string) =>
+      pattern.endsWith("*") ? name.startsWith(pattern.slice(0, -1)) : name === pattern;
+    const allows = (grant: Grant) => grant.verb === "change" && grant.resource === resource && names(grant.name);
+    return this.isAdministrator || this.grants.some(allows) ? undefined : `the grant “change ${resource} ${name}”`;
+  }
+
+  mayReadPrefix(prefix: Bytes): boolean {
+    return this.covers("reads", prefix || "\0", endOf(prefix));
+  }
+
+  mayReadKey(key: Bytes): boolean {
+    return this.covers("reads", key, `${key}\0`);
+  }
+
+  lacksWrite(key: Bytes): string | undefined {
+    return this.covers("writes", key, `${key}\0`) ? undefined : `the permission to write ${escaped(key)}`;
+  }
+
+  lacksWriteBelow(prefix: Bytes): string | undefined {
+    const mayWrite = this.covers("writes", prefix, endOf(prefix));
+    return mayWrite ? undefined : `the permission to write the prefix ${escaped(prefix)}`;
+  }
+
+  /** The prefixes and the single keys that the user's roles let the user read. */
+  readable(): { prefixes: Bytes[]; keys: Bytes[] } {
+    const starts = new Set(this.permissions.filter((one) => one.reads).map((one) => one.start));
+    const sorted = [...starts].sort();
+    return {
+      prefixes: sorted.filter((start) => this.mayReadPrefix(start)),
+      keys: sorted.filter((start) => !this.mayReadPrefix(start)),
+    };
+  }
+
+  private covers(right: "reads" | "writes", start: string, end: string): boolean {
+    let reached = start;
+    for (const permission of this.permissions.toSorted((one, other) => (one.start < other.start ? -1 : 1))) {
+      if (permission[right] && permission.start <= reached && permission.end > reached) reached = permission.end;
+    }
+    return this.isAdministrator || reached >= end;
+  }
+}
+
+/** The first key after all that have this prefix. */
+function endOf(prefix: string): string {
+  const kept = prefix.replace(/\xff+$/, "");
+  return kept ? kept.slice(0, -1) + String.fromCharCode(kept.charCodeAt(kept.length - 1) + 1) : BEYOND;
+}
+
+export async function loadUser(signal: AbortSignal): Promise<User> {
+  const { enabled } = await request<{ enabled?: boolean }>("POST", "v3/auth/status", { json: {}, signal });
+  if (!enabled) return new User(undefined, true, [], []);
+  const user = sessionStorage.getItem("quorate user");
+  if (!token.value || !user) {
+    needsLogin.set(true);
+    throw new Failure(401, "Log in first.");
+  }
+  const json = { name: user };
+  const { roles = [] } = await request<{ roles?: string[] }>("POST", "v3/auth/user/get", { json, signal });
+  const administrator = roles.includes("root");
+  const grants: Grant[] = [];
+  const permissions: Permission[] = [];
+  for (const role of administrator ? [] : roles) {
+    grants.push(...(await get<{ grants: Grant[] }>(`v1/roles/${encodeURIComponent(role)}/grants`, signal)).grants);
+    permissions.push(...(await loadPermissions(role, signal)));
+  }
+  return new User(user, administrator, grants, permissions);
+}
+
+async function loadPermissions(role: string, signal: AbortSignal): Promise<Permission[]> {
+  type Row = { permType?: string; key?: string; range_end?: string };
+  const { perm = [] } = await request<{ perm?: Row[] }>("POST", "v3/auth/role/get", { json: { role }, signal });
+  return perm.map(({ permType = "READ", key, range_end }) => {
+    const [start, given] = [fromBase64(key), fromBase64(range_end)];
+    const end = given === "\0" ? BEYOND : given || `${start}\0`;
+    return { reads: permType.includes("READ"), writes: permType.includes("WRITE"), start, end };
+  });
+}
+
+export async function logIn(name: string, password: string): Promise<void> {
+  token.set("");
+  const answer = await request<{ token: string }>("POST", "v3/auth/authenticate", { json: { name, password } });
+  sessionStorage.setItem("quorate user", name);
+  token.set(answer.token);
+  needsLogin.set(false);
+}
+
+/** Forgets the token, and all that the page has seen. */
+export function logOut(): void {
+  token.set("");
+  location.reload();
+}

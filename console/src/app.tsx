@@ -1,0 +1,132 @@
+// The frame around all pages: the login, the navigation, and what is said when the node is gone.
+
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { otherNodes } from "./api/cluster";
+import { isReachable, needsLogin, token } from "./api/http";
+import { loadUser, logOut, type User } from "./api/user";
+import { ClusterPage } from "./pages/cluster";
+import { Login } from "./pages/login";
+import { Overview } from "./pages/overview";
+import { toast } from "./parts/action";
+import { Empty, Loaded, Notice, Page } from "./parts/basics";
+import { usePoll } from "./poll";
+import { link, route } from "./route";
+import { useStore } from "./store";
+
+/** `icon` is a path in a square of 16 units. */
+const PAGES = [
+  { name: "overview", title: "Overview", View: Overview, icon: "M1.5 8.5h3l2-5.5 3 10 2-4.5h3" },
+  {
+    name: "cluster",
+    title: "Cluster",
+    View: ClusterPage,
+    icon: "M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.5M4.5 11.25h.5",
+  },
+];
+
+const THEMES = ["system", "light", "dark"];
+const THEME_ITEM = "quorate theme";
+
+export function App() {
+  const mustLogIn = useStore(needsLogin);
+  const user = usePoll(useStore(token), 5000, mustLogIn ? undefined : loadUser);
+  const [theme, setTheme] = useState(localStorage.getItem(THEME_ITEM) ?? "system");
+  useLayoutEffect(() => {
+    document.documentElement.dataset.theme = theme;
+  }, [theme]);
+  const nextTheme = () => {
+    const next = THEMES[(THEMES.indexOf(theme) + 1) % THEMES.length] ?? "system";
+    localStorage.setItem(THEME_ITEM, next);
+    setTheme(next);
+  };
+
+  if (mustLogIn) return <Login />;
+  return (
+    <div class="frame">
+      <header class="side">
+        <a class="brand" href={link("overview")}>
+          <img src="icon.svg" alt="" width={24} height={24} /> Quorate
+        </a>
+        <Navigation />
+        <div class="account">
+          {user.value && <span class="quiet">{user.value.name ?? "Authentication is off"}</span>}
+          {token.value && (
+            <button type="button" onClick={logOut}>
+              Log out
+            </button>
+          )}
+          <button type="button" onClick={nextTheme}>
+            Theme: {theme}
+          </button>
+        </div>
+      </header>
+      <main>
+        <Unreachable />
+        <Loaded from={user.value ? { value: user.value } : user}>{(value) => <Content user={value} />}</Loaded>
+        <Toast />
+      </main>
+    </div>
+  );
+}
+
+function Navigation() {
+  const { page } = useStore(route);
+  return (
+    <nav aria-label="Pages">
+      {PAGES.map(({ name, title, icon }) => (
+        <a key={name} href={link(name)} aria-current={name === page ? "page" : undefined}>
+          <svg viewBox="0 0 16 16" aria-hidden="true">
+            <path d={icon} />
+          </svg>
+          {title}
+        </a>
+      ))}
+    </nav>
+  );
+}
+
+function Content({ user }: { user: User }) {
+  const name = useStore(route).page;
+  const page = PAGES.find((one) => one.name === name);
+  const content = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    document.title = page ? `${page.title} · Quorate` : "Quorate";
+    // After a choice in the navigation, the keyboard goes on in the page.
+    if (document.activeElement?.closest("nav")) content.current?.focus();
+  }, [page]);
+  return (
+    <div ref={content} class={useStore(isReachable) ? "content" : "content stale"} tabIndex={-1}>
+      {page ? (
+        <page.View user={user} />
+      ) : (
+        <Page title="Not found">
+          <Empty title="There is no such page" />
+        </Page>
+      )}
+    </div>
+  );
+}
+
+function Unreachable() {
+  if (useStore(isReachable)) return null;
+  const others = otherNodes.filter((node) => node.client);
+  return (
+    <Notice tone="error">
+      <b>This node does not answer.</b> The page shows what it knew last, and keeps trying.
+      {others.length > 0 && " Other nodes have a console too:"}
+      {others.map(({ node, client }) => (
+        <a key={node} href={`${location.protocol}//${client}/console/${location.hash}`}>
+          node {node}
+        </a>
+      ))}
+    </Notice>
+  );
+}
+
+function Toast() {
+  return (
+    <div class="toast" role="status">
+      {useStore(toast) || null}
+    </div>
+  );
+}

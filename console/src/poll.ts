@@ -1,0 +1,72 @@
+// Pages stay current by short requests, one after the other, and only while the tab is visible.
+//
+// Rejected: a stream for each page. Without TLS a browser opens six connections to a node for all its tabs together, so a seventh tab
+// would hang.
+
+import { useEffect, useState } from "preact/hooks";
+import { asFailure, type Failure } from "./api/http";
+import { Store } from "./store";
+
+export const isVisible = new Store(!document.hidden);
+document.addEventListener("visibilitychange", () => isVisible.set(!document.hidden));
+
+const changes = new Store(0);
+
+/** Lets everything on the page load again at once, because the user has changed something. */
+export function refresh(): void {
+  changes.set(changes.value + 1);
+}
+
+export interface Polled<T> {
+  /** The last answer. It stays when a later request fails. */
+  value?: T;
+  failure?: Failure;
+}
+
+export type Load<T> = (signal: AbortSignal, last: T | undefined) => Promise<T>;
+
+/**
+ * Calls `load` again `pauseMs` after each answer. `subject` stands for all that `load` depends on: another one starts afresh.
+ * Without `load`, nothing is asked.
+ */
+export function usePoll<T>(subject: string, pauseMs: number, load: Load<T> | undefined): Polled<T> {
+  const identity = load && subject;
+  const [state, setState] = useState<Polled<T> & { identity?: string }>({});
+
+  useEffect(() => {
+    if (!load) return;
+    let value: T | undefined;
+    let running: AbortController | undefined;
+    let timer: number | undefined;
+
+    const stop = () => {
+      running?.abort();
+      clearTimeout(timer);
+    };
+    const ask = async () => {
+      stop();
+      if (!isVisible.value) return;
+      running = new AbortController();
+      const { signal } = running;
+      let failure: Failure | undefined;
+      try {
+        const answer = await load(signal, value);
+        if (!signal.aborted) value = answer;
+      } catch (error) {
+        failure = asFailure(error);
+      }
+      if (signal.aborted) return;
+      if (failure?.isDenied) value = undefined;
+      setState({ identity, value, failure });
+      if (!failure?.isLasting) timer = setTimeout(ask, pauseMs);
+    };
+
+    const endings = [stop, isVisible.subscribe(ask), changes.subscribe(ask)];
+    void ask();
+    return () => {
+      for (const end of endings) end();
+    };
+  }, [identity, pauseMs]);
+
+  return state.identity === identity ? state : {};
+}

@@ -1,0 +1,82 @@
+"""The overview and the cluster, while nodes die and an operator changes things."""
+
+from __future__ import annotations
+
+import re
+
+from playwright.sync_api import expect
+from rig import until
+
+#: While a chain loses a member, a check of health or a list may time out.
+UNAVAILABLE = "status of 50[34]"
+
+
+def test_the_overview_shows_the_chain_change_while_its_head_is_killed(cluster, visit):
+    def members():
+        return [member["node"] for member in cluster[0].do("GET /v1/chains").json()["chains"][0]["members"]]
+
+    until("the chain is whole", lambda: len(members()) == 3)
+    head, _, tail = (cluster[number - 1] for number in members())
+    tab = visit(tail.url)
+    tab.excuse(UNAVAILABLE)
+    chain = tab.page.get_by_role("list", name="Chain of default")
+    expect(tab.card("Health")).to_contain_text("All is well")
+    expect(chain).to_contain_text(f"node {head.number} head")
+
+    head.kill()
+    expect(chain).not_to_contain_text(f"node {head.number}")
+    expect(chain.get_by_role("listitem")).to_have_text([re.compile("head"), re.compile("tail"), "vacant"])
+    expect(tab.card("Health")).to_contain_text(f"Node {head.number} is dead")
+    expect(tab.card("Health")).to_contain_text("The chain of default has 2 of 3 members")
+    tail.insist("put", "a", 1)
+    expect(tab.card("Writes")).to_contain_text("peak")
+    tab.audit()
+
+    head.start()
+    expect(tab.card("Health")).to_contain_text("All is well")
+    expect(chain).to_contain_text(f"node {head.number}")
+
+    tab.excuse("net::ERR_")
+    tail.kill()
+    expect(tab.card("Health")).to_contain_text("The state of the cluster is unknown")
+    expect(tab.page.get_by_role("alert").get_by_role("link", name=f"node {head.number}")).to_have_attribute("href", f"{head.url}/console/")
+    tail.start()
+    expect(tab.card("Health")).to_contain_text("All is well")
+    expect(tab.page.get_by_role("alert")).to_have_count(0)
+
+
+def test_an_operator_resizes_moves_drains_and_restores(cluster, visit):
+    cluster.quorate("keyspace", "create", "orders", "--prefix", "/orders/", "--on", "1,2")
+    tab = visit(f"{cluster[0].url}/console/#/cluster")
+    tab.excuse(UNAVAILABLE)
+    default, orders = (tab.page.get_by_role("list", name=f"Chain of {name}") for name in ("default", "orders"))
+    expect(default.get_by_role("listitem")).to_have_count(3)
+
+    with tab.asked("Move", tab.row("orders")) as dialog:
+        dialog.get_by_label("node 2").uncheck()
+        dialog.get_by_label("node 3").check()
+        tab.audit()
+    expect(orders).to_contain_text("node 3")
+    expect(orders).not_to_contain_text("node 2")
+    expect(tab.row("orders")).not_to_contain_text("moving")
+
+    resized = tab.page.get_by_role("listitem").filter(has=default)
+    tab.excuse("status of 400 .*/length")
+    with tab.asked("Resize", resized, refusal="1 to 16 nodes") as dialog:
+        dialog.get_by_label("Members").fill("1000")
+    with tab.asked("Resize", resized) as dialog:
+        dialog.get_by_label("Members").fill("2")
+    expect(resized).to_contain_text("2 of 2 members")
+
+    tab.row("node 3").get_by_role("button", name="Drain").press("Enter")
+    expect(tab.button("Cancel")).to_be_focused()
+    tab.page.keyboard.press("Enter")
+    expect(tab.row("node 3").get_by_role("button", name="Drain")).to_be_focused()
+    assert "draining" not in cluster.quorate("node", "list")
+
+    tab.do("Drain", tab.row("node 3"))
+    expect(tab.row("node 3")).to_contain_text("draining")
+    expect(orders).not_to_contain_text("node 3")
+    tab.audit()
+    tab.do("Restore", tab.row("node 3"))
+    expect(tab.row("node 3")).not_to_contain_text("draining")
