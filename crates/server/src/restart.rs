@@ -31,6 +31,7 @@ pub(crate) async fn restart(failure: &anyhow::Error, served: Duration, arguments
         () = interrupted() => return Ok(()),
     }
     let program = std::env::current_exe().context("cannot find the program itself")?;
+    quorate_logging::flush();
     let error = Command::new(&program).args(arguments).exec();
     Err(error).with_context(|| format!("cannot start {} again", program.display()))
 }

@@ -9,10 +9,11 @@ use super::{man, program};
 use crate::bench;
 use crate::cli::jlb;
 use crate::cli::jlb::machine::{MachineArgs, Role, machine};
-use crate::cli::operate::{alarm, chain, import, node, recover, settings, snapshot, status, time, wal};
+use crate::cli::operate::{alarm, chain, import, log_level, node, recover, settings, snapshot, status, time, wal};
 use crate::cli::prove::{self, latency};
 use crate::cli::proxy::{self, proxies, service, targets};
 use crate::cli::run::{dev, serve};
+use crate::cli::shared::log::{LogArgs, RequestLogArgs};
 use crate::cli::shared::{Output, Remote, block_on, guarded};
 use crate::cli::store::{elect, key, keys, keyspace, lease, lock, txn, version, watch};
 use crate::cli::users::{self, role};
@@ -22,9 +23,9 @@ use crate::cli::workflows::{self, commit, worker};
 #[derive(Subcommand, Debug)]
 pub enum Command {
     /// Start a cluster on this machine, to try things out.
-    Dev(dev::DevArgs),
+    Dev(Server<dev::DevArgs>),
     /// Run one node.
-    Serve(Box<serve::ServeArgs>),
+    Serve(Box<Server<serve::ServeArgs>>),
     /// Read keys.
     Get(WithArgs<keys::GetArgs>),
     /// Write a key.
@@ -67,6 +68,8 @@ pub enum Command {
         args: Box<proxy::ProxyArgs>,
         #[command(flatten)]
         remote: Remote,
+        #[command(flatten)]
+        log: RequestLogArgs,
     },
     /// Say what the proxies of a cluster serve, and see how it goes.
     #[command(after_help = service::STORY)]
@@ -75,13 +78,13 @@ pub enum Command {
     #[command(after_help = service::STORY)]
     Target(WithVerb<targets::TargetCommand>),
     /// Take the packets of clients, and send each to the host of its flow.
-    Ingress(Box<WithArgs<MachineArgs>>),
+    Ingress(Box<Machine>),
     /// Know the host of each flow, and find one for a new flow.
-    Tracker(Box<WithArgs<MachineArgs>>),
+    Tracker(Box<Machine>),
     /// Accept flows for the servers on this machine.
-    HostAgent(Box<WithArgs<MachineArgs>>),
+    HostAgent(Box<Machine>),
     /// Send the replies of hosts to clients.
-    Egress(Box<WithArgs<MachineArgs>>),
+    Egress(Box<Machine>),
     /// Look at JLB, the packet balancer that survives the loss of any machine; drain its hosts.
     Jlb(WithVerb<jlb::JlbCommand>),
     /// Give keys with a prefix a keyspace of their own, on other nodes or on one alone.
@@ -94,6 +97,8 @@ pub enum Command {
     Settings(WithVerb<settings::SettingsCommand>),
     /// List and end alarms: the store is full, or the data of a node differs.
     Alarm(WithVerb<alarm::AlarmCommand>),
+    /// Show and change how much running nodes log.
+    LogLevel(WithVerb<log_level::LogLevelCommand>),
     /// Show and resolve the branches of two-phase commit that need a person.
     #[command(after_help = "Examples:
   quorate commit list
@@ -141,6 +146,41 @@ pub enum Command {
     Man(man::ManArgs),
 }
 
+impl Command {
+    /// How the command logs, if it runs until it is stopped.
+    pub fn log_settings(&self) -> Option<quorate_logging::Settings> {
+        Some(match self {
+            Self::Dev(Server { log, .. }) | Self::Proxy { command: None, log, .. } => log.settings(),
+            Self::Serve(flags) => flags.log.settings(),
+            Self::Ingress(flags) | Self::Tracker(flags) | Self::HostAgent(flags) | Self::Egress(flags) => {
+                flags.log.settings()
+            }
+            Self::Target(WithVerb { verb: targets::TargetCommand::Register(args), .. }) => args.log.settings(),
+            _ => return None,
+        })
+    }
+}
+
+/// A command that runs nodes.
+#[derive(Args, Debug)]
+pub struct Server<A: Args> {
+    #[command(flatten)]
+    args: A,
+    #[command(flatten)]
+    log: RequestLogArgs,
+}
+
+/// A command that runs a machine of JLB.
+#[derive(Args, Debug)]
+pub struct Machine {
+    #[command(flatten)]
+    remote: Remote,
+    #[command(flatten)]
+    args: MachineArgs,
+    #[command(flatten)]
+    log: LogArgs,
+}
+
 /// A command that asks a cluster, and has arguments of its own.
 #[derive(Args, Debug)]
 pub struct WithArgs<A: Args> {
@@ -171,8 +211,8 @@ pub struct Local<V: Subcommand> {
 
 pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Dev(args) => block_on(dev::run(args)),
-        Command::Serve(args) => serve::run(&args),
+        Command::Dev(Server { args, .. }) => block_on(dev::run(args)),
+        Command::Serve(flags) => serve::run(&flags.args),
         Command::Get(WithArgs { remote, args }) => block_on(keys::get(&remote, args)),
         Command::Put(WithArgs { remote, args }) => block_on(keys::put(&remote, args)),
         Command::Del(WithArgs { remote, args }) => block_on(keys::del(&remote, args)),
@@ -194,6 +234,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Node(WithVerb { remote, verb }) => block_on(node::node(&remote, verb)),
         Command::Settings(WithVerb { remote, verb }) => block_on(settings::settings(&remote, verb)),
         Command::Alarm(WithVerb { remote, verb }) => block_on(alarm::alarm(&remote, verb)),
+        Command::LogLevel(WithVerb { remote, verb }) => block_on(log_level::log_level(&remote, verb)),
         Command::Time(WithVerb { remote, verb }) => block_on(time::time(&remote, verb)),
         Command::Snapshot(WithVerb { remote, verb }) => block_on(snapshot::run(&remote, verb)),
         Command::User(WithVerb { remote, verb }) => block_on(users::user(&remote, verb)),
@@ -201,7 +242,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Auth(WithVerb { remote, verb }) => block_on(users::auth(&remote, verb)),
         Command::Status(remote) => block_on(status::status(&remote)),
         Command::Proxy { remote, command: Some(proxies::ProxyCommand::List), .. } => block_on(proxies::list(&remote)),
-        Command::Proxy { remote, args, command: None } => block_on(proxy::proxy(&remote, *args)),
+        Command::Proxy { remote, args, command: None, .. } => block_on(proxy::proxy(&remote, *args)),
         Command::Ingress(flags) => block_on(machine(&flags.remote, Role::Ingress, &flags.args)),
         Command::Tracker(flags) => block_on(machine(&flags.remote, Role::Tracker, &flags.args)),
         Command::HostAgent(flags) => block_on(machine(&flags.remote, Role::HostAgent, &flags.args)),

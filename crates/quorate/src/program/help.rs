@@ -14,7 +14,10 @@ pub const GROUPS: [(&str, &[&str]); 9] = [
     ("Workflows", &["workflow", "worker", "commit"]),
     ("Proxy", &["proxy", "service", "target"]),
     ("Packet balancer (JLB)", &["jlb", "ingress", "tracker", "host-agent", "egress"]),
-    ("Cluster", &["status", "node", "chain", "settings", "alarm", "time", "snapshot", "import", "recover", "wal"]),
+    (
+        "Cluster",
+        &["status", "node", "chain", "settings", "alarm", "log-level", "time", "snapshot", "import", "recover", "wal"],
+    ),
     ("Users", &["user", "role", "auth"]),
     ("Prove and measure", &["check", "simulate", "trace", "bench", "latency"]),
     ("Shell", &["completion", "man"]),

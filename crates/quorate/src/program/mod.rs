@@ -6,14 +6,13 @@ mod leading_flags;
 mod man;
 
 use std::ffi::OsString;
-use std::io::{IsTerminal, Write as _};
+use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
-use tracing_subscriber::field::MakeExt as _;
-use tracing_subscriber::fmt::format::debug_fn;
+use quorate_logging::Format;
 
-use crate::cli::shared::{harmless, harmless_lines};
+use crate::cli::shared::{harmless, harmless_lines, log};
 use commands::{Command, run};
 
 /// The command line. Its title is the description of the package.
@@ -31,14 +30,23 @@ struct Cli {
 /// Runs the command that the arguments of this process name.
 pub fn main() -> ExitCode {
     let cli = parse(&Vec::from_iter(std::env::args_os())).unwrap_or_else(|error| error.exit());
-    start_log();
-    match run(cli.command) {
+    let _last_lines = FlushOnDrop;
+    match run_with_log(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if is_closed_output(&error) => ExitCode::SUCCESS, // the reader of our output has read enough
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "quorate: {}", explain(&error)); // nobody may be reading standard error
+            report(&explain(&error));
             ExitCode::FAILURE
         }
+    }
+}
+
+/// Writes the rest of the log, also when the main thread panics.
+struct FlushOnDrop;
+
+impl Drop for FlushOnDrop {
+    fn drop(&mut self) {
+        quorate_logging::flush();
     }
 }
 
@@ -54,23 +62,22 @@ fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut program))
 }
 
-/// Logs to standard error. Messages quote what clients and other machines have sent, so each is made harmless.
-fn start_log() {
-    let colors = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let fields = debug_fn(|writer, field, value| {
-        let value = format!("{value:?}");
-        match field.name() {
-            "message" => write!(writer, "{}", harmless(&value)),
-            name => write!(writer, "{name}={}", harmless(&value)),
-        }
-    });
-    tracing_subscriber::fmt()
-        .with_target(false)
-        .with_ansi(colors)
-        .with_writer(std::io::stderr)
-        .log_internal_errors(false) // they would go to standard error, and panic when nobody reads that
-        .fmt_fields(fields.delimited(" "))
-        .init();
+fn run_with_log(command: Command) -> anyhow::Result<()> {
+    match command.log_settings() {
+        Some(settings) => log::start(settings)?,
+        None => quorate_logging::start_unbuffered(),
+    }
+    run(command)
+}
+
+/// Says why the command has failed, after all that it has logged. A program that reads a log of JSON gets nothing else.
+fn report(why: &str) {
+    if quorate_logging::settings().format == Format::Json {
+        tracing::error!("{why}");
+    } else {
+        quorate_logging::flush();
+        let _ = writeln!(std::io::stderr(), "quorate: {why}"); // nobody may be reading standard error
+    }
 }
 
 fn is_closed_output(error: &anyhow::Error) -> bool {

@@ -14,6 +14,7 @@
 //! | keyspaces | `keyspaces` |
 //! | services and their targets, for proxies | `services` |
 //! | settings of keyspaces and of the cluster | `settings` |
+//! | how much this node logs | `log_level` |
 //! | branches of two-phase commit that need a person | `commits` |
 //! | grants and access keys | `users` |
 //!
@@ -27,6 +28,7 @@ mod fence;
 mod keyspaces;
 mod kv;
 mod locks;
+mod log_level;
 mod nodes;
 mod permission;
 mod request;
@@ -55,6 +57,7 @@ pub use commits::{BranchList, PATH as COMMITS_PATH, Resolve, Resolved, ShownBran
 pub(super) use error::Refused;
 use fence::FENCE;
 pub use keyspaces::{KeyspaceList, KeyspaceRow, KeyspaceWish, PATH as KEYSPACES_PATH, Places, Revision, Shards};
+pub use log_level::{LogLevel, NewLogLevel, PATH as LOG_LEVEL_PATH};
 pub use nodes::{NodeList, NodeRow, PATH as NODES_PATH, ProfileRow};
 pub use quorate_node::registration::{Newcomer, NodeAddress, Welcome};
 pub(super) use request::read_body;
@@ -117,6 +120,9 @@ routes! {
     ShowSettings: GET "/v1/settings";
     SetSetting: PUT "/v1/settings/{setting}";
     UnsetSetting: DELETE "/v1/settings/{setting}";
+    ShowLogLevel: GET "/v1/log-level";
+    SetLogLevel: PUT "/v1/log-level";
+    UnsetLogLevel: DELETE "/v1/log-level";
     ListCommits: GET "/v1/commits";
     ShowCommit: GET "/v1/commits/{branch}";
     ResolveCommit: POST "/v1/commits/{branch}/resolve";
@@ -260,6 +266,9 @@ async fn answer(
         Route::ShowSettings => settings::show(frontend).await?,
         Route::SetSetting => settings::set(frontend, parameter, head, admin::read(body).await?).await?,
         Route::UnsetSetting => settings::unset(frontend, parameter, head).await?,
+        Route::ShowLogLevel => log_level::show(),
+        Route::SetLogLevel => log_level::set(admin::read(body).await?)?,
+        Route::UnsetLogLevel => log_level::unset(),
         Route::ListCommits => commits::list(frontend).await?,
         Route::ShowCommit => commits::show(frontend, parameter).await?,
         Route::ResolveCommit => commits::resolve(frontend, parameter, admin::read(body).await?).await?,

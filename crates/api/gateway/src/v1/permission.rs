@@ -70,6 +70,8 @@ pub(super) async fn check(
         Route::Move | Route::Compact | Route::Reshard | Route::Delete => {
             Action::On(Verb::Change, Resource::Keyspace, called(parameter))
         }
+        Route::ShowLogLevel => Action::List(Resource::Node),
+        Route::SetLogLevel | Route::UnsetLogLevel => Action::Administer("change the log level"),
         Route::ListCommits | Route::ShowCommit => Action::Administer("see branches in doubt"), // they show keys and values
         Route::ResolveCommit => Action::Administer("resolve a branch in doubt"),
         Route::ListGrants => Action::ShowRole(&name),

@@ -3,6 +3,7 @@
 pub mod alarm;
 pub mod chain;
 pub mod import;
+pub mod log_level;
 pub mod node;
 pub mod recover;
 pub mod settings;

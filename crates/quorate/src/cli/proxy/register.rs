@@ -9,6 +9,7 @@ use quorate_timing::duration::{self, some_seconds};
 
 use super::service::say_changed;
 use super::targets::{TargetName, TargetSettings};
+use crate::cli::shared::log::LogArgs;
 use crate::cli::shared::{Remote, end_like, guarded_command};
 
 /// Registers a target under a lease.
@@ -30,6 +31,9 @@ pub struct RegisterArgs {
     /// How long the command goes on after the target has left.
     #[arg(long, default_value = "1s", value_parser = duration::parse)]
     grace: Duration,
+    /// How to log.
+    #[command(flatten)]
+    pub log: LogArgs,
     /// The command that serves the address.
     #[arg(last = true, value_name = "COMMAND")]
     run: Vec<OsString>,

@@ -17,6 +17,7 @@ pub fn guarded_command(run: &[OsString]) -> Command {
 
 /// Ends with the status of the command.
 pub fn end_like(status: ExitStatus) -> anyhow::Result<()> {
+    quorate_logging::flush();
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(()),
         (Some(code), _) => std::process::exit(code),

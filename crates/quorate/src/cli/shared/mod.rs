@@ -3,6 +3,7 @@
 mod credentials;
 mod endpoints;
 mod guarded;
+pub mod log;
 mod remote;
 mod terminal;
 

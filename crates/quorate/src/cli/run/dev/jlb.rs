@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::launcher::print_log;
 use super::{STOP_TIMEOUT, ask_to_stop, interrupted};
-use crate::cli::shared::mention;
+use crate::cli::shared::{log, mention};
 
 /// Set in the namespace.
 const INSIDE: &str = "QUORATE_DEV_IN_NAMESPACE";
@@ -56,6 +56,7 @@ pub(super) async fn run() -> anyhow::Result<()> {
         }) {
             again.env_remove(name);
         }
+        again.envs(log::variables());
         again.env(INSIDE, if as_root { "" } else { "-U --preserve-credentials " });
         return Err(again.exec()).context("cannot run unshare");
     }

@@ -8,11 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context;
 use quorate_node::bootstrap;
+use serde_json::{Map, Value};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::task::JoinHandle;
 
 use crate::cli::DIE_WITH_PARENT;
+use crate::cli::shared::{harmless, log};
 
 /// Starts the process of a node.
 pub(super) struct Launcher {
@@ -35,6 +37,7 @@ impl Launcher {
             // Variables that are meant for an etcd on this machine must not change these nodes.
             .env_clear()
             .envs(std::env::vars_os().filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"ETCD_")))
+            .envs(log::variables())
             .env(DIE_WITH_PARENT, "1")
             .stdin(Stdio::null())
             .stdout(Stdio::null()) // a node logs to standard error
@@ -48,15 +51,26 @@ impl Launcher {
     }
 }
 
-/// Prints each line of a node's log, with the node's name before it. While the cluster starts or stops, it is no news that nodes find or
+/// Prints each line of a node's log, with the node's name. While the cluster starts or stops, it is no news that nodes find or
 /// lose each other, so only warnings and errors are printed.
 pub(super) async fn print_log(log: ChildStderr, name: String, prints_all: Arc<AtomicBool>) {
     let mut lines = BufReader::new(log).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
         let line = String::from_utf8_lossy(&line);
-        if prints_all.load(Ordering::Relaxed) || !line.contains(" INFO ") {
+        let (line, is_info) = named(&line, &name);
+        if prints_all.load(Ordering::Relaxed) || !is_info {
             // If nobody reads our output any more, the node must not wait for that.
-            let _ = writeln!(std::io::stderr(), "{name}  {line}");
+            let _ = std::io::stderr().write_all(line.as_bytes());
         }
     }
+}
+
+/// The line with the name of its process, and whether its level is `info`. JSON stays JSON.
+fn named(line: &str, name: &str) -> (String, bool) {
+    let Ok(mut object) = serde_json::from_str::<Map<String, Value>>(line) else {
+        return (format!("{name}  {line}\n"), line.contains(" INFO "));
+    };
+    let is_info = object.get("level").is_some_and(|level| level == "info");
+    object.insert("process".to_owned(), name.into());
+    (format!("{}\n", harmless(&Value::from(object).to_string())), is_info)
 }

@@ -1,0 +1,74 @@
+//! What a process says on standard error. Code logs with the macros of `tracing`, and this crate prints the lines.
+//!
+//! | file | what |
+//! |------|------|
+//! | `subscriber` | takes the lines from `tracing` |
+//! | `level` | which of them are wanted; it can change while the process runs |
+//! | `line`, `escape` | one line, as text or JSON |
+//! | `repeats` | merges a line that comes again and again |
+//! | `output` | a bounded queue, and the thread that writes it |
+//! | `stopwatch`, `stage` | where the time of a request went |
+//!
+//! A line about one request or connection has a constant message, then the fields that say what went wrong, then the field `client`, then
+//! whatever else differs between requests. `repeats` merges by what stands before `client`, so each cause is logged, and none floods:
+//!
+//! ```text
+//! tracing::warn!(service, target, %cause, %client, path, "a target failed");
+//! ```
+//!
+//! Rejected: `tracing-subscriber`. It writes in the thread that logs, and can merge nothing. What remains of it is the layout of a line.
+
+mod escape;
+mod level;
+mod line;
+mod output;
+mod repeats;
+mod stage;
+mod stopwatch;
+mod subscriber;
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+pub use escape::harmless;
+pub use level::{Level, LevelInForce, level, set_level, unset_level};
+pub use line::Format;
+pub use output::flush;
+pub use stage::{Stage, Stages, Waiting};
+pub use stopwatch::{Stopwatch, is_slow};
+
+static SETTINGS: OnceLock<Settings> = OnceLock::new();
+
+/// How a process logs from its start on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Settings {
+    /// The least level that is logged.
+    pub level: Level,
+    /// Text or JSON.
+    pub format: Format,
+    /// A request that takes this long is logged; with `None`, no request is.
+    pub slow_request: Option<Duration>,
+}
+
+/// Starts the log of a server. No thread waits for standard error, and repeats are merged. Call [`flush`] before the process ends.
+///
+/// # Errors
+/// When there is no thread for the log.
+pub fn start(settings: Settings) -> std::io::Result<()> {
+    SETTINGS.get_or_init(|| settings);
+    level::begin(settings.level);
+    output::start()?;
+    subscriber::install(output::enqueue);
+    Ok(())
+}
+
+/// Starts the log of a command that ends by itself. Each line is written at once, in order with what the command prints.
+pub fn start_unbuffered() {
+    subscriber::install(output::write_at_once);
+}
+
+/// What [`start`] was given, or the defaults.
+#[must_use]
+pub fn settings() -> Settings {
+    SETTINGS.get().copied().unwrap_or_default()
+}

@@ -1,0 +1,130 @@
+//! The way to standard error. A reader that stalls must not stall a node's leases or a proxy's requests. So whoever logs only appends to a
+//! bounded queue, and a thread of its own writes the queue out. A line that does not fit is dropped, and a later line has the count.
+//!
+//! That thread also keeps the time: it prints the counts of repeats, and ends a level that was set for a time. A quiet process has no
+//! timer.
+
+use std::collections::VecDeque;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::line::{Line, Style};
+use crate::repeats::Repeats;
+use crate::{Format, Level, level, settings};
+
+/// How much may wait for standard error.
+const QUEUE_BYTES_MAX: usize = 1 << 20;
+/// How long an ending process waits for its last lines to be written.
+const FLUSH_MAX: Duration = Duration::from_secs(2);
+
+static QUEUE: LazyLock<Mutex<Queue>> = LazyLock::new(Mutex::default);
+/// Wakes the writer, and those who wait for it.
+static HAS_WORK: Condvar = Condvar::new();
+static IS_WRITTEN: Condvar = Condvar::new();
+static HAS_COLORS: LazyLock<bool> =
+    LazyLock::new(|| io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none());
+
+#[derive(Default)]
+struct Queue {
+    lines: VecDeque<String>,
+    /// Of the lines that wait, and the one that is being written.
+    bytes: usize,
+    dropped: u64,
+    repeats: Repeats,
+}
+
+impl Queue {
+    fn push(&mut self, line: &Line) {
+        let text = line.print(style());
+        if self.bytes + text.len() > QUEUE_BYTES_MAX {
+            self.dropped += 1;
+            return;
+        }
+        self.bytes += text.len();
+        self.lines.push_back(text);
+        HAS_WORK.notify_one();
+    }
+
+    /// Waits until half of the queue is free, so that a slow reader does not get these lines only.
+    fn confess_drops(&mut self) {
+        if self.dropped > 0 && self.bytes <= QUEUE_BYTES_MAX / 2 {
+            let mut line =
+                Line::new(Level::Warn, "lines were dropped, because standard error is read too slowly".into());
+            line.add("dropped", std::mem::take(&mut self.dropped).into());
+            self.push(&line);
+        }
+    }
+}
+
+pub(crate) fn start() -> io::Result<()> {
+    std::thread::Builder::new().name("log".to_owned()).spawn(write_for_ever).map(drop)
+}
+
+/// Queues a line, unless it is a repeat.
+pub(crate) fn enqueue(line: Line) {
+    let mut queue = lock();
+    if let Some(line) = queue.repeats.admit(line, Instant::now()) {
+        queue.push(&line);
+    }
+}
+
+/// Queues a line that is never merged.
+pub(crate) fn announce(line: &Line) {
+    lock().push(line);
+}
+
+pub(crate) fn write_at_once(line: Line) {
+    write(&line.print(style()));
+}
+
+/// Writes what waits, and the counts of repeats, within 2 s. Call it before the process ends or executes another program.
+pub fn flush() {
+    let mut queue = lock();
+    for count in queue.repeats.take_counts() {
+        queue.push(&count);
+    }
+    drop(IS_WRITTEN.wait_timeout_while(queue, FLUSH_MAX, |queue| queue.bytes > 0));
+}
+
+fn write_for_ever() {
+    loop {
+        // Not under the lock, since the end of a level is logged. A later change is logged too, so the queue is not empty then.
+        let level_lasts = level::expire();
+        let (mut queue, now) = (lock(), Instant::now());
+        for count in queue.repeats.end_periods(now) {
+            queue.push(&count);
+        }
+        if let Some(text) = queue.lines.pop_front() {
+            drop(queue);
+            write(&text);
+            let mut queue = lock();
+            queue.bytes -= text.len();
+            queue.confess_drops();
+            continue;
+        }
+        IS_WRITTEN.notify_all();
+        let period_lasts = queue.repeats.next_end().map(|end| end.saturating_duration_since(now));
+        match level_lasts.into_iter().chain(period_lasts).min() {
+            Some(pause) => drop(HAS_WORK.wait_timeout(queue, pause)),
+            None => drop(HAS_WORK.wait(queue)),
+        }
+    }
+}
+
+/// One write for each line, so that it stays in one piece beside those of other processes.
+fn write(text: &str) {
+    let _ = io::stderr().write_all(text.as_bytes()); // nobody may be reading
+}
+
+fn style() -> Style {
+    match settings().format {
+        Format::Json => Style::Json,
+        Format::Text if *HAS_COLORS => Style::Colored,
+        Format::Text => Style::Plain,
+    }
+}
+
+fn lock() -> MutexGuard<'static, Queue> {
+    QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
+}
