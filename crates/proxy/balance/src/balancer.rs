@@ -332,6 +332,12 @@ impl Balancer {
         target.status(target.seat.map_or(Standing::Good, |(pool, _)| self.pools[pool].worst))
     }
 
+    /// Whether a target is ejected, whatever else keeps requests from it.
+    #[must_use]
+    pub fn is_ejected(&self, slot: Slot) -> bool {
+        self.targets[slot.index()].ejection.ejected().is_some()
+    }
+
     /// How many requests wait.
     #[must_use]
     pub fn queued(&self) -> usize {

@@ -10,7 +10,7 @@
 //! reload
 //! (server table transport http  # one unit: a worker of `server` runs the others, and they use that worker's state
 //!  health dns admin access_log)
-//! backend error
+//! backend error failures
 //! ```
 
 pub mod access_log;
@@ -19,6 +19,7 @@ pub mod backend;
 mod command;
 mod dns;
 mod error;
+mod failures;
 mod health;
 mod http;
 mod reload;

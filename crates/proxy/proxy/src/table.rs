@@ -82,7 +82,7 @@ impl Draft {
                 previous.backend.configure(&service);
                 previous.backend.clone()
             }
-            None => Backend::new(&service),
+            None => Backend::new(name, &service),
         };
         Served { name: name.into(), service, backend, acceptor, dialer }
     }

@@ -13,6 +13,9 @@ use quorate_service_catalog::report::{Counts, ServiceReport, TargetReport, Targe
 
 use super::{Backend, Grant, LiveTarget};
 
+/// How much of a failure's cause a report has.
+const CAUSE_BYTES_MAX: usize = 256;
+
 /// The targets and counters of one service.
 #[derive(Default)]
 pub(super) struct Ledger {
@@ -28,6 +31,8 @@ struct Account {
     counts: Counts,
     /// What the latest health check said.
     why: String,
+    /// The latest failure of the target while it was ejected.
+    failure: String,
 }
 
 impl Ledger {
@@ -47,6 +52,7 @@ impl Ledger {
                 target: Arc::new(LiveTarget::new(wanted, slot, backend.clone())),
                 counts: Counts::default(),
                 why: String::new(),
+                failure: String::new(),
             });
             account.target.set_weight(wanted.weight);
             self.accounts[slot.index()] = Some(account);
@@ -101,19 +107,27 @@ impl Ledger {
         }
     }
 
+    pub fn on_failure_of_ejected(&mut self, target: &LiveTarget, cause: &str) {
+        if let Some(account) = self.account(target) {
+            cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].clone_into(&mut account.failure);
+        }
+    }
+
     pub fn targets(&self) -> Vec<Arc<LiveTarget>> {
         self.in_order().map(|account| Arc::clone(&account.target)).collect()
     }
 
     pub fn report(&self, balancer: &Balancer) -> ServiceReport {
         let mut report = ServiceReport { queued: balancer.queued() as u64, ..self.totals.clone() };
-        for Account { target, counts, why } in self.in_order() {
+        for Account { target, counts, why, failure } in self.in_order() {
             let status = balancer.status(target.slot);
             let reason = match status.state {
-                TargetState::Up | TargetState::Starting | TargetState::Unchecked | TargetState::Draining => "",
-                TargetState::NotReady => "it announced that it takes no requests",
-                TargetState::Ejected => "too many requests in a row failed",
-                TargetState::Down => why,
+                TargetState::Up | TargetState::Starting | TargetState::Unchecked | TargetState::Draining => {
+                    String::new()
+                }
+                TargetState::NotReady => "it announced that it takes no requests".to_owned(),
+                TargetState::Ejected => format!("too many requests in a row failed; the last: {failure}"),
+                TargetState::Down => why.clone(),
             };
             if let Some(group) = report.groups.get_mut(&*target.group) {
                 group.merge(counts);
@@ -123,7 +137,7 @@ impl Ledger {
                 group: target.group.to_string(),
                 weight: target.weight(),
                 state: status.state,
-                reason: reason.to_owned(),
+                reason,
                 in_flight: status.in_flight.into(),
                 limit: status.limit.map(u64::from),
                 ejections: status.ejections,

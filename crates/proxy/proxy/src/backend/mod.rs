@@ -37,6 +37,8 @@ pub fn hash(key: &[u8]) -> u64 {
 
 /// The targets of one service.
 pub struct Backend {
+    /// The name of the service.
+    name: Box<str>,
     state: Mutex<State>,
     /// Lets a service without an experiment name its group without the lock.
     has_groups: AtomicBool,
@@ -59,7 +61,7 @@ type Grant = (Place, Arc<LiveTarget>);
 
 impl Backend {
     /// The backend of a new service.
-    pub fn new(service: &Service) -> Arc<Self> {
+    pub fn new(name: &str, service: &Service) -> Arc<Self> {
         let state = State {
             balancer: Balancer::new(rand::random()),
             budget: RetryBudget::default(),
@@ -68,6 +70,7 @@ impl Backend {
             groups: Vec::new(),
         };
         let backend = Arc::new_cyclic(|this| Self {
+            name: name.into(),
             state: Mutex::new(state),
             has_groups: AtomicBool::new(false),
             first_group: AtomicU64::new(0),

@@ -30,14 +30,37 @@ impl Reservation {
         self.place.iter_mut().for_each(|place| place.excuse(time));
     }
 
-    /// The head of the response has arrived, the connection is made, or the attempt has failed. Only the first call counts.
-    pub fn answered(&mut self, outcome: Outcome) {
+    /// The head of a good response has arrived, or the connection is made. Only the first outcome counts.
+    pub fn succeeded(&mut self) {
+        self.answered(Outcome::Success, "");
+    }
+
+    /// The attempt has failed, or has an answer that counts against the target. Reports show `cause` while the target is ejected.
+    pub fn failed(&mut self, outcome: Outcome, cause: &str) {
+        self.answered(outcome, cause);
+    }
+
+    fn answered(&mut self, outcome: Outcome, cause: &str) {
         let Some(place) = self.place.as_mut().filter(|place| !place.is_answered()) else { return };
         let now = self.backend.now();
-        self.backend.with_state(|state| {
+        let ejected = self.backend.with_state(|state| {
+            let was_ejected = state.balancer.is_ejected(place.slot());
             state.balancer.on_outcome(place, outcome, now);
             state.ledger.on_outcome(&self.target, outcome, now.saturating_sub(place.started()));
+            let is_ejected = state.balancer.is_ejected(place.slot());
+            if is_ejected && outcome != Outcome::Success {
+                state.ledger.on_failure_of_ejected(&self.target, cause);
+            }
+            (was_ejected, is_ejected)
         });
+        let (service, target) = (&*self.backend.name, self.target.address.as_str());
+        match ejected {
+            (false, true) => {
+                tracing::warn!(service, target, cause, "a target is ejected: too many requests in a row failed")
+            }
+            (true, false) => tracing::info!(service, target, "an ejected target is back: a request succeeded"),
+            _ => {}
+        }
     }
 }
 

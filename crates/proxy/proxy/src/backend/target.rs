@@ -72,7 +72,7 @@ impl LiveTarget {
         });
     }
 
-    /// Replaces what the target has announced in this way. Announce a header before calling [`super::Reservation::answered`].
+    /// Replaces what the target has announced in this way. Announce a header before calling [`super::Reservation::succeeded`].
     pub fn announce(&self, by: Announcer, announcement: Announcement) {
         self.with_state(|state, now| state.balancer.on_announcement(self.slot, by, announcement, now));
     }

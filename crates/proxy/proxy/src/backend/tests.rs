@@ -52,7 +52,7 @@ fn poll(request: &mut Request, bell: &Arc<Bell>) -> Poll<Result<Reservation, Ref
 fn a_place_passes_over_requests_that_left_before_or_after_it_was_theirs() {
     let runtime = runtime();
     let _timers = runtime.enter();
-    let backend = Backend::new(&service(&["a:1"]));
+    let backend = Backend::new("web", &service(&["a:1"]));
     let held = free_place(&backend);
     let [early, late, (mut patient, bell)] = [(); 3].map(|()| {
         let (mut request, bell) = (request(&backend), Arc::<Bell>::default());
@@ -71,7 +71,7 @@ fn a_place_passes_over_requests_that_left_before_or_after_it_was_theirs() {
 
 #[test]
 fn threads_that_race_and_leave_keep_the_limit_and_lose_no_wake_up() {
-    let backend = Backend::new(&service(&["a:1", "b:1"]));
+    let backend = Backend::new("web", &service(&["a:1", "b:1"]));
     let in_flight = AtomicU32::new(0);
     let client = || {
         // Its timers never fire, so only the backend can wake a request.
@@ -102,7 +102,7 @@ fn threads_that_race_and_leave_keep_the_limit_and_lose_no_wake_up() {
 #[test]
 fn a_request_times_out_also_behind_one_that_may_wait_longer() {
     let mut service = service(&["a:1"]);
-    let backend = Backend::new(&service);
+    let backend = Backend::new("web", &service);
     let _held = free_place(&backend);
     runtime().block_on(async {
         let mut older = request(&backend);
@@ -118,13 +118,13 @@ fn a_request_times_out_also_behind_one_that_may_wait_longer() {
 #[test]
 fn a_removed_target_leaves_its_counts_to_its_group_and_has_no_say_about_its_successor() {
     let checked = |addresses| Service { health: Some(Default::default()), ..service(addresses) };
-    let backend = Backend::new(&checked(&["a:1"]));
-    free_place(&backend).answered(Outcome::Success);
+    let backend = Backend::new("web", &checked(&["a:1"]));
+    free_place(&backend).succeeded();
     let mut late = free_place(&backend);
     let removed = Arc::clone(late.target());
     backend.configure(&checked(&["b:1"]));
-    late.answered(Outcome::Error);
-    late.answered(Outcome::Error);
+    late.failed(Outcome::Error, "status 500");
+    late.failed(Outcome::Error, "status 500");
     drop(late);
 
     let kept = backend.targets()[0].id;

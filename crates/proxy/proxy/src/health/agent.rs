@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_service_catalog::Agent;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::time::{sleep, timeout};
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::{Subject, pauses};
 use crate::backend::{Announcement, Announcer};
@@ -27,7 +27,14 @@ pub(super) async fn run(subject: Subject, agent: Agent) {
         match Box::pin(ask(&subject, agent.port)).await {
             Ok(line) => {
                 is_silent = false;
-                state.apply(&String::from_utf8_lossy(&line));
+                let (line, was_out) = (String::from_utf8_lossy(&line), state.is_out());
+                state.apply(&line);
+                let (service, target, answer) = (&*subject.service, subject.target.address.as_str(), line.trim());
+                match (was_out, state.is_out()) {
+                    (false, true) => info!(service, target, answer, "an agent takes its target out of service"),
+                    (true, false) => info!(service, target, answer, "an agent puts its target back into service"),
+                    _ => {}
+                }
                 subject.target.announce(Announcer::Agent, state.announcement());
             }
             Err(error) if !is_silent => {
@@ -67,6 +74,10 @@ struct State {
 }
 
 impl State {
+    fn is_out(self) -> bool {
+        self.is_drained || self.is_down
+    }
+
     fn apply(&mut self, line: &str) {
         let line = line.split(['#', '\r', '\n']).next().unwrap_or_default().to_ascii_lowercase();
         for word in line.split([' ', '\t', ',']) {

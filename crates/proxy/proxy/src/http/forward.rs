@@ -26,8 +26,10 @@ use super::request_body::RequestBody;
 use super::response_body::ResponseBody;
 use super::session::{InFlight, Session};
 use super::target::{self, Attempt, Exchange, Failure, Reuse};
+use super::trail::{Stage, Trail};
 use super::{route, validate};
 use crate::backend::{self, Announcement, Announcer, GroupId, Outcome, Reservation, Wish};
+use crate::failures::Failed;
 use crate::{Served, Table};
 
 /// How often one attempt may find its pooled connection closed.
@@ -44,15 +46,26 @@ pub(super) async fn answer(
     let entry = table.service_of(&session.client);
     let head = Outgoing::new(request, session, entry.map_or(&[], |entry| &entry.service.trusted_proxies));
     let mut record = Record::begin(session, &head, body);
+    let mut trail = Trail::begin(session, request);
     let refusal = match choose_service(&table, entry.map(|entry| &**entry), &head) {
-        Err(refusal) => refusal,
-        Ok(served) => match forward(session, served, &head, body, &mut record).await {
+        Err(refusal) if refusal.status == StatusCode::SERVICE_UNAVAILABLE => {
+            trail.failed().in_proxy(&refusal.why);
+            refusal
+        }
+        Err(refusal) => {
+            trail.failed().at_client(&refusal.why);
+            refusal
+        }
+        Ok(served) => match forward(session, served, &head, body, &mut record, &mut trail).await {
             Err(refusal) => refusal,
-            Ok((parts, exchange, reservation)) => {
+            Ok((parts, exchange)) => {
+                trail.enter(Stage::Body);
+                (trail.status, trail.has_length) =
+                    (Some(parts.status), parts.headers.contains_key(header::CONTENT_LENGTH));
                 if let Some(record) = &mut record {
                     record.status = Some(parts.status);
                 }
-                let mut body = ResponseBody::of_target(exchange, reservation, record, in_flight);
+                let mut body = ResponseBody::of_target(exchange, trail, record, in_flight);
                 body.tunnel_timeout = served.service.timeouts.tunnel;
                 return Response::from_parts(parts, body);
             }
@@ -61,6 +74,7 @@ pub(super) async fn answer(
     if let Some(record) = &mut record {
         (record.status, record.error) = (Some(refusal.status), Some(refusal.why.clone()));
     }
+    (trail.status, trail.is_settled) = (Some(refusal.status), true);
     let mut response = refusal.response(request);
     if let Ok(id) = HeaderValue::from_bytes(head.id()) {
         response.headers_mut().insert(&headers::X_REQUEST_ID, id);
@@ -88,13 +102,16 @@ fn choose_service<'a>(table: &'a Table, entry: Option<&'a Served>, head: &Outgoi
     }
 }
 
+/// Leaves the place at the last target in `trail`.
 async fn forward(
     session: &Session,
     served: &Served,
     head: &Outgoing<'_>,
     body: &RequestBody,
     record: &mut Option<Box<Record>>,
-) -> Result<(response::Parts, Box<dyn Exchange>, Reservation), Refusal> {
+    trail: &mut Trail,
+) -> Result<(response::Parts, Box<dyn Exchange>), Refusal> {
+    trail.route_to(&served.name);
     if let Some(record) = record {
         record.service = served.name.clone();
     }
@@ -107,41 +124,59 @@ async fn forward(
         _ => 0,
     };
     let mut tried = Vec::new();
-    let mut reservation = served.backend.acquire(Wish { group, hash, avoid: &[] }).await?;
+    let acquired = served.backend.acquire(Wish { group, hash, avoid: &[] }).await;
+    let mut reservation = acquired.inspect_err(|refusal| trail.failed().in_proxy(refusal))?;
     loop {
         if let Some(record) = record {
             (record.target, record.retries) = (Some(reservation.target().clone()), tried.len() as u32);
         }
-        let failure = match exchange(&Attempt { session, served, target: reservation.target(), head, body }).await {
+        // The trail has the place meanwhile, so that it can name the target if the client leaves.
+        trail.reservation = Some(reservation);
+        let target = trail.reservation.as_ref().expect("it was just put there").target();
+        let exchanged = exchange(&Attempt { session, served, target, head, body, trail }).await;
+        reservation = trail.reservation.take().expect("an exchange only borrows the trail");
+        let failure = match exchanged {
             Ok((mut parts, exchange)) => {
                 reservation.excuse(body.waited());
-                on_response(&mut parts, &mut reservation);
+                on_response(&mut parts, &mut reservation, trail.failed());
                 if let Some(name) = new_cookie {
                     set_cookie(&mut parts.headers, name, &reservation.target().group, session);
                 }
-                return Ok((parts, exchange, reservation));
+                trail.reservation = Some(reservation);
+                return Ok((parts, exchange));
             }
             Err(failure) => failure,
         };
-        match failure {
-            Failure::RequestBody | Failure::ClientTimeout | Failure::Untranslatable => {}
-            // The target may have given up on a slow client, which must not get it ejected.
-            Failure::Closed | Failure::Reset if body.is_wanted() && !body.is_complete() => {}
-            Failure::Unreachable => reservation.answered(Outcome::Unreachable),
-            _ => reservation.answered(Outcome::Error),
-        }
+        on_failure(failure, &mut reservation, body, trail);
         let is_safe = match failure {
             Failure::Unreachable | Failure::NotAccepted => true,
             Failure::Closed | Failure::Reset => head.is_idempotent() && !body.is_consumed(),
             _ => false,
         };
         tried.push(reservation.target().slot);
-        drop(reservation);
         if !(is_safe && tried.len() <= served.service.retries.0 as usize && body.rewind() && served.backend.may_retry())
         {
+            trail.reservation = Some(reservation);
             return Err(failure.into());
         }
+        drop(reservation);
+        trail.enter(Stage::Queue);
         reservation = served.backend.acquire(Wish { group, hash, avoid: &tried }).await.map_err(|_| failure)?;
+    }
+}
+
+/// Logs a failed attempt, and tells the balancer if it is the target's fault.
+fn on_failure(failure: Failure, reservation: &mut Reservation, body: &RequestBody, trail: &Trail) {
+    let cause = trail.cause_of(failure);
+    if failure.is_of_client() {
+        return trail.failed().at_client(&cause);
+    }
+    trail.failed().at_target(&reservation.target().address, &cause);
+    match failure {
+        // The target may have given up on a slow client, which must not get it ejected.
+        Failure::Closed | Failure::Reset if body.is_wanted() && !body.is_complete() => {}
+        Failure::Unreachable => reservation.failed(Outcome::Unreachable, &cause),
+        _ => reservation.failed(Outcome::Error, &cause),
     }
 }
 
@@ -150,7 +185,10 @@ async fn exchange(attempt: &Attempt<'_>) -> Result<(response::Parts, Box<dyn Exc
     let mut stale_count = 0;
     loop {
         let reuse = if stale_count == 0 { Reuse::Allowed } else { Reuse::Never };
-        let (failure, is_reused) = match target::start(attempt, reuse).await {
+        attempt.trail.enter(Stage::Connect);
+        let started = target::start(attempt, reuse).await;
+        attempt.trail.enter(Stage::FirstByte);
+        let (failure, is_reused) = match started {
             Err(failure) => (failure, true),
             Ok(mut exchange) => match poll_fn(|cx| exchange.poll_head(cx)).await {
                 Ok(parts) if switches_unasked(&parts, attempt) => return Err(Failure::Malformed),
@@ -205,7 +243,7 @@ fn set_cookie(fields: &mut HeaderMap, name: &str, group: &str, session: &Session
 }
 
 /// Tells the balancer what the head of a response says about its target.
-fn on_response(response: &mut response::Parts, reservation: &mut Reservation) {
+fn on_response(response: &mut response::Parts, reservation: &mut Reservation, failed: Failed<'_>) {
     let (mut has_admission, mut has_grpc_failed) = (false, false);
     for (name, value) in &response.headers {
         match name.as_str() {
@@ -225,5 +263,13 @@ fn on_response(response: &mut response::Parts, reservation: &mut Reservation) {
     let is_unsupported =
         matches!(response.status, StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED);
     let has_failed = has_grpc_failed || (response.status.is_server_error() && !is_unsupported);
-    reservation.answered(if has_failed { Outcome::Error } else { Outcome::Success });
+    if !has_failed {
+        return reservation.succeeded();
+    }
+    let cause = match response.headers.get("grpc-status").filter(|_| has_grpc_failed) {
+        Some(code) => format!("the target answered with gRPC status {}", code.as_bytes().escape_ascii()),
+        None => format!("the target answered with status {}", response.status.as_u16()),
+    };
+    failed.at_target(&reservation.target().address, &cause);
+    reservation.failed(Outcome::Error, &cause);
 }

@@ -100,8 +100,14 @@ pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<S
             return Poll::Ready(End::Broken);
         }
         match Pin::new(&mut connection).poll(cx) {
-            Poll::Ready(Err(error)) if !error.is_parse() => Poll::Ready(End::Broken),
-            Poll::Ready(_) => Poll::Ready(End::Closed),
+            Poll::Ready(Err(error)) => {
+                // An error of a body comes from an exchange, which has logged it.
+                if !error.is_user() {
+                    session.on_failure(&error);
+                }
+                Poll::Ready(if error.is_parse() { End::Closed } else { End::Broken })
+            }
+            Poll::Ready(Ok(())) => Poll::Ready(End::Closed),
             Poll::Pending => exchanges.poll_pending(cx, timer),
         }
     })
@@ -136,6 +142,7 @@ pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<S
             Next::Request
         }
         (End::HeadTimeout, _) => {
+            session.on_failure(&"the head of a request did not arrive in time (timeouts.request_head)");
             drop(Box::pin(tokio::time::timeout(LINGER_MAX, stream.write_all(REQUEST_TIMEOUT))).await);
             Next::Close
         }

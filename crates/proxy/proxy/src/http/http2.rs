@@ -60,7 +60,11 @@ pub(super) async fn serve(stream: &mut Stream, input: Bytes, session: &Rc<Sessio
             .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
             .handshake(frames::Guard::of_client(&cork));
         let limit = session.timeouts().request_head;
-        let Ok(Ok(connection)) = Box::pin(tokio::time::timeout(limit, handshake)).await else { return };
+        let connection = match Box::pin(tokio::time::timeout(limit, handshake)).await {
+            Ok(Ok(connection)) => connection,
+            Ok(Err(error)) => return session.on_failure(&error),
+            Err(_) => return session.on_failure(&"HTTP/2 did not begin in time (timeouts.request_head)"),
+        };
         accept(connection, session).await;
     };
     cork.run(pin!(serving)).await;
@@ -81,6 +85,7 @@ async fn accept(mut connection: Connection<frames::Guard<&Cork<'_>>, Bytes>, ses
         if signal.is_raised.swap(false, Ordering::Acquire) {
             let before = streams.len();
             while let Poll::Ready(accepted) = connection.poll_accept(&mut Context::from_waker(&waker)) {
+                let accepted = accepted.map(|accepted| accepted.inspect_err(|error| session.on_failure(error)));
                 let Some(Ok((request, respond))) = accepted else { return Poll::Ready(()) };
                 streams.push(answer(request, respond, session.begin_request()));
             }

@@ -5,6 +5,7 @@
 //! | `http1`, `http2`  | a client's connection, on hyper and on h2                             |
 //! | `forward`         | one request: validation, route, group, target, retries                |
 //! | `headers`         | what the target is told                                               |
+//! | `trail`           | what the log is told of a request that fails or is slow               |
 //! | `target`          | pooled connections to targets, and the exchange on one of them        |
 //!
 //! Most connections are idle most of the time. So hyper gets an HTTP/1 connection only from the first byte of a
@@ -27,6 +28,7 @@ mod route;
 mod session;
 mod target;
 mod timer;
+mod trail;
 mod validate;
 
 use std::rc::Rc;
@@ -100,7 +102,10 @@ async fn serve_until_idle(stream: &mut Stream, session: &Rc<Session>, phase: Pha
                 Box::pin(http2::serve(stream, input, session)).await;
                 return Next::Close;
             }
-            Opening::Neither | Opening::Incomplete => return Next::Close,
+            Opening::Neither | Opening::Incomplete => {
+                session.on_failure(&"the connection did not begin with HTTP");
+                return Next::Close;
+            }
         }
     }
     let mut timer = Timer::default();

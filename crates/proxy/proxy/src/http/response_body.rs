@@ -16,14 +16,15 @@ use super::record::Record;
 use super::refusal::Refusal;
 use super::session::{InFlight, Session};
 use super::target::{Exchange, Failure};
-use crate::backend::Reservation;
+use super::trail::Trail;
+use crate::failures;
 use crate::transport::Stream;
 
 /// A target's body, or a text of the proxy's own.
 pub(super) struct ResponseBody {
     content: Content,
-    /// Dropped after `content`, so that the next in the queue finds the connection in the pool.
-    _reservation: Option<Reservation>,
+    /// Has the place at the target. Dropped after `content`, so that the next in the queue finds the connection in the pool.
+    trail: Option<Trail>,
     record: Option<Box<Record>>,
     in_flight: InFlight,
     pub tunnel_timeout: Duration,
@@ -38,11 +39,11 @@ enum Content {
 impl ResponseBody {
     pub fn of_target(
         exchange: Box<dyn Exchange>,
-        reservation: Reservation,
+        trail: Trail,
         record: Option<Box<Record>>,
         in_flight: InFlight,
     ) -> Self {
-        Self::new(Content::Target(exchange), Some(reservation), record, in_flight)
+        Self::new(Content::Target(exchange), Some(trail), record, in_flight)
     }
 
     pub fn of_refusal(text: Bytes, refusal: Refusal, record: Option<Box<Record>>, in_flight: InFlight) -> Self {
@@ -53,16 +54,14 @@ impl ResponseBody {
         Self::new(Content::Own { text: Bytes::new(), refusal: None }, None, None, in_flight)
     }
 
-    fn new(
-        content: Content,
-        reservation: Option<Reservation>,
-        record: Option<Box<Record>>,
-        in_flight: InFlight,
-    ) -> Self {
-        let mut body = Self { content, _reservation: reservation, record, in_flight, tunnel_timeout: Duration::ZERO };
+    fn new(content: Content, trail: Option<Trail>, record: Option<Box<Record>>, in_flight: InFlight) -> Self {
+        let mut body = Self { content, trail, record, in_flight, tunnel_timeout: Duration::ZERO };
         let is_finished = body.is_at_end();
         if let Some(record) = &mut body.record {
             record.is_finished = is_finished;
+        }
+        if let Some(trail) = &mut body.trail {
+            trail.is_settled = is_finished;
         }
         body
     }
@@ -77,7 +76,8 @@ impl ResponseBody {
 
     /// See [`Exchange::poll_upload`].
     pub fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), Failure> {
-        if let Content::Target(exchange) = &mut self.content { exchange.poll_upload(cx) } else { Ok(()) }
+        let (Content::Target(exchange), Some(trail)) = (&mut self.content, &mut self.trail) else { return Ok(()) };
+        exchange.poll_upload(cx).inspect_err(|&failure| trail.on_body_failure(failure))
     }
 
     /// See [`Exchange::into_tunnel`].
@@ -89,6 +89,9 @@ impl ResponseBody {
     }
 
     pub fn end_tunnel(mut self, bytes_in: u64, bytes_out: u64, error: Option<io::Error>) {
+        if let (Some(trail), Some(error)) = (&self.trail, &error) {
+            trail.failed().in_relay(trail.target().unwrap_or_default(), &failures::of_relay(error));
+        }
         if let Some(record) = &mut self.record {
             (record.tunnel_bytes_in, record.bytes_out) = (bytes_in, bytes_out);
             record.error = error.map(|error| error.to_string());
@@ -104,6 +107,11 @@ impl Source for ResponseBody {
             Content::Failed(failure) => Some(Err(*failure)),
         };
         let is_at_end = self.is_at_end();
+        match (&mut self.trail, &frame) {
+            (Some(trail), Some(Err(failure))) => trail.on_body_failure(*failure),
+            (Some(trail), _) => trail.is_settled |= is_at_end || frame.is_none(),
+            (None, _) => {}
+        }
         if let Some(record) = &mut self.record {
             record.is_finished = is_at_end || frame.is_none();
             match &frame {

@@ -8,6 +8,7 @@ use quorate_service_catalog::Timeouts;
 
 use super::target::Slot;
 use crate::backend::LiveTarget;
+use crate::failures::Failed;
 use crate::transport::Dialer;
 use crate::{Client, Worker};
 
@@ -45,6 +46,11 @@ impl Session {
     pub fn begin_request(self: &Rc<Self>) -> InFlight {
         self.in_flight.set(self.in_flight.get() + 1);
         InFlight(self.clone())
+    }
+
+    /// Logs why the connection ends early.
+    pub fn on_failure(&self, cause: &dyn std::fmt::Display) {
+        Failed::connection(&self.client.service, self.client.peer).at_client(cause);
     }
 
     pub fn is_idle(&self) -> bool {

@@ -177,7 +177,7 @@ impl Proxy {
         }
     }
 
-    /// Workers only count their trouble, because a write to standard error can block.
+    /// Workers only count the trouble that concerns no single client.
     async fn warn_of_trouble(&self) -> std::convert::Infallible {
         let counters = &self.0.counters;
         let mut troubles = [

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::credentials::Credentials;
 use super::{Stream, proxy_protocol};
 use crate::access_log::Line;
+use crate::failures::Failed;
 use crate::{Client, Served, Worker};
 
 /// Reads the PROXY header, which replaces the addresses in `client`, and does the TLS handshake, if the service has them.
@@ -38,13 +39,15 @@ pub async fn accept(mut socket: TcpStream, client: &mut Client, served: &Served)
     Box::pin(timeout(service.timeouts.request_head, opening)).await?
 }
 
-/// Says in the access log why [`accept`] failed. A client that only connects and leaves, as health checks do, gets no line.
+/// Says in both logs why [`accept`] failed. A client that only connects and leaves, as health checks do, gets a line only at `debug`.
 pub fn log_refusal(worker: &Worker, client: &Client, served: &Served, error: &io::Error) {
+    let failed = Failed::connection(&served.name, client.peer);
     let why = match error.kind() {
-        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => return,
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => return failed.at_client(error),
         io::ErrorKind::TimedOut => "the client did not finish its PROXY header or TLS handshake in time".to_owned(),
         _ => format!("the client is refused: {error}"),
     };
+    failed.in_handshake(&why);
     if worker.log.is_sampled() {
         let line = Line { service: &served.name, protocol: "tcp", error: Some(&why), ..Line::default() };
         worker.log.write(client.peer, line);

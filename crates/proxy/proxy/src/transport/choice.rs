@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::Served;
 use crate::backend::{Refusal, Reservation, Slot, Wish, hash};
+use crate::failures::Failed;
 
 /// A place at a target that is not in `avoid`, or why there is none, for the access log.
 pub(super) async fn choose(served: &Served, peer: SocketAddr, avoid: &[Slot]) -> Result<Reservation, &'static str> {
@@ -12,9 +13,14 @@ pub(super) async fn choose(served: &Served, peer: SocketAddr, avoid: &[Slot]) ->
         IpAddr::V6(ip) => hash(&ip.octets()),
     };
     let group = served.backend.group(served.service.sticky.as_ref().map(|_| hash));
-    served.backend.acquire(Wish { group, hash, avoid }).await.map_err(|refusal| match refusal {
+    let chosen = served.backend.acquire(Wish { group, hash, avoid }).await.map_err(|refusal| match refusal {
         Refusal::NoTarget => "no target is available",
         Refusal::Full { .. } => "every target is at its limit, and the queue is full",
         Refusal::TimedOut => "no target became free in time",
-    })
+    });
+    // After a failed attempt, the log has the cause already.
+    if let (Err(why), []) = (&chosen, avoid) {
+        Failed::connection(&served.name, peer).in_proxy(why);
+    }
+    chosen
 }

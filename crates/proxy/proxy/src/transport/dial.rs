@@ -100,7 +100,8 @@ impl Dialer {
                 Some(TargetProtocol::Http2) => &connectors.http2,
             };
             let name = self.server_name().map(|name| format!("[{name}]"));
-            connector.handshake(name.as_deref().unwrap_or(address), socket).await
+            let stream = connector.handshake(name.as_deref().unwrap_or(address), socket).await;
+            stream.map_err(|error| io::Error::new(error.kind(), format!("the TLS handshake failed: {error}")))
         };
         Box::pin(timeout(self.patience, opening)).await?
     }

@@ -3,7 +3,6 @@
 //! Nothing is read from the client before a target has accepted, so a failed connect can always go to another target. A drain does not
 //! touch a connection, since only the protocol inside knows a good moment to end it; it lasts until `drain_timeout`.
 
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,6 +14,7 @@ use super::proxy_protocol::Origin;
 use super::{Stream, relay};
 use crate::access_log::Line;
 use crate::backend::{LiveTarget, Outcome, Reservation};
+use crate::failures::{self, Failed};
 use crate::{Client, Served, Worker};
 
 /// Serves one connection until it ends, and logs it.
@@ -24,9 +24,13 @@ pub async fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) {
     let connected = Box::pin(connect(&served, &stream, &client, &mut tried)).await;
     drop(served); // a connection can outlive many configurations
     let (bytes_in, bytes_out, error) = match connected {
-        Ok((mut target, _reservation)) => {
+        Ok((mut target, reservation)) => {
             let relayed = relay(&mut stream, &mut target, idle).await;
-            (relayed.client_bytes, relayed.target_bytes, relayed.error.map(describe))
+            let error = relayed.error.as_ref().map(failures::of_relay);
+            if let Some(cause) = &error {
+                Failed::connection(&client.service, client.peer).in_relay(&reservation.target().address, cause);
+            }
+            (relayed.client_bytes, relayed.target_bytes, error)
         }
         Err(why) => (0, 0, Some(why)),
     };
@@ -55,22 +59,28 @@ async fn connect(
 ) -> Result<(Stream, Reservation), String> {
     let origin = Origin { peer: client.peer, local: client.local, server_name: stream.server_name() };
     let (mut avoid, mut failure) = (Vec::new(), None);
+    let failed = Failed::connection(&served.name, client.peer);
     loop {
         let mut reservation = tokio::select! {
             biased;
             chosen = choose(served, client.peer, &avoid) => chosen.map_err(|why| failure.unwrap_or_else(|| why.to_owned()))?,
-            () = left(stream) => return Err("the client left the queue".to_owned()),
+            () = left(stream) => {
+                let why = "the client left the queue";
+                failed.at_client(&why);
+                return Err(why.to_owned());
+            }
         };
         avoid.push(reservation.target().slot);
         tried.push(Arc::clone(reservation.target()));
         let why = match served.dialer.open(&reservation.target().address, Some(origin), None).await {
             Ok(target) => {
-                reservation.answered(Outcome::Success);
+                reservation.succeeded();
                 return Ok((target, reservation));
             }
-            Err(error) => format!("cannot connect to the target: {error}"),
+            Err(error) => failures::of_dial(&error),
         };
-        reservation.answered(Outcome::Unreachable);
+        failed.at_target(&reservation.target().address, &why);
+        reservation.failed(Outcome::Unreachable, &why);
         if tried.len() > served.service.retries.0 as usize || !served.backend.may_retry() {
             return Err(why);
         }
@@ -84,12 +94,5 @@ async fn left(stream: &Stream) {
     match stream.socket().peek(&mut [0]).await {
         Ok(len) if len > 0 || stream.is_tls() => drop(stream.socket().ready(Interest::ERROR).await),
         _ => {}
-    }
-}
-
-fn describe(error: io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::TimedOut => "nothing was sent for too long (timeouts.tunnel)".to_owned(),
-        _ => format!("the connection broke: {error}"),
     }
 }

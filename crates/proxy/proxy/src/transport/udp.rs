@@ -34,6 +34,7 @@ use super::choice::choose;
 use super::{DATAGRAM_BYTES_MAX, DatagramListener, Path};
 use crate::access_log::Line;
 use crate::backend::{Health, LiveTarget, Outcome, Reservation};
+use crate::failures::Failed;
 use crate::{Client, Served, Worker};
 
 /// The most flows of one listener on one thread.
@@ -50,6 +51,9 @@ const WAITING_DATAGRAMS_MAX: usize = 256;
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a flow waits for replies during a drain.
 const DRAIN_IDLE: Duration = Duration::from_secs(2);
+
+const EVICTED: &str = "the flow made room for a new one";
+const UNREACHABLE: &str = "the target cannot be reached";
 
 /// Serves one socket. When the proxy drains, it stops reading, and returns once its flows have ended.
 pub async fn serve(socket: UdpSocket, service: Arc<str>, worker: Rc<Worker>) {
@@ -143,7 +147,11 @@ impl Listener {
             None => {
                 self.evict();
                 tasks.join_next().await; // that flow has given its place back
-                admit()?
+                let Some(client) = admit() else {
+                    Failed::connection(&self.service, path.peer).in_proxy(&"clients_max is reached");
+                    return None;
+                };
+                client
             }
         };
         let flow = Rc::new(Flow {
@@ -203,7 +211,7 @@ impl Listener {
             flow.waiting.take().iter().for_each(|(datagram, _)| self.forward(&flow, datagram));
             while self.relay_reply(&flow, link).await {
                 if let Some(reservation) = reservation.as_mut().filter(|_| !is_answered) {
-                    reservation.answered(Outcome::Success);
+                    reservation.succeeded();
                     is_answered = true;
                 }
             }
@@ -216,8 +224,11 @@ impl Listener {
             () = async { self.worker.draining().await; flow.silent_for(DRAIN_IDLE).await } => Ok(End::Idle),
         };
         self.end(&flow, End::Idle);
-        if let (Ok(End::Unreachable), Some(reservation), false) = (&ended, &mut reservation, is_answered) {
-            reservation.answered(Outcome::Unreachable);
+        let failed = Failed::connection(&self.service, client.peer);
+        match (&ended, &mut reservation) {
+            (Ok(End::Unreachable), Some(reservation)) => on_unreachable(failed, reservation, UNREACHABLE),
+            (Ok(End::Evicted), _) => failed.in_proxy(&EVICTED),
+            _ => {} // no failure, or `link` has logged it
         }
         if self.worker.log.is_sampled() {
             let target = reservation.as_ref().map(Reservation::target);
@@ -261,20 +272,23 @@ impl Listener {
 async fn link(served: Arc<Served>, peer: SocketAddr, reservation: &mut Option<Reservation>) -> Result<Link, String> {
     let reservation = reservation.insert(choose(&served, peer, &[]).await?);
     let target = Arc::clone(reservation.target());
-    let addresses = served.dialer.resolve(&target.address).await.map_err(|error| {
-        reservation.answered(Outcome::Unreachable);
-        error.to_string()
-    })?;
+    let failed = Failed::connection(&served.name, peer);
+    let addresses = served.dialer.resolve(&target.address).await.map_err(|error| error.to_string());
+    let addresses = addresses.inspect_err(|why| on_unreachable(failed, reservation, why))?;
     // UDP cannot tell which address of a name works, and a server that has only one family mostly has IPv4.
     let address = *addresses.iter().find(|address| address.is_ipv4()).unwrap_or(&addresses[0]);
     let any: SocketAddr =
         if address.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
-    let socket = UdpSocket::bind(any).await.map_err(|error| format!("cannot open a socket: {error}"))?;
-    socket.connect(address).await.map_err(|error| {
-        reservation.answered(Outcome::Unreachable);
-        format!("cannot reach the target: {error}")
-    })?;
+    let socket = UdpSocket::bind(any).await.map_err(|error| format!("cannot open a socket: {error}"));
+    let socket = socket.inspect_err(|why| failed.in_proxy(why))?;
+    let connected = socket.connect(address).await.map_err(|error| format!("cannot reach the target: {error}"));
+    connected.inspect_err(|why| on_unreachable(failed, reservation, why))?;
     Ok(Link { socket, target, health_read_at: Cell::new(Instant::now()) })
+}
+
+fn on_unreachable(failed: Failed<'_>, reservation: &mut Reservation, cause: &str) {
+    failed.at_target(&reservation.target().address, &cause);
+    reservation.failed(Outcome::Unreachable, cause);
 }
 
 fn is_unreachable(error: &io::Error) -> bool {
@@ -305,9 +319,9 @@ impl End {
     fn error(self) -> Option<&'static str> {
         match self {
             Self::Idle => None,
-            Self::Evicted => Some("the flow made room for a new one"),
+            Self::Evicted => Some(EVICTED),
             Self::TargetGone => Some("the target was removed or is unhealthy"),
-            Self::Unreachable => Some("the target cannot be reached"),
+            Self::Unreachable => Some(UNREACHABLE),
         }
     }
 }

@@ -45,6 +45,7 @@ pub(super) struct Connection {
 
 impl Connection {
     async fn open(attempt: &Attempt<'_>) -> Result<Self, Failure> {
+        let no_http2 = |error| attempt.trail.unreachable(format!("the target does not answer in HTTP/2: {error}"));
         let (sender, mut connection) = h2::client::Builder::new()
             .enable_push(false)
             // Late frames on streams that some clients cancelled must not end the connection of all.
@@ -57,11 +58,11 @@ impl Connection {
             .max_send_buffer_size(STREAM_WINDOW_BYTES as usize)
             .handshake(frames::Guard::of_target(attempt.dial().await?))
             .await
-            .map_err(|_| Failure::Unreachable)?;
+            .map_err(no_http2)?;
         let mut pings = connection.ping_pong().expect("this is the first call");
         let task = tokio::task::spawn_local(connection).abort_handle();
         let connection = Self { sender, task, is_retired: Cell::new(false), idle_sweeps: Cell::new(0) };
-        pings.ping(h2::Ping::opaque()).await.map_err(|_| Failure::Unreachable)?;
+        pings.ping(h2::Ping::opaque()).await.map_err(no_http2)?;
         Ok(connection)
     }
 
@@ -107,7 +108,9 @@ impl Exchange {
             Some(connection) => (connection, true),
             None => {
                 let opening = Box::pin(slot.share_or_open(Connection::open(attempt)));
-                (tokio::time::timeout(timeouts.connect, opening).await.map_err(|_| Failure::Unreachable)??, false)
+                let late =
+                    |_| attempt.trail.unreachable("no connection of HTTP/2 in time (timeouts.connect)".to_owned());
+                (tokio::time::timeout(timeouts.connect, opening).await.map_err(late)??, false)
             }
         };
         let sent = connection.sender.clone().send_request(request, attempt.body.is_empty());

@@ -26,7 +26,9 @@ use super::headers::Outgoing;
 use super::pipe::Source;
 use super::request_body::RequestBody;
 use super::session::Session;
+use super::trail::Trail;
 use crate::backend::LiveTarget;
+use crate::failures;
 use crate::table::Served;
 use crate::transport::{Origin, Stream};
 
@@ -76,6 +78,13 @@ pub(super) enum Failure {
     Untranslatable,
 }
 
+impl Failure {
+    /// Whether it is the client's fault.
+    pub fn is_of_client(self) -> bool {
+        matches!(self, Self::RequestBody | Self::ClientTimeout | Self::Untranslatable)
+    }
+}
+
 /// Whether an HTTP/1 exchange may use a connection that has been used before.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reuse {
@@ -90,16 +99,15 @@ pub(super) struct Attempt<'a> {
     pub target: &'a Arc<LiveTarget>,
     pub head: &'a Outgoing<'a>,
     pub body: &'a RequestBody,
+    pub trail: &'a Trail,
 }
 
 impl Attempt<'_> {
     async fn dial(&self) -> Result<Stream, Failure> {
         let (client, dialer) = (&self.session.client, &self.served.dialer);
         let origin = Origin { peer: client.peer, local: client.local, server_name: None };
-        dialer.open(&self.target.address, Some(origin), dialer.speaks()).await.map_err(|error| {
-            tracing::debug!(service = %self.served.name, target = self.target.address, %error, "cannot connect");
-            Failure::Unreachable
-        })
+        let stream = dialer.open(&self.target.address, Some(origin), dialer.speaks()).await;
+        stream.map_err(|error| self.trail.unreachable(failures::of_dial(&error)))
     }
 
     fn host(&self) -> &[u8] {
