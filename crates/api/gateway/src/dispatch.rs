@@ -7,7 +7,7 @@
 //! arrive in time. A connection may also have only a few gRPC calls running at once; further calls wait.
 
 use std::convert::Infallible;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
@@ -21,6 +21,7 @@ use hyper::body::Incoming;
 use quorate_etcd::rpc::{Kind, Rpc};
 use quorate_etcd::{Form, SlowItem, SlowToEncode, StreamedResponse, errors, grpc};
 use quorate_frontend::MemoryPermit;
+use quorate_logging::{Stage, Waiting};
 use tokio::sync::Semaphore;
 use tokio::time::Sleep;
 use tonic::body::Body;
@@ -30,6 +31,7 @@ use tonic::{Code, Status};
 use super::connection_limit::ConnectionLimit;
 use super::offload::{encode_offloaded, encode_slow_items_offloaded, long_body};
 use super::origin::Origin;
+use super::request_log::Asked;
 use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
 use super::websocket::{self, Websocket};
 use super::{json, pages, permission, reflection, step_functions, v1};
@@ -42,6 +44,7 @@ struct TimedBody {
     body: Incoming,
     /// `None` until the body has to be waited for: most requests arrive at once.
     timeout: Option<Pin<Box<Sleep>>>,
+    stage: Option<Waiting>,
 }
 
 impl http_body::Body for TimedBody {
@@ -50,8 +53,10 @@ impl http_body::Body for TimedBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
+            self.stage = None;
             return Poll::Ready(frame.map(|frame| frame.map_err(StdError::from)));
         }
+        self.stage.get_or_insert_with(|| Stage::Receive.enter());
         let timeout = self.timeout.get_or_insert_with(|| Box::pin(tokio::time::sleep(BODY_TIMEOUT)));
         ready!(timeout.as_mut().poll(cx));
         Poll::Ready(Some(Err(Status::deadline_exceeded(TOO_SLOW).into())))
@@ -88,6 +93,7 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         if !self.connection.is_tls
             && let Some(refusal) = super::host::refusal(&request, limits)
         {
+            tracing::debug!(cause = "its host name is not in `hosts`", client = %self.connection.address, "a request was refused");
             return Box::pin(future::ok(refusal));
         }
         request.extensions_mut().insert(self.connection.clone());
@@ -100,9 +106,13 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         if content_type.is_some_and(|kind| kind.starts_with(b"application/grpc")) {
             let path = request.uri().path();
             return match (Rpc::at_grpc_path(path), reflection::server_at(path)) {
-                (Some(rpc), _) => Box::pin(services.grpc(rpc, request, Arc::clone(&self.calls)).map(Ok)),
+                (Some(rpc), _) => {
+                    let (asked, calls) = (Asked::rpc(rpc, Some(self.connection.address)), Arc::clone(&self.calls));
+                    Box::pin(async move { Ok(asked.time(pin!(services.grpc(rpc, asked, request, calls))).await) })
+                }
                 (None, Some(server)) => server(request),
                 (None, None) => {
+                    tracing::debug!(cause = "unknown method", client = %self.connection.address, path, "a request was refused");
                     Box::pin(future::ok(Status::unimplemented(format!("unknown method {path}")).into_http()))
                 }
             };
@@ -129,26 +139,40 @@ impl ConnectionService {
 
 impl Services {
     /// Serves a gRPC call as soon as its connection may have one more of its `calls` running.
-    async fn grpc(self, rpc: Rpc, request: Request<Incoming>, calls: Arc<Semaphore>) -> Response<Body> {
+    async fn grpc(
+        self,
+        rpc: Rpc,
+        asked: Asked<'static>,
+        request: Request<Incoming>,
+        calls: Arc<Semaphore>,
+    ) -> Response<Body> {
+        let refuse = |status: Status| {
+            asked.on_status(&status);
+            status.into_http()
+        };
         let _slot = if rpc.kind() == Kind::Unary { calls.acquire().await.ok() } else { None }; // the semaphore is never closed
         let mut outcome = match self.admit(rpc) {
             Ok(outcome) => outcome,
-            Err(error) => return errors::status(&error).into_http(),
+            Err(error) => return refuse(errors::status(&error)),
         };
         self.frontend().term.announce().await;
         if let Some(action) = permission::action(rpc)
             && let Err(error) = self.for_sender(&request).authorize(action).await
         {
             outcome.record(errors::code(&error));
-            return errors::status(&error).into_http();
+            return refuse(errors::status(&error));
         }
         let is_timed = rpc.kind() == Kind::Unary || rpc == Rpc::Snapshot;
-        let request =
-            request.map(|body| if is_timed { Body::new(TimedBody { body, timeout: None }) } else { Body::new(body) });
+        let request = request.map(|body| {
+            if is_timed { Body::new(TimedBody { body, timeout: None, stage: None }) } else { Body::new(body) }
+        });
         let response = grpc::serve(self.frontend().clone(), rpc, request).await;
         let failed = code(response.headers());
+        if let Some(status) = failed.and_then(|_| Status::from_header_map(response.headers())) {
+            asked.on_status(&status);
+        }
         if rpc.kind() == Kind::Stream && failed.is_none() {
-            return encode_stream(response).map(|body| count_at_end(body, outcome));
+            return encode_stream(response).map(|body| count_at_end(body, asked, outcome));
         }
         outcome.record(failed.unwrap_or(Code::Ok));
         encode(response)
@@ -215,15 +239,16 @@ fn code(headers: &HeaderMap) -> Option<Code> {
     headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
 }
 
-/// Counts the outcome of a stream when it ends, with trailers or with an error.
-fn count_at_end(body: Body, mut outcome: CallOutcome) -> Body {
+/// Counts and logs the outcome of a stream when it ends, with trailers or with an error.
+fn count_at_end(body: Body, asked: Asked<'static>, mut outcome: CallOutcome) -> Body {
     let frames = BodyStream::new(body).inspect(move |frame| {
         let end = match frame {
-            Ok(frame) => frame.trailers_ref().and_then(code),
-            Err(status) => Some(status.code()),
+            Ok(frame) => frame.trailers_ref().and_then(Status::from_header_map),
+            Err(status) => Some(status.clone()),
         };
-        if let Some(code) = end {
-            outcome.record(code);
+        if let Some(status) = end {
+            asked.on_status(&status);
+            outcome.record(status.code());
         }
     });
     Body::new(StreamBody::new(frames))

@@ -4,9 +4,11 @@
 //! left out; in a request they may also be null. A stream's answers are lines of `{"result":…}`. A stream of requests is a sequence of JSON
 //! values in the body. An error has the fields that clients of every etcd version look for.
 
+use std::pin::pin;
+
 use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
@@ -22,6 +24,7 @@ use tonic::{Code, Status};
 use super::offload::{encode_slow_items_offloaded, hold_share, long_body};
 use super::pages::{self, JSON, TEXT};
 use super::permission;
+use super::request_log::Asked;
 use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
 use quorate_etcd::errors::{self, OrStatus};
 use quorate_etcd::rpc::{Kind, Rpc};
@@ -29,6 +32,7 @@ use quorate_etcd::unary::{self, Encoding, from_json, to_json};
 use quorate_etcd::{CallContext, Form, StreamedResponse, observe, open_watch, renewals, snapshot};
 use quorate_etcd_messages::metadata;
 use quorate_frontend::{Call, Error, Frontend};
+use quorate_logging::Stage;
 
 /// The headers that carry gRPC metadata, named as in grpc-gateway.
 const HAS_LEADER: &str = "grpc-metadata-hasleader";
@@ -59,9 +63,24 @@ pub(super) async fn call(
     services: &Services,
     rpc: Rpc,
     headers: HeaderMap,
-    mut body: Body,
+    body: Body,
     framing: Framing,
 ) -> Response<Body> {
+    let asked = Asked::rpc(rpc, services.client());
+    let answered = asked.time(pin!(admit(services, rpc, &headers, body, framing))).await;
+    answered.unwrap_or_else(|status| {
+        asked.on_status(&status);
+        error_response(&status)
+    })
+}
+
+async fn admit(
+    services: &Services,
+    rpc: Rpc,
+    headers: &HeaderMap,
+    mut body: Body,
+    framing: Framing,
+) -> Result<Response<Body>, Status> {
     let frontend = services.frontend();
     // A unary request arrives before its call is counted, so a client that never sends it takes no other client's place.
     if rpc.kind() == Kind::Unary {
@@ -70,19 +89,13 @@ pub(super) async fn call(
             Err(status) => {
                 frontend.metrics.started(rpc);
                 frontend.metrics.handled(rpc, status.code());
-                return error_response(&status);
+                return Err(status);
             }
         }
     }
-    let mut outcome = match services.admit(rpc) {
-        Ok(outcome) => outcome,
-        Err(error) => return error_response(&errors::status(&error)),
-    };
-    let answered = answer(services, rpc, &headers, body, framing, &mut outcome).await;
-    answered.unwrap_or_else(|status| {
-        outcome.record(status.code());
-        error_response(&status)
-    })
+    let mut outcome = services.admit(rpc).or_status()?;
+    let answered = answer(services, rpc, headers, body, framing, &mut outcome).await;
+    answered.inspect_err(|status| outcome.record(status.code()))
 }
 
 /// The longest request. JSON needs more bytes than gRPC, because it encodes bytes as base64.
@@ -107,15 +120,18 @@ async fn answer(
     // Over a WebSocket each frame is a whole message, so only plain HTTP takes a range's answer in parts.
     let streamed_form = matches!(framing, Framing::Values).then_some(Form::Json);
     let cx = CallContext::new(frontend.clone(), call.caller.clone(), metadata_in(headers), streamed_form);
+    let asked = Asked::rpc(rpc, services.client());
     Ok(match rpc {
         Rpc::Watch => {
             let (answers, slow_item) =
                 open_watch(frontend, &call, messages(frontend, body, framing)).await.or_status()?;
-            lines(answers, outcome).map(|body| encode_slow_items_offloaded(body, slow_item))
+            lines(answers, asked, outcome).map(|body| encode_slow_items_offloaded(body, slow_item))
         }
-        Rpc::LeaseKeepAlive => lines(renewals(frontend, &call, messages(frontend, body, framing)), outcome),
-        Rpc::Snapshot => lines(snapshot(&cx, Encoding::Json.parse(whole(frontend, body).await?)?).await?, outcome),
-        Rpc::Observe => lines(observe(&cx, Encoding::Json.parse(whole(frontend, body).await?)?).await?, outcome),
+        Rpc::LeaseKeepAlive => lines(renewals(frontend, &call, messages(frontend, body, framing)), asked, outcome),
+        Rpc::Snapshot => {
+            lines(snapshot(&cx, Encoding::Json.parse(whole(frontend, body).await?)?).await?, asked, outcome)
+        }
+        Rpc::Observe => lines(observe(&cx, Encoding::Json.parse(whole(frontend, body).await?)?).await?, asked, outcome),
         _ => {
             let request = whole(frontend, body).await?;
             let (_, written, mut extensions) = unary::answer(cx, rpc, request, Encoding::Json).await?.into_parts();
@@ -141,6 +157,7 @@ fn metadata_in(headers: &HeaderMap) -> MetadataMap {
 
 /// Waits until the whole body has arrived.
 async fn whole(frontend: &Frontend, body: Body) -> Result<Bytes, Status> {
+    let _stage = Stage::Receive.enter();
     match timeout(BODY_TIMEOUT, Limited::new(body, bytes_max(frontend)).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(_)) => Err(errors::status(&Error::RequestTooLarge)), // or the connection broke, and nobody reads the answer
@@ -227,8 +244,10 @@ struct Line<T> {
 /// A response with a line of JSON for each answer. An error is the last line.
 fn lines<T: Serialize + 'static>(
     answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
+    asked: Asked<'static>,
     outcome: &mut CallOutcome,
 ) -> Response<Body> {
+    let answers = answers.inspect_err(move |status| asked.on_status(status));
     let written: BoxStream<Vec<u8>> = Box::pin(answers.map(|answer| to_json(&Line { result: answer? })));
     pages::streamed(JSON, body_of_lines(written, outcome.hand_over()))
 }

@@ -11,6 +11,7 @@
 //! json                                  # the JSON gateway
 //! service                               # what all APIs share: the frontend, the caller, the limit on calls
 //! permission reflection offload         # who may make each call; gRPC's reflection; long answers
+//! request_log                           # logs requests that fail or are slow
 //! pages                                 # `/version`, `/health`, `/livez`, `/readyz`, `/metrics`, `/debug/vars`
 //! tls authority connection_limit        # handshakes and certificates; invalid `:authority` headers; how many connections there may be
 //! ```
@@ -27,6 +28,7 @@ mod origin;
 mod pages;
 mod permission;
 mod reflection;
+mod request_log;
 mod serve;
 mod service;
 mod step_functions;

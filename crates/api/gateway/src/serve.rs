@@ -45,8 +45,6 @@ const KERNEL_KEEP_ALIVE: (Duration, Duration, u32) = (Duration::from_secs(120), 
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the server waits before it accepts again when the machine has run out of sockets.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-/// How often the server may log that it turns clients away.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Serves the clients of `listener` until `shutdown`, then lets their calls finish.
 ///
@@ -80,7 +78,6 @@ async fn accept(
 
     let metrics = frontend.metrics.clone();
     let limit = ConnectionLimit::new(metrics.clone(), &frontend.limits);
-    let mut turned_away = TurnedAway::default();
     let (closing, closed) = watch::channel(false);
     let mut server = server_for_clients();
     server.http1().header_read_timeout(HEAD_TIMEOUT);
@@ -98,11 +95,11 @@ async fn accept(
                 Ok(permit) => {
                     connections.spawn(admit(gateway.clone(), permit, socket, address));
                 }
-                Err(full) => turned_away.record(&full, &metrics),
+                Err(full) => turn_away(&full, &address, &metrics),
             },
             Err(error) if is_aborted_connection(&error) => {}
             Err(error) if is_out_of_resources(&error) => {
-                turned_away.record(&error, &metrics);
+                turn_away(&error, &"unknown", &metrics);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
             Err(error) => return Err(error),
@@ -139,22 +136,9 @@ fn keep_alive(socket: &TcpStream) -> io::Result<()> {
     Ok(sockopt::set_socket_keepalive(socket, true)?)
 }
 
-/// Clients that were turned away. They are logged at intervals, not one by one.
-#[derive(Default)]
-struct TurnedAway {
-    count: u64,
-    logged_at: Option<Instant>,
-}
-
-impl TurnedAway {
-    fn record(&mut self, reason: &impl fmt::Display, metrics: &Metrics) {
-        metrics.turned_away.inc();
-        self.count += 1;
-        if self.logged_at.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
-            tracing::warn!("{} clients were turned away: {reason}", self.count);
-            *self = Self { count: 0, logged_at: Some(Instant::now()) };
-        }
-    }
+fn turn_away(cause: &dyn fmt::Display, client: &dyn fmt::Display, metrics: &Metrics) {
+    metrics.turned_away.inc();
+    tracing::warn!(%client, "clients were turned away: {cause}");
 }
 
 /// What each connection of a gateway needs.
@@ -188,6 +172,7 @@ async fn admit(mut gateway: Gateway, _permit: ConnectionPermit, socket: TcpStrea
 
 async fn serve_connection(gateway: Gateway, stream: Stream, connection: Connection) {
     let Gateway { mut server, services, limit, mut closed, .. } = gateway;
+    let client = connection.address;
     let idle_clock = IdleClock::new(limit.clone());
     server.http1().timer(idle_clock.clone());
     let metered = Metered { stream, metrics: services.frontend().metrics.clone(), idle_clock };
@@ -208,8 +193,14 @@ async fn serve_connection(gateway: Gateway, stream: Stream, connection: Connecti
     };
     match ended {
         Ok(()) => websocket.run().await,
-        Err(error) => tracing::debug!(%error, "a connection ended early"),
+        Err(error) => tracing::debug!(cause = with_sources(&*error), %client, "a connection ended early"),
     }
+}
+
+/// hyper says only what it was doing, and leaves what went wrong to the source of its error.
+fn with_sources(error: &dyn std::error::Error) -> String {
+    let chain = std::iter::successors(Some(error), |error| error.source());
+    Vec::from_iter(chain.map(ToString::to_string)).join(": ")
 }
 
 /// A socket that counts its bytes.

@@ -1,5 +1,6 @@
 //! What all APIs of a gateway share: the frontend, the client that is served, and the limit on calls that run at once.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -42,6 +43,11 @@ impl Services {
     /// The context of the client's requests to the frontend.
     pub fn call(&self) -> Call {
         Call { caller: self.1.clone(), ..Call::default() }
+    }
+
+    /// Where the client's connection comes from.
+    pub fn client(&self) -> Option<SocketAddr> {
+        self.1.address()
     }
 
     pub async fn authorize(&self, action: Action<'_>) -> Result<(), Error> {

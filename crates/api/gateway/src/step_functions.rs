@@ -1,6 +1,8 @@
 //! The JSON protocol of AWS Step Functions: `POST /`, with the operation in `X-Amz-Target`. A request proves its sender by a signature, a
 //! token or a certificate.
 
+use std::pin::pin;
+
 use http::header::AUTHORIZATION;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -10,6 +12,7 @@ use quorate_workflow_host::{Exception, REQUEST_BYTES_MAX, Workflows, exception};
 use tonic::body::Body;
 
 use crate::pages::response;
+use crate::request_log::Asked;
 use crate::service::Services;
 use crate::v1::read_body;
 
@@ -19,13 +22,27 @@ const INVOCATION_ID_BYTES_MAX: usize = 64;
 /// The region of a request without a signature.
 const REGION: &str = "us-east-1";
 const REGION_BYTES_MAX: usize = 32;
+/// The operations whose clients want to wait.
+const WAITING: [&str; 4] = ["GetActivityTask", "StartSyncExecution", "StopExecution", "TestState"];
 
 pub(super) fn is_call<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST && request.uri().path() == "/" && request.headers().contains_key(TARGET)
 }
 
 pub(super) async fn respond(services: &Services, workflows: &Workflows, request: Request<Incoming>) -> Response<Body> {
-    let (status, body) = match answer(services, workflows, request).await {
+    let target = request.headers().get(TARGET).cloned();
+    let operation = target.as_ref().and_then(|target| target.to_str().ok()?.rsplit('.').next()).unwrap_or_default();
+    let asked = Asked::new(["StepFunctions", operation], services.client());
+    let asked = if WAITING.contains(&operation) { asked.waiting() } else { asked };
+    let answered = asked.time(pin!(answer(services, workflows, request))).await;
+    match &answered {
+        Ok(_) => {}
+        Err(refused) if refused.status >= 500 || refused.name == "ThrottlingException" => {
+            asked.on_failure(&refused.message)
+        }
+        Err(refused) => asked.on_mistake(&refused.name, &refused.message),
+    }
+    let (status, body) = match answered {
         Ok(body) => (StatusCode::OK, body),
         Err(refused) => (StatusCode::from_u16(refused.status).unwrap_or(StatusCode::BAD_REQUEST), refused.body()),
     };

@@ -13,7 +13,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_frontend::Connection;
 use quorate_metrics::{Counter, Gauge, Page};
@@ -33,8 +33,6 @@ pub use certificates::Certificates;
 const HANDSHAKES_MAX: usize = 1_024;
 /// How often the files are read.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// How many refused clients are logged within what time.
-const LOGGED_MAX: (u32, Duration) = (20, Duration::from_secs(10));
 /// How long, and for how many bytes, the server waits for a client without TLS to read its refusal.
 const LINGER: (Duration, u64) = (Duration::from_millis(500), 64 << 10);
 const NEEDS_TLS: &str = "this port speaks only TLS: use https://, and name the CA with --cacert";
@@ -52,8 +50,6 @@ struct Shared {
     /// The handshakes that may be under way, the oldest first.
     handshakes: Mutex<VecDeque<AbortHandle>>,
     handshakes_max: usize,
-    /// How many refusals were logged since when.
-    logged: Mutex<(u32, Instant)>,
     completed: Counter,
     failed: Counter,
     plain_connections: Gauge,
@@ -79,7 +75,6 @@ impl ClientTls {
             runtime: runtime.handle().clone(),
             handshakes: Mutex::default(),
             handshakes_max: HANDSHAKES_MAX.min(files::max() / 4),
-            logged: Mutex::new((0, Instant::now())),
             completed: Counter::default(),
             failed: Counter::default(),
             plain_connections: Gauge::default(),
@@ -129,11 +124,15 @@ impl ClientTls {
             Ok(Err(error)) if error.kind() == io::ErrorKind::TimedOut => {
                 "it did not finish its handshake in time: check that client and the network".to_owned()
             }
-            Ok(Err(_)) => return None, // it hung up, as the probes of load balancers do
+            Ok(Err(error)) => {
+                // The probes of load balancers do that.
+                tracing::debug!(cause = %error, client = %address, "a client hung up before the end of its handshake");
+                return None;
+            }
             Err(_) => "its handshake was the oldest of too many: find out what opens so many connections".to_owned(),
         };
         self.0.failed.inc();
-        self.log_refusal(address, &why);
+        log_refusal(address, &why);
         None
     }
 
@@ -168,17 +167,6 @@ impl ClientTls {
         Ok((stream, Session { connection, chain, certificates, tls: self }))
     }
 
-    fn log_refusal(&self, address: SocketAddr, why: &str) {
-        let mut logged = self.0.logged.lock().unwrap_or_else(PoisonError::into_inner);
-        if logged.1.elapsed() >= LOGGED_MAX.1 {
-            *logged = (0, Instant::now());
-        }
-        if logged.0 < LOGGED_MAX.0 {
-            logged.0 += 1;
-            tracing::warn!("no TLS connection with the client at {address}: {why}");
-        }
-    }
-
     /// Adds the metrics to the page for Prometheus.
     pub fn put_metrics(&self, page: &mut Page) {
         let shared = &*self.0;
@@ -211,6 +199,10 @@ async fn refuse_plain(mut socket: TcpStream) -> io::Result<u64> {
     tokio::io::copy(&mut socket.take(LINGER.1), &mut tokio::io::sink()).await
 }
 
+fn log_refusal(client: SocketAddr, cause: &str) {
+    tracing::warn!(cause, %client, "no TLS connection with a client");
+}
+
 /// A client that was let in.
 pub(crate) struct Session {
     pub connection: Connection,
@@ -225,7 +217,7 @@ impl Session {
         while !self.chain.is_empty() && self.certificates.changed().await.is_ok() {
             let (certificates, chain) = (Arc::clone(&self.certificates.borrow()), Arc::clone(&self.chain));
             if let Ok(Err(why)) = self.tls.0.runtime.spawn(async move { certificates.acceptor.verify(&chain) }).await {
-                return self.tls.log_refusal(self.connection.address, &why.to_string());
+                return log_refusal(self.connection.address, &why.to_string());
             }
         }
         std::future::pending().await

@@ -40,6 +40,8 @@ mod users;
 mod versions;
 mod watch;
 
+use std::pin::pin;
+
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
@@ -50,6 +52,7 @@ use quorate_protocols::chain::membership;
 use tonic::body::Body;
 
 use super::pages::{JSON, response};
+use super::request_log::Asked;
 use super::service::Services;
 pub use admin::{Copies, Head, Length};
 pub use chains::{ChainList, ChainRow, MemberRow, OwnRow, PATH as CHAINS_PATH, RegisteredRow};
@@ -148,10 +151,21 @@ pub(crate) async fn respond(services: &Services, request: Request<Incoming>) -> 
     let method = if head.method == Method::HEAD { &Method::GET } else { &head.method };
     let path = head.uri.path();
     let matched =
-        ROUTES.iter().filter(|(_, its, _)| its == method).find_map(|route| Some((route.0, parameter(route.2, path)?)));
-    if let Some((route, parameter)) = matched {
-        return answer(services, route, parameter, &head, body).await.unwrap_or_else(Refused::response);
+        ROUTES.iter().filter(|(_, its, _)| its == method).find_map(|route| Some((route, parameter(route.2, path)?)));
+    if let Some((&(route, _, pattern), parameter)) = matched {
+        let asked = Asked::new([method.as_str(), pattern], services.client());
+        let waits = route == Route::TakeLock || head.uri.query().is_some_and(|query| query.contains("wait="));
+        let asked = if waits { asked.waiting() } else { asked };
+        let answered = asked.time(pin!(answer(services, route, parameter, &head, body))).await;
+        return answered
+            .inspect_err(|refused| asked.on_refusal(refused.0, &refused.1))
+            .unwrap_or_else(Refused::response);
     }
+    tracing::debug!(
+        cause = "unknown route",
+        client = services.client().map(tracing::field::display),
+        "a request was refused"
+    );
     let matching = ROUTES.iter().filter(|(.., pattern)| parameter(pattern, path).is_some());
     let methods = matching.map(|(_, method, _)| method.as_str()).collect::<Vec<_>>().join(", ");
     if methods.is_empty() {

@@ -190,6 +190,7 @@ pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Ref
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_long()); // before the client sends the body in vain
     }
+    let _stage = quorate_logging::Stage::Receive.enter();
     match timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
         Ok(Ok(all)) => Ok(all.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_long()),

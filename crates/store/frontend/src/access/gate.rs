@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_control::auth::{Resource, Verb};
 use quorate_kv::LeaseId;
+use quorate_logging::Stage;
 use quorate_model::Wire as _;
 use quorate_runtime::clock;
 use ring::digest;
@@ -96,6 +97,7 @@ impl Gate {
             if matches!(action, Action::ListMembers) && self.auth.is_member_list_public {
                 return Ok(None);
             }
+            let _stage = Stage::Auth.enter();
             let (auth, caller) = (&self.auth, &call.caller);
             let needs = needs(action);
             if matches!(action, Action::Status | Action::ListMembers | Action::List(Resource::Node)) {

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_control::auth::Secret;
+use quorate_logging::Stage;
 use quorate_runtime::clock;
 use quorate_sigv4 as sigv4;
 
@@ -29,6 +30,7 @@ impl Auth {
     /// [`Error::AuthNotEnabled`], [`Error::AuthFailed`], [`Error::TooManyLogins`]; see [`Error`].
     pub fn log_in<'a>(&'a self, caller: &'a Caller, name: &'a str, password: &'a [u8]) -> Pending<'a, String> {
         Box::pin(async move {
+            let _stage = Stage::Auth.enter();
             if let Some(policy) = self.last_known_policy().await {
                 match self.log_in_under(&policy, caller, name, password).await {
                     Err(Error::AuthFailed | Error::NoPassword) => {} // the present table may have this password

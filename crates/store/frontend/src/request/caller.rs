@@ -65,6 +65,12 @@ impl Caller {
         }
     }
 
+    /// Where the client's connection comes from.
+    #[must_use]
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.address
+    }
+
     /// A user on whose behalf the node acts, with the permissions that this user has at each check.
     #[must_use]
     pub fn named(user: &str) -> Self {

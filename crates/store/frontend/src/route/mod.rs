@@ -11,6 +11,7 @@ mod ids;
 use std::sync::Arc;
 
 use quorate_kv::{Command, Done, Span};
+use quorate_logging::Stage;
 
 use crate::cluster::Topology;
 use crate::declined::Declined;
@@ -72,6 +73,7 @@ impl Router {
                     && self.number_for(&request).is_ok_and(|number| number != expected_number);
                 return Err(if is_moved { Error::KeysMoved } else { Error::NoLeader });
             }
+            let _stage = Stage::Forward.enter();
             Forwarding::new(self, call, request).run().await
         })
     }

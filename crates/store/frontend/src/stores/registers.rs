@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use quorate_kv::{Delete, Done, Found, KeyValue, LeaseId, Put, Range, Revision, Span};
+use quorate_logging::Stage;
 use quorate_node::keyspace::{RegisterRequest, Registers};
 use quorate_protocols::abd::{Page, Version, Versioned};
 
@@ -102,12 +103,14 @@ impl RegisterStore {
     }
 
     async fn write(&self, key: Bytes, value: Option<Bytes>) -> Result<Revision, Declined> {
+        let _stage = Stage::Write.enter();
         let version: Version = typed(self.registers.ask(RegisterRequest::Write(key, value)).await?)?;
         Ok(Revision(version.counter))
     }
 
     /// Calls `see` for each key of `span` that has a value, in order.
     async fn visit(&self, span: &Span, mut see: impl FnMut(Bytes, Versioned<Bytes>)) -> Result<(), Declined> {
+        let _stage = Stage::Read.enter();
         let (mut from, until) = match span {
             Span::Key(key) => {
                 let answer = self.registers.ask(RegisterRequest::Read(key.clone())).await?;

@@ -9,6 +9,7 @@ use std::time::Instant;
 use quorate_control::swami::Replication;
 use quorate_kv::budget::{Budget, COST_MAX};
 use quorate_kv::{Answer, Command, LeaseId, Refused, Revision, Span};
+use quorate_logging::Stage;
 use quorate_node::keyspace::{Keyspace, Refusal, View};
 use quorate_node::metrics::Metrics;
 use quorate_node::mounts::Mount;
@@ -85,6 +86,7 @@ impl Store {
     /// Reserves memory for the answer to a command, and proposes the command to this keyspace alone.
     pub(super) async fn propose(&self, command: &Command) -> Result<Proposed, Declined> {
         let permit = self.admit(command).await?;
+        let _stage = Stage::Write.enter();
         let may_be_long = command.reading_cost_max(self.keyspace.reading_cost()) > DELETED_COST_MAX;
         let answer = if may_be_long { self.propose_long(command).await? } else { self.propose_once(command).await? };
         Ok((answer, permit))
@@ -191,6 +193,7 @@ impl Store {
             Freshness::OfKeys => spans.to_vec(),
             Freshness::OfAll => vec![Span::all()],
         };
+        let _stage = Stage::Read.enter();
         let view = self.keyspace.read(awaited).await?;
         if view.has_prepared() { view_without_doubt(&self.keyspace, view, spans).await } else { Ok(view) }
     }
