@@ -22,6 +22,7 @@
 //! | `operations` | operations with an id or resources, across executions |
 //! | `parking` | finds the compensations that wait for a person |
 //! | `expiry` | removes executions some time after their end |
+//! | `unused` | answers reads while the cluster has no workflows |
 //! | `time` | pauses, which are virtual in a simulation |
 //!
 //! A seed of the simulation must give one history. So each `select!` is biased, no hash map is iterated where the order matters, and no
@@ -51,6 +52,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 pub mod time;
+mod unused;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

@@ -93,6 +93,13 @@ impl Api {
         }
     }
 
+    /// Whether a request with this `X-Amz-Target` writes nothing while there are no workflows. Without an activity, no task can be taken.
+    #[must_use]
+    pub fn only_reads(target: &str) -> bool {
+        let name = target.split_once('.').map_or(target, |(_, name)| name);
+        ["Describe", "Get", "List"].iter().any(|verb| name.starts_with(verb))
+    }
+
     /// Answers a request with JSON. `target` is its `X-Amz-Target`: `AWSStepFunctions.OPERATION`, or `Quorate.OPERATION` for our own.
     pub fn call<'a>(&'a self, target: &'a str, body: &'a [u8], caller: &'a dyn Caller) -> BoxFuture<'a, Answer> {
         Box::pin(async move {

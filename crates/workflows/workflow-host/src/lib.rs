@@ -120,9 +120,16 @@ impl Workflows {
             let _permit = self.0.room.try_acquire_many(kib).map_err(busy)?;
             let engine = self.engine().map_err(unavailable)?;
             let (tasks, mut running) = (Arc::clone(&engine.tasks), JoinSet::new());
+            let herd = engine.herd.clone();
             let answer = async move {
                 let mut sender = Sender::identified(&tasks, request.caller, request.region).await?;
                 sender.invocation_id = request.invocation_id;
+                if Api::only_reads(&request.target) {
+                    let is_used = stores::exists(&tasks.frontend, quorate_herd::FIRST_SHARD).await;
+                    if !is_used.map_err(|error| exception(&error.of_read()))? {
+                        return Api::new(herd.unused()).call(&request.target, &request.body, &sender).await;
+                    }
+                }
                 tasks.api.call(&request.target, &request.body, &sender).await
             };
             running.spawn_on(answer, &engine.runtime);

@@ -56,6 +56,14 @@ impl Cluster for NodeCluster {
     }
 }
 
+/// Whether the cluster has a store with this name. This node may not have heard of a new one, so only the `_system` log can say no.
+pub(crate) async fn exists(frontend: &Frontend, name: &str) -> Result<bool, Error> {
+    if frontend.internals.existing(name).is_some() {
+        return Ok(true);
+    }
+    Ok(frontend.topology.newest_state().await?.keyspaces.values().any(|keyspace| keyspace.name == name))
+}
+
 pub(crate) async fn until_exists(frontend: &Frontend, name: &str) {
     let mut mounts = frontend.mounts.changes();
     if mounts.wait_for(|mounts| mounts.iter().any(|mount| mount.name == name)).await.is_err() {

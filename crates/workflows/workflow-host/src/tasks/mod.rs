@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use quorate_frontend::{Error, Frontend};
-use quorate_herd::{Error as HerdError, Herd, Invocation, LockHolder, Tasks};
+use quorate_herd::{Error as HerdError, FIRST_SHARD, Herd, Invocation, LockHolder, Tasks};
 use quorate_node::config::WorkflowsConfig;
 use quorate_postgres::Committer;
 use quorate_states_language::definition::Resource;
@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::caller::Sender;
-use crate::stores::classified;
+use crate::stores::{classified, until_exists};
 pub(crate) use commit::watch_databases;
 use web::Web;
 
@@ -48,7 +48,11 @@ impl NodeTasks {
 
     /// Does the background work, until the future is dropped.
     pub async fn run(&self) {
-        tokio::join!(self.api.run(), self.committer.create_decisions(), self.committer.clone().recover());
+        let create_decisions = async {
+            until_exists(&self.frontend, FIRST_SHARD).await; // a read starts the engine, too, and must create nothing
+            self.committer.create_decisions().await;
+        };
+        tokio::join!(self.api.run(), create_decisions, self.committer.clone().recover());
     }
 }
 
