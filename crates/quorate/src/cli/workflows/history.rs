@@ -133,30 +133,89 @@ fn line(service: &Service, event: &Value) -> Line {
     table.lines().remove(0)
 }
 
-/// What has last happened to each state of an execution.
-pub(super) async fn marks(service: &Service, arn: &str) -> anyhow::Result<BTreeMap<String, Mark>> {
-    let (mut marks, mut failures) = (BTreeMap::new(), BTreeSet::new());
-    let mut visit = |event: &Value| {
+/// What the events of an execution say about its states. In a `Map` a state is visited for each item, and one failed visit marks it.
+#[derive(Default)]
+struct Visits {
+    /// What has last happened to each state.
+    last: BTreeMap<String, Mark>,
+    /// The visits of each state that began while a `Map` ran.
+    in_maps: BTreeMap<String, MapVisits>,
+    running_map_count: usize,
+    /// The ids of the failures that no event has followed.
+    failures: BTreeSet<Option<u64>>,
+}
+
+#[derive(Default)]
+struct MapVisits {
+    /// How many have not ended. Unless they are still active, they have failed.
+    open_count: usize,
+    /// Whether one ended with an error that was caught.
+    has_caught: bool,
+    /// Whether a redrive goes on with the open visits. Other kinds of states are entered again.
+    resumes: bool,
+}
+
+impl Visits {
+    fn on_event(&mut self, event: &Value) {
         let (kind, name) = (word(&event["type"]), details(event)["name"].as_str().unwrap_or_default());
         // A state whose error was caught is left too, directly after the failure.
-        let has_failed = failures.remove(&event["previousEventId"].as_u64());
+        let has_failed = self.failures.remove(&event["previousEventId"].as_u64());
         match name.strip_suffix(COMPENSATION) {
-            _ if kind.ends_with("Failed") || kind.ends_with("TimedOut") => drop(failures.insert(event["id"].as_u64())),
-            Some(name) if kind.ends_with("StateExited") && !has_failed => {
-                marks.insert(name.into(), Mark::Compensated);
+            _ if kind.ends_with("Failed") || kind.ends_with("TimedOut") => {
+                self.failures.insert(event["id"].as_u64());
             }
-            Some(_) => {}
-            None if kind.ends_with("StateExited") && !has_failed => drop(marks.insert(name.into(), Mark::Succeeded)),
-            // Unless it is left or still active, it has failed.
-            None if kind.ends_with("StateEntered") => drop(marks.insert(name.into(), Mark::Failed)),
-            None => {}
+            _ if kind == "ExecutionRedriven" => {
+                self.in_maps.values_mut().filter(|visits| !visits.resumes).for_each(|visits| visits.open_count = 0);
+            }
+            Some(name) if kind.ends_with("StateExited") && !has_failed => {
+                self.last.insert(name.into(), Mark::Compensated);
+            }
+            None if kind.ends_with("StateEntered") => self.on_entered(name, &kind),
+            None if kind.ends_with("StateExited") => {
+                self.last.insert(name.into(), if has_failed { Mark::Failed } else { Mark::Succeeded });
+                if let Some(visits) = self.in_maps.get_mut(name) {
+                    visits.open_count = visits.open_count.saturating_sub(1);
+                    visits.has_caught |= has_failed;
+                }
+                self.running_map_count = self.running_map_count.saturating_sub(usize::from(kind == "MapStateExited"));
+            }
+            _ => {}
         }
+    }
+
+    fn on_entered(&mut self, name: &str, kind: &str) {
+        self.last.insert(name.into(), Mark::Failed); // unless it is left or still active
+        if self.running_map_count > 0 {
+            let visits = self.in_maps.entry(name.into()).or_default();
+            visits.open_count += 1;
+            visits.resumes = matches!(kind, "TaskStateEntered" | "ParallelStateEntered" | "MapStateEntered");
+        }
+        self.running_map_count += usize::from(kind == "MapStateEntered");
+    }
+
+    fn marks(mut self) -> BTreeMap<String, Mark> {
+        for (name, mark) in &mut self.last {
+            let has_failed = self.in_maps.get(name).is_some_and(|visits| visits.open_count > 0 || visits.has_caught);
+            if *mark == Mark::Succeeded && has_failed {
+                *mark = Mark::Failed;
+            }
+        }
+        self.last
+    }
+}
+
+/// How each state of an execution has fared.
+pub(super) async fn marks(service: &Service, arn: &str) -> anyhow::Result<BTreeMap<String, Mark>> {
+    let mut visits = Visits::default();
+    let mut visit = |event: &Value| {
+        visits.on_event(event);
         Ok(())
     };
     // A state that is left between these two reads is shown as active, and not as failed.
     let before = service.describe_execution(arn).await?;
     Reader::new(service, arn).read(&mut visit).await?;
     let after = service.describe_execution(arn).await?;
+    let mut marks = visits.marks();
     for name in [&before, &after].into_iter().filter_map(|execution| execution["activeStates"].as_array()).flatten() {
         let name = name.as_str().unwrap_or_default();
         marks.insert(name.strip_suffix(COMPENSATION).unwrap_or(name).into(), Mark::Active);
