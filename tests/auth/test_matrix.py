@@ -82,6 +82,9 @@ def key_routes(at: str) -> list[Row]:
             (f"PUT /v1/kv/{key}", "a-value", who), (f"GET /v1/kv/{key}", None, who), (f"DELETE /v1/kv/{key}", None, who),
             (f"PUT /v1/kv/{at}mine?lease={lease}", "a-value", who), ("POST /v1/txn", {"else": [f"get {key}"]}, who),
             (f"GET /v1/kv?prefix={below}", None, who), (f"GET /v1/watch?prefix={below}", None, who),
+            (f"GET /v1/keys?prefix={below}&delimiter=/", None, who), (f"GET /v1/keys?prefix={below}&search=e", None, who),
+            (f"GET /v1/keys/count?prefix={below}", None, who), (f"GET /v1/history/{key}", None, who), (f"GET /v1/leases/{lease}", None, who),
+            *((f"GET /v1/{route}?prefix={below}&keyspace={at[:-1] or 'default'}", None, who) for route in ("kv", "watch")),
             (f"POST /v1/locks/{below}l", {"shared": True}, who), (f"GET /v1/locks/{below}l", None, who),
             (f"GET /v1/locks?prefix={below}", None, who), (f"DELETE /v1/locks/{below}l?lease=99", None, who),
             (f"DELETE /v1/locks/{below}free?break=why", None, who, "nobody has"),
@@ -97,6 +100,8 @@ def key_routes(at: str) -> list[Row]:
 GRANT = "grants?verb=see&resource=node&name=1"
 OTHER_ROUTES: list[Row] = [
     *((f"GET {page}", None, ANYBODY) for page in ("/version", "/livez", "/metrics", "/debug/vars", "/v1/openapi.json")),
+    ("GET /v1/whoami", None, ANYBODY), ("GET /v1/keys?delimiter=/", None, ROOT), ("GET /v1/watch?keyspace=default&after=1000000", None, ROOT, "410"),
+    ("GET /v1/leases", None, ROOT), ("DELETE /v1/leases/99", None, USER, "404"),
     ("GET /v1/time", None, USER), ("GET /v1/nodes", None, ROOT), ("POST /v1/nodes", {}, ROOT, "400"),
     ("POST /v1/nodes/99/drain", None, ROOT, "404"), ("POST /v1/nodes/99/restore", None, ROOT, "404"), ("DELETE /v1/nodes/99", None, ROOT, "404"),
     ("POST /v1/tickets", {}, ROOT, "400"), ("GET /v1/ca", None, ROOT, "409"), ("POST /v1/ca/rotate", None, ROOT, "409"),
@@ -227,6 +232,7 @@ def test_a_user_revokes_only_leases_on_keys_that_it_may_write(users, at):
     for api in APIS:
         assert DENIED in first_outcome(api, users, OWNER, "LeaseRevoke", {"ID": foreign})
     assert DENIED in users.ask(f"DELETE /v1/locks/{at}q/l?lease={foreign}", user=OWNER)
+    assert DENIED in users.ask(f"DELETE /v1/leases/{foreign}", user=OWNER)
     assert first_outcome(over_grpc, users, OWNER, "LeaseRevoke", {"ID": own}) == OK
 
 
@@ -234,6 +240,13 @@ def test_a_user_revokes_only_leases_on_keys_that_it_may_write(users, at):
 def test_only_the_same_user_gets_a_remembered_answer(users, at):
     one, other, again = (users.do(f"PUT /v1/kv/{at}mine", "x", user, headers={"idempotency-key": "1"}) for user in (ROOT, OWNER, ROOT))
     assert one != other and one == again
+
+
+def test_a_caller_is_told_who_it_is(users):
+    assert users.do("GET /v1/whoami", user=ANYBODY) == {"authentication": True, "roles": [], "administrator": False}
+    assert users.do("GET /v1/whoami", user=OWNER) == {"authentication": True, "user": OWNER, "roles": [OWNER], "administrator": False}
+    assert users.do("GET /v1/whoami", user=ROOT)["administrator"]
+    assert users.ask("GET /v1/whoami", user=ANYBODY, headers={"authorization": "expired"}).startswith("401")
 
 
 def test_an_empty_transaction_that_would_enter_the_log_needs_a_login(users):

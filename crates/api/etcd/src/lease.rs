@@ -55,9 +55,13 @@ pub async fn time_to_live(
     cx: &mut CallContext,
     request: pb::LeaseTimeToLiveRequest,
 ) -> Answer<pb::LeaseTimeToLiveResponse> {
-    let asked = Request::TimeToLive(LeaseId(request.id), request.keys);
-    let (revision, time, keys): (_, Option<LeaseTime>, Vec<Bytes>) =
-        cx.frontend.gate.ask(&cx.call()?, asked).await.or_status()?;
+    let (gate, call, lease) = (&cx.frontend.gate, cx.call()?, LeaseId(request.id));
+    let answer = if request.keys {
+        gate.lease_with_keys(&call, lease).await
+    } else {
+        gate.ask(&call, Request::TimeToLive(lease, false)).await
+    };
+    let (revision, time, keys): (_, Option<LeaseTime>, Vec<Bytes>) = answer.or_status()?;
     let (ttl, granted_ttl) = time.map_or((-1, 0), |time| (time.remaining_ms / 1_000, in_seconds(time.granted_ms)));
     cx.hold(None, keys.len() > SHORT_LIST_LEN_MAX);
     Ok(pb::LeaseTimeToLiveResponse { header: cx.header(revision), id: request.id, ttl, granted_ttl, keys })

@@ -88,6 +88,7 @@ fn spec(create: pb::WatchCreateRequest) -> Result<WatchSpec, Error> {
         deletes: !create.filters.contains(&(FilterType::Nodelete as i32)),
         progress_notify: create.progress_notify,
         splits: create.fragment,
+        skips_inner: false,
     })
 }
 

@@ -19,4 +19,4 @@
 //! | 7     | the second version of executions and their agendas; rosters of two-phase commit; timelines of PostgreSQL |
 
 /// The highest level that this build supports. It supports all below, too.
-pub const LEVEL_MAX: u32 = 7;
+pub const LEVEL_MAX: u32 = 8;

@@ -51,7 +51,7 @@ mod watch;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use access::{Gate, TERM_MS_MIN, Users, reset_root_password};
+pub use access::{Gate, LeaseKeys, TERM_MS_MIN, Users, reset_root_password};
 pub use alarms::Alarms;
 pub use cluster::{Cluster, LeaderStatus, Leaderless, Member, Topology};
 pub use declined::Declined;
@@ -62,8 +62,9 @@ pub use internal::{Internal, Internals};
 pub use keys::Keys;
 pub use limits::{AnswerSender, Answers, Limits, MemoryPermit, http2, offload, offload_message};
 pub use request::{
-    BranchRequest, Call, Connection, Events, Fits, Granted, InternalRequest, LeaderEvent, Listener, LockRequest, Pages,
-    RangeReply, RangeRequest, Reply, Request, ReshardRequest, Shard, StreamedRange, TxnReply, WatchAnswer, WatchEnd,
+    BROWSE_LEVEL, BranchRequest, Call, Connection, Events, Fits, Granted, History, HistoryRequest, InternalRequest,
+    LeaderEvent, LeasedRequest, Listener, Listing, LockRequest, Name, Names, NamesRequest, Pages, RangeReply,
+    RangeRequest, Reply, Request, ReshardRequest, Selection, Shard, StreamedRange, TxnReply, WatchAnswer, WatchEnd,
     WatchRequest, WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
 };
 pub use resharder::{RESHARD_BYTES_MAX, Resharder};

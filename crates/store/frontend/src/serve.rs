@@ -185,7 +185,8 @@ fn take_permit(reply: &mut Reply) -> (Option<MemoryPermit>, bool) {
     match reply {
         Reply::Range(RangeReply::Whole(whole)) => (whole.permit.take(), whole.is_slow_to_encode),
         Reply::Read(read) => (read.permit.take(), read.is_slow_to_encode),
-        Reply::TimeToLive(_, _, keys) => (None, !keys.is_empty()),
+        Reply::TimeToLive(_, _, keys) | Reply::LeaseKeys(keys) => (None, !keys.is_empty()),
+        Reply::Places(places) => (None, are_slow_to_encode(places)),
         Reply::Leases(..) => (None, true),
         Reply::Changed(_, Done::Delete(_, previous)) => (None, are_slow_to_encode(previous)),
         Reply::Changed(_, Done::Txn(done)) => (None, is_txn_slow_to_encode(done)),

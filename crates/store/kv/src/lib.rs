@@ -13,6 +13,7 @@
 //! | `quota`       | when the store accepts no writes                                             |
 //! | `copy`        | copying a store to another node, page by page                                |
 //! | `history`     | the store as etcd's list of versions, for snapshots and imports              |
+//! | `key_history` | the changes of one key, newest first                                         |
 //! | `rebuilt`     | a store that is built from the keys of a replica that gossips                |
 //! | `share`       | which keys of a hashed keyspace the store has, while the number of shards changes |
 //! | `queue`       | the keys of a span by their age, for locks and elections                     |
@@ -35,7 +36,7 @@
 //! The layers of rooms, highest first:
 //!
 //! ```text
-//! copy expiry history lock previous quota rebuilt span txn version walk weight
+//! copy expiry history key_history lock previous quota rebuilt span txn version walk weight
 //! (view mvcc command codec check budget layout record            # one unit: a view holds each index and each
 //!  range watch hash compact lease level mounted once prepared    # feature's state, and each of them reads
 //!  present queue range_tombstone ranks share snapshot span_set)  # and changes a view
@@ -56,6 +57,7 @@ mod derived;
 pub mod expiry;
 mod hash;
 mod history;
+mod key_history;
 mod keys;
 mod layout;
 pub mod lease;

@@ -342,7 +342,7 @@ impl<T: Table> View<T> {
     }
 
     /// The place of a key's first milestone after a revision.
-    fn first_milestone(&self, key: &[u8], after: Revision) -> Option<Place> {
+    pub(crate) fn first_milestone(&self, key: &[u8], after: Revision) -> Option<Place> {
         let from = layout::milestone(key, Revision(after.0 + 1));
         let end = layout::after_prefix(&from[..from.len() - 8]).expect("the first byte is not the last there is");
         let (at, index) = self.table.range(&from, Some(&end)).next()?;

@@ -285,6 +285,9 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall<'_>, request: FrontendRequ
         }
         // The previous release has no such requests.
         FrontendRequest::CorruptAlarms(_)
+        | FrontendRequest::Names(_)
+        | FrontendRequest::History(_)
+        | FrontendRequest::Leased(..)
         | FrontendRequest::LowerAlarm(..)
         | FrontendRequest::RefreshUsers
         | FrontendRequest::Branch(..)

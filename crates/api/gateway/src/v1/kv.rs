@@ -22,9 +22,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode, header};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::percent_encode;
 use quorate_control::swami::Replication;
-use quorate_kv::{Delete, Found, KeyValue, LeaseId, Op, OpDone, Put, Range, Revision, Span, Txn, TxnDone};
+use quorate_kv::{
+    Delete, Event, EventKind, Found, KeyValue, LeaseId, Op, OpDone, Put, Range, Revision, Span, Txn, TxnDone,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tonic::Code;
@@ -32,6 +34,7 @@ use tonic::body::Body;
 
 use super::error::{Refused, sentence};
 use super::fence::{FENCE, fence};
+use super::page::{self, IN_QUERY, Scope};
 use super::request::{Form, Query, Tags, call, conditions, parse_json, read_body};
 use super::watch::Watcher;
 use crate::offload::hold_share;
@@ -40,14 +43,11 @@ use crate::service::Services;
 use quorate_etcd::errors;
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::compare_and_set::{self, Conditions};
-use quorate_frontend::{Call, Error, Frontend, RangeRequest, TxnReply, WatchEnd, WatchSpec, after};
+use quorate_frontend::{Call, Error, Frontend, RangeRequest, TxnReply, WatchEnd, WatchSpec, WholeRange, after};
 use quorate_node::parse;
 
 /// The longest time to wait for a change, in seconds.
 const WAIT_MAX_S: i64 = 600;
-/// How many keys a page has by default, and how many a client may ask for.
-const PAGE_KEYS: i64 = 100;
-const PAGE_KEYS_MAX: i64 = 1_000;
 /// A page ends when it has this many bytes. It has at least one key, however long that is.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
 
@@ -62,6 +62,9 @@ pub(super) struct KeyRow {
     value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+    /// The length of a value that is left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_bytes: Option<u64>,
     /// The revision of the last change.
     revision: u64,
     /// The revision that created it.
@@ -77,22 +80,43 @@ pub(super) struct KeyRow {
 
 impl KeyRow {
     pub fn of(kv: &KeyValue) -> Self {
-        let (key, key_base64) = text(&kv.key);
-        let (value, value_base64) = text(&kv.value);
+        let (key, key_base64) = text_or_base64(&kv.key);
+        let (value, value_base64) = text_or_base64(&kv.value);
         let (created, version) = (Some(kv.create_revision.0), Some(kv.version));
         let revision = kv.mod_revision.0;
-        Self { key, key_base64, value, value_base64, revision, created, version, lease: lease(kv) }
+        Self { key, key_base64, value, value_base64, value_bytes: None, revision, created, version, lease: lease(kv) }
+    }
+
+    pub fn without_value(kv: &KeyValue, value_bytes: u64) -> Self {
+        Self { value: None, value_base64: None, value_bytes: Some(value_bytes), ..Self::of(kv) }
     }
 
     /// A deleted key, with the revision of the deletion.
-    pub fn deleted(kv: &KeyValue) -> Self {
-        let (key, key_base64) = text(&kv.key);
+    fn deleted(kv: &KeyValue) -> Self {
+        let (key, key_base64) = text_or_base64(&kv.key);
         Self { key, key_base64, revision: kv.mod_revision.0, ..Self::default() }
     }
 }
 
+/// A put or a deletion.
+#[derive(Serialize)]
+pub(super) struct Change {
+    r#type: &'static str,
+    #[serde(flatten)]
+    row: KeyRow,
+}
+
+impl Change {
+    pub fn of(event: &Event) -> Self {
+        match event.kind {
+            EventKind::Put => Self { r#type: "put", row: KeyRow::of(&event.kv) },
+            EventKind::Delete => Self { r#type: "delete", row: KeyRow::deleted(&event.kv) },
+        }
+    }
+}
+
 /// Bytes as text if they are UTF-8, otherwise as base64.
-fn text(bytes: &Bytes) -> (Option<String>, Option<String>) {
+pub(super) fn text_or_base64(bytes: &Bytes) -> (Option<String>, Option<String>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.to_owned()), None),
         Err(_) => (None, Some(STANDARD.encode(bytes))),
@@ -117,25 +141,30 @@ struct Page {
 
 /// Answers with a page of the keys that have a prefix, as JSON.
 pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, &["prefix", "limit", "after", "revision"])?;
-    let prefix = query.get("prefix").cloned().unwrap_or_default();
-    let limit = query.number("limit", 1..=PAGE_KEYS_MAX)?.unwrap_or(PAGE_KEYS).unsigned_abs();
+    let query = Query::of(head, &["prefix", "keyspace", "limit", "after", "revision"])?;
+    let (frontend, limit) = (services.frontend(), u64::from(page::limit(&query)?));
+    let Scope { prefix, keyspace } = Scope::of(frontend, &query)?;
     let span = match query.get("after") {
         None => Span::prefix(prefix.clone()),
         Some(last) if last.starts_with(&prefix) => after(&Span::prefix(prefix.clone()), last),
         Some(_) => return Err(Refused::bad_request("`after` is a key that has the prefix")),
     };
-    let asked_at = Revision(query.number("revision", 1..=i64::MAX)?.unwrap_or(0).unsigned_abs());
-    let frontend = services.frontend();
+    let mut now = query.number("revision", 1..=i64::MAX)?.unwrap_or(0).unsigned_abs();
     let kind = frontend.topology.replication_of(span.start());
-    let range = Range { limit, revision: asked_at, ..Range::of(span) };
-    let request = RangeRequest { page_bytes: Some(PAGE_BYTES_MAX), ..RangeRequest::new(range) };
-    let whole = counted(services, Rpc::Range, frontend.keys.range_whole(&services.call(), request)).await?;
-    let Revision(now) = match asked_at {
-        _ if kind == Replication::Quorum => Revision(0),
-        Revision(0) => whole.revision,
-        _ => asked_at,
-    };
+    let pieces = if let Some(name) = &keyspace { frontend.keys.pieces_in(&span, name)? } else { vec![span] };
+    // A page ends where a keyspace within the named one begins.
+    let (mut pieces, mut whole) = (pieces.into_iter(), WholeRange::default());
+    while whole.found.kvs.is_empty()
+        && let Some(piece) = pieces.next()
+    {
+        let range = Range { limit, revision: Revision(now), ..Range::of(piece) };
+        let request = RangeRequest { page_bytes: Some(PAGE_BYTES_MAX), ..RangeRequest::new(range) };
+        whole = counted(services, Rpc::Range, frontend.keys.range_whole(&services.call(), request)).await?;
+        if now == 0 && kind != Replication::Quorum {
+            now = whole.revision.0;
+        }
+    }
+    whole.found.more |= pieces.next().is_some();
 
     let (found, mut bytes) = (whole.found, 0);
     let fits = found.kvs.iter().take_while(|kv| {
@@ -148,14 +177,12 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<B
         let [prefix, after] = [&prefix, &last.key].map(|bytes| percent_encode(bytes, IN_QUERY));
         // Another replica may answer the request for the next page, and replicas of a gossip keyspace count their own revisions.
         let revision = if now > 0 && kind != Replication::Gossip { format!("&revision={now}") } else { String::new() };
-        format!("/v1/kv?prefix={prefix}&limit={limit}&after={after}{revision}")
+        let keyspace = keyspace.map(|name| format!("&keyspace={name}")).unwrap_or_default();
+        format!("/v1/kv?prefix={prefix}{keyspace}&limit={limit}&after={after}{revision}")
     });
     let page = Page { revision: now, keys: taken.iter().map(KeyRow::of).collect(), next };
     Ok(response(StatusCode::OK, JSON, hold_share(to_json(&page), whole.permit)))
 }
-
-/// The characters that have to be percent-encoded in a parameter.
-const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Stands for `If-None-Match: *`: the client does not want a key that exists.
 const ANY: Revision = Revision(i64::MAX as u64);

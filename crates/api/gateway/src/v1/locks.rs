@@ -10,27 +10,30 @@
 //!
 //! Any node serves these requests. The holder of a lock is the first key in a queue, and etcd's clients stand in the same queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
-use quorate_client::api::{BrokenRow, ClaimRow, FOR_EVER_MS, HeldRow, LockList, LockRow, LockWish, Saying, WhenCutOff};
+use quorate_client::api::{
+    BrokenRow, ClaimRow, FOR_EVER_MS, HeldRow, LOCKS_PATH, LockRow, LockWish, Saying, WhenCutOff,
+};
 use quorate_kv::lock::{self, Mode, Place, queue_of};
 use quorate_kv::{Delete, KeyValue, LeaseId, Op, Put, Range, Revision, SortTarget, Span, Txn};
 use quorate_runtime::clock;
+use serde::Serialize;
 use tonic::body::Body;
 
 use super::error::Refused;
 use super::kv::{counted, found};
 use super::request::{Query, parse_json, read_body, text};
+use super::{leases, page};
 use crate::pages::{json_response, to_json};
 use crate::service::Services;
 use quorate_etcd::rpc::Rpc;
-use quorate_frontend::auth::Action;
 use quorate_frontend::{Call, Error, Granted, LockRequest, Request, TERM_MS_MIN};
-use quorate_node::mounts::Mount;
+use quorate_node::keyspace::LeaseTime;
 use quorate_node::parse;
 
 /// The default duration of a lock, and the longest one.
@@ -258,7 +261,7 @@ async fn row(services: &Services, name: &Bytes) -> Result<LockRow, Refused> {
     for holder in &mut row.holders {
         let lease = parse::lease(&holder.lease).map_err(Refused::bad_request)?;
         let time = services.frontend().keyspace.remaining(lease).await?;
-        holder.left_ms = time.filter(|time| time.granted_ms < FOR_EVER_MS).map(|time| time.remaining_ms);
+        holder.left_ms = left_ms(time);
     }
     Ok(row)
 }
@@ -285,23 +288,44 @@ fn says(value: &[u8]) -> Saying {
     serde_json::from_slice(value).unwrap_or_else(|_| Saying { owner: text(value), ..Saying::default() })
 }
 
-/// Lists the locks in all keyspaces that this node holds.
+#[derive(Serialize)]
+struct LockPage {
+    locks: Vec<LockRow>,
+    /// The keyspaces that did not answer.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    unreached: BTreeSet<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+}
+
+/// Lists the locks of all keyspaces by their names: all of them, unless the client gives a limit.
 pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
-    let prefix = Query::of(head, &["prefix"])?.get("prefix").cloned().unwrap_or_default();
-    services.authorize(Action::Read(&Span::prefix(prefix.clone()))).await?;
-    let frontend = services.frontend();
+    let query = Query::of(head, &["prefix", "after", "limit"])?;
+    let prefix = query.get("prefix").cloned().unwrap_or_default();
+    let limit = page::given_limit(&query)?.unwrap_or(u32::MAX);
+    let (frontend, from) = (services.frontend(), page::first_after(&query));
+    // One lock beyond the page shows that more follow.
+    let (places, unreached) = frontend.gate.places(&services.call(), prefix, from, limit.saturating_add(1)).await?;
     let mut queues: BTreeMap<Bytes, Vec<KeyValue>> = BTreeMap::new();
-    let mounts = frontend.mounts.all();
-    let others = mounts.iter().filter(|mount| !mount.is_internal()).filter_map(Mount::keyspace);
-    for keyspace in std::iter::once(&frontend.keyspace).chain(others) {
-        let Ok(view) = keyspace.read(Vec::new()).await else { continue }; // other nodes hold this keyspace
-        let prefix = prefix.clone();
-        let places = tokio::task::spawn_blocking(move || lock::places(&view, &prefix)).await;
-        for kv in places.unwrap_or_default() {
-            let name = Place::of(&kv).map(|place| Bytes::copy_from_slice(place.name())).unwrap_or_default();
-            queues.entry(name).or_default().push(kv);
-        }
+    for kv in places {
+        let name = Place::of(&kv).map(|place| Bytes::copy_from_slice(place.name())).unwrap_or_default();
+        queues.entry(name).or_default().push(kv);
     }
-    let locks = queues.into_iter().map(|(name, places)| row_of(&name, places)).collect();
-    Ok(json_response(StatusCode::OK, &LockList { locks }))
+    let last = queues.keys().nth(limit as usize - 1).filter(|_| queues.len() > limit as usize);
+    let next = last.map(|last| page::next(LOCKS_PATH, &query, "after", last));
+    let mut locks: Vec<_> =
+        queues.into_iter().take(limit as usize).map(|(name, places)| row_of(&name, places)).collect();
+
+    let holders: Vec<_> = locks.iter_mut().flat_map(|lock| &mut lock.holders).collect();
+    let ids: Result<Vec<_>, _> = holders.iter().map(|holder| parse::lease(&holder.lease)).collect();
+    let times = leases::times(frontend, &ids.map_err(Refused::bad_request)?).await;
+    for (holder, time) in holders.into_iter().zip(times) {
+        holder.left_ms = left_ms(time);
+    }
+    Ok(json_response(StatusCode::OK, &LockPage { locks, unreached, next }))
+}
+
+/// How long a holder has left; `None` if its lock never ends by itself.
+fn left_ms(time: Option<LeaseTime>) -> Option<i64> {
+    time.filter(|time| time.granted_ms < FOR_EVER_MS).map(|time| time.remaining_ms)
 }

@@ -6,6 +6,8 @@
 //! | requests | answered by |
 //! |----------|-------------|
 //! | keys and transactions | `kv` |
+//! | names of keys, and the history of one | `keys` |
+//! | leases | `leases` |
 //! | changes, as a stream | `watch` |
 //! | locks | `locks` |
 //! | versions of a base, and the details that belong to each | `versions` |
@@ -16,7 +18,7 @@
 //! | settings of keyspaces and of the cluster | `settings` |
 //! | how much this node logs | `log_level` |
 //! | branches of two-phase commit that need a person | `commits` |
-//! | grants and access keys | `users` |
+//! | grants, access keys, and who the caller is | `users` |
 //!
 //! `permission` says who may send each request.
 
@@ -25,11 +27,14 @@ mod chains;
 mod commits;
 mod error;
 mod fence;
+mod keys;
 mod keyspaces;
 mod kv;
+mod leases;
 mod locks;
 mod log_level;
 mod nodes;
+mod page;
 mod permission;
 mod request;
 mod services;
@@ -59,6 +64,7 @@ pub use chains::{ChainList, ChainRow, MemberRow, OwnRow, PATH as CHAINS_PATH, Re
 pub use commits::{BranchList, PATH as COMMITS_PATH, Resolve, Resolved, ShownBranch};
 pub(super) use error::Refused;
 use fence::FENCE;
+pub use keys::{HISTORY_PATH, KEYS_PATH};
 pub use keyspaces::{KeyspaceList, KeyspaceRow, KeyspaceWish, PATH as KEYSPACES_PATH, Places, Revision, Shards};
 pub use log_level::{LogLevel, NewLogLevel, PATH as LOG_LEVEL_PATH};
 pub use nodes::{NodeList, NodeRow, PATH as NODES_PATH, ProfileRow};
@@ -90,6 +96,12 @@ routes! {
     GetKey: GET "/v1/kv/{key}";
     PutKey: PUT "/v1/kv/{key}";
     DeleteKey: DELETE "/v1/kv/{key}";
+    ListNames: GET "/v1/keys";
+    CountKeys: GET "/v1/keys/count";
+    ShowHistory: GET "/v1/history/{key}";
+    ListLeases: GET "/v1/leases";
+    ShowLease: GET "/v1/leases/{lease}";
+    RevokeLease: DELETE "/v1/leases/{lease}";
     Txn: POST "/v1/txn";
     Watch: GET "/v1/watch";
     GetVersion: GET "/v1/versions/{key}";
@@ -137,6 +149,7 @@ routes! {
     PutTarget: PUT "/v1/services/{service}/targets/{address}";
     PatchTarget: PATCH "/v1/services/{service}/targets/{address}";
     DeleteTarget: DELETE "/v1/services/{service}/targets/{address}";
+    WhoAmI: GET "/v1/whoami";
     ListGrants: GET "/v1/roles/{role}/grants";
     AddGrant: PUT "/v1/roles/{role}/grants";
     RemoveGrant: DELETE "/v1/roles/{role}/grants";
@@ -223,6 +236,12 @@ async fn answer(
         Route::GetKey => return kv::get(services, decoded(parameter), head).await,
         Route::PutKey => return kv::put(services, decoded(parameter), head, body).await,
         Route::DeleteKey => return kv::delete(services, decoded(parameter), head).await,
+        Route::ListNames => return keys::list(services, head).await,
+        Route::CountKeys => return keys::count(services, head).await,
+        Route::ShowHistory => return keys::history(services, decoded(parameter), head).await,
+        Route::ListLeases => leases::list(services, head).await?,
+        Route::ShowLease => leases::show(services, parameter, head).await?,
+        Route::RevokeLease => leases::revoke(services, parameter, head).await?,
         Route::Txn => return kv::txn(services, head, body).await,
         Route::Watch => return watch::watch(services, head).await,
         Route::GetVersion => return versions::get(frontend, decoded(parameter), head).await,
@@ -294,6 +313,7 @@ async fn answer(
         Route::PutTarget | Route::PatchTarget | Route::DeleteTarget => {
             return services::change_target(services, parameter, head, body).await;
         }
+        Route::WhoAmI => users::who_am_i(services).await?,
         Route::ListGrants => users::grants(frontend, parameter).await?,
         Route::AddGrant => users::add_grant(services, parameter, head).await?,
         Route::RemoveGrant => users::remove_grant(services, parameter, head).await?,

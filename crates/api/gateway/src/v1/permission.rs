@@ -34,13 +34,19 @@ pub(super) async fn check(
     let (name, number) = (String::from_utf8_lossy(&key), parameter.parse::<u32>().ok());
     let (node, keyspace) = (number.unwrap_or(0).to_string(), keyspace_name(frontend, number));
     let action = match route {
-        Route::Describe => Action::Public,
+        Route::Describe | Route::WhoAmI => Action::Public,
         Route::ReadClock => Action::Use,
         // What else these need depends on their queries, headers and bodies, and is checked once those are parsed.
         Route::ListKeys
         | Route::GetKey
         | Route::PutKey
         | Route::DeleteKey
+        | Route::ListNames
+        | Route::CountKeys
+        | Route::ShowHistory
+        | Route::ListLeases
+        | Route::ShowLease
+        | Route::RevokeLease
         | Route::Txn
         | Route::Watch
         | Route::ListLocks

@@ -53,6 +53,11 @@ impl Query {
         self.0.iter().find(|(its, _)| its == name).map(|(_, value)| value)
     }
 
+    /// All parameters, in the order of the request.
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.0.iter().map(|(name, value)| (name.as_str(), &value[..]))
+    }
+
     /// The lease that the parameter `lease` names.
     pub fn lease(&self) -> Result<Option<LeaseId>, Refused> {
         self.get("lease").map(|lease| parse::lease(&text(lease))).transpose().map_err(Refused::bad_request)

@@ -2,6 +2,7 @@
 //!
 //! | request | what it does |
 //! |---------|--------------|
+//! | `GET /v1/whoami` | says who the caller is |
 //! | `GET /v1/roles/R/grants` | lists the role's grants |
 //! | `PUT`, `DELETE` `…?verb=see&resource=keyspace&name=orders` | adds or removes a grant |
 //! | `GET /v1/users/U/access-keys` | lists the ids of the user's access keys |
@@ -10,6 +11,7 @@
 
 use http::request::Parts;
 use quorate_control::auth::{Change, Grant, Refusal, Resource, Verb};
+use quorate_frontend::auth::Identity;
 use quorate_frontend::{Error, Frontend};
 use serde_json::json;
 
@@ -24,6 +26,17 @@ const RESOURCES: &[(&str, Resource)] = &[
     ("workflow", Resource::Workflow),
     ("activity", Resource::Activity),
 ];
+
+pub(super) async fn who_am_i(services: &Services) -> Result<String, Refused> {
+    let answer = match services.frontend().auth.identity_of(&services.call().caller).await? {
+        Identity::Unchecked => json!({ "authentication": false, "roles": [], "administrator": true }),
+        Identity::Anonymous => json!({ "authentication": true, "roles": [], "administrator": false }),
+        Identity::User { name, roles, is_root } => {
+            json!({ "authentication": true, "user": name, "roles": roles, "administrator": is_root })
+        }
+    };
+    Ok(answer.to_string())
+}
 
 pub(super) async fn grants(frontend: &Frontend, role: &str) -> Result<String, Refused> {
     let table = frontend.users.table().await?;

@@ -22,8 +22,8 @@ use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use quorate_control::swami::Replication;
-use quorate_kv::{EventKind, Range, Revision, Span};
-use serde::Serialize;
+use quorate_kv::{Range, Revision, Span};
+use quorate_node::mounts::Mounts;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
@@ -32,13 +32,16 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::error::{Refused, sentence};
-use super::kv::{KeyRow, found};
+use super::kv::{Change, found};
+use super::page::Scope;
 use super::request::{Query, Tags};
 use crate::pages::{json_response, streamed, to_json};
 use crate::service::{CallOutcome, Services};
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::auth::Action;
-use quorate_frontend::{Error, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream, offload_message};
+use quorate_frontend::{
+    BROWSE_LEVEL, Error, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream, offload_message,
+};
 
 /// How often to send something. Proxies close connections that are silent for a minute, and some after half a minute.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -55,7 +58,23 @@ pub(super) struct Watcher {
     requests: mpsc::Sender<Request>,
     /// The store's revision when the watcher began.
     began: Revision,
+    /// Set if the watcher skips the keyspaces within its own.
+    only: Option<OneKeyspace>,
     _outcome: CallOutcome,
+}
+
+/// The keys of one keyspace. Its store also has keys that a keyspace within it hides, and reports when a lease deletes those.
+#[derive(Clone)]
+struct OneKeyspace {
+    mounts: Mounts,
+    number: u32,
+}
+
+impl OneKeyspace {
+    fn has(&self, key: &Bytes) -> bool {
+        let holder = self.mounts.holding([&Span::Key(key.clone())]);
+        holder.is_ok_and(|mount| mount.map_or(0, |mount| mount.number) == self.number)
+    }
 }
 
 impl Watcher {
@@ -63,13 +82,15 @@ impl Watcher {
         let frontend = services.frontend();
         services.authorize(Action::Read(&wish.span)).await?; // so that a refusal is the status of the answer
         let outcome = services.admit(Rpc::Watch)?;
+        let number = frontend.watches.keyspace_of(&wish.routed_span())?;
+        let only = wish.skips_inner.then(|| OneKeyspace { mounts: frontend.mounts.clone(), number });
         // Only in the default keyspace is it known whether any node orders writes.
-        let requires_leader = frontend.watches.keyspace_of(&wish.span)? == 0;
+        let requires_leader = number == 0;
         let (requests, asked) = mpsc::channel(2);
         requests.try_send(Ok(WatchRequest::Create(wish))).expect("there is room for two");
         let listener = Listener { requires_leader, forwarded_for: None };
         let answers = frontend.watches.open(&services.call(), Box::pin(ReceiverStream::new(asked)), listener).await?;
-        let mut watcher = Self { answers, requests, began: Revision(0), _outcome: outcome };
+        let mut watcher = Self { answers, requests, began: Revision(0), only, _outcome: outcome };
         let made = watcher.next().await?;
         if let Some(end) = &made.end {
             return Err(Refused::unavailable(reason(end)));
@@ -100,7 +121,7 @@ fn reason(end: &WatchEnd) -> String {
 
 /// Streams the changes of a key, or of the keys with a prefix, until the client disconnects.
 pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, &["key", "prefix", "after"])?;
+    let query = Query::of(head, &["key", "prefix", "keyspace", "after"])?;
     let after = match Tags::of(&head.headers, &LAST_EVENT_ID)? {
         Some(Tags::Of(tags)) => {
             let why =
@@ -110,26 +131,21 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
         Some(Tags::Any) | None => query.number("after", 0..=i64::MAX)?,
     };
     let after = after.map(|after| Revision(after.unsigned_abs()));
-    let span = match (query.get("key"), query.get("prefix")) {
-        (None, prefix) => Span::prefix(prefix.cloned().unwrap_or_default()),
-        (Some(key), None) if key.is_empty() => return Err(Error::EmptyKey.into()),
-        (Some(key), None) => Span::Key(key.clone()),
-        (Some(_), Some(_)) => return Err(Refused::bad_request("give `key` or `prefix`, not both")),
-    };
+    let spec = spec_of(services, &query).await?;
     if let Some(after) = after
-        && let Some(now) = present_if_behind(services, &span, after).await?
+        && let Some(now) = present_if_behind(services, &spec.routed_span(), after).await?
     {
         return Ok(compacted(now));
     }
     let start = after.map(|after| Revision(after.0.saturating_add(1)));
-    let mut watcher = Watcher::open(services, WatchSpec { start, ..WatchSpec::new(span) }).await?;
+    let mut watcher = Watcher::open(services, WatchSpec { start, ..spec }).await?;
     let mut first = vec![format!("id: {}\n\n", after.unwrap_or(watcher.began).0)];
     if after.is_some() {
         watcher.request_progress(); // so that the first message comes at once
         match timeout(FIRST_MESSAGE_TIMEOUT, watcher.next()).await.ok().transpose()? {
             Some(WatchAnswer { end: Some(WatchEnd::Compacted(revision)), .. }) => return Ok(compacted(revision)),
             Some(WatchAnswer { end: Some(end), .. }) => return Err(Refused::unavailable(reason(&end))),
-            Some(answer) => first.push(encode(answer).await?),
+            Some(answer) => first.push(encode(answer, watcher.only.clone()).await?),
             None => {}
         }
     }
@@ -140,6 +156,29 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
     let mut response = streamed("text/event-stream", Body::new(StreamBody::new(events)));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     Ok(response)
+}
+
+/// Which keys a request wants to watch.
+async fn spec_of(services: &Services, query: &Query) -> Result<WatchSpec, Refused> {
+    let frontend = services.frontend();
+    match query.get("key") {
+        Some(_) if query.get("prefix").is_some() => Err(Refused::bad_request("give `key` or `prefix`, not both")),
+        Some(_) if query.get("keyspace").is_some() => Err(Refused::bad_request("give `key` or `keyspace`, not both")),
+        Some(key) if key.is_empty() => Err(Error::EmptyKey.into()),
+        Some(key) => Ok(WatchSpec::new(Span::Key(key.clone()))),
+        None => {
+            let Scope { prefix, keyspace } = Scope::of(frontend, query)?;
+            let span = Span::prefix(prefix);
+            let skips_inner = match frontend.topology.number_of(&span) {
+                _ if keyspace.is_none() => false,
+                Ok(_) => frontend.topology.level() >= BROWSE_LEVEL, // so that the stream outlives a new keyspace
+                Err(Error::SeveralKeyspaces(..)) if frontend.topology.reaches_level(BROWSE_LEVEL).await => true,
+                Err(Error::SeveralKeyspaces(..)) => return Err(Error::NotUpgraded.into()),
+                Err(error) => return Err(error.into()),
+            };
+            Ok(WatchSpec { skips_inner, ..WatchSpec::new(span) })
+        }
+    }
 }
 
 /// The answer to a client that asks for changes before `revision`, which are compacted.
@@ -162,7 +201,7 @@ async fn next_text(rest: Option<(Watcher, Interval)>) -> Option<(String, Option<
     let (mut watcher, mut heartbeat) = rest?;
     let text = tokio::select! {
         answer = watcher.next() => match answer {
-            Ok(answer) if answer.end.is_none() => encode(answer).await.map_err(|refused| error(Err(refused))),
+            Ok(answer) if answer.end.is_none() => encode(answer, watcher.only.clone()).await.map_err(|refused| error(Err(refused))),
             ended => Err(error(ended)),
         },
         _ = heartbeat.tick() => {
@@ -176,36 +215,26 @@ async fn next_text(rest: Option<(Watcher, Interval)>) -> Option<(String, Option<
     }
 }
 
-#[derive(Serialize)]
-struct Change {
-    r#type: &'static str,
-    #[serde(flatten)]
-    row: KeyRow,
-}
-
 /// Encodes one message of the watcher, on another thread if it is long.
-async fn encode(answer: WatchAnswer) -> Result<String, Refused> {
+async fn encode(answer: WatchAnswer, only: Option<OneKeyspace>) -> Result<String, Refused> {
     if answer.events.is_slow_to_encode() {
-        Ok(offload_message(move || events(&answer)).await?)
+        Ok(offload_message(move || events(&answer, only.as_ref())).await?)
     } else {
-        Ok(events(&answer))
+        Ok(events(&answer, only.as_ref()))
     }
 }
 
 /// The events of one message of the watcher. A message without events says how far the watcher has come.
-fn events(answer: &WatchAnswer) -> String {
-    if answer.events.is_empty() {
+fn events(answer: &WatchAnswer, only: Option<&OneKeyspace>) -> String {
+    let mut events = answer.events.iter().filter(|event| only.is_none_or(|only| only.has(&event.kv.key))).peekable();
+    if events.peek().is_none() {
         return format!("id: {}\n\n", answer.revision.0);
     }
     let mut text = String::new();
-    for (at, event) in answer.events.iter().enumerate() {
+    while let Some(event) = events.next() {
         let revision = event.kv.mod_revision;
-        let is_last = answer.events.get(at + 1).is_none_or(|next| next.kv.mod_revision != revision);
-        let change = match event.kind {
-            EventKind::Put => Change { r#type: "put", row: KeyRow::of(&event.kv) },
-            EventKind::Delete => Change { r#type: "delete", row: KeyRow::deleted(&event.kv) },
-        };
-        let change = to_json(&change);
+        let is_last = events.peek().is_none_or(|next| next.kv.mod_revision != revision);
+        let change = to_json(&Change::of(event));
         let id = if is_last { format!("id: {}\n", revision.0) } else { String::new() };
         write!(text, "{id}data: {change}\n\n").expect("a String takes all");
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail};
 use clap::builder::NonEmptyStringValueParser;
 use http::Method;
-use quorate_client::api::{ClaimRow, LOCKS_PATH, LockList, LockRow, encoded, path_of};
+use quorate_client::api::{ClaimRow, LOCKS_PATH, LockRow, encoded, path_of};
 use quorate_client::{Client, Lock, LockOptions, Loss, WhenCutOff};
 use quorate_timing::duration;
 use rustix::process::{Pid, Signal, getpid, kill_process, set_child_subreaper};
@@ -20,7 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::cli::shared::{Line, Remote, end_like, guarded_command, say};
+use crate::cli::shared::{Line, Remote, aside, end_like, guarded_command, say};
 
 /// The environment variable with the leases of all locks around this one. With it, the cluster detects clients that wait for each other in
 /// a ring.
@@ -128,6 +128,15 @@ enum LockCommand {
     },
 }
 
+/// The answer to `lock list`.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Listed {
+    locks: Vec<LockRow>,
+    /// The keyspaces that did not answer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unreached: Vec<String>,
+}
+
 /// Runs `quorate lock`.
 ///
 /// # Errors
@@ -135,7 +144,10 @@ enum LockCommand {
 pub async fn lock(remote: &Remote, args: LockArgs) -> anyhow::Result<()> {
     match (args.command, args.wanted) {
         (Some(LockCommand::List { prefix }), _) => {
-            let list: LockList = remote.http_get(&format!("{LOCKS_PATH}?prefix={}", encoded(&prefix))).await?;
+            let list: Listed = remote.http_get(&format!("{LOCKS_PATH}?prefix={}", encoded(&prefix))).await?;
+            for keyspace in &list.unreached {
+                aside(&format!("keyspace {keyspace} did not answer, so its locks are missing"));
+            }
             remote.output.print(&list, || list.locks.iter().flat_map(lines).collect())
         }
         (Some(LockCommand::Show { name }), _) => {

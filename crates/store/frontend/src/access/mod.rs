@@ -4,14 +4,17 @@
 //! | file | what |
 //! |------|------|
 //! | `gate`, `leased` | the check of one request, for all APIs; the keys of its leases |
+//! | `holdings` | the keys and the locks of leases, from all keyspaces |
 //! | `users` | changes of users and roles |
 //! | `reset` | a new password for root, through a node's data folder |
 
 mod gate;
+mod holdings;
 mod leased;
 mod reset;
 mod users;
 
 pub use gate::{Gate, TERM_MS_MIN};
+pub use holdings::LeaseKeys;
 pub use reset::reset_root_password;
 pub use users::Users;

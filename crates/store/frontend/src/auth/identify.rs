@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use quorate_control::auth::Refusal;
+use quorate_control::auth::{ROOT, Refusal};
 
 use super::Auth;
 use super::audit::{Event, describe_need};
@@ -11,7 +11,50 @@ use super::policy::{Policy, Subject};
 use crate::error::{Error, Pending};
 use crate::request::{Caller, Credentials};
 
+/// Who a caller is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Identity {
+    /// Authentication is off, so the caller may do everything.
+    Unchecked,
+    /// Authentication is on, and the caller has no credentials.
+    Anonymous,
+    /// A user.
+    User {
+        /// Its name.
+        name: String,
+        /// Its roles.
+        roles: Vec<String>,
+        /// Whether it has the role that may do everything.
+        is_root: bool,
+    },
+}
+
 impl Auth {
+    /// Who the caller is. A node without a majority answers from the last users that it knows.
+    ///
+    /// # Errors
+    /// When there are credentials that prove no user, and [`Error::NoLeader`] if this node cannot tell.
+    pub fn identity_of<'a>(&'a self, caller: &'a Caller) -> Pending<'a, Identity> {
+        Box::pin(async move {
+            if self.is_off() {
+                return Ok(Identity::Unchecked);
+            }
+            let policy = match self.last_known_policy().await {
+                Some(policy) => policy,
+                None => self.replica.current().await?,
+            };
+            if !policy.table.is_enabled() {
+                return Ok(Identity::Unchecked);
+            }
+            if matches!(caller.credentials, Credentials::None) {
+                return Ok(Identity::Anonymous);
+            }
+            let Subject { name, user, .. } = self.identify(&policy, caller, &Need::User)?;
+            let roles = user.roles.iter().cloned().collect();
+            Ok(Identity::User { name: name.to_owned(), roles, is_root: user.roles.contains(ROOT) })
+        })
+    }
+
     /// The name of the caller's user; `None` while authentication is off.
     ///
     /// # Errors

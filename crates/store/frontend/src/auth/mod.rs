@@ -34,6 +34,7 @@ use quorate_node::config::AuthConfig;
 use crate::error::Error;
 use audit::Audit;
 pub(crate) use audit::{Event, describe_change, describe_need};
+pub use identify::Identity;
 use last_known::LastKnown;
 pub use needs::Action;
 pub(crate) use needs::{Need, needs};

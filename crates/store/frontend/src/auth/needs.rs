@@ -97,6 +97,8 @@ fn of_request(request: &Request) -> Vec<Need<'static>> {
     let join = |name: &Bytes, claim: QueueRequest| [of_txn(&claim.join()), vec![read(below(name))]].concat();
     match request {
         Request::Range(request) => vec![read(request.range.span.clone())],
+        Request::Names(request) => vec![read(request.span.clone())],
+        Request::History(request) => vec![read(Span::Key(request.key.clone()))],
         Request::Read(txn, _) => of_txn(txn),
         Request::Change(command) => of_command(command),
         Request::GrantLease { prolongs: false, .. } | Request::TimeToLive(_, false) => vec![Need::User],
@@ -111,6 +113,7 @@ fn of_request(request: &Request) -> Vec<Need<'static>> {
         Request::Resign(place) => of_txn(&place.leave()),
         Request::Leader(name) => vec![read(below(name))],
         Request::Reshard(..)
+        | Request::Leased(..)
         | Request::CorruptAlarms(_)
         | Request::LowerAlarm(..)
         | Request::RefreshUsers

@@ -186,7 +186,7 @@ impl Hub {
         let mut state = self.state();
         let mut gone = Vec::new();
         for (stream, outbox) in &state.streams {
-            let others = outbox.watchers.iter().filter(|(_, watcher)| !holds(&watcher.spec.span));
+            let others = outbox.watchers.iter().filter(|(_, watcher)| !holds(&watcher.spec.routed_span()));
             gone.extend(others.map(|(watch_id, _)| (*stream, *watch_id)));
         }
         for (stream, watch_id) in gone {

@@ -6,8 +6,11 @@
 //! | several, for a get or a deletion | `shards` asks each, and merges the answers |
 //! | several, for a transaction | two-phase commit |
 //!
+//! `browse` lists names and histories.
+//!
 //! A put and a get are `async fn`s that allocate nothing here. All else is boxed, so that it is compiled once, and not in each caller.
 
+mod browse;
 mod shards;
 
 use std::slice;

@@ -34,7 +34,9 @@ const DELETIONS_MAX: usize = 256;
 const PIECES_MAX: usize = 16;
 
 /// Repeats a request whose keys were moved to other keyspaces, which this node will learn of shortly.
-async fn following_moves<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> Result<T, Error> {
+pub(super) async fn following_moves<T, F: Future<Output = Result<T, Error>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, Error> {
     let asked_at = Instant::now();
     loop {
         match attempt().await {
@@ -52,7 +54,7 @@ pub(super) fn range<'a>(keys: &'a Keys, call: &'a Call, request: RangeRequest) -
 
 /// Cuts a span wherever the keys of a keyspace begin or end, so that each piece is in one keyspace. Nothing is asked for the keys that a
 /// keyspace hides in the one around it.
-fn pieces(keys: &Keys, span: &Span) -> Vec<Span> {
+pub(super) fn pieces(keys: &Keys, span: &Span) -> Vec<Span> {
     let mut cuts = BTreeSet::new();
     for mount in keys.topology.mounts.all().iter().filter(|mount| mount.is_open && !mount.is_internal()) {
         let held = Span::prefix(mount.prefix.clone());
@@ -92,7 +94,7 @@ async fn range_in_pieces(keys: &Keys, call: &Call, request: &RangeRequest) -> Re
 }
 
 /// Names the keyspace of `key` in an error which says that it does not answer: the client cannot know which of several it was.
-fn with_keyspace(keys: &Keys, call: &Call, key: &Span, error: Error) -> Error {
+pub(super) fn with_keyspace(keys: &Keys, call: &Call, key: &Span, error: Error) -> Error {
     // A node that forwarded the read, and a client that requires a leader, act on the plain error.
     if call.forwarded_for.is_some() || keys.leader.check(call).is_err() {
         return error;

@@ -1,8 +1,11 @@
 //! Leases are granted and revoked through the log. The node that orders the log measures their time.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_kv::lease::KEYS_AT_ONCE;
-use quorate_kv::{Command, LeaseId, Refused};
+use quorate_kv::lock::{self, Place};
+use quorate_kv::{Command, KeyValue, LeaseId, Refused};
 use quorate_node::keyspace::{Keyspace, Refusal, View};
 use quorate_node::mounts::Mount;
 
@@ -10,7 +13,7 @@ use crate::auth::random;
 use crate::cluster::Topology;
 use crate::declined::Declined;
 use crate::error::Error;
-use crate::request::{Reply, typed};
+use crate::request::{LeasedRequest, NAMES_BYTES_MAX, Reply, typed};
 use crate::stores::{Stores, propose_in_turn, read_offloaded};
 
 /// How many random ids may turn out to be taken before a grant fails.
@@ -66,6 +69,50 @@ pub(super) async fn list(stores: &Stores) -> Result<Reply, Declined> {
     let view = stores.default_store().view_of_all().await?;
     let leases = read_offloaded(&view, |view| view.leases().into_iter().map(|(id, _)| id).collect()).await?;
     Ok(Reply::Leases(view.revision(), leases))
+}
+
+pub(super) async fn answer(stores: &Stores, number: u32, request: &LeasedRequest) -> Result<Reply, Declined> {
+    let view = stores.for_number(number)?.view_of_all().await?;
+    Ok(match request.clone() {
+        LeasedRequest::Terms(from, len_max) => {
+            let terms = read_offloaded(&view, move |view| view.leases_from(from, len_max as usize)).await?;
+            Reply::Terms(view.lease_count(), terms)
+        }
+        LeasedRequest::AllKeys(lease) => Reply::LeaseKeys(keys_of(&view, lease).await?),
+        LeasedRequest::Keys(lease, from, len_max) => {
+            Reply::LeaseKeys(read_offloaded(&view, move |view| page_of_keys(view, lease, &from, len_max)).await?)
+        }
+        LeasedRequest::Places { prefix, from, len_max } => {
+            Reply::Places(read_offloaded(&view, move |view| places(view, &prefix, &from, len_max)).await?)
+        }
+    })
+}
+
+/// The first keys of a lease from a key on. A page that is full of bytes gets one more key, so that its reader sees that it is not the last.
+fn page_of_keys(view: &View, lease: LeaseId, from: &[u8], len_max: u32) -> Vec<Bytes> {
+    let (mut keys, mut bytes, mut from) = (Vec::new(), 0, from.to_vec());
+    while keys.len() < len_max as usize
+        && let Some(key) = view.next_lease_key(lease, &from)
+    {
+        keys.push(Bytes::copy_from_slice(&key));
+        if bytes >= NAMES_BYTES_MAX {
+            break;
+        }
+        bytes += key.len();
+        from = [&key[..], b"\0"].concat();
+    }
+    keys
+}
+
+/// The places of the first `len_max` locks from the name `from` on.
+fn places(view: &View, prefix: &[u8], from: &[u8], len_max: u32) -> Vec<KeyValue> {
+    let mut queues: BTreeMap<Vec<u8>, Vec<KeyValue>> = BTreeMap::new();
+    for kv in lock::places(view, prefix) {
+        if let Some(place) = Place::of(&kv).filter(|place| place.name() >= from) {
+            queues.entry(place.name().to_vec()).or_default().push(kv);
+        }
+    }
+    queues.into_values().take(len_max as usize).flatten().collect()
 }
 
 /// The other keyspaces that have a shadow of the lease, as far as this node knows.

@@ -5,6 +5,7 @@
 
 mod alarms;
 mod branches;
+mod browse;
 mod elections;
 mod internal;
 mod keys;
@@ -55,6 +56,9 @@ impl Local {
             Request::RevokeLease(lease) => leases::revoke(stores, topology, *lease).boxed(),
             Request::TimeToLive(lease, with_keys) => leases::time_to_live(stores, topology, *lease, *with_keys).boxed(),
             Request::Leases => leases::list(stores).boxed(),
+            Request::Leased(number, request) => leases::answer(stores, *number, request).boxed(),
+            Request::Names(request) => browse::names(stores, request).boxed(),
+            Request::History(request) => browse::history(stores, request).boxed(),
             Request::Lock(request) => locks::lock(stores, request).boxed(),
             Request::Unlock(key) => locks::unlock(stores, key).boxed(),
             Request::Campaign { name, lease, value } => elections::campaign(stores, name, *lease, value).boxed(),

@@ -5,9 +5,11 @@
 //! |------|------|
 //! | `reply`, `typed` | all replies; the type in which each reaches the code that asked |
 //! | `caller` | who a request claims to come from |
+//! | `browse` | pages of names, of a key's history, and of what leases hold |
 //! | `of_nodes` | requests that only nodes send |
 //! | `watch`, `events` | the requests and answers of streams |
 
+mod browse;
 mod caller;
 mod events;
 mod of_nodes;
@@ -24,6 +26,8 @@ use quorate_kv::{Alarm, Command, LeaseId, Op, Range, Reshard, Span, Txn};
 use quorate_model::{wire_enum, wire_struct};
 use quorate_node::keyspace::View;
 
+pub use browse::{BROWSE_LEVEL, History, HistoryRequest, LeasedRequest, Listing, Name, Names, NamesRequest, Selection};
+pub(crate) use browse::{HISTORY_BYTES_MAX, NAMES_BYTES_MAX};
 pub use caller::{Caller, Connection};
 pub(crate) use caller::{Credentials, Token};
 pub use events::Events;
@@ -112,6 +116,12 @@ pub enum Request {
     LowerAlarm(u32, Alarm),
     /// Makes the node read the users and roles again. From feature level 3 on.
     RefreshUsers,
+    /// Lists the names of keys. From feature level 8 on.
+    Names(Box<NamesRequest>),
+    /// Reads the changes of a key. From feature level 8 on.
+    History(HistoryRequest),
+    /// Asks the keyspace with this number about its leases. From feature level 8 on.
+    Leased(u32, LeasedRequest),
     /// Checks a user's permissions on the keys of a lease. From feature level 3 on.
     CheckLease(LeaseCheck),
     /// A step of two-phase commit in the keyspace with this number. From feature level 4 on.
@@ -218,6 +228,9 @@ impl Request {
             | Self::Read(..)
             | Self::TimeToLive(..)
             | Self::Leases
+            | Self::Names(_)
+            | Self::History(_)
+            | Self::Leased(..)
             | Self::Leader(_)
             | Self::RefreshUsers
             | Self::CheckLease(_)
@@ -246,9 +259,13 @@ impl Request {
     pub fn key(&self) -> Bytes {
         match self {
             Self::Range(request) => request.range.span.start().clone(),
+            Self::Names(request) => request.span.start().clone(),
+            Self::History(request) => request.key.clone(),
             Self::Read(txn, _) => first_key(&spans_of(txn)),
             Self::Change(command) => first_key(&spans_of_command(command)),
-            Self::GrantLease { .. } | Self::RevokeLease(_) | Self::TimeToLive(..) | Self::Leases => Bytes::new(),
+            Self::GrantLease { .. } | Self::RevokeLease(_) | Self::TimeToLive(..) | Self::Leases | Self::Leased(..) => {
+                Bytes::new()
+            }
             Self::Lock(LockRequest { name, .. }) | Self::Campaign { name, .. } | Self::Leader(name) => {
                 quorate_kv::lock::queue_of(name)
             }
@@ -264,6 +281,7 @@ impl Request {
     pub fn shard(&self) -> Option<Shard> {
         match self {
             Self::Range(request) => request.shard,
+            Self::Names(request) => request.shard,
             Self::Reshard(shard, _) => Some(*shard),
             _ => None,
         }
@@ -297,6 +315,7 @@ wire_enum! { Request, "request",
     5 => RevokeLease(lease), 6 => TimeToLive(lease, keys), 7 => Leases, 8 => Lock(request), 9 => Unlock(key),
     10 => Campaign { name, lease, value }, 11 => Proclaim(place, value), 12 => Leader(name),
     13 => Resign(place), 14 => Reshard(shard, request), 15 => CorruptAlarms(number), 16 => LowerAlarm(number, alarm),
+    20 => Names(request), 21 => History(request), 22 => Leased(number, request),
     40 => RefreshUsers, 41 => CheckLease(check), 50 => Internal(number, request),
     60 => Branch(number, request),
 }

@@ -9,6 +9,7 @@ use quorate_kv::{Alarm, Answer, Done, Event, Found, KeyValue, LeaseId, OpDone, R
 use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 use quorate_node::keyspace::LeaseTime;
 
+use super::browse::{History, Names};
 use crate::error::Error;
 use crate::limits::MemoryPermit;
 
@@ -32,6 +33,16 @@ pub enum Reply {
     TimeToLive(Revision, Option<LeaseTime>, Vec<Bytes>),
     /// All leases.
     Leases(Revision, Vec<LeaseId>),
+    /// A page of names.
+    Names(Names),
+    /// A page of the changes of a key.
+    History(History),
+    /// The number of all leases, and some of them with their terms in milliseconds.
+    Terms(u64, Vec<(LeaseId, i64)>),
+    /// Keys of a lease.
+    LeaseKeys(Vec<Bytes>),
+    /// Places in the queues of locks.
+    Places(Vec<KeyValue>),
     /// The queue place with which the client now holds a lock, or leads an election.
     Holds(Revision, Place),
     /// The leader's key, whose value the leader proclaims.
@@ -190,6 +201,7 @@ wire_enum! { Reply, "reply",
     1 => Range(reply), 2 => Read(reply), 3 => Changed(revision, done), 4 => Granted(revision, lease, term_ms), 5 => At(revision),
     6 => TimeToLive(revision, time, keys), 7 => Leases(revision, leases), 8 => Holds(revision, place),
     9 => Leader(revision, leader), 10 => Resharded(answer), 11 => Leaving(page), 12 => Alarms(alarms),
+    20 => Names(names), 21 => History(history), 22 => Terms(count, terms), 23 => LeaseKeys(keys), 24 => Places(places),
     40 => Allowed(is_allowed), 50 => Changes(revision, events),
     60 => Runs(runs),
 }

@@ -9,6 +9,7 @@ use quorate_kv::{Alarm, Answer, Done, Event, KeyValue, LeaseId, Revision, TxnDon
 use quorate_node::keyspace::{LeaseTime, RegisterAnswer};
 use quorate_protocols::abd::{self, Version, Versioned};
 
+use super::browse::{History, Names};
 use super::reply::{Granted, LeaderEvent, RangeReply, Reply, TxnReply, Written};
 use crate::error::Error;
 
@@ -69,7 +70,11 @@ table! { Reply:
     Page { Reply::Leaving(page) => page }
     Vec<Alarm> { Reply::Alarms(alarms) => alarms }
     bool { Reply::Allowed(is_allowed) => is_allowed }
-    Vec<Bytes> { Reply::Runs(runs) => runs }
+    Vec<Bytes> { Reply::Runs(runs) => runs, Reply::LeaseKeys(keys) => keys }
+    Names { Reply::Names(names) => names }
+    History { Reply::History(history) => history }
+    (u64, Vec<(LeaseId, i64)>) { Reply::Terms(count, terms) => (count, terms) }
+    Vec<KeyValue> { Reply::Places(places) => places }
     (Revision, Vec<Event>) { Reply::Changes(revision, events) => (revision, events) }
     Locked {
         Reply::Changed(_, Done::Prepared(holds)) => Locked::Holds(holds),

@@ -1,7 +1,7 @@
 //! The requests and the answers of a watch stream.
 
 use quorate_kv::{Revision, Span};
-use quorate_model::{wire_enum, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 
 use super::events::Events;
 use crate::error::Error;
@@ -52,6 +52,9 @@ pub struct WatchSpec {
     pub progress_notify: bool,
     /// Whether the API may split a large answer.
     pub splits: bool,
+    /// Whether the watcher stays in the keyspace of its first key, and skips the keyspaces within that one. Otherwise a span with keys of
+    /// several keyspaces is refused. Changes of the keys that an inner keyspace hides are still reported. From feature level 8 on.
+    pub skips_inner: bool,
 }
 
 impl WatchSpec {
@@ -60,7 +63,13 @@ impl WatchSpec {
     pub fn new(span: Span) -> Self {
         let (puts, deletes) = (true, true);
         let (prev_kv, progress_notify, splits) = (false, false, false);
-        Self { span, start: None, watch_id: 0, prev_kv, puts, deletes, progress_notify, splits }
+        Self { span, start: None, watch_id: 0, prev_kv, puts, deletes, progress_notify, splits, skips_inner: false }
+    }
+
+    /// The keys by which the watcher's keyspace is found.
+    #[must_use]
+    pub fn routed_span(&self) -> Span {
+        if self.skips_inner { Span::Key(self.span.start().clone()) } else { self.span.clone() }
     }
 
     /// The same for all changes after the revision `seen`.
@@ -107,7 +116,30 @@ pub enum WatchEnd {
 
 wire_enum! { WatchRequest, "request of a watch", 1 => Create(spec), 2 => Cancel(watch_id), 3 => Progress, 4 => Refuse(error), }
 
-wire_struct!(WatchSpec { span, start, watch_id, prev_kv, puts, deletes, progress_notify, splits });
+/// The last two flags share a byte. Without `skips_inner` that byte is the boolean `splits`, as nodes below feature level 8 read it.
+impl Wire for WatchSpec {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.span.encode(out);
+        self.start.encode(out);
+        self.watch_id.encode(out);
+        for flag in [self.prev_kv, self.puts, self.deletes, self.progress_notify] {
+            flag.encode(out);
+        }
+        out.push(u8::from(self.splits) | (u8::from(self.skips_inner) << 1));
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let (span, start, watch_id) = (Wire::decode(input)?, Wire::decode(input)?, Wire::decode(input)?);
+        let (prev_kv, puts, deletes) = (Wire::decode(input)?, Wire::decode(input)?, Wire::decode(input)?);
+        let progress_notify = Wire::decode(input)?;
+        let (splits, skips_inner) = match input.byte()? {
+            flags @ 0..=3 => (flags & 1 != 0, flags & 2 != 0),
+            other => return Err(DecodeError::Unknown { what: "flags of a watcher", value: other.into() }),
+        };
+        Ok(Self { span, start, watch_id, prev_kv, puts, deletes, progress_notify, splits, skips_inner })
+    }
+}
+
 wire_struct!(WatchAnswer { watch_id, revision, created, end, events, splits });
 
 wire_enum! { WatchEnd, "end of a watch", 1 => Cancelled, 2 => Compacted(revision), 3 => Refused(error), }

@@ -18,7 +18,7 @@ use crate::declined::Declined;
 use crate::error::{Error, Pending};
 use crate::local::Local;
 use crate::peers::Peers;
-use crate::request::{Call, Fits, RangeReply, RangeRequest, Reply, Request, Written, typed};
+use crate::request::{BROWSE_LEVEL, Call, Fits, RangeReply, RangeRequest, Reply, Request, Written, typed};
 use forwarding::Forwarding;
 use ids::InFlight;
 
@@ -47,6 +47,29 @@ impl Router {
     /// Answers a request of this node itself, with the type of reply that the request has.
     pub async fn ask<T: Fits<Reply>>(&self, request: Request) -> Result<T, Error> {
         typed(self.answer(&Call::of_node(), &request).await?)
+    }
+
+    /// Like [`Router::ask`], for a request that nodes know from [`BROWSE_LEVEL`] on.
+    pub async fn browse<T: Fits<Reply>>(&self, request: Request) -> Result<T, Error> {
+        typed(self.answer_browsing(request).await?)
+    }
+
+    /// Answers a request that nodes know from [`BROWSE_LEVEL`] on. Below that level, only this node may answer it.
+    pub fn answer_browsing(&self, request: Request) -> Pending<'_, Reply> {
+        Box::pin(async move {
+            let call = Call::of_node();
+            if self.topology.level() < BROWSE_LEVEL {
+                self.topology.awake(self.number_for(&request)?).await;
+                match self.local.answer(&call, &request).await {
+                    Err(Declined::NotHere) => {}
+                    done => return Ok(done?),
+                }
+                if !self.topology.reaches_level(BROWSE_LEVEL).await {
+                    return Err(Error::NotUpgraded);
+                }
+            }
+            self.answer(&call, &request).await
+        })
     }
 
     /// Like [`Router::answer`] for a range, and without an allocation if this node answers.
@@ -82,10 +105,12 @@ impl Router {
     fn number_for(&self, request: &Request) -> Result<u32, Error> {
         match request {
             Request::CorruptAlarms(number) | Request::LowerAlarm(number, _) => Ok(*number),
-            Request::Internal(number, _) | Request::Branch(number, _) => Ok(*number),
+            Request::Internal(number, _) | Request::Branch(number, _) | Request::Leased(number, _) => Ok(*number),
             Request::CheckLease(check) => Ok(check.keyspace),
-            Request::Range(RangeRequest { shard: Some(shard), .. }) | Request::Reshard(shard, _) => Ok(shard.number),
-            _ => self.topology.number_of(&Span::Key(request.key())),
+            _ => match request.shard() {
+                Some(shard) => Ok(shard.number),
+                None => self.topology.number_of(&Span::Key(request.key())),
+            },
         }
     }
 }

@@ -17,7 +17,7 @@ pub(super) const SHORT_READ_BYTES: usize = 256 << 10;
 /// it.
 const READ_COST_MAX: usize = 4 * COST_MAX;
 /// An answer is in memory twice: as it was read, and as it is encoded.
-pub(super) const COPIES_IN_MEMORY: usize = 2;
+pub(crate) const COPIES_IN_MEMORY: usize = 2;
 /// Answers up to this size are not counted against the memory limit: the call itself takes as much.
 pub(super) const FREE_BYTES: usize = 4 << 10;
 

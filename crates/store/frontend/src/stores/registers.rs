@@ -102,6 +102,15 @@ impl RegisterStore {
         })
     }
 
+    /// The first keys of an interval, and the key at which the next page begins.
+    pub async fn page(&self, span: &Span) -> Result<(Vec<KeyValue>, Option<Bytes>), Declined> {
+        let until = if let Span::Range(_, until) = span { Some(until.clone()) } else { None };
+        let list = RegisterRequest::List { from: span.start().clone(), until, count_max: PAGE_LEN };
+        let page: Page<Bytes, Bytes> = typed(self.registers.ask(list).await?)?;
+        let kvs = page.registers.into_iter().filter_map(|(key, held)| Some(key_value(key, held.version, held.value?)));
+        Ok((kvs.collect(), page.next))
+    }
+
     async fn write(&self, key: Bytes, value: Option<Bytes>) -> Result<Revision, Declined> {
         let _stage = Stage::Write.enter();
         let version: Version = typed(self.registers.ask(RegisterRequest::Write(key, value)).await?)?;

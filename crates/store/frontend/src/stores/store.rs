@@ -76,10 +76,16 @@ impl Store {
         };
         match &self.gossip_name {
             Some(name) if matches!(command, Command::Once { .. }) => Err(takes_no_operation_ids(name, "gossip")),
-            Some(name) if !is_simple => {
-                Err(unsupported(name, "gossip", "get, put, delete and watch keys", Others::OnLogs))
-            }
-            _ => Ok(()),
+            _ if is_simple => Ok(()),
+            _ => self.check_is_on_log(),
+        }
+    }
+
+    /// Refuses a request that only keyspaces on a log support.
+    pub(crate) fn check_is_on_log(&self) -> Result<(), Error> {
+        match &self.gossip_name {
+            Some(name) => Err(unsupported(name, "gossip", "get, put, delete and watch keys", Others::OnLogs)),
+            None => Ok(()),
         }
     }
 

@@ -247,3 +247,18 @@ pub fn after(span: &Span, key: &[u8]) -> Span {
         Span::Key(_) | Span::From(_) => Span::From(next),
     }
 }
+
+/// The part of an interval that is not before `key`; `None` if there is none.
+pub(crate) fn rest_from(span: &Span, key: &Bytes) -> Option<Span> {
+    let start = span.start().max(key).clone();
+    match span {
+        Span::Range(_, end) => (start < end).then(|| Span::Range(start, end.clone())),
+        Span::Key(_) | Span::From(_) => Some(Span::From(start)),
+    }
+}
+
+/// The part of an interval that comes after all keys with `prefix`; `None` if there is none.
+pub(crate) fn beyond(span: &Span, prefix: &Bytes) -> Option<Span> {
+    let Span::Range(_, end) = Span::prefix(prefix.clone()) else { return None };
+    rest_from(span, &end)
+}

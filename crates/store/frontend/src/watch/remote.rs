@@ -198,8 +198,9 @@ impl Relay {
         let mounts = self.watches.topology.mounts.all();
         let gossips =
             mounts.iter().any(|mount| mount.number == self.number && mount.replication == Replication::Gossip);
-        let is_held =
-            |watcher: &Watcher| self.watches.topology.number_of(&watcher.spec.span).is_ok_and(|at| at == self.number);
+        let is_held = |watcher: &Watcher| {
+            self.watches.topology.number_of(&watcher.spec.routed_span()).is_ok_and(|at| at == self.number)
+        };
         let moved = self.watchers.iter().filter(|(_, watcher)| (gossips && watcher.is_created) || !is_held(watcher));
         for id in moved.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.end(id, self.refusal(Error::WatchMoved)).await?;
@@ -236,7 +237,8 @@ impl Relay {
 
     /// Whether this node is a member of the keyspace.
     fn is_member_here(&self) -> bool {
-        let watched = self.watchers.values().next().map(|watcher| self.watches.stores.watched(&watcher.spec.span));
+        let watched =
+            self.watchers.values().next().map(|watcher| self.watches.stores.watched(&watcher.spec.routed_span()));
         matches!(watched, Some(Ok((_, Some(_)))))
     }
 

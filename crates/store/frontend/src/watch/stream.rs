@@ -165,7 +165,7 @@ impl WatchStream {
 
     /// Creates a watcher at the keyspace that has its keys.
     fn create(&mut self, mut spec: WatchSpec) {
-        let (number, here) = match self.watches.stores.watched(&spec.span) {
+        let (number, here) = match self.watches.stores.watched(&spec.routed_span()) {
             Ok(watched) => watched,
             Err(Declined::NotHere) if self.listener.forwarded_for.is_some() => return self.end_forwarded(),
             Err(Declined::NotHere) => {
@@ -240,7 +240,7 @@ impl WatchStream {
 
     /// Whether the keys are still in the same keyspace after the stream has registered there.
     fn still_holds(&self, number: u32, spec: &WatchSpec) -> bool {
-        self.watches.topology.number_of(&spec.span).is_ok_and(|holder| holder == number)
+        self.watches.topology.number_of(&spec.routed_span()).is_ok_and(|holder| holder == number)
     }
 
     /// Whether the next request has to wait: for a keyspace, for the answer to the previous request, or for the client
