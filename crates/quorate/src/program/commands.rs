@@ -15,7 +15,7 @@ use crate::cli::proxy::{self, proxies, service, targets};
 use crate::cli::run::{dev, serve};
 use crate::cli::shared::log::{LogArgs, RequestLogArgs};
 use crate::cli::shared::{Output, Remote, block_on, guarded};
-use crate::cli::store::{elect, key, keys, keyspace, lease, lock, txn, version, watch};
+use crate::cli::store::{browse, elect, key, keys, keyspace, lease, lock, txn, version, watch};
 use crate::cli::users::{self, role};
 use crate::cli::workflows::{self, commit, worker};
 
@@ -33,6 +33,10 @@ pub enum Command {
     /// Delete keys.
     #[command(visible_alias = "delete")]
     Del(WithArgs<keys::DelArgs>),
+    /// List the names of keys: all, one level of their tree, or those with a text.
+    List(WithArgs<browse::ListArgs>),
+    /// Show the changes of a key, newest first.
+    History(WithArgs<browse::HistoryArgs>),
     /// Print changes as they come.
     Watch(WithArgs<watch::WatchArgs>),
     /// Read and write several keys at one revision, if all conditions hold.
@@ -216,6 +220,8 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Get(WithArgs { remote, args }) => block_on(keys::get(&remote, args)),
         Command::Put(WithArgs { remote, args }) => block_on(keys::put(&remote, args)),
         Command::Del(WithArgs { remote, args }) => block_on(keys::del(&remote, args)),
+        Command::List(WithArgs { remote, args }) => block_on(browse::list(&remote, args)),
+        Command::History(WithArgs { remote, args }) => block_on(browse::history(&remote, args)),
         Command::Watch(WithArgs { remote, args }) => block_on(watch::watch(&remote, args)),
         Command::Txn(WithArgs { remote, args }) => block_on(txn::txn(&remote, args)),
         Command::Compact(WithArgs { remote, args }) => block_on(keys::compact(&remote, args)),

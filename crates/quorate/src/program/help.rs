@@ -9,7 +9,10 @@ pub const GROUPS: [(&str, &[&str]); 9] = [
     ("Run", &["dev", "serve"]),
     (
         "Store",
-        &["get", "put", "del", "watch", "txn", "lease", "lock", "elect", "version", "keyspace", "compact", "key"],
+        &[
+            "get", "put", "del", "list", "history", "watch", "txn", "lease", "lock", "elect", "version", "keyspace",
+            "compact", "key",
+        ],
     ),
     ("Workflows", &["workflow", "worker", "commit"]),
     ("Proxy", &["proxy", "service", "target"]),

@@ -1,5 +1,6 @@
 //! The commands of the store: keys, leases, locks, versions and keyspaces.
 
+pub mod browse;
 pub mod elect;
 pub mod key;
 pub mod keys;
