@@ -335,3 +335,11 @@ def test_the_admin_port_reports_without_a_cluster(binary):
         with load(port):
             command = [binary, "service", "show", "web", "--proxy", f"{HOST}:{admin}", "--over", "200ms", "--output", "json"]
             until("a rate", lambda: json.loads(subprocess.check_output(command))["targets"][0]["requests_per_second"] > 0)
+
+
+def test_service_show_names_the_last_failure_of_an_ejected_target(operator):
+    port = free_port()
+    operator.do(f"service create web --listen {HOST}:{port} --to {HOST}:{free_port()}")
+    operator.proxy("--admin", f"{HOST}:{free_port()}").wait_for_port(port)
+    assert {fetch(port).status for _ in range(20)} == {502}
+    until("it has the cause", lambda: "the last: cannot connect to the target: Connection refused" in operator.do("service show web --over 50ms"))

@@ -40,7 +40,8 @@ def test_a_level_is_set_for_a_time_and_ends_by_itself(node):
 
 
 def test_a_wrong_level_or_time_changes_nothing(node):
-    for body in ({}, {"level": "loud"}, {"level": "debug", "duration_ms": 0}, {"level": "debug", "duration_ms": 2**64 - 1}, {"level": "debug", "for": 1}):
+    times = [{"level": "debug", "duration_ms": ms} for ms in (0, -1, 2**64 - 1)]
+    for body in ({}, {"level": "loud"}, {"level": "debug", "for": 1}, *times):
         assert node.request("PUT /v1/log-level", body).status == 400, body
     assert node.request("GET /v1/log-level").json()["level"] == "info"
 
