@@ -59,6 +59,13 @@ class Network:
         for here, there in self.links(node):
             ip("-n", self.space(here), "neigh", "replace", self.address(there), *NOBODY, "dev", "eth0")
 
+    def cut_one_way(self, sender: int, receiver: int) -> None:
+        """Drops what one node sends to another, and nothing in the other direction."""
+        ip("-n", self.space(sender), "neigh", "replace", self.address(receiver), *NOBODY, "dev", "eth0")
+        # Without this the receiver would soon stop sending too, since it gets no answers to its questions for a hardware address.
+        own = run("ip", "netns", "exec", self.space(sender), "cat", "/sys/class/net/eth0/address").strip()
+        ip("-n", self.space(receiver), "neigh", "replace", self.address(sender), "lladdr", own, "nud", "permanent", "dev", "eth0")
+
     def heal(self, node: int) -> None:
         for here, there in self.links(node):
             ip("-n", self.space(here), "neigh", "del", self.address(there), "dev", "eth0")

@@ -4,13 +4,14 @@
 //! |------|--------------|-------|
 //! | 1 | the configuration is read, and checked with the files that it names | [`Server::prepare`], `check`, `exposure` |
 //! | 2 | the node opens its ports, asks the others whether it is new, and opens or repairs its folder | `start` |
-//! | 3 | gossip, the keyspaces, the gateways and the background tasks begin | `start`, `gateway`, `tasks` |
+//! | 3 | gossip, the keyspaces, the gateways and the background tasks begin | `start`, `journal`, `gateway`, `tasks` |
 //! | 4 | it runs until a signal comes or a part fails, and then stops in order | `running` |
 //! | 5 | after a full disk or a repair, the program is executed again | `restart` |
 
 mod check;
 mod exposure;
 mod gateway;
+mod journal;
 mod listen;
 mod metrics;
 mod restart;
@@ -126,6 +127,7 @@ impl Server {
             running.run().await
         });
         drop(local); // this also drops everything that holds the node's folder open
+        journal::end(self.config.node, &outcome);
         match outcome {
             Err(failure) if failure.is::<OutOfRoom>() || failure.is::<SetAside>() => {
                 runtime.block_on(restart::restart(&failure, began.elapsed(), &launch.restart_arguments))

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::interrupted;
+use crate::{interrupted, journal};
 
 /// How long calls may go on after the node was told to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,6 +40,7 @@ impl Running {
             }
             outcome = &mut self.gossip => outcome,
             () = interrupted() => {
+                journal::on_signal(self.membership.me().0);
                 // First the other nodes hear that this node leaves, and running calls get their answers. Then the log writes what waits.
                 self.stop_gateways.send_replace(true);
                 let drained = async {

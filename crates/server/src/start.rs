@@ -22,7 +22,7 @@ use tokio::task::spawn_local;
 use crate::gateway::{self, GatewayParts};
 use crate::listen::{listen, listen_for_metrics};
 use crate::running::Running;
-use crate::{Launch, Server, metrics, systemd, tasks, workflows};
+use crate::{Launch, Server, journal, metrics, systemd, tasks, workflows};
 
 /// Starts all parts of the node. Its first loop begins with [`Running::run`].
 pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Running> {
@@ -37,6 +37,7 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
 
     // From here on, the members are those that the data folder names.
     let config = node.config.clone();
+    journal::start(&config)?;
     let keyed = Config { gossip_keys: peer_tls.gossip_keys(), ..config.clone() };
     let (membership, gossip) =
         Membership::start(&keyed, ports.peer_address).await.with_context(|| cannot_start(file))?;

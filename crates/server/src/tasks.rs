@@ -6,6 +6,7 @@ use futures_util::FutureExt as _;
 use quorate_frontend::{Call, Frontend, RangeRequest};
 use quorate_kv::{Range, Span};
 use quorate_node::config::{Config, PeerTlsConfig};
+use quorate_node::diagnosis::Diagnosis;
 use quorate_node::keyspace::{Keyspace, Message};
 use quorate_node::membership::{Membership, Standing};
 use quorate_node::node::Node;
@@ -30,6 +31,8 @@ pub(crate) fn start(server: &Server, node: &Node, tls: &PeerTls, membership: &Me
     answer_questions(node, tls, frontend.clone());
     spawn_local(frontend.users.follow());
     spawn_local(frontend.transactions.recover());
+    spawn_local(frontend.journals.follow());
+    spawn_local(Diagnosis { exchange: node.exchange.clone(), membership: membership.clone() }.run());
     spawn_local(frontend.resharder.run(node.directory.clone()));
 }
 

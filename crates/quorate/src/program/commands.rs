@@ -9,7 +9,9 @@ use super::{man, program};
 use crate::bench;
 use crate::cli::jlb;
 use crate::cli::jlb::machine::{MachineArgs, Role, machine};
-use crate::cli::operate::{alarm, chain, import, log_level, node, recover, settings, snapshot, status, time, wal};
+use crate::cli::operate::{
+    alarm, chain, events, import, log_level, node, recover, settings, snapshot, status, time, wal,
+};
 use crate::cli::prove::{self, latency};
 use crate::cli::proxy::{self, proxies, service, targets};
 use crate::cli::run::{dev, serve};
@@ -117,6 +119,8 @@ pub enum Command {
     Auth(WithVerb<users::AuthCommand>),
     /// Show the status of each node.
     Status(Remote),
+    /// Show what the cluster has decided and noticed, and why.
+    Events(WithArgs<events::EventsArgs>),
     /// Make keys that spread evenly over shards, or over the places of an object store.
     Key(Local<key::KeyCommand>),
     /// Show the clocks that locks and leases are counted on.
@@ -246,6 +250,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::User(WithVerb { remote, verb }) => block_on(users::user(&remote, verb)),
         Command::Role(WithVerb { remote, verb }) => block_on(role::role(&remote, verb)),
         Command::Auth(WithVerb { remote, verb }) => block_on(users::auth(&remote, verb)),
+        Command::Events(WithArgs { remote, args }) => block_on(events::events(&remote, args)),
         Command::Status(remote) => block_on(status::status(&remote)),
         Command::Proxy { remote, command: Some(proxies::ProxyCommand::List), .. } => block_on(proxies::list(&remote)),
         Command::Proxy { remote, args, command: None, .. } => block_on(proxy::proxy(&remote, *args)),

@@ -16,6 +16,7 @@ use crate::auth::Auth;
 use crate::cluster::{Cluster, LeaderStatus, Topology};
 use crate::elections::Elections;
 use crate::internal::Internals;
+use crate::journals::Journals;
 use crate::keys::Keys;
 use crate::limits::Limits;
 use crate::local::Local;
@@ -78,6 +79,8 @@ pub struct Roles {
     pub snapshots: Snapshots,
     /// Moves keys between shards.
     pub resharder: Resharder,
+    /// Fetches the events of other nodes.
+    pub journals: Journals,
 }
 
 /// What a whole node adds to its default keyspace. The default is a keyspace that stands alone, without users.
@@ -159,6 +162,7 @@ impl Frontend {
                 staging: limits.staging.clone(),
             },
             resharder: Resharder { topology: topology.clone(), router: router.clone() },
+            journals: Journals::new(topology.clone(), peers.clone()),
             term: Term::new(topology.clone(), peers.clone()),
             keyspace,
             mounts,

@@ -16,7 +16,7 @@
 //! keys elections                       # clients' reads and writes; the stream of an election's leaders
 //! watch two_phase_commit               # clients' watches; transactions over several keyspaces
 //! access internal alarms resharder     # the gate, and changes of users; the cluster's own keyspaces; alarms; moving keys between shards
-//! route snapshot                       # here or at another member; snapshots and scheduled backups
+//! route snapshot journals              # here or at another member; snapshots and scheduled backups; other nodes' events
 //! local                                # carries out each request at this node
 //! stores peers auth                    # this node's keyspaces; other nodes; this node's copy of the users
 //! cluster hub                          # where keyspaces are, and whether there is a leader; the watchers of one keyspace
@@ -36,6 +36,7 @@ mod error;
 mod frontend;
 mod hub;
 mod internal;
+mod journals;
 mod keys;
 mod limits;
 mod local;
@@ -59,6 +60,7 @@ pub use elections::{Elections, Observed};
 pub use error::{Error, Pending};
 pub use frontend::{Frontend, NodeParts, Roles};
 pub use internal::{Internal, Internals};
+pub use journals::Journals;
 pub use keys::Keys;
 pub use limits::{AnswerSender, Answers, Limits, MemoryPermit, http2, offload, offload_message};
 pub use request::{

@@ -19,10 +19,12 @@ use tokio::task::JoinSet;
 
 use crate::error::Error;
 use crate::frontend::Frontend;
+use crate::journals;
 use crate::limits::http2::{SHUTDOWN_GRACE, server_for_nodes};
 use crate::limits::{MemoryPermit, offload_message};
 use crate::peers::{
-    Body, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, encode_answer, message_stream, single_message,
+    Body, EVENTS, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, encode_answer, message_stream,
+    single_message,
 };
 use crate::request::{Call, RangeReply, Reply, Request, WatchAnswer, are_slow_to_encode, is_txn_slow_to_encode};
 use crate::resharder::RESHARD_BYTES_MAX;
@@ -116,6 +118,11 @@ async fn answer(
         TERM => {
             frontend.keyspace.on_term(first(&mut messages).await?);
             return Ok(Response::new(single_message(encode_answer(Ok(frontend.keyspace.term())))));
+        }
+        EVENTS => {
+            let cursor: String = first(&mut messages).await?;
+            let events = journals::events_after(&cursor).ok_or(StatusCode::BAD_REQUEST)?;
+            return Ok(Response::new(single_message(encode_answer(Ok(events)))));
         }
         EXPORT => {
             let pieces = frontend.snapshots.export_locally(first(&mut messages).await?).await;

@@ -7,7 +7,7 @@
 //! ```text
 //! recovery                               # makes a new cluster from one folder or a snapshot
 //! mounts node                            # runs a loop for each keyspace; opens and runs the first loop
-//! repair responder                       # replaces a damaged folder with data of other nodes; answers their questions
+//! repair responder diagnosis             # replaces a damaged folder with data of other nodes; answers their questions; why one is silent
 //! peer_tls                               # certificates for other nodes, the cluster's own CA, tickets
 //! bootstrap metrics snapshot membership  # what a node knows before its log opens; counters; old snapshots; gossip
 //! question                               # what a node asks another one outside of links
@@ -19,6 +19,7 @@
 
 pub mod bootstrap;
 pub mod config;
+pub mod diagnosis;
 pub mod files;
 pub mod folder;
 pub mod hex;

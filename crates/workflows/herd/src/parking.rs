@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_events::{Kind, Notice};
 use quorate_kv::Revision;
 
 use crate::layout::Id;
@@ -141,6 +142,9 @@ impl Herd {
                 "the compensation of {arn} is parked and needs a person: {reason:?}. Remove the cause and run `quorate workflow redrive \
                  {arn}`, or undo the step yourself and run `quorate workflow stop {arn} --error Quorate.Skip`"
             );
+            let message = format!("the compensation of {arn} is parked and needs a person");
+            let notice = Notice::new(Kind::CompensationParked, message);
+            notice.because("`quorate workflow list --status parked` says why").record_quietly();
         }
         Ok(())
     }

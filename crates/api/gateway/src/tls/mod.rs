@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_events::{Kind, Notice};
 use quorate_frontend::Connection;
 use quorate_metrics::{Counter, Gauge, Page};
 use quorate_node::config::Config;
@@ -98,13 +99,16 @@ impl ClientTls {
             match polled.map_err(|error| error.to_string()) {
                 Ok(true) => {
                     let expiry = self.0.certificates.borrow().server.expiry();
-                    tracing::info!("the certificates for clients were read again; the node's is valid until {expiry}");
+                    let message =
+                        format!("the certificates for clients were read again; the node's is valid until {expiry}");
+                    Notice::new(Kind::CertificateChanged, message).record();
                     failure = None;
                 }
                 Err(why) if failure.as_ref() != Some(&why) => {
-                    tracing::error!(
-                        "the certificates for clients stay as they are: {why}. Until then, new CAs and revocations wait too"
-                    );
+                    let reason = format!("{why}. Until then, new CAs and revocations wait too");
+                    let refused =
+                        Notice::new(Kind::CertificateRefused, "the certificates for clients stay as they are");
+                    refused.because(reason).record();
                     failure = Some(why);
                 }
                 Ok(false) | Err(_) => {} // nothing new

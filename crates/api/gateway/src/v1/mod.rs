@@ -12,6 +12,7 @@
 //! | locks | `locks` |
 //! | versions of a base, and the details that belong to each | `versions` |
 //! | nodes and chains | `nodes`, `chains`, and `admin` for changes |
+//! | what the cluster has decided and noticed | `events` |
 //! | tickets, and the CA of the nodes | `trust` |
 //! | keyspaces | `keyspaces` |
 //! | services and their targets, for proxies | `services` |
@@ -26,6 +27,7 @@ mod admin;
 mod chains;
 mod commits;
 mod error;
+mod events;
 mod fence;
 mod keys;
 mod keyspaces;
@@ -63,6 +65,7 @@ pub use admin::{Copies, Head, Length};
 pub use chains::{ChainList, ChainRow, MemberRow, OwnRow, PATH as CHAINS_PATH, RegisteredRow};
 pub use commits::{BranchList, PATH as COMMITS_PATH, Resolve, Resolved, ShownBranch};
 pub(super) use error::Refused;
+pub use events::{EventList, LIMIT_MAX as EVENTS_LIMIT_MAX, PATH as EVENTS_PATH};
 use fence::FENCE;
 pub use keys::{HISTORY_PATH, KEYS_PATH};
 pub use keyspaces::{KeyspaceList, KeyspaceRow, KeyspaceWish, PATH as KEYSPACES_PATH, Places, Revision, Shards};
@@ -118,6 +121,7 @@ routes! {
     Drain: POST "/v1/nodes/{node}/drain";
     Restore: POST "/v1/nodes/{node}/restore";
     Remove: DELETE "/v1/nodes/{node}";
+    ListEvents: GET "/v1/events";
     AddTicket: POST "/v1/tickets";
     ShowCa: GET "/v1/ca";
     RotateCa: POST "/v1/ca/rotate";
@@ -258,6 +262,7 @@ async fn answer(
         Route::Drain => admin::execute(frontend, Command::Drain(NodeId(number()?))).await?,
         Route::Restore => admin::execute(frontend, Command::Restore(NodeId(number()?))).await?,
         Route::Remove => admin::remove(frontend, NodeId(number()?), head).await?,
+        Route::ListEvents => events::list(frontend, head).await?,
         Route::AddTicket => trust::add_ticket(frontend, admin::read(body).await?).await?,
         Route::ShowCa => trust::show_ca(frontend).await?,
         Route::RotateCa => trust::rotate_ca(frontend).await?,

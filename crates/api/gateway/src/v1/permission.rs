@@ -64,7 +64,7 @@ pub(super) async fn check(
         Route::PutVersion | Route::ForgetVersions | Route::TakeLock | Route::RenewLock | Route::ReleaseLock => {
             Action::ChangeBelow(&key)
         }
-        Route::ListNodes | Route::ListChains | Route::ShowCa => Action::List(Resource::Node),
+        Route::ListNodes | Route::ListChains | Route::ListEvents | Route::ShowCa => Action::List(Resource::Node),
         Route::Register => Action::Administer("register a node"), // a node sees everything
         Route::AddTicket => Action::Administer("make a ticket"),
         Route::RotateCa => Action::Administer("rotate the CA"),

@@ -2,6 +2,7 @@
 
 pub mod alarm;
 pub mod chain;
+pub mod events;
 pub mod import;
 pub mod log_level;
 pub mod node;

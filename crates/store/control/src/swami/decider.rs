@@ -1,5 +1,6 @@
 //! The swami process. [`super`] has its message table and its safety argument.
 
+mod explain;
 mod renewals;
 
 use alloc::boxed::Box;
@@ -41,6 +42,8 @@ pub struct Swami {
     patience: Option<Patience>,
     /// When the swami last asked its member of the log to let another one lead.
     stepped_aside: Option<Instant>,
+    /// Who hears why the swami proposes a change.
+    observer: Option<Pid>,
     phase: Phase,
 }
 
@@ -78,6 +81,7 @@ impl Swami {
             suspected: BTreeSet::new(),
             patience: None,
             stepped_aside: None,
+            observer: None,
             phase: Phase::Idle,
         }
     }
@@ -372,6 +376,7 @@ impl Swami {
                         patience.mark_removed(number, node);
                     }
                 }
+                self.explain(number, change, &observed, cx);
                 self.change(number, change, revision, cx);
             }
             (Some(Decision::Retire(node)), _) => {
@@ -467,7 +472,7 @@ impl Process for Swami {
             Event::Message { message: Message::Gossip(Gossip::Alive(node)), .. } => {
                 self.suspected.remove(&node);
             }
-            Event::Message { message: Message::Log(_), .. } => {} // meant for the log
+            Event::Message { message: Message::Log(_) | Message::Explained(_), .. } => {} // meant for another process
             Event::Alarm(_) => self.on_look(cx),
         }
     }

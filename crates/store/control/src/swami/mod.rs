@@ -53,6 +53,7 @@ mod copies;
 mod decide;
 mod decider;
 mod electorate;
+mod explanation;
 mod keyspaces;
 mod monitor;
 mod moves;
@@ -71,6 +72,7 @@ mod wire;
 
 pub use decide::{Decision, Observed, decide};
 pub use decider::Swami;
+pub use explanation::{Explanation, Finding};
 pub use keyspaces::{DEFAULT, INTERNAL_LEVEL, Keyspace, NAME_BYTES_MAX, NewKeyspace, PREFIX_BYTES_MAX, Replication};
 pub use moves::{Move, Pass, Stage, Step};
 pub use mutant::Mutant;
@@ -110,6 +112,8 @@ pub enum Message {
     Membership(membership::Message),
     /// Gossip to the swami of the same node.
     Gossip(Gossip),
+    /// A swami to its own node: why it proposes a change.
+    Explained(Explanation),
 }
 
 /// What gossip reports to the swami of its own node.
@@ -254,7 +258,7 @@ impl Wire for Message {
                 out.push(MEMBERSHIP);
                 message.encode(out);
             }
-            Self::Gossip(_) => {} // never leaves the node, so it has no encoding
+            Self::Gossip(_) | Self::Explained(_) => {} // these never leave the node, so they have no encoding
         }
     }
 

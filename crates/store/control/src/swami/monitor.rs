@@ -144,7 +144,12 @@ impl ChainMonitor {
     pub fn is_deaf(&mut self, node: NodeId, is_answered: bool) -> bool {
         let Some(replica) = self.replicas.get_mut(&node) else { return false };
         replica.unanswered_count = if is_answered { 0 } else { replica.unanswered_count.saturating_add(1) };
-        replica.unanswered_count > UNANSWERED_COUNT_MAX
+        self.misses_grants(node)
+    }
+
+    /// What [`ChainMonitor::is_deaf`] has last returned.
+    pub fn misses_grants(&self, node: NodeId) -> bool {
+        self.replicas.get(&node).is_some_and(|replica| replica.unanswered_count > UNANSWERED_COUNT_MAX)
     }
 
     /// Records a grant to a node that knows its position. `long_lease_ends` is its end, if its term is longer than the usual one.

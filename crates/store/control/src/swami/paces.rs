@@ -82,13 +82,24 @@ impl Paces {
 
     /// The time of a sync from which on `node` is slow. `None` if there is no other node to compare it with.
     fn sync_limit(&self, chain: u32, node: NodeId, now: Instant) -> Option<Duration> {
+        self.usual(chain, node, now).map(|usual| slow_sync_limit(usual.sync, usual.round_trip))
+    }
+
+    /// The median sync and the longest round trip of the other nodes.
+    pub fn usual(&self, chain: u32, node: NodeId, now: Instant) -> Option<Pace> {
         let counts = |report: &Report| report.is_placed && now - report.heard < REPORT_COUNTS_FOR;
         let others = self.of_chain(chain).filter(|(other, report)| *other != node && counts(report));
         let mut others: Vec<Pace> = others.map(|(_, report)| report.pace).collect();
         others.sort_unstable_by_key(|pace| pace.sync);
-        let usual = others.get(others.len() / 2)?.sync;
+        let sync = others.get(others.len() / 2)?.sync;
         let round_trip = others.iter().map(|pace| pace.round_trip).max()?;
-        Some(slow_sync_limit(usual, round_trip))
+        Some(Pace { round_trip, sync, sync_sustained: None })
+    }
+
+    /// When a node last reported, and how long its syncs took then.
+    pub fn last_sync(&self, chain: u32, node: NodeId) -> Option<(Instant, Duration)> {
+        let report = self.reports.get(&(chain, node))?;
+        Some((report.heard, report.pace.sync.max(report.pace.sync_sustained.unwrap_or_default())))
     }
 
     fn of_chain(&self, chain: u32) -> impl Iterator<Item = (NodeId, &Report)> {

@@ -8,6 +8,7 @@
 //! | `/watch` | a [`Listener`](crate::Listener), then the client's requests | the answers to the client |
 //! | `/observe` | a call and the name of an election | each leader of the election as it changes |
 //! | `/term` | the term that the node knows | the same of the other node |
+//! | `/events` | the cursor of the node's journal, as text | the next events after it, as JSON. From feature level 8 on |
 //!
 //! The links between processes lack what HTTP/2 has and forwarding needs: many requests on one connection, answers of
 //! any length with flow control, and requests that can be cancelled.
@@ -28,6 +29,7 @@ use super::AnswerStream;
 use crate::error::Error;
 use crate::limits::offload_message;
 
+pub const EVENTS: &str = "/events";
 pub const EXPORT: &str = "/export";
 pub const REQUEST: &str = "/ask";
 pub const WATCH: &str = "/watch";

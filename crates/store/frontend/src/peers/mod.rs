@@ -36,7 +36,8 @@ use crate::request::{
 use connections::Connections;
 pub(crate) use connections::DIAL_MAX;
 pub(crate) use messages::{
-    Body, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, encode_answer, message_stream, single_message,
+    Body, EVENTS, EXPORT, Messages, OBSERVE, REQUEST, TERM, TERM_HEADER, WATCH, encode_answer, message_stream,
+    single_message,
 };
 use messages::{Broken, encode_message};
 pub use term::Term;
@@ -122,6 +123,12 @@ impl Peers {
     pub(crate) async fn exchange_terms(&self, node: NodeId, term: u64) -> Option<u64> {
         let mut answers = self.open_stream(node, TERM, single_message(encode_message(&term))).await.ok()?;
         Some(answers.next().await?.unwrap_or(0)) // a node that refuses this node tells it nothing
+    }
+
+    /// Asks a node for the next events after a cursor. `None` if it does not answer.
+    pub(crate) async fn events_after(&self, node: NodeId, cursor: String) -> Option<Bytes> {
+        let mut answers = self.open_stream(node, EVENTS, single_message(encode_message(&cursor))).await.ok()?;
+        answers.next().await?.ok()
     }
 
     /// Whether a request that could not be sent to a node may be sent a moment later, because the dial still runs.

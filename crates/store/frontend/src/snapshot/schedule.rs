@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use quorate_backup::{Backup, Destination};
+use quorate_events::{Kind, Notice};
 use quorate_metrics::Page;
 use quorate_node::config::BackupConfig;
 use quorate_runtime::clock;
@@ -64,10 +65,9 @@ impl Snapshots {
                     }
                     Err(error) => {
                         let to = schedule.config.to.clone().unwrap_or_default();
-                        tracing::error!(
-                            "the scheduled backup to {} failed, and will be tried again: {error}",
-                            to.display()
-                        );
+                        let message =
+                            format!("the scheduled backup to {} failed, and will be tried again", to.display());
+                        Notice::new(Kind::BackupFailed, message).because(error.to_string()).record();
                         lock(&schedule.counters).failures += 1;
                         backoff.next_pause().min(interval)
                     }
@@ -103,7 +103,8 @@ impl Schedule {
             ).into());
         }
         let backup = on_thread(move || destination.store(now.as_secs(), revision, &file)).await?;
-        tracing::info!("saved the backup {}: revision {}, {} bytes", backup.name, snapshot.revision.0, backup.bytes);
+        let message = format!("saved the backup {}, of revision {revision} and {} bytes", backup.name, backup.bytes);
+        Notice::new(Kind::BackupSaved, message).record();
         lock(&self.counters).on_success(backup.clone(), began.elapsed());
         let (destination, keep, begun_s) = (self.destination.clone(), self.config.keep.get(), self.begun_s);
         on_thread(move || destination.prune(&backup, keep, begun_s))

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_events::{self as events, Notice};
 use quorate_kv::prepared::Commit;
 use quorate_model::Wire as _;
 use serde::{Deserialize, Serialize};
@@ -193,6 +194,10 @@ impl Decisions {
                 tracing::warn!(
                     "the branch {branch} in {place} needs a person: {reason}. See `quorate commit show {id}`"
                 );
+                // The reason may quote a database, and so a user's data.
+                let message = format!("the branch {branch} in {place} needs a person");
+                let notice = Notice::new(events::Kind::CommitReported, message);
+                notice.because(format!("`quorate commit show {id}` says why")).record_quietly();
             }
             Ok(())
         })
@@ -205,7 +210,8 @@ impl Decisions {
             let held = self.read(&key).await?;
             let is_passing = held.as_deref().and_then(Report::decode).is_some_and(|report| report.state.is_passing());
             if is_passing && self.replace(&key, held, None).await? {
-                tracing::info!("the branch {id} has ended, and no longer needs a person");
+                let message = format!("the branch {id} has ended, and no longer needs a person");
+                Notice::new(events::Kind::CommitResolved, message).record();
             }
             Ok(())
         })
@@ -301,10 +307,9 @@ impl Transactions {
     pub fn resolve_by_hand<'a>(&'a self, report: &'a Report, resolution: Resolution) -> Pending<'a, (), Unresolved> {
         Box::pin(async move {
             self.decisions().await?.take(report, resolution.clone()).await?;
-            tracing::warn!(
-                "a person has resolved the branch {}: {resolution:?}",
-                report.gid.as_ref().unwrap_or(&report.id)
-            );
+            let message = format!("a person has resolved the branch {}", report.gid.as_ref().unwrap_or(&report.id));
+            tracing::warn!("{message}: {resolution:?}");
+            Notice::new(events::Kind::CommitResolved, message).record_quietly();
             Ok(())
         })
     }

@@ -91,6 +91,7 @@ pub fn system_processes(
     let member = if remembers { member.begun_anew() } else { member };
     let client = log::Client::new(log::ClientBounds::default()).measuring();
     let swami = Swami::new(pid(Pid::client), swami::LEASE).patient(swami::PATIENCE_MAX).waiting_at_least(failover_min);
+    let swami = swami.observed_by(Pid::outside(me.0, 0));
     Ok(vec![
         (pid(Pid::consensus), Role::System(swami::Role::Log(Box::new(member)))),
         (pid(Pid::client), Role::System(swami::Role::Client(client))),

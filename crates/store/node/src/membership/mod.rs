@@ -23,13 +23,14 @@ mod resolver;
 mod roster;
 mod thread;
 
+use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use quorate_model::{NodeId, Pid, Process};
+use quorate_model::{Instant, NodeId, Pid, Process};
 use quorate_protocols::gossip::{Addresses, Member, Options, Profile, Record, Roles};
 use quorate_runtime::clock;
 use quorate_runtime::datagram::{DatagramMetrics, PAYLOAD_BYTES_MAX, RecordFile};
@@ -60,12 +61,20 @@ struct Shared {
     gauges: Arc<Gauges>,
 }
 
-/// Numbers that the thread publishes for metrics.
+/// Numbers that the thread publishes.
 #[derive(Debug, Default)]
 struct Gauges {
     /// See [`quorate_protocols::gossip::Health`].
     health_signs: AtomicU32,
     rumours: AtomicU64,
+    /// When the last datagram of each node in the roster arrived.
+    heard: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+impl Gauges {
+    fn heard(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
+        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// A request to the thread.
@@ -154,6 +163,12 @@ impl Membership {
     #[must_use]
     pub fn health_signs(&self) -> u32 {
         self.0.gauges.health_signs.load(Ordering::Relaxed)
+    }
+
+    /// When the last datagram arrived that `node` itself has sent.
+    #[must_use]
+    pub fn last_datagram(&self, node: NodeId) -> Option<Instant> {
+        self.0.gauges.heard().get(&node).copied()
     }
 
     /// Reports that a connection to `node` came up, and at which address. Gossip looks for the node there from then on.

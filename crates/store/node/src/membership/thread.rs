@@ -76,7 +76,7 @@ pub(super) fn run(
                 },
                 Some((node, address)) = addresses.recv() => gossip.set_address(node, address),
                 _ = load_timer.tick() => gossip.report_load(),
-                _ = gossip.host.turn() => {}
+                senders = gossip.host.turn() => gossip.on_heard(senders),
             }
             gossip.publish_changes();
         }
@@ -123,6 +123,11 @@ impl Gossip {
     fn set_address(&mut self, node: NodeId, address: SocketAddr) {
         self.located.insert(node);
         self.host.datagrams_mut().set_address(node, address);
+    }
+
+    fn on_heard(&self, senders: Vec<NodeId>) {
+        let known = senders.into_iter().filter(|node| self.roster.get(*node).is_some());
+        self.gauges.heard().extend(known.map(|node| (node, clock::now())));
     }
 
     fn report_load(&mut self) {
@@ -181,6 +186,7 @@ impl Gossip {
     fn forget(&mut self, node: NodeId) {
         let is_configured = self.configured.contains(&node);
         self.roster.forget(node, is_configured, clock::now());
+        self.gauges.heard().remove(&node);
         if !is_configured {
             self.host.datagrams_mut().forget(node);
         }

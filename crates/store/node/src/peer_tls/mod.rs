@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use quorate_events::{Kind, Notice};
 use quorate_metrics::Page;
 use quorate_runtime::net::{Security, TlsMode};
 use serde::{Deserialize, Serialize};
@@ -172,7 +173,7 @@ impl PeerTls {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let failure = work().await.err().map(|error| format!("{error:#}"));
             if let Some(why) = failure.as_ref().filter(|_| failure != logged) {
-                tracing::warn!("{consequence}: {why}");
+                Notice::new(Kind::CertificateRefused, consequence).because(why).record();
             }
             logged = failure;
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_events::Notice;
 use quorate_runtime::clock;
 use quorate_runtime::net::{Security, Tls};
 use quorate_tls::Reloading;
@@ -107,7 +108,12 @@ impl Source {
     fn publish(&self) {
         let settings = self.kind.settings();
         if let Some(tls) = &settings {
-            tracing::info!(mode = ?tls.mode, "the certificate for other nodes is valid until {}", tls.certificate.expiry());
+            let (me, expiry) = (self.config.node, tls.certificate.expiry());
+            let message = format!(
+                "node {me} has a certificate for other nodes that is valid until {expiry}, in the mode {:?}",
+                tls.mode
+            );
+            Notice::new(quorate_events::Kind::CertificateChanged, message).node(me).record();
         }
         if settings.is_none() && self.security.tls().is_some() {
             tracing::warn!("TLS between nodes is off from now on: the configuration has no [peer_tls]");

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_model::Instant;
+use quorate_events::Kind;
+use quorate_model::{Instant, NodeId};
 use quorate_protocols::operation::LocalMessage;
 use quorate_runtime::host::AdapterContext;
 
@@ -25,18 +26,21 @@ impl LogAdapter {
             return; // the next batch tries again
         }
         self.is_full = full;
-        if full && self.options.store.is_short_of_space() {
-            tracing::warn!("the store has no room on its disk: this node takes no new work until the disk has room");
-        } else if full && cx.wal().is_short_of_space() {
-            tracing::warn!("the log has no room on its disk: this node takes no new work until the disk has room");
-        } else if full {
-            tracing::warn!(
-                "the log has no room within `log_bytes`: this node takes no new work until a checkpoint of the store has cut \
-                 it; should that last, set a larger `log_bytes` and start the node again"
-            );
-        } else {
-            tracing::info!("there is room again");
+        let name = &self.options.name;
+        if !full {
+            return self.notice(Kind::DiskFreed, &format!("has room for {name} again")).record();
         }
+        let reason = if self.options.store.is_short_of_space() {
+            "the store has no room on its disk, which is full"
+        } else if cx.wal().is_short_of_space() {
+            "the log has no room on its disk, which is full"
+        } else {
+            "the log has no room within `log_bytes` until a checkpoint of the store has cut it; should that last, set a larger \
+             `log_bytes` and start the node again"
+        };
+        self.notice(Kind::DiskFull, &format!("takes no new work for {name} until it has room"))
+            .because(reason)
+            .record();
     }
 
     /// Remembers since when the head has refused new work without committing anything.
@@ -60,15 +64,19 @@ impl LogAdapter {
             Member::Chain(node) => node.configuration().successor(self.options.me),
             Member::Consensus(_) => None,
         };
-        match successor {
-            Some(successor) if is_behind => tracing::warn!(
-                "node {} or one after it is behind: this node, the head, refuses writes until it goes on; look for a full \
-                 disk, a slow one or a node that is down",
-                successor.0
-            ),
-            _ if is_behind => tracing::warn!("this node's disk is behind: it refuses writes until it goes on"),
-            _ => tracing::info!("nothing is refused for a member that is behind any more"),
+        let name = &self.options.name;
+        if !is_behind {
+            return self.notice(Kind::KeyspaceResumed, &format!("takes writes to {name} again")).record();
         }
+        let reason = match successor {
+            Some(NodeId(successor)) => {
+                format!(
+                    "node {successor} or one after it is behind; look for a full disk, a slow one or a node that is down"
+                )
+            }
+            None => "its own disk or a majority of the members is behind".to_owned(),
+        };
+        self.notice(Kind::KeyspaceStalled, &format!("refuses writes to {name}")).because(reason).record();
     }
 
     /// Whether a new command could only wait, because this node or another member has no space.

@@ -197,9 +197,9 @@ impl LogAdapter {
             return;
         }
         tracing::error!(
-            "the members hold different data in keyspace number {}, and no majority holds the same: nothing is written to it until \
+            "the members hold different data in keyspace {}, and no majority holds the same: nothing is written to it until \
              somebody has looked. `docs/operate/recovery.md` says how to go on",
-            self.options.keyspace
+            self.options.name
         );
         self.chores.insert(Chore::Alarm);
         let alarm = Alarm { member: self.options.me.0.into(), kind: AlarmKind::Corrupt };

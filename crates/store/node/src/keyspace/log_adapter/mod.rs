@@ -21,6 +21,8 @@ mod leases;
 mod member;
 mod metrics;
 mod moving;
+mod narrator;
+mod notices;
 mod options;
 mod ordered_by;
 mod retention;
@@ -159,6 +161,7 @@ pub struct LogAdapter {
     leaseless_since: Option<Instant>,
     /// The slowness that was last reported.
     slowness: Option<standing::Slowness>,
+    noticed: notices::Noticed,
 }
 
 impl LogAdapter {
@@ -215,6 +218,7 @@ impl LogAdapter {
             leads_until: Instant::default(),
             leaseless_since: None,
             slowness: None,
+            noticed: notices::Noticed::default(),
         }
     }
 
@@ -375,6 +379,8 @@ impl HostAdapter<Role> for LogAdapter {
                 self.follow_settings(cx);
                 self.resend_rpcs(cx);
                 self.advance_comparison(cx);
+                self.notice_leader(cx);
+                self.notice_alarms(cx);
                 if self.member(cx).machine().is_untidy() && !cx.is_overloaded() {
                     let _ = self.send_to_member(LocalMessage::Sweep, cx); // else the next tick tries again
                 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_events::Kind;
 use quorate_model::Instant;
 use quorate_protocols::chain::{Fault, NodeStatus, Place};
 use quorate_runtime::host::AdapterContext;
@@ -45,10 +46,14 @@ impl LogAdapter {
     /// Reports what keeps the member from serving, when that changes.
     pub(super) fn report_trouble(&mut self, standing: Standing) {
         if standing.fault != self.fault {
-            match &standing.fault {
-                Some(what) => tracing::error!("this node does not serve: {what}"),
-                None => tracing::info!("the fault is over"),
-            }
+            let name = &self.options.name;
+            let notice = match &standing.fault {
+                Some(why) => {
+                    self.notice(Kind::KeyspaceFailed, &format!("does not serve {name}")).because(why.to_string())
+                }
+                None => self.notice(Kind::KeyspaceResumed, &format!("serves {name} again")),
+            };
+            notice.record();
             self.fault = standing.fault;
         }
     }
@@ -73,10 +78,12 @@ impl LogAdapter {
         let keyspace = &self.options.name;
         let (round_trip_ms, sync_ms) = (status.round_trip.as_millis(), status.sync.as_millis());
         match slowness.filter(|_| slowness != self.slowness) {
-            Some(Slowness::Disk) => tracing::warn!(
-                %keyspace,
-                "a sync takes {sync_ms} ms here: while that is far longer than at the members, this node only follows the chain"
-            ),
+            Some(Slowness::Disk) => {
+                let what = format!(
+                    "has a slow disk, and only follows the chain of {keyspace} while that is far slower than the members'"
+                );
+                self.notice(Kind::DiskSlow, &what).because(format!("a sync takes {sync_ms} ms")).record();
+            }
             Some(Slowness::NoLease) => tracing::warn!(
                 %keyspace,
                 "this member gets no lease, so each read has to ask the others: no node decides on members, or that node is far away \

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use quorate_control::cluster::SYSTEM_KEYSPACE;
 use quorate_control::swami::{self, Addresses, Answer, Command, Founded, Query};
+use quorate_events::{Kind, Notice};
 use quorate_model::{Instant, NodeId, Pid};
 use quorate_protocols::operation::LocalMessage;
 use quorate_protocols::paxos::log::{self, NextMembers, Outcome, Request};
@@ -20,6 +21,7 @@ use tokio::sync::oneshot;
 
 use super::super::{Cluster, Directory, DirectorySender, Own, Refusal};
 use super::Role;
+use super::narrator::Narrator;
 
 /// How long the adapter waits between two of its own requests to the log.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -84,6 +86,9 @@ pub(super) struct SystemAdapter {
     directory: DirectorySender,
     /// The feature levels that the nodes support.
     levels: Arc<Levels>,
+    narrator: Narrator,
+    /// The node that has last led the log, as far as this node knows.
+    leader: Option<NodeId>,
 }
 
 impl SystemAdapter {
@@ -108,6 +113,8 @@ impl SystemAdapter {
             token_next: clock::wall_ms() << 20,
             directory,
             levels,
+            narrator: Narrator::default(),
+            leader: None,
         }
     }
 
@@ -162,9 +169,13 @@ impl SystemAdapter {
         }
     }
 
-    /// Handles an answer of the log's client.
+    /// Handles an answer of the log's client, or an explanation of the swami.
     pub fn on_message(&mut self, message: swami::Message) {
-        let swami::Message::Log(log::Message::Local(message)) = message else { return };
+        let message = match message {
+            swami::Message::Log(log::Message::Local(message)) => message,
+            swami::Message::Explained(explanation) => return self.narrator.on_explanation(explanation),
+            _ => return, // a message for a process
+        };
         let (token, answer) = match message {
             LocalMessage::Answered { token, answer } => (token, Ok(Outcome::Answer(answer))),
             LocalMessage::MembersChanged { token } => (token, Ok(Outcome::Changed)),
@@ -206,7 +217,26 @@ impl SystemAdapter {
         }
         self.replace_member(cx);
         self.raise_feature_level(cx);
+        self.notice_leader(cx);
         self.update_peers(cx);
+    }
+
+    /// Records that this node has become the leader of the log, and so the one that decides on the members of chains.
+    fn notice_leader(&mut self, cx: &AdapterContext<'_, Role>) {
+        let Some(status) = log_of(self.me, cx).map(log::Node::status) else { return };
+        let leader = status.promised.node;
+        if leader.0 == 0 || (leader == self.me && !status.leads) {
+            return; // no leader is known
+        }
+        let earlier = self.leader.replace(leader);
+        if leader == self.me && earlier != Some(leader) {
+            let reason = match earlier {
+                Some(earlier) => format!("node {} fell silent or gave up the lead, and a majority agreed", earlier.0),
+                None => "no node did, and a majority agreed".to_owned(),
+            };
+            let message = format!("node {} decides on the members of all chains", leader.0);
+            Notice::new(Kind::LeaderChanged, message).node(leader.0).because(reason).record();
+        }
     }
 
     /// The command that registers this node's new addresses, if its configuration has changed since they were registered.
@@ -232,6 +262,7 @@ impl SystemAdapter {
         self.known_version = known;
         let published = self.published();
         let state = newer(&published, log);
+        self.narrator.notices(&published, state, log.status().leads).into_iter().for_each(Notice::record);
         // A removed node that is still a member of the log stays connected, because its vote may be needed to replace it as a member.
         let members = log.members().nodes();
         let is_needed = |node: &NodeId| state.nodes.contains_key(node) || members.contains(node);
@@ -302,7 +333,6 @@ impl SystemAdapter {
         let counted = others.map(|(node, _)| *node).filter(|node| !is_overdue || self.levels.knows(*node));
         let common = self.levels.common(counted.collect::<Vec<_>>()); // both take the lock of the levels
         if common > state.level {
-            tracing::info!("all nodes support it: the cluster is at feature level {common} from now on");
             self.request_own(Request::Command(Command::Level(common)), cx);
         }
     }

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use quorate_control::swami::{self, Answer, Command, Refusal, Replication};
+use quorate_events::{Kind, Notice};
 use quorate_model::NodeId;
 use quorate_protocols::paxos::log::{Outcome, Request};
 use quorate_runtime::host::{Entrance, Host, HostAdapter};
@@ -115,8 +116,10 @@ impl KeyspaceInstance {
                     std::thread::park_timeout(LOCKED_CHECK_INTERVAL);
                     continue;
                 }
-                Ok(Err(error)) => tracing::error!("keyspace {name} does not run on this node: {error:#}"),
-                Err(_) => tracing::error!("keyspace {name} does not run on this node: an invariant is broken"),
+                Ok(Err(error)) => {
+                    self.notice(Kind::KeyspaceFailed, "cannot run").because(format!("{error:#}")).record()
+                }
+                Err(_) => self.notice(Kind::KeyspaceFailed, "cannot run").because("an invariant is broken").record(),
             }
             self.context.publish(self.number, None);
             if began.elapsed() > PAUSE_MAX {
@@ -142,16 +145,23 @@ impl KeyspaceInstance {
         }
         let set_aside = repair::set_aside(&self.context.folder(self.number));
         match &set_aside {
-            Ok(aside) => tracing::warn!(
-                "what this node has of keyspace {name} is damaged ({what}), and other nodes have it, too: it copies from them. What is \
-                 damaged lies in {}; remove it when all is well",
-                aside.display()
-            ),
+            Ok(aside) => {
+                let aside = aside.display();
+                let reason =
+                    format!("what it had is damaged ({what}), and lies in {aside}; remove that when all is well");
+                self.notice(Kind::KeyspaceDamaged, "gets a new copy of").because(reason).record();
+            }
             Err(error) => tracing::error!(
                 "cannot set aside what this node has of keyspace {name}, which is damaged ({what}): {error}"
             ),
         }
         set_aside.is_ok()
+    }
+
+    /// A notice about this instance. `what` stands between the node and the keyspace.
+    fn notice(&self, kind: Kind, what: &str) -> Notice {
+        let (me, name) = (self.context.config.node, &self.keyspace.name);
+        Notice::new(kind, format!("node {me} {what} keyspace {name}")).node(me).keyspace(name)
     }
 
     /// Opens the instance and runs it once.

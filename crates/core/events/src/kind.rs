@@ -1,0 +1,106 @@
+//! All kinds of events. Programs filter by their names, so a name never changes.
+
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// How much attention an event needs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Something changed as it should.
+    Info,
+    /// Something failed, and the cluster copes with it.
+    Warning,
+    /// Requests fail or wait, or a person has to act.
+    Error,
+}
+
+impl Severity {
+    /// The word for it in JSON and on the command line.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Info => "info",
+            Self::Warning => "warning",
+            Self::Error => "error",
+        }
+    }
+}
+
+impl FromStr for Severity {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = [Self::Info, Self::Warning, Self::Error].into_iter().find(|severity| severity.name() == text);
+        found.ok_or_else(|| format!("a severity is `info`, `warning` or `error`, not {text:?}"))
+    }
+}
+
+macro_rules! kinds {
+    ($($kind:ident $name:literal $severity:ident;)*) => {
+        /// What an event is about. docs/operate/events.md says when each kind is recorded.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Kind { $(#[doc = $name] $kind,)* }
+
+        impl Kind {
+            /// Every kind.
+            pub const ALL: &[Self] = &[$(Self::$kind,)*];
+
+            /// Its group, a dot, and a word.
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$kind => $name,)* }
+            }
+
+            /// The severity of its events.
+            #[must_use]
+            pub fn severity(self) -> Severity {
+                match self { $(Self::$kind => Severity::$severity,)* }
+            }
+        }
+    };
+}
+
+kinds! {
+    NodeStarted "node.started" Info;
+    NodeStopped "node.stopped" Info;
+    NodeFailed "node.failed" Error;
+    NodePaused "node.paused" Warning;
+    NodeUnreachable "node.unreachable" Warning;
+    NodeReachable "node.reachable" Info;
+    NodeAdded "node.added" Info;
+    NodeDraining "node.draining" Info;
+    NodeRestored "node.restored" Info;
+    NodeLeaving "node.leaving" Info;
+    NodeRemoved "node.removed" Info;
+    MemberJoining "member.joining" Info;
+    MemberJoined "member.joined" Info;
+    MemberLeft "member.left" Warning;
+    MemberRetired "member.retired" Info;
+    LeaderChanged "leader.changed" Info;
+    ChainResized "chain.resized" Info;
+    ChainHeld "chain.held" Error;
+    ChainReopened "chain.reopened" Info;
+    KeyspaceCreated "keyspace.created" Info;
+    KeyspaceDeleted "keyspace.deleted" Info;
+    KeyspaceMoving "keyspace.moving" Info;
+    KeyspaceMoved "keyspace.moved" Info;
+    KeyspaceStalled "keyspace.stalled" Error;
+    KeyspaceFailed "keyspace.failed" Error;
+    KeyspaceDamaged "keyspace.damaged" Warning;
+    KeyspaceResumed "keyspace.resumed" Info;
+    DiskSlow "disk.slow" Warning;
+    DiskFull "disk.full" Error;
+    DiskFreed "disk.freed" Info;
+    AlarmRaised "alarm.raised" Error;
+    AlarmLowered "alarm.lowered" Info;
+    BackupSaved "backup.saved" Info;
+    BackupFailed "backup.failed" Error;
+    CertificateChanged "certificate.changed" Info;
+    CertificateRefused "certificate.refused" Error;
+    ClusterUpgraded "cluster.upgraded" Info;
+    CompensationParked "compensation.parked" Error;
+    CommitReported "commit.reported" Error;
+    CommitResolved "commit.resolved" Info;
+}

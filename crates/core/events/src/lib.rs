@@ -1,0 +1,26 @@
+//! Events: what a cluster has decided or noticed, with the reason and the evidence.
+//!
+//! The code that decides or notices something writes a [`Notice`]. The node's [`Journal`] numbers it, and keeps it in memory and in a file.
+//! Nodes fetch from each other what they lack, by a [`Cursor`], so each journal has the events of the whole cluster.
+//!
+//! Recording takes a lock for a moment, and waits for no disk and no other node. So it delays no decision, and works without a majority.
+//! The price: a node that loses power or its disk loses the events that no other node has fetched yet. Nothing may depend on events.
+//!
+//! A process has at most one journal, as it has one log. Without one, a notice is only logged.
+//!
+//! Rejected: events in the `_system` log. They matter most when that log cannot commit, and a flood of them would delay its decisions.
+
+mod cursor;
+mod event;
+mod file;
+mod filter;
+mod journal;
+mod kind;
+mod recent;
+
+pub use cursor::Cursor;
+pub use event::{Event, Notice, TEXT_BYTES_MAX};
+pub use filter::Filter;
+pub use journal::{Journal, Page};
+pub use kind::{Kind, Severity};
+pub use recent::EVENTS_LEN_MAX;

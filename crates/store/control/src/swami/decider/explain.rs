@@ -1,0 +1,29 @@
+//! How a swami tells its own node why it proposes a change.
+
+use quorate_model::{Context, Pid};
+use quorate_protocols::chain::Change;
+
+use super::super::explanation::{Evidence, Explanation};
+use super::super::{Message, Observed};
+use super::{Phase, Swami};
+
+impl Swami {
+    /// Makes the swami send an [`Explanation`] to `observer`, which must be on its node.
+    #[must_use]
+    pub fn observed_by(mut self, observer: Pid) -> Self {
+        self.observer = Some(observer);
+        self
+    }
+
+    /// Explains a change whose reason is not in the state.
+    pub(super) fn explain(&self, chain: u32, change: Change, observed: &Observed, cx: &mut Context<'_, Self>) {
+        let (Some(observer), Phase::Deciding(deciding)) = (self.observer, &self.phase) else { return };
+        let (Change::Leave(node) | Change::Vacate(node) | Change::Lead(node)) = change else { return };
+        let (Some(decided), Some(monitor)) = (deciding.state.chains.get(&chain), deciding.monitors.get(&chain)) else {
+            return;
+        };
+        let paces = self.patience.as_ref().map(|patience| &patience.paces);
+        let finding = Evidence { chain, observed, monitor, paces, lately: self.lease.term * 2 / 3 }.about(node, cx.now);
+        cx.send(observer, Message::Explained(Explanation { chain, revision: decided.revision, change, finding }));
+    }
+}

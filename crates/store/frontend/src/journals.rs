@@ -1,0 +1,105 @@
+//! Keeps this node's journal of events in step with those of the other nodes.
+//!
+//! A node asks for all that another one has after its own cursor, also of third nodes. It asks one node each second, so that events outlive
+//! the node that recorded them, and all nodes before it answers a client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use quorate_events::{Filter, Journal};
+use quorate_model::NodeId;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::Topology;
+use crate::peers::Peers;
+
+/// From this feature level on, all nodes have journals.
+const LEVEL: u32 = 8;
+/// How often a node asks the next other node.
+const FETCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a client waits for the other nodes. A node that takes longer is named as unreached, and its events come with a later answer.
+const REFRESH_WITHIN: Duration = Duration::from_millis(600);
+/// How long a node waits for another one while no client waits.
+const FETCH_WITHIN: Duration = Duration::from_secs(5);
+/// The most events of one answer.
+const BATCH_LEN_MAX: usize = 1_000;
+
+/// See the module.
+#[derive(Clone)]
+pub struct Journals {
+    topology: Arc<Topology>,
+    peers: Arc<Peers>,
+    /// When the last refresh began, and the nodes that it did not reach. Locked during a refresh, so that clients share one.
+    refreshed: Arc<Mutex<Option<(Instant, Vec<u32>)>>>,
+}
+
+impl Journals {
+    pub(crate) fn new(topology: Arc<Topology>, peers: Arc<Peers>) -> Self {
+        Self { topology, peers, refreshed: Arc::default() }
+    }
+
+    /// Fetches from one node after the other, for ever.
+    #[must_use]
+    pub fn follow(&self) -> BoxFuture<'static, ()> {
+        let this = self.clone();
+        Box::pin(async move {
+            // Each node begins at another place, so that they do not all ask the same one.
+            for turn in this.topology.me().0 as usize.. {
+                sleep(FETCH_INTERVAL).await;
+                let others = this.others();
+                if !others.is_empty() {
+                    this.fetch(others[turn % others.len()], FETCH_WITHIN).await;
+                }
+            }
+        })
+    }
+
+    /// Fetches all that the other nodes had recorded at the time `as_of`. Returns the nodes that did not answer.
+    pub fn refresh(&self, as_of: Instant) -> BoxFuture<'_, Vec<u32>> {
+        Box::pin(async move {
+            let mut refreshed = self.refreshed.lock().await;
+            if let Some((_, unreached)) = refreshed.as_ref().filter(|(began, _)| *began >= as_of) {
+                return unreached.clone();
+            }
+            let (began, others) = (Instant::now(), self.others());
+            let answered = join_all(others.iter().map(|node| self.fetch(*node, REFRESH_WITHIN))).await;
+            let unreached: Vec<_> =
+                others.iter().zip(answered).filter(|(_, did)| !did).map(|(node, _)| node.0).collect();
+            *refreshed = Some((began, unreached.clone()));
+            unreached
+        })
+    }
+
+    fn others(&self) -> Vec<NodeId> {
+        let state = self.topology.state();
+        let others = state.nodes.iter().filter(|(node, known)| **node != self.topology.me() && known.has_begun());
+        others.map(|(node, _)| *node).collect()
+    }
+
+    /// Returns whether this node has all events of that journal now.
+    async fn fetch(&self, node: NodeId, within: Duration) -> bool {
+        let Some(journal) = Journal::of_process().filter(|_| self.topology.level() >= LEVEL) else { return false };
+        let fetching = async {
+            loop {
+                let answer = self.peers.events_after(node, journal.end().to_string()).await?;
+                let events: Vec<_> = serde_json::from_slice(&answer).ok()?;
+                let is_all = events.len() < BATCH_LEN_MAX;
+                journal.merge(events);
+                if is_all {
+                    return Some(());
+                }
+            }
+        };
+        timeout(within, fetching).await.is_ok_and(|fetched| fetched.is_some())
+    }
+}
+
+/// The answer to another node: the next events after its cursor, as JSON. `None` if that is no cursor.
+pub(crate) fn events_after(cursor: &str) -> Option<Bytes> {
+    let cursor = cursor.parse().ok()?;
+    let page = Journal::of_process().map(|journal| journal.after(cursor, &Filter::default(), BATCH_LEN_MAX));
+    serde_json::to_vec(&page.map(|page| page.events).unwrap_or_default()).ok().map(Bytes::from)
+}

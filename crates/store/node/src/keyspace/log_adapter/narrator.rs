@@ -1,0 +1,294 @@
+//! Turns the decisions of the `_system` log into events, by comparing each state with the one before.
+//!
+//! All nodes see each decision, and one should record it: the leader, or else the node whose swami has proposed it and knows why. When the
+//! lead changes at that very moment, a decision may be recorded twice, or without its reason.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_control::swami::{Chain, DEFAULT, Explanation, Finding, State, Wanted};
+use quorate_events::{Kind, Notice};
+use quorate_model::NodeId;
+use quorate_protocols::chain::{Change, Configuration};
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Narrator {
+    /// What this node's swami has last proposed for each chain. It proposes one change at a time, but may do so before the one before
+    /// was told.
+    explanations: BTreeMap<u32, Vec<Explanation>>,
+}
+
+/// How many proposals are remembered for a chain.
+const EXPLANATIONS_LEN_MAX: usize = 4;
+
+impl Narrator {
+    pub fn on_explanation(&mut self, explanation: Explanation) {
+        let of_chain = self.explanations.entry(explanation.chain).or_default();
+        if of_chain.len() == EXPLANATIONS_LEN_MAX {
+            of_chain.remove(0);
+        }
+        of_chain.push(explanation);
+    }
+
+    /// What this node has to record of the decisions between two states.
+    pub fn notices(&mut self, before: &State, now: &State, leads: bool) -> Vec<Notice> {
+        if before.revision == 0 || now.revision <= before.revision {
+            return Vec::new(); // the first state is no change
+        }
+        let mut notices = Vec::new();
+        if leads {
+            notices.extend(of_nodes(before, now));
+            notices.extend(of_keyspaces(before, now));
+        }
+        for (number, chain) in &now.chains {
+            if let Some(old) = before.chains.get(number).filter(|old| old.revision != chain.revision) {
+                let story = Story { before, now, number: *number, name: name_of(now, *number), chain };
+                let explanations = self.explanations.get(number).map_or(&[][..], Vec::as_slice);
+                notices.extend(story.since(old, explanations, leads));
+            }
+        }
+        self.explanations.retain(|number, _| now.chains.contains_key(number));
+        notices
+    }
+}
+
+fn of_nodes(before: &State, now: &State) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    let about = |kind, node: &NodeId, what: &str| Notice::new(kind, format!("node {} {what}", node.0)).node(node.0);
+    for (node, registered) in &now.nodes {
+        notices.push(match (before.nodes.get(node).map(|old| old.wanted), registered.wanted) {
+            (None, _) => about(Kind::NodeAdded, node, &format!("was added, at {}", registered.addresses.peer)),
+            (Some(old), wanted) if old == wanted => continue,
+            (_, Wanted::Draining) => about(Kind::NodeDraining, node, "is being drained").because(ASKED),
+            (_, Wanted::InService) => about(Kind::NodeRestored, node, "is in service again").because(ASKED),
+            (_, Wanted::Leaving) => about(Kind::NodeLeaving, node, "is being removed").because(ASKED),
+        });
+    }
+    for node in before.nodes.keys().filter(|node| !now.nodes.contains_key(node)) {
+        let reason = format!("{ASKED}, and it holds no keyspace any more");
+        notices.push(about(Kind::NodeRemoved, node, "was removed").because(reason));
+    }
+    if now.level > before.level {
+        let message = format!("the cluster is at feature level {} from now on", now.level);
+        notices.push(Notice::new(Kind::ClusterUpgraded, message).because("all nodes support it"));
+    }
+    notices
+}
+
+const ASKED: &str = "an operator asked for that";
+
+fn of_keyspaces(before: &State, now: &State) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    let about = |kind, name: &str, what: &str| Notice::new(kind, format!("keyspace {name} {what}")).keyspace(name);
+    for (number, keyspace) in now.keyspaces.iter().filter(|(number, _)| !before.keyspaces.contains_key(number)) {
+        let (kind, nodes) = (keyspace.replication.name(), listed(now.members(*number), ", "));
+        let what = format!("was created, of the kind {kind}, on nodes {nodes}");
+        notices.push(about(Kind::KeyspaceCreated, &keyspace.name, &what));
+    }
+    for (_, keyspace) in before.keyspaces.iter().filter(|(number, _)| !now.keyspaces.contains_key(number)) {
+        notices.push(about(Kind::KeyspaceDeleted, &keyspace.name, "was deleted"));
+    }
+    for (number, ongoing) in &now.moves {
+        if before.moves.get(number).is_none_or(|old| old.to != ongoing.to) {
+            let what = format!("moves to nodes {}", listed(&ongoing.to, ", "));
+            notices.push(about(Kind::KeyspaceMoving, name_of(now, *number), &what));
+        }
+    }
+    for number in before.moves.keys().filter(|number| !now.moves.contains_key(number) && !now.was_deleted(**number)) {
+        let what = format!("has moved to nodes {}", listed(now.members(*number), ", "));
+        notices.push(about(Kind::KeyspaceMoved, name_of(now, *number), &what));
+    }
+    notices
+}
+
+/// What has happened to one chain.
+struct Story<'a> {
+    before: &'a State,
+    now: &'a State,
+    number: u32,
+    name: &'a str,
+    chain: &'a Chain,
+}
+
+impl Story<'_> {
+    fn since(&self, old: &Chain, explanations: &[Explanation], leads: bool) -> Vec<Notice> {
+        let (mut notices, name) = (Vec::new(), self.name);
+        if leads && old.wanted_len != self.chain.wanted_len {
+            let (wanted, earlier) = (self.chain.wanted_len, old.wanted_len);
+            let message = format!("the chain of {name} is to have {wanted} members instead of {earlier}");
+            notices.push(Notice::new(Kind::ChainResized, message));
+        }
+        let mut configuration = old.configuration.clone();
+        let mut decided_after = old.changes.back().map_or(0, |(revision, _)| *revision);
+        for &(revision, change) in self.chain.changes.iter().filter(|(revision, _)| *revision > old.revision) {
+            // The chain remembers only its last changes, so a node that was away may not know all steps.
+            let Ok(next) = configuration.after(change) else { break };
+            let fits = |it: &&Explanation| it.change == change && (decided_after..revision).contains(&it.revision);
+            let finding = explanations.iter().rfind(fits).map(|explanation| explanation.finding);
+            if leads || finding.is_some() {
+                notices.extend(self.of_change(change, finding, &configuration, &next));
+            }
+            (configuration, decided_after) = (next, revision);
+        }
+        notices.into_iter().map(|notice| notice.keyspace(name)).collect()
+    }
+
+    fn of_change(
+        &self,
+        change: Change,
+        finding: Option<Finding>,
+        before: &Configuration,
+        after: &Configuration,
+    ) -> Vec<Notice> {
+        let name = self.name;
+        let about = |kind, node: NodeId, what: &str| {
+            Notice::new(kind, format!("node {} {what} the chain of {name}", node.0)).node(node.0)
+        };
+        let members = listed(after.members(), " > ");
+        match change {
+            Change::Join(node) => vec![about(Kind::MemberJoining, node, "begins to join").because(self.need(before))],
+            Change::Admit(node) => {
+                let reason = format!("it has caught up, and the chain is {members}");
+                vec![about(Kind::MemberJoined, node, "joined").because(reason)]
+            }
+            Change::Leave(node) | Change::Vacate(node) => {
+                let kind = if finding == Some(Finding::Unwanted) { Kind::MemberRetired } else { Kind::MemberLeft };
+                let what = if before.is_member(node) { "left" } else { "no longer joins" };
+                let mut notices = vec![about(kind, node, what).because(self.reason(node, finding))];
+                if before.head() == node {
+                    let reason = format!("node {} has left, and the chain is {members}", node.0);
+                    notices.push(about(Kind::LeaderChanged, after.head(), "is the head of").because(reason));
+                }
+                if after.is_held() && !before.is_held() {
+                    let reason = "too few members have its data; they go on when another node has copied it";
+                    notices.push(Notice::new(Kind::ChainHeld, format!("writes to {name} wait")).because(reason));
+                }
+                notices
+            }
+            Change::Lead(node) if finding.is_some() => {
+                let reason = format!("a joiner needs a live tail to copy from: {}", self.reason(node, finding));
+                vec![about(Kind::LeaderChanged, node, "moves from the tail to the front of").because(reason)]
+            }
+            Change::Lead(node) => vec![about(Kind::LeaderChanged, node, "is the head of").because(ASKED)],
+            Change::Reopen => {
+                let reason = format!("enough members have its data again: {members}");
+                vec![Notice::new(Kind::ChainReopened, format!("writes to {name} go on")).because(reason)]
+            }
+        }
+    }
+
+    /// Why the chain takes another node.
+    fn need(&self, configuration: &Configuration) -> String {
+        let (len, wanted) = (configuration.members().len(), self.chain.wanted_len);
+        if len < wanted as usize {
+            format!("the chain has {len} of {wanted} members")
+        } else {
+            "it is to replace a member".to_owned()
+        }
+    }
+
+    /// Why a node cannot stay where it is.
+    fn reason(&self, node: NodeId, finding: Option<Finding>) -> String {
+        let millis = |time: Duration| time.as_millis();
+        match finding {
+            None => "an earlier leader decided that".to_owned(),
+            Some(Finding::LostData) => "it has lost its data".to_owned(),
+            Some(Finding::Deaf) => "it asks for leases and receives none, so messages do not reach it".to_owned(),
+            Some(Finding::Lapsed) => {
+                "it runs, and let its lease run out, as a node does that cannot reach its neighbour in the chain"
+                    .to_owned()
+            }
+            Some(Finding::Silent(None)) => "the node that decides has not heard it since its own start".to_owned(),
+            Some(Finding::Silent(Some((silence, sync)))) => {
+                format!("silent for {} ms, and its last sync took {} ms", millis(silence), millis(sync))
+            }
+            Some(Finding::Slow { sync, usual }) => {
+                format!("its disk is slow: a sync takes {} ms, and {} ms at the others", millis(sync), millis(usual))
+            }
+            Some(Finding::Unwanted) => self.why_unwanted(node),
+        }
+    }
+
+    fn why_unwanted(&self, node: NodeId) -> String {
+        let is_moving = [self.before, self.now].iter().any(|state| state.moves.contains_key(&self.number));
+        match self.now.nodes.get(&node).map(|registered| registered.wanted) {
+            Some(Wanted::Draining) => "the node is being drained".to_owned(),
+            Some(Wanted::Leaving) | None => "the node is being removed".to_owned(),
+            Some(Wanted::InService) if is_moving => "the keyspace moves to other nodes".to_owned(),
+            Some(Wanted::InService) => format!("the chain is to have {} members", self.chain.wanted_len),
+        }
+    }
+}
+
+fn name_of(state: &State, number: u32) -> &str {
+    state.keyspaces.get(&number).map_or(DEFAULT, |keyspace| &keyspace.name)
+}
+
+fn listed(nodes: &[NodeId], separator: &str) -> String {
+    nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(separator)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_control::swami::{Addresses, Command, Founded, System};
+    use quorate_model::Machine as _;
+
+    use super::*;
+
+    fn founded() -> System {
+        let addresses = |node: u32| Addresses { peer: format!("peer:{node}"), client: format!("client:{node}") };
+        let nodes = (1..=3).map(|node| (NodeId(node), addresses(node))).collect();
+        let chains = [(0, Founded { wanted_len: 3, members: (1..=3).map(NodeId).collect() })].into();
+        let mut system = System::default();
+        system.apply(0, &Command::Found { nodes, chains });
+        system
+    }
+
+    /// Applies a change as a swami would that has this finding.
+    fn propose(system: &mut System, narrator: &mut Narrator, change: Change, finding: Option<Finding>) {
+        let revision = system.state().chains[&0].revision;
+        if let Some(finding) = finding {
+            narrator.on_explanation(Explanation { chain: 0, revision, change, finding });
+        }
+        system.apply(0, &Command::Change { chain: 0, change, expected: revision });
+    }
+
+    fn told(narrator: &mut Narrator, before: &State, system: &System, leads: bool) -> Vec<String> {
+        narrator.notices(before, system.state(), leads).iter().map(Notice::sentence).collect()
+    }
+
+    #[test]
+    fn each_of_several_changes_between_two_looks_has_its_own_reason() {
+        let (mut system, mut narrator) = (founded(), Narrator::default());
+        let before = system.state().clone();
+        let silent = Finding::Silent(Some((Duration::from_millis(310), Duration::from_millis(290))));
+        propose(&mut system, &mut narrator, Change::Leave(NodeId(1)), Some(silent));
+        propose(&mut system, &mut narrator, Change::Join(NodeId(1)), None);
+        propose(&mut system, &mut narrator, Change::Admit(NodeId(1)), None);
+        system.apply(0, &Command::Drain(NodeId(1)));
+        propose(&mut system, &mut narrator, Change::Leave(NodeId(1)), Some(Finding::Unwanted));
+        let expected = [
+            "node 1 is being drained: an operator asked for that",
+            "node 1 left the chain of default: silent for 310 ms, and its last sync took 290 ms",
+            "node 2 is the head of the chain of default: node 1 has left, and the chain is 2 > 3",
+            "node 1 begins to join the chain of default: the chain has 2 of 3 members",
+            "node 1 joined the chain of default: it has caught up, and the chain is 2 > 3 > 1",
+            "node 1 left the chain of default: the node is being drained",
+        ];
+        assert_eq!(told(&mut narrator, &before, &system, true), expected);
+        assert!(told(&mut Narrator::default(), &before, &system, false).is_empty(), "a follower says nothing");
+    }
+
+    #[test]
+    fn a_proposal_that_was_refused_explains_no_later_change() {
+        let (mut system, mut narrator) = (founded(), Narrator::default());
+        let change = Change::Leave(NodeId(3));
+        narrator.on_explanation(Explanation { chain: 0, revision: 1, change, finding: Finding::Deaf });
+        system.apply(0, &Command::Lead { chain: 0, node: NodeId(2) });
+        let before = system.state().clone();
+        propose(&mut system, &mut narrator, change, None);
+        let expected = ["node 3 left the chain of default: an earlier leader decided that"];
+        assert_eq!(told(&mut narrator, &before, &system, true), expected);
+    }
+}
