@@ -1,7 +1,7 @@
 // Pages stay current by short requests, one after the other, and only while the tab is visible.
 //
 // Rejected: a stream for each page. Without TLS a browser opens six connections to a node for all its tabs together, so a seventh tab
-// would hang.
+// would hang. The one stream that there is, `api/watch.ts`, is therefore open in one tab at most.
 
 import { useEffect, useState } from "preact/hooks";
 import { asFailure, type Failure } from "./api/http";

@@ -88,16 +88,12 @@ function endOf(prefix: string): string {
 }
 
 export async function loadUser(signal: AbortSignal): Promise<User> {
-  const { enabled } = await request<{ enabled?: boolean }>("POST", "v3/auth/status", { json: {}, signal });
-  if (!enabled) return new User(undefined, true, [], []);
-  const user = sessionStorage.getItem("quorate user");
-  if (!token.value || !user) {
+  type Who = { authentication: boolean; user?: string; roles: string[]; administrator: boolean };
+  const { authentication, user, roles, administrator } = await get<Who>("v1/whoami", signal);
+  if (authentication && user === undefined) {
     needsLogin.set(true);
     throw new Failure(401, "Log in first.");
   }
-  const json = { name: user };
-  const { roles = [] } = await request<{ roles?: string[] }>("POST", "v3/auth/user/get", { json, signal });
-  const administrator = roles.includes("root");
   const grants: Grant[] = [];
   const permissions: Permission[] = [];
   for (const role of administrator ? [] : roles) {
@@ -120,7 +116,6 @@ async function loadPermissions(role: string, signal: AbortSignal): Promise<Permi
 export async function logIn(name: string, password: string): Promise<void> {
   token.set("");
   const answer = await request<{ token: string }>("POST", "v3/auth/authenticate", { json: { name, password } });
-  sessionStorage.setItem("quorate user", name);
   token.set(answer.token);
   needsLogin.set(false);
 }

@@ -1,0 +1,58 @@
+// The changes of a key that are not compacted, each with its difference from the one before.
+
+import { useState } from "preact/hooks";
+import { type Change, historyPath, loadHistory } from "../../api/keys";
+import { type Bytes, shown } from "../../bytes";
+import { size } from "../../format";
+import { Badge, Card, Empty, Loaded } from "../../parts/basics";
+import { Difference } from "../../parts/difference";
+import { Pager, usePages } from "../../parts/pager";
+import { usePoll } from "../../poll";
+
+/** Another `revision` of the key loads the newest page again. */
+export function KeyHistory({ name, revision }: { name: Bytes; revision?: string }) {
+  const pages = usePages(historyPath(name));
+  const isDots = name === "." || name === ".."; // browsers resolve these in a path, however they are encoded
+  const subject = pages.trail.length > 0 ? pages.path : `${pages.path} ${revision}`;
+  const polled = usePoll(subject, 30_000, isDots ? undefined : (signal) => loadHistory(pages.path, signal));
+  if (isDots) return null;
+  return (
+    <Card title="History">
+      <Loaded from={polled}>
+        {({ changes, compacted, next }) => (
+          <>
+            <div class="history">
+              {changes.map((change, at) => (
+                <Step key={String(change.revision)} change={change} earlier={changes[at + 1]} isFirst={at === 0} />
+              ))}
+            </div>
+            {changes.length === 0 && <Empty title="No change is known" />}
+            {!next && compacted > 0 && (
+              <p class="more">What was replaced before revision {String(compacted)} is compacted.</p>
+            )}
+            <Pager pages={pages} next={next} />
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+function Step({ change, earlier, isFirst }: { change: Change; earlier?: Change; isFirst: boolean }) {
+  const [isOpen, setOpen] = useState(isFirst && earlier !== undefined);
+  const text = (one?: Change) => (one?.type === "put" ? shown(one.value).text : undefined);
+  return (
+    <details open={isOpen} onToggle={(event) => setOpen(event.currentTarget.open)}>
+      <summary>
+        Revision {String(change.revision)} <ChangeBadge {...change} />{" "}
+        {change.type === "put" && <small>{size(change.value.length)}</small>}
+      </summary>
+      {isOpen && (earlier || change.type === "put") && <Difference before={text(earlier)} after={text(change)} />}
+    </details>
+  );
+}
+
+export function ChangeBadge({ type, version }: Change) {
+  if (type === "delete") return <Badge tone="error">deleted</Badge>;
+  return version === 1 ? <Badge tone="good">created</Badge> : <Badge>changed</Badge>;
+}

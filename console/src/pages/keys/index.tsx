@@ -1,0 +1,102 @@
+// The keys: one level of the tree on the left, and one key, or the changes below the level, on the right.
+
+import { useState } from "preact/hooks";
+import { type Keyspace, loadKeyspaces } from "../../api/cluster";
+import { put } from "../../api/keys";
+import type { User } from "../../api/user";
+import { type Bytes, escaped, fromText, unescaped } from "../../bytes";
+import { Action } from "../../parts/action";
+import { Empty, Page } from "../../parts/basics";
+import { ChoiceFilter, TextFilter } from "../../parts/filter";
+import { usePoll } from "../../poll";
+import { refine, route } from "../../route";
+import { useStore } from "../../store";
+import { Changes } from "./changes";
+import { KeyView } from "./key";
+import { Level } from "./level";
+
+const DELIMITERS: [string, string][] = [
+  ["", "Split at /"],
+  [":", "Split at :"],
+  [".", "Split at ."],
+  ["none", "Flat list"],
+];
+
+export function KeysPage({ user }: { user: User }) {
+  const { query } = useStore(route);
+  const bytes = (name: string) => unescaped(query.get(name) ?? "");
+  const [prefix, key, search] = [bytes("prefix"), bytes("key"), bytes("search")];
+  const delimiter = query.get("delimiter") === "none" ? fromText("") : bytes("delimiter") || fromText("/");
+  const keyspaces = usePoll("", 10_000, user.mayList("keyspace") ? loadKeyspaces : undefined).value ?? [];
+  const [follows, setFollows] = useState(false);
+
+  const create = async (fields: FormData) => {
+    const created = unescaped(String(fields.get("key")));
+    await put(created, fromText(String(fields.get("value"))), canCompare(keyspaces, created) ? null : "anything");
+    refine({ key: escaped(created) });
+    return `${escaped(created)} is created.`;
+  };
+  const tools = (
+    <>
+      <button type="button" disabled={!user.mayReadPrefix(prefix)} onClick={() => setFollows(!follows)}>
+        {follows ? "Stop following" : "Follow changes"}
+      </button>
+      <Action verb="Create" title="Create a key" perform={create}>
+        <label>
+          Key
+          <input
+            name="key"
+            class="mono"
+            required
+            defaultValue={escaped(prefix)}
+            spellcheck={false}
+            autocapitalize="off"
+          />
+        </label>
+        <label>
+          Value
+          <textarea name="value" rows={8} spellcheck={false} />
+        </label>
+      </Action>
+    </>
+  );
+
+  return (
+    <Page title="Keys" tools={tools}>
+      <div class="toolbar">
+        <TextFilter
+          name="search"
+          label="Search"
+          hint={prefix ? `Search below ${escaped(prefix)}` : "Search all keys"}
+        />
+        <ChoiceFilter name="delimiter" label="Delimiter" options={DELIMITERS} />
+      </div>
+      <div class="browser">
+        <Level {...{ user, prefix, delimiter, search }} chosen={key} />
+        <div class="stack">
+          {follows && user.mayReadPrefix(prefix) && (
+            <Changes prefix={prefix} keyspace={holder(keyspaces, prefix)} onDisplaced={() => setFollows(false)} />
+          )}
+          {key && <KeyView key={key} user={user} name={key} compares={canCompare(keyspaces, key)} />}
+          {!key && !follows && (
+            <div class="card">
+              <Empty title="No key is chosen">Choose one to see its value and its history, or to edit it.</Empty>
+            </div>
+          )}
+        </div>
+      </div>
+    </Page>
+  );
+}
+
+/** The keyspace with the longest prefix that the key has. */
+function holder(keyspaces: Keyspace[], key: Bytes): Keyspace | undefined {
+  const holders = keyspaces.filter((keyspace) => key.startsWith(fromText(keyspace.prefix)));
+  return holders.sort((one, other) => other.prefix.length - one.prefix.length)[0];
+}
+
+/** Keyspaces without a log have neither transactions nor a history. */
+function canCompare(keyspaces: Keyspace[], key: Bytes): boolean {
+  const replication = holder(keyspaces, key)?.replication;
+  return replication !== "quorum" && replication !== "gossip";
+}

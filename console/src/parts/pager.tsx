@@ -1,0 +1,32 @@
+// A long list is shown one page at a time. Each answer has the path of the next page.
+
+import { useState } from "preact/hooks";
+
+export interface Pages {
+  /** The path of the page that is shown. */
+  path: string;
+  /** The paths that led there, without the first. */
+  trail: string[];
+  setTrail: (trail: string[]) => void;
+}
+
+export function usePages(first: string): Pages {
+  const [state, setState] = useState({ first, trail: [] as string[] });
+  const trail = state.first === first ? state.trail : [];
+  return { path: trail.at(-1) ?? first, trail, setTrail: (trail) => setState({ first, trail }) };
+}
+
+export function Pager({ pages: { trail, setTrail }, next }: { pages: Pages; next?: string }) {
+  if (trail.length === 0 && !next) return null;
+  return (
+    <div class="more">
+      <button type="button" disabled={trail.length === 0} onClick={() => setTrail(trail.slice(0, -1))}>
+        Previous
+      </button>
+      <button type="button" disabled={!next} onClick={() => next && setTrail([...trail, next])}>
+        Next
+      </button>
+      Page {trail.length + 1}
+    </div>
+  );
+}
