@@ -68,7 +68,7 @@ def test_a_user_with_few_rights_sees_what_is_missing_and_works_with_the_rest(gua
     tab.audit()
     tab.log_in("shop", "swordfish")
     expect(tab.card("Health")).to_contain_text("This node serves")
-    for title in ("Cluster",):
+    for title in ("Cluster", "Events"):
         tab.go(title)
         tab.shows("quorate role grant ROLE see node '*'")
 
@@ -113,7 +113,7 @@ def test_all_pages_work_under_a_path_prefix(guarded, visit):
         tab = visit(f"{url}/")
         assert tab.page.url == f"{url}/console/"
         tab.log_in("root", "root")
-        for title, text in zip(PAGES, ("All is well", "alive", "orders/", "There is no lease", "No lock is held")):
+        for title, text in zip(PAGES, ("All is well", "alive", "Live", "orders/", "There is no lease", "No lock is held")):
             tab.go(title)
             tab.shows(text)
 

@@ -28,6 +28,10 @@ def test_the_overview_shows_the_chain_change_while_its_head_is_killed(cluster, v
     expect(chain.get_by_role("listitem")).to_have_text([re.compile("head"), re.compile("tail"), "vacant"])
     expect(tab.card("Health")).to_contain_text(f"Node {head.number} is dead")
     expect(tab.card("Health")).to_contain_text("The chain of default has 2 of 3 members")
+    expect(tab.card("Recent events")).to_contain_text("warning")
+    events = visit(f"{tail.url}/console/#/events?kind=member.left")
+    events.shows(f"node {head.number} left the chain of default: ")
+    events.page.close()
     tail.insist("put", "a", 1)
     expect(tab.card("Writes")).to_contain_text("peak")
     tab.audit()
@@ -43,6 +47,16 @@ def test_the_overview_shows_the_chain_change_while_its_head_is_killed(cluster, v
     tail.start()
     expect(tab.card("Health")).to_contain_text("All is well")
     expect(tab.page.get_by_role("alert")).to_have_count(0)
+
+
+def test_a_node_without_a_majority_says_so(cluster, visit):
+    cluster[1].kill()
+    cluster[2].kill()
+    tab = visit(cluster[0].url)
+    tab.excuse(UNAVAILABLE)
+    expect(tab.card("Health")).to_contain_text("The cluster needs help")
+    expect(tab.card("Health")).to_contain_text("This node reaches no majority")
+    expect(tab.card("Recent events")).to_contain_text("may be missing")
 
 
 def test_an_operator_resizes_moves_drains_and_restores(cluster, visit):

@@ -1,24 +1,32 @@
 // Whether all is well, what the serving node does, and what happened last.
 
 import { type Cluster, chainName, type Health, loadHealth, useCluster } from "../api/cluster";
+import { type Events, loadEvents } from "../api/events";
 import { loadMetrics, type Metrics, SAMPLES_MAX } from "../api/metrics";
 import type { User } from "../api/user";
 import { findings } from "../findings";
 import { count, duration, size } from "../format";
-import { Card, Denied, Facts, Loaded, Page } from "../parts/basics";
+import { Card, Denied, Empty, Facts, Loaded, Page } from "../parts/basics";
 import { ChainDiagram } from "../parts/chain";
+import { EventList } from "../parts/events";
 import { Trend } from "../parts/trend";
 import { type Polled, usePoll } from "../poll";
 import { link } from "../route";
 
 const CHAINS_MAX = 5;
 const FINDINGS_MAX = 8;
+const EVENTS_MAX = 8;
 
 type Checks = Health & { history: number[] };
 
 export function Overview({ user }: { user: User }) {
   const maySee = user.mayList("node");
   const cluster = useCluster(user);
+  const events = usePoll<Events>(
+    "",
+    2000,
+    maySee ? (signal, last) => loadEvents({}, EVENTS_MAX, signal, last) : undefined,
+  );
   const metrics = usePoll("", 2000, loadMetrics);
   const health = usePoll<Checks>("", 2000, async (signal, last) => {
     const now = await loadHealth(signal);
@@ -47,6 +55,15 @@ export function Overview({ user }: { user: User }) {
           <Loaded from={metrics}>{(value) => <NodeFacts {...value} />}</Loaded>
         </Card>
       </div>
+      {maySee && (
+        <Card title="Recent events" tools={<a href={link("events")}>All events</a>}>
+          <Loaded from={events}>
+            {(value) =>
+              value.events.length > 0 ? <EventList {...value} /> : <Empty title="Nothing has happened yet" />
+            }
+          </Loaded>
+        </Card>
+      )}
     </Page>
   );
 }

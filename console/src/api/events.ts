@@ -1,0 +1,42 @@
+// The events of the cluster. After the first answer, a page asks only for those that are later than its cursor.
+
+import { get, type Int } from "./http";
+
+export interface ClusterEvent {
+  time: string;
+  by: number;
+  number: Int;
+  severity: "info" | "warning" | "error";
+  kind: string;
+  node?: number;
+  keyspace?: string;
+  message: string;
+  reason?: string;
+}
+
+export interface Events {
+  /** The oldest first. */
+  events: ClusterEvent[];
+  /** The nodes whose events are missing. */
+  unreached: number[];
+  cursor: string;
+}
+
+export function eventId(event: ClusterEvent): string {
+  return `${event.by}/${event.number}`;
+}
+
+/** The newest `limit` events that match `filter`. */
+export async function loadEvents(
+  filter: Record<string, string>,
+  limit: number,
+  signal: AbortSignal,
+  last: Events | undefined,
+): Promise<Events> {
+  const query = new URLSearchParams({ ...filter, limit: String(limit), ...(last && { after: last.cursor }) });
+  const answer = await get<Events>(`v1/events?${query}`, signal);
+  const byId = new Map([...(last?.events ?? []), ...answer.events].map((event) => [eventId(event), event]));
+  // A node that returns brings events that are older than some that are shown.
+  const events = [...byId.values()].sort((one, other) => Date.parse(one.time) - Date.parse(other.time));
+  return { events: events.slice(-limit), unreached: answer.unreached ?? [], cursor: answer.cursor };
+}
