@@ -3,7 +3,6 @@
 import json
 import re
 import shutil
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -69,6 +68,8 @@ def test_a_killed_head(cluster):
 def test_a_node_that_is_removed_or_stopped_is_no_fault(cluster):
     settled(cluster)[0].quorate("chain", "resize", 2)
     told(cluster[0], "left the chain of default: the chain is to have 2 members", "--kind", "member.retired")
+    cluster[0].quorate("chain", "resize", 3)
+    told(cluster[0], "joined the chain of default")
     cluster[2].stop()
     told(cluster[0], "cannot reach node 3: it was stopped in good order")
     cluster[2].restart()
@@ -90,7 +91,12 @@ def test_a_slow_disk(binary, folder):
     delay = "inject=fdatasync:delay_enter=300000"
     settled(cluster.up())
     with Process(folder / "strace.log").spawn("strace", "-f", "-qq", "-o/dev/null", "-etrace=fdatasync", f"-e{delay}", f"-p{cluster[2].pid}"):
-        until("the disk is told", lambda: cluster[0].attempt("put", "a", 1) and re.search(SIGNS["slow"], "\n".join(sentences(cluster[0], "--node", 3))))
+
+        def is_told():
+            cluster[0].attempt("put", "a", 1)
+            return re.search(SIGNS["slow"], "\n".join(sentences(cluster[0], "--node", 3)))
+
+        until("the disk is told", is_told)
         assert int(told(cluster[0], r"node 3 .*a sync takes (\d{3,}) ms")[1]) >= 250
         assert_tells(cluster[0], "slow")
 
@@ -143,19 +149,15 @@ def test_events_outlive_their_node_and_a_restart_without_a_majority(cluster):
 
 def test_a_follower_misses_and_repeats_nothing_when_its_node_dies(cluster):
     settled(cluster)
-    words = [cluster.binary, "events", "--follow", "--kind", "keyspace.created", "--output", "json", "--endpoints", cluster.endpoints]
-    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as follower:
-        try:
-            seen = []
-            for name in ("a", "b", "c"):
-                cluster[1].insist("keyspace", "create", name, "--prefix", f"/{name}/", "--nodes", 2, "--on", "2,3")
-                seen.append(json.loads(follower.stdout.readline())["keyspace"])
-                if name == "a":
-                    cluster[0].kill()
-                    told(cluster[1], "node 1 left the chain of default")
-            assert seen == ["a", "b", "c"]
-        finally:
-            follower.kill()
+    words = ["events", "--follow", "--kind", "keyspace.created", "--output", "json", "--endpoints", cluster.endpoints]
+    with Process(cluster.folder / "follower.log").spawn(cluster.binary, *words) as follower:
+        for name in ("a", "b", "c"):
+            cluster[1].insist("keyspace", "create", name, "--prefix", f"/{name}/", "--nodes", 2, "--on", "2,3")
+            follower.says(f'"keyspace":"{name}"')
+            if name == "a":
+                cluster[0].kill()
+                told(cluster[1], "node 1 left the chain of default")
+        assert re.findall(r'"keyspace":"(.)"', follower.said()) == ["a", "b", "c"]
 
 
 def test_a_request_waits_for_the_next_event(node):

@@ -17,7 +17,8 @@
 //! |       | settings in the cluster; announcements of the term; range tombstones for leases and for large values |
 //! | 6     | a join is offered to one epoch of its node              |
 //! | 7     | the second version of executions and their agendas; rosters of two-phase commit; timelines of PostgreSQL |
-//! | 8     | nodes fetch each other's events                         |
+//! | 8     | nodes fetch each other's events; requests for names of keys, histories and what leases hold; |
+//! |       | watchers that skip inner keyspaces |
 
 /// The highest level that this build supports. It supports all below, too.
 pub const LEVEL_MAX: u32 = 8;

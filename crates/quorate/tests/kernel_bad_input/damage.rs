@@ -189,7 +189,7 @@ async fn a_node_sets_a_damaged_folder_aside_and_copies_from_the_others() {
     quorate(&cluster.nodes[0], &["keyspace", "create", "orders", "--prefix", "/orders/"]);
     let wanted = quorate(&cluster.nodes[0], &["get", "--prefix", "a"]);
     quorate(&cluster.nodes[0], &["put", "/orders/1", &"x".repeat(9_000)]);
-    for (damaged, says) in [("log", "the data folder is damaged"), ("keyspaces/1/log", "of keyspace orders is damaged")]
+    for (damaged, says) in [("log", "the data folder is damaged"), ("keyspaces/1/log", "a new copy of keyspace orders")]
     {
         let node = &mut cluster.nodes[2];
         node.stop();

@@ -32,8 +32,13 @@ const BATCH_LEN_MAX: usize = 1_000;
 pub struct Journals {
     topology: Arc<Topology>,
     peers: Arc<Peers>,
-    /// When the last refresh began, and the nodes that it did not reach. Locked during a refresh, so that clients share one.
-    refreshed: Arc<Mutex<Option<(Instant, Vec<u32>)>>>,
+    /// The last refresh. Locked during a refresh, so that clients share one.
+    refreshed: Arc<Mutex<Option<Refresh>>>,
+}
+
+struct Refresh {
+    began: Instant,
+    unreached: Vec<u32>,
 }
 
 impl Journals {
@@ -61,14 +66,14 @@ impl Journals {
     pub fn refresh(&self, as_of: Instant) -> BoxFuture<'_, Vec<u32>> {
         Box::pin(async move {
             let mut refreshed = self.refreshed.lock().await;
-            if let Some((_, unreached)) = refreshed.as_ref().filter(|(began, _)| *began >= as_of) {
-                return unreached.clone();
+            if let Some(last) = refreshed.as_ref().filter(|last| last.began >= as_of) {
+                return last.unreached.clone();
             }
             let (began, others) = (Instant::now(), self.others());
             let answered = join_all(others.iter().map(|node| self.fetch(*node, REFRESH_WITHIN))).await;
             let unreached: Vec<_> =
                 others.iter().zip(answered).filter(|(_, did)| !did).map(|(node, _)| node.0).collect();
-            *refreshed = Some((began, unreached.clone()));
+            *refreshed = Some(Refresh { began, unreached: unreached.clone() });
             unreached
         })
     }

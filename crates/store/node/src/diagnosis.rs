@@ -6,8 +6,8 @@
 //! | is refused | gossip has heard that it leaves | was stopped |
 //! | is refused | | has ended |
 //! | is accepted | no hello comes | does not run |
-//! | fails otherwise | its datagrams arrive | is behind a network that works in one direction |
-//! | fails otherwise | | is cut off, or its machine is down |
+//! | times out, or has no route | its datagrams arrive | is behind a network that works in one direction |
+//! | times out, or has no route | | is cut off, or its machine is down |
 //!
 //! No decision depends on this.
 
@@ -33,6 +33,8 @@ use crate::membership::{Membership, Standing};
 const GRACE: Duration = Duration::from_millis(200);
 /// How long a connection may take. It covers one lost SYN.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+/// Gossip turns to a node that it takes for dead about twice in this time.
+const HEARD_WITHIN: Duration = Duration::from_secs(60);
 /// The pause between two examinations of a node.
 const EXAMINE_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -99,7 +101,8 @@ impl Diagnosis {
     async fn examine(&self, node: NodeId, lost_at: Instant) -> Option<String> {
         let address = self.exchange.last_address(node).filter(|_| self.exchange.is_peer(node))?;
         // This is read first: a datagram that arrives during the examination may only mean that the network has healed.
-        let is_heard = self.membership.last_datagram(node).is_some_and(|at| at > lost_at);
+        let is_heard =
+            self.membership.last_datagram(node).is_some_and(|at| at > lost_at && clock::now() - at < HEARD_WITHIN);
         match self.exchange.dial(node).await {
             Ok(_) => return None,
             Err(HelloError::Silent) => {}
@@ -115,6 +118,9 @@ impl Diagnosis {
             // It may have started, or the network may have healed, since the dial.
             Ok(Ok(())) if self.exchange.dial(node).await.is_ok() => return None,
             Ok(Ok(())) => "its process is paused or stuck, since its machine accepts connections and nothing answers",
+            Ok(Err(kind)) if !matches!(kind, ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) => {
+                return Some(format!("this node cannot open a connection to {address} ({kind})"));
+            }
             _ if is_heard => {
                 "its datagrams arrive and connections to it fail, so the network passes only one direction, or no TCP"
             }

@@ -119,10 +119,12 @@ impl PeerTls {
         Box::pin(async move {
             let rotation = rotation::Rotation { tls: &self, config, keyspace, directory, membership };
             let refresh = async || self.change(Source::refresh).await;
-            tokio::join!(
-                self.repeat("the certificates for other nodes stay as they are", refresh),
-                self.repeat("this node cannot follow the change of the CA yet", async || rotation.step().await),
-            );
+            let refused = |why: &str| {
+                let notice = Notice::new(Kind::CertificateRefused, "the certificates for other nodes stay as they are");
+                notice.because(why).record();
+            };
+            let behind = |why: &str| tracing::warn!("this node cannot follow the change of the CA yet: {why}");
+            tokio::join!(self.repeat(refresh, &refused), self.repeat(async || rotation.step().await, &behind));
         })
     }
 
@@ -166,14 +168,14 @@ impl PeerTls {
         changing.await?
     }
 
-    /// Does `work` again and again while TLS is on. A failure that lasts is logged once.
-    async fn repeat(&self, consequence: &str, work: impl AsyncFn() -> anyhow::Result<()>) {
+    /// Does `work` again and again while TLS is on. A failure that lasts is reported once.
+    async fn repeat(&self, work: impl AsyncFn() -> anyhow::Result<()>, report: &dyn Fn(&str)) {
         let (mut settings, mut logged) = (self.security().changes(), None);
         while settings.wait_for(Option::is_some).await.is_ok() {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let failure = work().await.err().map(|error| format!("{error:#}"));
             if let Some(why) = failure.as_ref().filter(|_| failure != logged) {
-                Notice::new(Kind::CertificateRefused, consequence).because(why).record();
+                report(why);
             }
             logged = failure;
         }

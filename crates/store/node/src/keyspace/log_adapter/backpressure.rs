@@ -26,21 +26,19 @@ impl LogAdapter {
             return; // the next batch tries again
         }
         self.is_full = full;
-        let name = &self.options.name;
-        if !full {
-            return self.notice(Kind::DiskFreed, &format!("has room for {name} again")).record();
-        }
-        let reason = if self.options.store.is_short_of_space() {
-            "the store has no room on its disk, which is full"
-        } else if cx.wal().is_short_of_space() {
-            "the log has no room on its disk, which is full"
+        if full && self.options.store.is_short_of_space() {
+            self.notice_full_disk("the store has no room on its disk, which is full");
+        } else if full && cx.wal().is_short_of_space() {
+            self.notice_full_disk("the log has no room on its disk, which is full");
+        } else if full {
+            // Heavy load can do this at each checkpoint, so it is no event.
+            tracing::warn!(
+                "the log has no room within `log_bytes`: this node takes no new work until a checkpoint of the store has cut \
+                 it; should that last, set a larger `log_bytes` and start the node again"
+            );
         } else {
-            "the log has no room within `log_bytes` until a checkpoint of the store has cut it; should that last, set a larger \
-             `log_bytes` and start the node again"
-        };
-        self.notice(Kind::DiskFull, &format!("takes no new work for {name} until it has room"))
-            .because(reason)
-            .record();
+            self.notice_room();
+        }
     }
 
     /// Remembers since when the head has refused new work without committing anything.

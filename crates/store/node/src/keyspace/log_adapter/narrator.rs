@@ -170,7 +170,10 @@ impl Story<'_> {
                 let reason = format!("a joiner needs a live tail to copy from: {}", self.reason(node, finding));
                 vec![about(Kind::LeaderChanged, node, "moves from the tail to the front of").because(reason)]
             }
-            Change::Lead(node) => vec![about(Kind::LeaderChanged, node, "is the head of").because(ASKED)],
+            Change::Lead(node) => {
+                let reason = "an operator or an earlier leader asked for that";
+                vec![about(Kind::LeaderChanged, node, "is the head of").because(reason)]
+            }
             Change::Reopen => {
                 let reason = format!("enough members have its data again: {members}");
                 vec![Notice::new(Kind::ChainReopened, format!("writes to {name} go on")).because(reason)]

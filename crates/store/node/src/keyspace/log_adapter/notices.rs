@@ -1,4 +1,4 @@
-//! The events of one keyspace that its own loop sees: alarms, and the leader of a log that is ordered by consensus.
+//! The events of one keyspace that its own loop sees: a full disk, alarms, and the leader of a log that is ordered by consensus.
 
 use quorate_events::{Kind, Notice};
 use quorate_kv::{Alarm, AlarmKind};
@@ -7,11 +7,14 @@ use quorate_runtime::host::AdapterContext;
 
 use super::{LogAdapter, Member, Role};
 
-/// What the loop has seen last. Each is `None` at first, so that a keyspace that starts or wakes up reports no change.
+/// What the loop has seen last. It knows no alarms and no leader at first, so that a keyspace that starts or wakes up reports no change.
 #[derive(Default)]
 pub(super) struct Noticed {
     alarms: Option<Vec<Alarm>>,
+    /// The index of the log at which `alarms` was read.
+    alarms_at: u64,
     leader: Option<NodeId>,
+    is_disk_full: bool,
 }
 
 impl LogAdapter {
@@ -19,6 +22,20 @@ impl LogAdapter {
     pub(super) fn notice(&self, kind: Kind, what: &str) -> Notice {
         let me = self.options.me.0;
         Notice::new(kind, format!("node {me} {what}")).node(me).keyspace(&self.options.name)
+    }
+
+    pub(super) fn notice_full_disk(&mut self, reason: &str) {
+        self.noticed.is_disk_full = true;
+        let what = format!("takes no new work for {} until it has room", self.options.name);
+        self.notice(Kind::DiskFull, &what).because(reason).record();
+    }
+
+    pub(super) fn notice_room(&mut self) {
+        if std::mem::take(&mut self.noticed.is_disk_full) {
+            self.notice(Kind::DiskFreed, &format!("has room for {} again", self.options.name)).record();
+        } else {
+            tracing::info!("there is room again");
+        }
     }
 
     /// Records that this node has taken the lead from another one. The `_system` log decides on the heads of chains.
@@ -38,14 +55,22 @@ impl LogAdapter {
         if !self.catch_up.is_done() {
             return; // the log may be replaying alarms of long ago
         }
-        let view = self.member(cx).machine().view();
+        let member = self.member(cx);
+        let applied = member.standing().applied;
+        if std::mem::replace(&mut self.noticed.alarms_at, applied) == applied {
+            return;
+        }
+        let store = member.machine();
+        let view = store.view();
+        let quota_bytes = self.decisions().quota_bytes(self.options.keyspace).unwrap_or(store.quota_bytes());
         let alarms = view.alarms();
         let Some(before) = self.noticed.alarms.replace(alarms.clone()).filter(|_| self.is_head(cx)) else { return };
         let name = &self.options.name;
         for alarm in alarms.iter().filter(|alarm| !before.contains(alarm)) {
             let reason = match alarm.kind {
-                AlarmKind::NoSpace => format!("it holds {} bytes, and has reached its quota", view.bytes_in_use()),
-                AlarmKind::Corrupt => "its members hold different data".to_owned(),
+                AlarmKind::NoSpace if quota_bytes == 0 => "a client raised it".to_owned(),
+                AlarmKind::NoSpace => format!("it holds {} bytes, and its quota is {quota_bytes}", view.bytes_in_use()),
+                AlarmKind::Corrupt => "its members hold different data, or a client raised it".to_owned(),
             };
             let message = format!("keyspace {name} has the alarm {}, and refuses writes", alarm_name(alarm));
             Notice::new(Kind::AlarmRaised, message).keyspace(name).because(reason).record();

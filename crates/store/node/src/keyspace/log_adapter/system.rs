@@ -262,7 +262,7 @@ impl SystemAdapter {
         self.known_version = known;
         let published = self.published();
         let state = newer(&published, log);
-        self.narrator.notices(&published, state, log.status().leads).into_iter().for_each(Notice::record);
+        let notices = self.narrator.notices(&published, state, log.status().leads);
         // A removed node that is still a member of the log stays connected, because its vote may be needed to replace it as a member.
         let members = log.members().nodes();
         let is_needed = |node: &NodeId| state.nodes.contains_key(node) || members.contains(node);
@@ -276,6 +276,7 @@ impl SystemAdapter {
         self.peers.extend(others.map(|(node, registered)| (*node, registered.addresses.peer.clone())));
         self.directory.send_replace(Directory { state: Arc::new(state.clone()), system: members.to_vec() });
         cx.set_peers(&self.peers);
+        notices.into_iter().for_each(Notice::record);
     }
 
     /// Whether this node should rewrite its own log, because the members of the `_system` log have changed and it is this node's turn.

@@ -105,10 +105,11 @@ impl KeyspaceInstance {
         };
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut locked_since = None;
+        let mut recorded = None;
         while !*stopped.borrow() {
             let began = Instant::now();
             let once = || runtime.block_on(self.once(stopped.clone()));
-            match catch_unwind(AssertUnwindSafe(once)) {
+            let failure = match catch_unwind(AssertUnwindSafe(once)) {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) if runtime.block_on(self.repair(&error)) => continue,
                 // Views that this node still holds may keep the files open for a moment after the previous loop has ended.
@@ -116,16 +117,19 @@ impl KeyspaceInstance {
                     std::thread::park_timeout(LOCKED_CHECK_INTERVAL);
                     continue;
                 }
-                Ok(Err(error)) => {
-                    self.notice(Kind::KeyspaceFailed, "cannot run").because(format!("{error:#}")).record()
-                }
-                Err(_) => self.notice(Kind::KeyspaceFailed, "cannot run").because("an invariant is broken").record(),
-            }
+                Ok(Err(error)) => format!("{error:#}"),
+                Err(_) => "an invariant is broken".to_owned(),
+            };
             self.context.publish(self.number, None);
             if began.elapsed() > PAUSE_MAX {
                 // The instance ran well for a while.
                 backoff.reset();
                 locked_since = None;
+                recorded = None;
+            }
+            if recorded.as_ref() != Some(&failure) {
+                self.notice(Kind::KeyspaceFailed, "cannot run").because(&failure).record();
+                recorded = Some(failure);
             }
             let pause = backoff.next_pause();
             runtime.block_on(async { tokio::time::timeout(pause, until_stopped(stopped.clone())).await.ok() });
