@@ -89,7 +89,7 @@ def test_a_node_that_missed_a_change_refuses(cluster, users):
 
 def test_the_log_says_how_to_list_members_without_a_login(cluster, users):
     assert LOGIN in users.ask("POST /v3/cluster/member/list", {}, "anybody")
-    assert "--public-member-list" in cluster[0].said()
+    cluster[0].says("--public-member-list")
 
 
 def test_an_operator_sees_the_nodes_without_a_majority(cluster, users):

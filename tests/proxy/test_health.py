@@ -149,6 +149,7 @@ def test_an_agent_drains_and_limits_its_target(binary):
                 tell(b"down #disk full\n")
                 assert ask(first, b"x") == b"x" and not is_served()
             tell(b"up " * 1000)
-            assert not is_served() and "longer than 512" in proxy.said()
+            proxy.says("longer than 512")
+            assert not is_served()
             proxy.reconfigure(service("a", port, [target.address], plain))
             until("the end of the agent's word", is_served)

@@ -129,7 +129,7 @@ def test_the_mistakes_of_clients_are_logged_between_two_signals_only(binary):
     with Proxy(binary, service("web", port, []), *JSON) as proxy:
         err(b"GET /before HTTP/1.1\r\n\r\n")
         proxy.signal(signal.SIGUSR1)
-        assert first(proxy, "the log level is debug")["for_s"] == 600
+        assert first(proxy, "the log level is debug")["duration_ms"] == 600_000
         err(b"GET /between HTTP/1.1\r\n\r\n")
         err(b"GET / HTTP/1.1\r\nno colon\r\n\r\n")
         proxy.says("invalid HTTP header")

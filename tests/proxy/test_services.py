@@ -241,7 +241,8 @@ def test_a_proxy_outlives_nodes_compaction_and_the_cluster(operator):
             until("the change at another node", lambda: names(port) == {"b": 8})
             operator.cluster.kill()
             until("the outage", lambda: b"quorate_proxy_follows_cluster 0" in fetch(admin, "/metrics").body)
-            assert fetch(admin, "/health").status == 200 and "lost the cluster" in proxy.said()
+            assert fetch(admin, "/health").status == 200
+            proxy.says("lost the cluster")
             for node in operator.cluster:
                 node.start()
             change(f"service update web --to {c.address}")

@@ -28,7 +28,7 @@ def node(binary, folder):
 def test_a_level_is_set_for_a_time_and_ends_by_itself(node):
     node.request("GET /v1/kv/before")
     [row] = json.loads(node.quorate("log-level", "set", "debug", "--for", "1h", "--output", "json"))
-    assert (row["level"], row["configured"]) == ("debug", "info") and 3_500_000 < row["remaining_ms"] <= 3_600_000
+    assert (row["level"], row["configured"]) == ("debug", "info") and 3_500_000 < row["left_ms"] <= 3_600_000
     node.request("PUT /v1/kv/a?lease=99", "x")
     assert first(node, "a request was refused", call="PUT /v1/kv/{key}")["cause"] == "requested lease not found"
     assert node.request("PUT /v1/log-level", {"level": "error", "duration_ms": 300}).status == 200
@@ -83,6 +83,7 @@ def test_debug_shows_no_value_password_or_token(node):
         ("POST /v3/kv/put", {"key": b64("a"), "lease": "secret-value"}, {}),
         ("POST /v3/auth/authenticate", {"name": "root", "password": "secret-guess"}, {}),
         ("POST /v1/txn", {"then": ["secret-value"]}, {}),
+        ("POST /", {}, {"x-amz-target": "AWSStepFunctions.secret-target"}),
         ("GET /v1/kv/a", None, {"authorization": "secret-token"}),
         ("POST /", {"definition": "secret-value"}, {"x-amz-target": "AWSStepFunctions.CreateStateMachine"}),
     ]:

@@ -172,7 +172,7 @@ def test_a_branch_that_is_rolled_back_by_hand_fails_its_task_and_is_listed_until
     [branch] = bank.listed()
     assert (branch["state"], branch["gid"], branch["execution"]) == ("mixed", gid, execution), branch
     assert f"{HOST}:{bank.relay.port}" in bank.cluster.quorate("commit", "show", branch["id"])
-    assert gid in bank.node.log.read_text()
+    bank.node.wait_until("the log names the transaction", lambda: gid in bank.node.log.read_text())
     bank.until_metric_is(1)
     bank.refuses("the decision is to commit", "commit", "resolve", branch["id"], "--abort")
     bank.target.ask("UPDATE account SET balance = balance + 1 WHERE id = 1")

@@ -32,8 +32,8 @@ const BANS: &[Ban] = &[
     Ban {
         text: "SystemTime",
         within: &["crates"],
-        except: &["crates/core/runtime/src/clock.rs"],
-        why: "the wall clock is read in one place, and nothing that must be right depends on it",
+        except: &["crates/core/runtime/src/clock.rs", "crates/core/logging/src/line.rs"],
+        why: "only the runtime's clock and the log's timestamps read the wall clock, and nothing that must be right depends on it",
     },
     Ban {
         text: "thread::sleep",

@@ -82,7 +82,6 @@ impl Server {
         // The kernel fills a huge page with zeros, which can take milliseconds in some virtual machines. Meanwhile the one thread that all
         // clients wait for stands still. A kernel that cannot turn huge pages off is no reason not to serve.
         let _ = rustix::thread::disable_transparent_huge_pages(true);
-        log_broken_invariants();
         files::raise();
         // The configuration may be among the files that this replaces, so it is read again afterwards.
         recovery::finish_replacement(&Config::read(path)?.data)?;
@@ -151,15 +150,6 @@ impl Overrides {
         exposure::metrics_ports(&config)?;
         Ok(config)
     }
-}
-
-/// Logs a broken invariant in one line, on whichever thread it is found. The host and `Node::open` then end the node.
-fn log_broken_invariants() {
-    std::panic::set_hook(Box::new(|broken| {
-        let place = broken.location().map(ToString::to_string).unwrap_or_default();
-        let text = broken.payload_as_str().unwrap_or("no message");
-        tracing::error!("a broken invariant at {place}: {text}");
-    }));
 }
 
 /// Waits for SIGINT or SIGTERM.

@@ -8,7 +8,7 @@ use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use quorate_frontend::Error;
 use quorate_sigv4 as sigv4;
-use quorate_workflow_host::{Exception, REQUEST_BYTES_MAX, Workflows, exception};
+use quorate_workflow_host::{Exception, REQUEST_BYTES_MAX, TARGETS, Workflows, exception};
 use tonic::body::Body;
 
 use crate::pages::response;
@@ -30,8 +30,10 @@ pub(super) fn is_call<B>(request: &Request<B>) -> bool {
 }
 
 pub(super) async fn respond(services: &Services, workflows: &Workflows, request: Request<Incoming>) -> Response<Body> {
-    let target = request.headers().get(TARGET).cloned();
-    let operation = target.as_ref().and_then(|target| target.to_str().ok()?.rsplit('.').next()).unwrap_or_default();
+    // Anybody can send any text here, and the log merges its lines by the operation.
+    let target = request.headers().get(TARGET).and_then(|target| target.to_str().ok());
+    let known = TARGETS.iter().copied().find(|&known| Some(known) == target);
+    let operation = known.and_then(|known| known.rsplit('.').next()).unwrap_or("unknown");
     let asked = Asked::new(["StepFunctions", operation], services.client());
     let asked = if WAITING.contains(&operation) { asked.waiting() } else { asked };
     let answered = asked.time(pin!(answer(services, workflows, request))).await;

@@ -1,7 +1,7 @@
 //! The least level that is logged. An operator can override it while the process runs, for a time or until it ends.
 
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,10 @@ use crate::{output, settings};
 
 /// The level in force, for the question that each line asks. It is written under the lock of [`OVERRIDE`].
 static LEAST: AtomicU8 = AtomicU8::new(Level::Info as u8);
+/// When the override ends, counted from [`EPOCH`]. Each line asks that too, and it is written under the same lock.
+static ENDS_MS: AtomicU64 = AtomicU64::new(NEVER);
+const NEVER: u64 = u64::MAX;
+static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 static OVERRIDE: Mutex<Option<Override>> = Mutex::new(None);
 
 /// How much a line matters.
@@ -52,7 +56,7 @@ impl Level {
 #[derive(Clone, Copy)]
 struct Override {
     level: Level,
-    until: Option<Instant>,
+    duration: Option<Duration>,
 }
 
 /// The level of this process.
@@ -76,8 +80,7 @@ pub fn level() -> LevelInForce {
 
 /// Overrides the level for `duration`, or else until the process ends.
 pub fn set_level(level: Level, duration: Option<Duration>) {
-    let until = duration.and_then(|duration| Instant::now().checked_add(duration));
-    change(&mut lock(), Some(Override { level, until }));
+    change(&mut lock(), Some(Override { level, duration }));
 }
 
 /// Returns to the level with which the process started.
@@ -91,23 +94,30 @@ pub(crate) fn begin(level: Level) {
 
 /// Ends an override whose time is over. Returns how long the override in force lasts.
 pub(crate) fn expire() -> Option<Duration> {
-    let mut set = lock();
-    let remaining = (*set)?.until?.checked_duration_since(Instant::now());
-    if remaining.is_none() {
-        change(&mut set, None);
+    let left = || match ENDS_MS.load(Ordering::Relaxed) {
+        NEVER => None,
+        ends_ms => Some(Duration::from_millis(ends_ms).saturating_sub(EPOCH.elapsed())),
+    };
+    if left()?.is_zero() {
+        let mut set = lock();
+        // Another thread may have changed the level meanwhile.
+        if left()?.is_zero() {
+            change(&mut set, None);
+        }
     }
-    remaining
+    left()
 }
 
 /// Says the change at any level, so that the reader of a log knows why lines begin or cease.
 fn change(set: &mut Option<Override>, new: Option<Override>) {
     *set = new;
+    let ends = new.and_then(|new| EPOCH.elapsed().checked_add(new.duration?));
+    ENDS_MS.store(ends.and_then(|ends| u64::try_from(ends.as_millis()).ok()).unwrap_or(NEVER), Ordering::Relaxed);
     let level = new.map_or(settings().level, |new| new.level);
     LEAST.store(level as u8, Ordering::Relaxed);
     let mut line = Line::new(Level::Info, format!("the log level is {} now", level.name()));
-    if let Some(until) = new.and_then(|new| new.until) {
-        let seconds = until.saturating_duration_since(Instant::now()).as_secs_f64().round() as u64;
-        line.add("for_s", seconds.into());
+    if let Some(duration) = new.and_then(|new| new.duration) {
+        line.add("duration_ms", u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).into());
     }
     output::announce(&line);
 }

@@ -16,7 +16,8 @@
 //! tracing::warn!(service, target, %cause, %client, path, "a target failed");
 //! ```
 //!
-//! Rejected: `tracing-subscriber`. It writes in the thread that logs, and can merge nothing. What remains of it is the layout of a line.
+//! Rejected: `tracing-subscriber`. With `tracing-appender` and `reload` it has a writing thread and a level that can change. But it
+//! merges no repeats, bounds its queue in lines and not in bytes, and does not escape all that lets a client's text forge a line.
 
 mod escape;
 mod level;
@@ -33,7 +34,7 @@ use std::time::Duration;
 pub use escape::harmless;
 pub use level::{Level, LevelInForce, level, set_level, unset_level};
 pub use line::Format;
-pub use output::flush;
+pub use output::{flush, last_words};
 pub use stage::{Stage, Stages, Waiting};
 pub use stopwatch::{Stopwatch, is_slow};
 
@@ -50,7 +51,8 @@ pub struct Settings {
     pub slow_request: Option<Duration>,
 }
 
-/// Starts the log of a server. No thread waits for standard error, and repeats are merged. Call [`flush`] before the process ends.
+/// Starts the log of a server. No thread waits for standard error, repeats are merged, and panics are logged. Call [`flush`] before
+/// the process ends.
 ///
 /// # Errors
 /// When there is no thread for the log.
@@ -59,7 +61,19 @@ pub fn start(settings: Settings) -> std::io::Result<()> {
     level::begin(settings.level);
     output::start()?;
     subscriber::install(output::enqueue);
+    std::panic::set_hook(Box::new(log_panic));
     Ok(())
+}
+
+/// Logs a panic in one line, and waits for it to be written, since the process may end at once. People search for both wordings.
+fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
+    let place = panic.location().map(ToString::to_string).unwrap_or_default();
+    let text = panic.payload_as_str().unwrap_or("no message");
+    let mut line = line::Line::error(&format!("a broken invariant at {place}: {text}"));
+    let thread = std::thread::current();
+    line.add("cause", format!("thread '{}' panicked at {place}", thread.name().unwrap_or("unnamed")).into());
+    output::enqueue_last(&line);
+    flush();
 }
 
 /// Starts the log of a command that ends by itself. Each line is written at once, in order with what the command prints.

@@ -6,8 +6,8 @@
 //! ```
 
 use std::fmt::{self, Write as _};
+use std::time::SystemTime;
 
-use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Map, Value};
 use time::OffsetDateTime;
 use tracing::field::{Field, Visit};
@@ -59,6 +59,11 @@ pub(crate) struct Line {
 impl Line {
     pub fn new(level: Level, message: String) -> Self {
         Self { time: Timestamp::now(), level, message, fields: Vec::new() }
+    }
+
+    /// An error that does not come through `tracing`.
+    pub fn error(message: &str) -> Self {
+        Self::new(Level::Error, cut(message, MESSAGE_BYTES_MAX))
     }
 
     pub fn add(&mut self, name: &'static str, value: Value) {
@@ -152,8 +157,8 @@ pub(crate) struct Timestamp(OffsetDateTime);
 
 impl Timestamp {
     pub fn now() -> Self {
-        let now = clock_gettime(ClockId::Realtime);
-        Self(OffsetDateTime::UNIX_EPOCH.saturating_add(time::Duration::new(now.tv_sec, now.tv_nsec as i32)))
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Self(OffsetDateTime::UNIX_EPOCH.saturating_add(time::Duration::try_from(now).unwrap_or(time::Duration::MAX)))
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -15,9 +16,12 @@ use crate::{Format, Level, level, settings};
 
 /// How much may wait for standard error.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
+/// Beyond this, not even panics and last words are queued.
+const LAST_BYTES_MAX: usize = 2 * QUEUE_BYTES_MAX;
 /// How long an ending process waits for its last lines to be written.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
+static HAS_WRITER: AtomicBool = AtomicBool::new(false);
 static QUEUE: LazyLock<Mutex<Queue>> = LazyLock::new(Mutex::default);
 /// Wakes the writer, and those who wait for it.
 static HAS_WORK: Condvar = Condvar::new();
@@ -36,8 +40,23 @@ struct Queue {
 
 impl Queue {
     fn push(&mut self, line: &Line) {
-        let text = line.print(style());
-        if self.bytes + text.len() > QUEUE_BYTES_MAX {
+        self.push_within(line.print(style()), QUEUE_BYTES_MAX);
+    }
+
+    /// Queues the text behind all that was logged, even if the queue is full for other lines.
+    fn push_last(&mut self, text: String) {
+        self.push_counts();
+        self.push_within(text, LAST_BYTES_MAX);
+    }
+
+    fn push_counts(&mut self) {
+        for count in self.repeats.take_counts() {
+            self.push(&count);
+        }
+    }
+
+    fn push_within(&mut self, text: String, bytes_max: usize) {
+        if self.bytes + text.len() > bytes_max {
             self.dropped += 1;
             return;
         }
@@ -58,7 +77,9 @@ impl Queue {
 }
 
 pub(crate) fn start() -> io::Result<()> {
-    std::thread::Builder::new().name("log".to_owned()).spawn(write_for_ever).map(drop)
+    std::thread::Builder::new().name("log".to_owned()).spawn(write_for_ever)?;
+    HAS_WRITER.store(true, Ordering::Relaxed);
+    Ok(())
 }
 
 /// Queues a line, unless it is a repeat.
@@ -74,6 +95,25 @@ pub(crate) fn announce(line: &Line) {
     lock().push(line);
 }
 
+/// Queues a line that is never merged, past the limit of other lines.
+pub(crate) fn enqueue_last(line: &Line) {
+    let text = line.print(style());
+    lock().push_last(text);
+}
+
+/// Says why the process ends, even if the queue is full: as `PROGRAM: WHY`, unescaped, or as an error in JSON. Call [`flush`] afterwards.
+pub fn last_words(program: &str, why: &str) {
+    let text = match settings().format {
+        Format::Json => Line::error(why).print(Style::Json),
+        Format::Text => format!("{program}: {why}\n"),
+    };
+    if HAS_WRITER.load(Ordering::Relaxed) {
+        lock().push_last(text);
+    } else {
+        write(&text);
+    }
+}
+
 pub(crate) fn write_at_once(line: Line) {
     write(&line.print(style()));
 }
@@ -81,9 +121,7 @@ pub(crate) fn write_at_once(line: Line) {
 /// Writes what waits, and the counts of repeats, within 2 s. Call it before the process ends or executes another program.
 pub fn flush() {
     let mut queue = lock();
-    for count in queue.repeats.take_counts() {
-        queue.push(&count);
-    }
+    queue.push_counts();
     drop(IS_WRITTEN.wait_timeout_while(queue, FLUSH_MAX, |queue| queue.bytes > 0));
 }
 
@@ -127,4 +165,18 @@ fn style() -> Style {
 
 fn lock() -> MutexGuard<'static, Queue> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_takes_last_words() {
+        let mut queue = Queue { bytes: QUEUE_BYTES_MAX, ..Queue::default() };
+        queue.push(&Line::error("dropped"));
+        queue.push_last("why".to_owned());
+        assert_eq!(queue.dropped, 1);
+        assert_eq!(queue.lines, ["why"]);
+    }
 }

@@ -6,7 +6,7 @@
 //! | any other | level, message and all fields | the first ten times |
 //!
 //! Further ones are counted. At the end of each period the latest of them is printed, with the count as `repeated` and its own time as
-//! `last`. A line is forgotten after a period in which it did not come.
+//! `last`. Of lines with `total_ms`, the slowest is printed instead. A line is forgotten after a period in which it did not come.
 //!
 //! Clients have a say in how many different lines there are. When the table of their lines is full, further ones are merged by their
 //! message alone, of which the program has only a few. When the other table is full, further lines are printed as they come.
@@ -33,6 +33,8 @@ pub(crate) struct Repeats {
     of_clients: HashMap<u64, Run>,
     others: HashMap<u64, Run>,
     hasher: RandomState,
+    /// The earliest end of a period, so that the tables are not searched for each line.
+    next_end: Option<Instant>,
 }
 
 /// The occurrences of one line.
@@ -41,7 +43,7 @@ struct Run {
     has_come_again: bool,
     /// How many more are printed at once.
     allowance: u32,
-    /// The latest one that was not printed, and how many were not.
+    /// The slowest or else the latest one that was not printed, with the time of the latest, and how many were not.
     held: Option<(Line, u64)>,
 }
 
@@ -61,19 +63,26 @@ impl Repeats {
             }
             key = hash(0);
         }
+        self.next_end.get_or_insert(now + PERIOD); // no running period ends later than a new one
         let run = table.entry(key).and_modify(|run| run.has_come_again = true);
         let run = run.or_insert(Run { period_ends: now + PERIOD, has_come_again: false, allowance, held: None });
         if run.allowance > 0 {
             run.allowance -= 1;
             return Some(line);
         }
-        let count = run.held.take().map_or(0, |(_, count)| count);
-        run.held = Some((line, count + 1));
+        run.held = Some(match run.held.take() {
+            Some((held, count)) if total_ms(&held) > total_ms(&line) => (Line { time: line.time, ..held }, count + 1),
+            Some((_, count)) => (line, count + 1),
+            None => (line, 1),
+        });
         None
     }
 
     /// Ends the periods that are over, and returns their counts.
     pub fn end_periods(&mut self, now: Instant) -> Vec<Line> {
+        if self.next_end.is_none_or(|end| now < end) {
+            return Vec::new();
+        }
         let mut counts = Vec::new();
         for table in [&mut self.of_clients, &mut self.others] {
             table.retain(|_, run| {
@@ -85,6 +94,7 @@ impl Repeats {
                 std::mem::take(&mut run.has_come_again)
             });
         }
+        self.next_end = self.of_clients.values().chain(self.others.values()).map(|run| run.period_ends).min();
         counts
     }
 
@@ -95,7 +105,7 @@ impl Repeats {
 
     /// When [`Self::end_periods`] has something to do next.
     pub fn next_end(&self) -> Option<Instant> {
-        self.of_clients.values().chain(self.others.values()).map(|run| run.period_ends).min()
+        self.next_end
     }
 }
 
@@ -107,6 +117,10 @@ impl Run {
         line.add("last", last.to_string().into());
         Some(line)
     }
+}
+
+fn total_ms(line: &Line) -> Option<u64> {
+    line.fields.iter().find(|(name, _)| *name == "total_ms")?.1.as_u64()
 }
 
 #[cfg(test)]
@@ -143,6 +157,16 @@ mod tests {
         assert_eq!(counts(&repeats.end_periods(now + PERIOD)), [40]);
         assert!(repeats.admit(line(&[]), now + PERIOD).is_none());
         assert_eq!(counts(&repeats.take_counts()), [1]);
+    }
+
+    #[test]
+    fn the_slowest_request_stands_for_the_merged_ones() {
+        let (mut repeats, now) = (Repeats::default(), Instant::now());
+        for ms in [1_000, 2_000, 30_000, 1_000] {
+            repeats.admit(line(&[("client", 1), ("total_ms", ms)]), now);
+        }
+        let merged = repeats.take_counts();
+        assert_eq!((total_ms(&merged[0]), counts(&merged)), (Some(30_000), vec![3]));
     }
 
     #[test]

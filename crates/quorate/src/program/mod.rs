@@ -6,11 +6,9 @@ mod leading_flags;
 mod man;
 
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
-use quorate_logging::Format;
 
 use crate::cli::shared::{harmless, harmless_lines, log};
 use commands::{Command, run};
@@ -35,7 +33,7 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if is_closed_output(&error) => ExitCode::SUCCESS, // the reader of our output has read enough
         Err(error) => {
-            report(&explain(&error));
+            quorate_logging::last_words("quorate", &explain(&error));
             ExitCode::FAILURE
         }
     }
@@ -68,16 +66,6 @@ fn run_with_log(command: Command) -> anyhow::Result<()> {
         None => quorate_logging::start_unbuffered(),
     }
     run(command)
-}
-
-/// Says why the command has failed, after all that it has logged. A program that reads a log of JSON gets nothing else.
-fn report(why: &str) {
-    if quorate_logging::settings().format == Format::Json {
-        tracing::error!("{why}");
-    } else {
-        quorate_logging::flush();
-        let _ = writeln!(std::io::stderr(), "quorate: {why}"); // nobody may be reading standard error
-    }
 }
 
 fn is_closed_output(error: &anyhow::Error) -> bool {

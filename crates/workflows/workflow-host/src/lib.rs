@@ -34,6 +34,8 @@ use caller::Sender;
 pub use caller::exception;
 use tasks::NodeTasks;
 
+/// Every `X-Amz-Target` that is known.
+pub const TARGETS: &[&str] = Api::TARGETS;
 /// The largest request.
 pub const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// How much memory the requests under way may take, in KiB; each counts as at least [`REQUEST_KIB_MIN`].

@@ -29,7 +29,7 @@ pub struct LogLevel {
     pub configured: Level,
     /// When the configured level returns, if `level` was set for a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub remaining_ms: Option<u64>,
+    pub left_ms: Option<u64>,
 }
 
 /// The level that a node's log should have.
@@ -46,7 +46,7 @@ pub struct NewLogLevel {
 /// Answers with the level, as JSON.
 pub(super) fn show() -> String {
     let LevelInForce { level, configured, remaining } = quorate_logging::level();
-    to_json(&LogLevel { level, configured, remaining_ms: remaining.map(|time| time.as_millis() as u64) })
+    to_json(&LogLevel { level, configured, left_ms: remaining.map(|time| time.as_millis() as u64) })
 }
 
 /// Sets the level.

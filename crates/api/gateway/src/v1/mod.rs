@@ -171,7 +171,8 @@ pub(crate) async fn respond(services: &Services, request: Request<Incoming>) -> 
         ROUTES.iter().filter(|(_, its, _)| its == method).find_map(|route| Some((route, parameter(route.2, path)?)));
     if let Some((&(route, _, pattern), parameter)) = matched {
         let asked = Asked::new([method.as_str(), pattern], services.client());
-        let waits = route == Route::TakeLock || head.uri.query().is_some_and(|query| query.contains("wait="));
+        let waits = route == Route::TakeLock
+            || head.uri.query().is_some_and(|query| query.split('&').any(|parameter| parameter.starts_with("wait=")));
         let asked = if waits { asked.waiting() } else { asked };
         let answered = asked.time(pin!(answer(services, route, parameter, &head, body))).await;
         return answered

@@ -82,6 +82,9 @@ impl ResponseBody {
 
     /// See [`Exchange::into_tunnel`].
     pub fn take_tunnel(&mut self) -> Option<(Stream, Bytes)> {
+        if let Some(trail) = &mut self.trail {
+            trail.release_buffer();
+        }
         match std::mem::replace(&mut self.content, Content::Failed(Failure::Closed)) {
             Content::Target(exchange) => exchange.into_tunnel(),
             _ => None,

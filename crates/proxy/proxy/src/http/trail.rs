@@ -74,6 +74,11 @@ impl Trail {
         }
     }
 
+    /// Copies the path out of the connection's read buffer, which a tunnel would otherwise keep for as long as it lasts.
+    pub fn release_buffer(&mut self) {
+        self.path = self.path.take().and_then(|path| PathAndQuery::try_from(path.path()).ok());
+    }
+
     pub fn enter(&self, stage: Stage) {
         let mut stopwatch = self.stopwatch.get();
         stopwatch.enter(stage as u8);

@@ -77,8 +77,8 @@ pub async fn log_level(remote: &Remote, command: LogLevelCommand) -> anyhow::Res
 
 fn table(rows: &[Row<'_>]) -> Table {
     let mut table = Table::new(&[left("endpoint"), left("level"), left("then")]);
-    for Row { endpoint, answer: LogLevel { level, configured, remaining_ms } } in rows {
-        let then = match remaining_ms {
+    for Row { endpoint, answer: LogLevel { level, configured, left_ms } } in rows {
+        let then = match left_ms {
             Some(ms) => format!("{} in {}", configured.name(), duration::approximate(Duration::from_millis(*ms))),
             None if level != configured => format!("{} after a restart", configured.name()),
             None => String::new(),

@@ -58,6 +58,7 @@ pub(super) async fn run() -> anyhow::Result<()> {
         }
         again.envs(log::variables());
         again.env(INSIDE, if as_root { "" } else { "-U --preserve-credentials " });
+        quorate_logging::flush();
         return Err(again.exec()).context("cannot run unshare");
     }
     let mut processes = Vec::new();
