@@ -141,6 +141,8 @@ struct Visits {
     /// The visits of each state that began while a `Map` ran.
     in_maps: BTreeMap<String, MapVisits>,
     running_map_count: usize,
+    /// The states that were entered since the outermost running `Map` was.
+    in_attempt: BTreeSet<String>,
     /// The ids of the failures that no event has followed.
     failures: BTreeSet<Option<u64>>,
 }
@@ -167,6 +169,11 @@ impl Visits {
             _ if kind == "ExecutionRedriven" => {
                 self.in_maps.values_mut().filter(|visits| !visits.resumes).for_each(|visits| visits.open_count = 0);
             }
+            // A retry starts all items again. The event does not name its `Map`, so that must be the only one that runs.
+            _ if kind == "MapStateStarted" && self.running_map_count == 1 => {
+                let attempt = std::mem::take(&mut self.in_attempt);
+                self.in_maps.retain(|name, _| !attempt.contains(name));
+            }
             Some(name) if kind.ends_with("StateExited") && !has_failed => {
                 self.last.insert(name.into(), Mark::Compensated);
             }
@@ -189,6 +196,9 @@ impl Visits {
             let visits = self.in_maps.entry(name.into()).or_default();
             visits.open_count += 1;
             visits.resumes = matches!(kind, "TaskStateEntered" | "ParallelStateEntered" | "MapStateEntered");
+            self.in_attempt.insert(name.into());
+        } else {
+            self.in_attempt.clear();
         }
         self.running_map_count += usize::from(kind == "MapStateEntered");
     }
