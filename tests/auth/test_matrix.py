@@ -242,6 +242,12 @@ def test_only_the_same_user_gets_a_remembered_answer(users, at):
     assert one != other and one == again
 
 
+@pytest.mark.parametrize("route", ["kv", "watch"])
+def test_a_refusal_names_no_keyspace(users, route):
+    for query in ("keyspace=default&prefix=far/", "keyspace=far", "keyspace=none"):
+        assert DENIED in users.ask(f"GET /v1/{route}?{query}", user=USER)
+
+
 def test_a_caller_is_told_who_it_is(users):
     assert users.do("GET /v1/whoami", user=ANYBODY) == {"authentication": True, "roles": [], "administrator": False}
     assert users.do("GET /v1/whoami", user=OWNER) == {"authentication": True, "user": OWNER, "roles": [OWNER], "administrator": False}

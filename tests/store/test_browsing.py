@@ -168,12 +168,14 @@ def test_a_keyspace_is_listed_and_watched_without_those_within_it(asked, keyspac
         assert [next(heard), next(heard)] == [first, last]
 
 
-def test_a_watch_of_a_keyspace_outlives_a_new_one_and_leaves_out_the_keys_that_it_hides(node):
+def test_a_watch_of_a_keyspace_ends_at_a_new_one_and_then_leaves_out_the_keys_that_it_hides(node):
     upgraded(node.cluster)
     node.call("lease/grant", ID=1, TTL=600)
     put(node, "/new/hidden", lease=1)
     with node.open("GET /v1/watch?keyspace=default") as stream:
         node.quorate("keyspace", "create", "new", "--prefix", "/new/", "--replication", "local", "--hide-existing")
+        assert b"read the keys again" in next(line for line in stream if line.startswith(b"data:"))
+    with node.open("GET /v1/watch?keyspace=default") as stream:
         node.do("DELETE /v1/leases/1")
         put(node, "after")
         assert next(changes(stream)) == "after"
@@ -231,7 +233,7 @@ def test_a_keyspace_that_is_down_is_named_and_hides_nothing_else(cluster):
     assert "keyspace one" in node.request("GET /v1/keys?prefix=/").text
     locks, shown = node.do("GET /v1/locks").json(), node.do(f"GET /v1/leases/{lease}").json()
     assert (len(locks["locks"]), locks["unreached"], len(shown["keys"]), shown["unreached"]) == (1, ["one"], 1, ["one"])
-    assert "keyspace one" in node.request("POST /v3/lease/timetolive", {"ID": str(int(lease, 16)), "keys": True}).text
+    assert len(node.call("lease/timetolive", ID=str(int(lease, 16)), keys=True)["keys"]) == 1
 
 
 def test_below_the_feature_level_a_node_answers_only_for_its_own_keyspaces(binary, folder):

@@ -143,7 +143,7 @@ struct Page {
 pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
     let query = Query::of(head, &["prefix", "keyspace", "limit", "after", "revision"])?;
     let (frontend, limit) = (services.frontend(), u64::from(page::limit(&query)?));
-    let Scope { prefix, keyspace } = Scope::of(frontend, &query)?;
+    let Scope { prefix, keyspace } = Scope::of(services, &query).await?;
     let span = match query.get("after") {
         None => Span::prefix(prefix.clone()),
         Some(last) if last.starts_with(&prefix) => after(&Span::prefix(prefix.clone()), last),

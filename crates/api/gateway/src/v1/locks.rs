@@ -32,10 +32,12 @@ use super::{leases, page};
 use crate::pages::{json_response, to_json};
 use crate::service::Services;
 use quorate_etcd::rpc::Rpc;
-use quorate_frontend::{Call, Error, Granted, LockRequest, Request, TERM_MS_MIN};
+use quorate_frontend::{Call, Error, Granted, LockRequest, Request, TERM_MS_MIN, offload_message};
 use quorate_node::keyspace::LeaseTime;
 use quorate_node::parse;
 
+/// For how many holders a list asks the time that they have left.
+const TIMED_HOLDERS_MAX: usize = 1_000;
 /// The default duration of a lock, and the longest one.
 const DURATION_MS: i64 = 10_000;
 const DURATION_MS_MAX: i64 = 24 * 3_600_000;
@@ -305,24 +307,30 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<B
     let limit = page::given_limit(&query)?.unwrap_or(u32::MAX);
     let (frontend, from) = (services.frontend(), page::first_after(&query));
     // One lock beyond the page shows that more follow.
-    let (places, unreached) = frontend.gate.places(&services.call(), prefix, from, limit.saturating_add(1)).await?;
-    let mut queues: BTreeMap<Bytes, Vec<KeyValue>> = BTreeMap::new();
-    for kv in places {
-        let name = Place::of(&kv).map(|place| Bytes::copy_from_slice(place.name())).unwrap_or_default();
-        queues.entry(name).or_default().push(kv);
-    }
-    let last = queues.keys().nth(limit as usize - 1).filter(|_| queues.len() > limit as usize);
-    let next = last.map(|last| page::next(LOCKS_PATH, &query, "after", last));
-    let mut locks: Vec<_> =
-        queues.into_iter().take(limit as usize).map(|(name, places)| row_of(&name, places)).collect();
+    let call = services.call();
+    let reading = frontend.gate.places(&call, prefix, from, limit.saturating_add(1));
+    let (places, unreached) = counted(services, Rpc::Range, reading).await?;
+    let (mut locks, last) = offload_message(move || first_rows(places, limit as usize)).await?;
+    let next = last.map(|last| page::next(LOCKS_PATH, &query, "after", &last));
 
-    let holders: Vec<_> = locks.iter_mut().flat_map(|lock| &mut lock.holders).collect();
+    let holders: Vec<_> = locks.iter_mut().flat_map(|lock| &mut lock.holders).take(TIMED_HOLDERS_MAX).collect();
     let ids: Result<Vec<_>, _> = holders.iter().map(|holder| parse::lease(&holder.lease)).collect();
     let times = leases::times(frontend, &ids.map_err(Refused::bad_request)?).await;
     for (holder, time) in holders.into_iter().zip(times) {
         holder.left_ms = left_ms(time);
     }
-    Ok(json_response(StatusCode::OK, &LockPage { locks, unreached, next }))
+    Ok(offload_message(move || json_response(StatusCode::OK, &LockPage { locks, unreached, next })).await?)
+}
+
+/// The first `limit` locks that have these places, and the name of the last one if more follow.
+fn first_rows(places: Vec<KeyValue>, limit: usize) -> (Vec<LockRow>, Option<Bytes>) {
+    let mut queues: BTreeMap<Bytes, Vec<KeyValue>> = BTreeMap::new();
+    for kv in places {
+        let name = Place::of(&kv).map(|place| Bytes::copy_from_slice(place.name())).unwrap_or_default();
+        queues.entry(name).or_default().push(kv);
+    }
+    let last = queues.keys().nth(limit - 1).filter(|_| queues.len() > limit).cloned();
+    (queues.into_iter().take(limit).map(|(name, places)| row_of(&name, places)).collect(), last)
 }
 
 /// How long a holder has left; `None` if its lock never ends by itself.

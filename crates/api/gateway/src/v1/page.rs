@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use quorate_control::swami::DEFAULT;
+use quorate_frontend::auth::Action;
 use quorate_frontend::{Error, Frontend};
 use quorate_kv::Span;
 use quorate_node::mounts::Mount;
 
 use super::error::Refused;
 use super::request::{Query, text};
+use crate::service::Services;
 
 /// How many entries a page has by default, and how many a client may ask for.
 const PAGE_LEN: u32 = 100;
@@ -48,11 +50,19 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    pub fn of(frontend: &Frontend, query: &Query) -> Result<Self, Refused> {
+    /// A caller who may not read the keys gets the same refusal whichever keyspace it names.
+    pub async fn of(services: &Services, query: &Query) -> Result<Self, Refused> {
         let asked = query.get("prefix").cloned().unwrap_or_default();
         let Some(name) = query.get("keyspace").map(|name| text(name)) else {
             return Ok(Self { prefix: asked, keyspace: None });
         };
+        let scope = Self::in_keyspace(services.frontend(), asked.clone(), name);
+        let span = Span::prefix(scope.as_ref().map_or(asked, |scope| scope.prefix.clone()));
+        services.authorize(Action::Read(&span)).await?;
+        scope
+    }
+
+    fn in_keyspace(frontend: &Frontend, asked: Bytes, name: String) -> Result<Self, Refused> {
         let mounts = frontend.mounts.all();
         let own = match mounts.iter().find(|mount| mount.is_open && !mount.is_internal() && mount.called() == name) {
             Some(mount) => mount.prefix.clone(),

@@ -12,6 +12,7 @@
 //! Whatever ends the stream is sent as an event of the type `error` that says what to do. An error that is known before the stream begins
 //! is the status of the answer instead: a browser that gets status 200 reconnects whenever the stream ends, for ever.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -68,13 +69,55 @@ pub(super) struct Watcher {
 struct OneKeyspace {
     mounts: Mounts,
     number: u32,
+    span: Span,
+    /// The prefixes of the keyspaces within it when the watcher began.
+    inner: BTreeSet<Bytes>,
 }
 
 impl OneKeyspace {
-    fn has(&self, key: &Bytes) -> bool {
-        let holder = self.mounts.holding([&Span::Key(key.clone())]);
-        holder.is_ok_and(|mount| mount.map_or(0, |mount| mount.number) == self.number)
+    fn new(mounts: Mounts, number: u32, span: Span) -> Self {
+        Self { inner: inner_prefixes(&mounts, &span), mounts, number, span }
     }
+
+    fn has(&self, key: &Bytes) -> bool {
+        !self.inner.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Fails unless the keyspace still has the same part of the span. Keys vanish and appear without an event when that changes.
+    fn check(&self) -> Result<(), Refused> {
+        let holder = self.mounts.holding([&Span::Key(self.span.start().clone())]);
+        let is_held = holder.is_ok_and(|mount| mount.map_or(0, |mount| mount.number) == self.number);
+        if is_held && inner_prefixes(&self.mounts, &self.span) == self.inner {
+            return Ok(());
+        }
+        Err(Refused::unavailable(
+            "the keyspaces with this prefix have changed: read the keys again (`GET /v1/kv?prefix=...`), then watch after the revision \
+             of that answer",
+        ))
+    }
+}
+
+/// The prefixes of the keyspaces that begin within `span`.
+fn inner_prefixes(mounts: &Mounts, span: &Span) -> BTreeSet<Bytes> {
+    let all = mounts.all();
+    let open = all.iter().filter(|mount| mount.is_open && !mount.is_internal()).map(|mount| mount.prefix.clone());
+    open.filter(|prefix| !span.start().starts_with(prefix) && Span::prefix(prefix.clone()).meets(span)).collect()
+}
+
+/// Waits until [`OneKeyspace::check`] fails; for ever if there is no such keyspace.
+async fn until_stale(only: Option<&OneKeyspace>) -> Refused {
+    if let Some(only) = only {
+        let mut changes = only.mounts.changes();
+        loop {
+            if let Err(refused) = only.check() {
+                return refused;
+            }
+            if changes.changed().await.is_err() {
+                break;
+            }
+        }
+    }
+    std::future::pending().await
 }
 
 impl Watcher {
@@ -83,7 +126,7 @@ impl Watcher {
         services.authorize(Action::Read(&wish.span)).await?; // so that a refusal is the status of the answer
         let outcome = services.admit(Rpc::Watch)?;
         let number = frontend.watches.keyspace_of(&wish.routed_span())?;
-        let only = wish.skips_inner.then(|| OneKeyspace { mounts: frontend.mounts.clone(), number });
+        let only = wish.skips_inner.then(|| OneKeyspace::new(frontend.mounts.clone(), number, wish.span.clone()));
         // Only in the default keyspace is it known whether any node orders writes.
         let requires_leader = number == 0;
         let (requests, asked) = mpsc::channel(2);
@@ -167,11 +210,11 @@ async fn spec_of(services: &Services, query: &Query) -> Result<WatchSpec, Refuse
         Some(key) if key.is_empty() => Err(Error::EmptyKey.into()),
         Some(key) => Ok(WatchSpec::new(Span::Key(key.clone()))),
         None => {
-            let Scope { prefix, keyspace } = Scope::of(frontend, query)?;
+            let Scope { prefix, keyspace } = Scope::of(services, query).await?;
             let span = Span::prefix(prefix);
             let skips_inner = match frontend.topology.number_of(&span) {
                 _ if keyspace.is_none() => false,
-                Ok(_) => frontend.topology.level() >= BROWSE_LEVEL, // so that the stream outlives a new keyspace
+                Ok(_) => frontend.topology.level() >= BROWSE_LEVEL, // so that a new keyspace always ends the stream alike
                 Err(Error::SeveralKeyspaces(..)) if frontend.topology.reaches_level(BROWSE_LEVEL).await => true,
                 Err(Error::SeveralKeyspaces(..)) => return Err(Error::NotUpgraded.into()),
                 Err(error) => return Err(error.into()),
@@ -199,7 +242,9 @@ async fn present_if_behind(services: &Services, span: &Span, after: Revision) ->
 /// The next text of a stream, and the rest of the stream unless that text says why it ends.
 async fn next_text(rest: Option<(Watcher, Interval)>) -> Option<(String, Option<(Watcher, Interval)>)> {
     let (mut watcher, mut heartbeat) = rest?;
+    let only = watcher.only.clone();
     let text = tokio::select! {
+        refused = until_stale(only.as_ref()) => Err(error(Err(refused))),
         answer = watcher.next() => match answer {
             Ok(answer) if answer.end.is_none() => encode(answer, watcher.only.clone()).await.map_err(|refused| error(Err(refused))),
             ended => Err(error(ended)),
@@ -217,6 +262,9 @@ async fn next_text(rest: Option<(Watcher, Interval)>) -> Option<(String, Option<
 
 /// Encodes one message of the watcher, on another thread if it is long.
 async fn encode(answer: WatchAnswer, only: Option<OneKeyspace>) -> Result<String, Refused> {
+    if let Some(only) = &only {
+        only.check()?;
+    }
     if answer.events.is_slow_to_encode() {
         Ok(offload_message(move || events(&answer, only.as_ref())).await?)
     } else {

@@ -2,23 +2,26 @@
 //! at a member. Not asked are keyspaces that sleep, since they have no leases.
 //!
 //! A page names the keyspaces that did not answer, so that one failed keyspace does not hide the others. etcd's `LeaseTimeToLive` has no
-//! field for that, and fails instead.
+//! field for that, and leaves their keys out.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
+use quorate_control::auth::{Resource, Verb};
 use quorate_control::swami::{DEFAULT, State};
 use quorate_kv::{KeyValue, LeaseId, Revision, Span};
 use quorate_node::keyspace::LeaseTime;
+use quorate_node::mounts::Mount;
 use tokio::time::timeout;
 
 use super::gate::Gate;
-use crate::auth::Action;
+use crate::auth::{Action, Need};
 use crate::error::{Error, Pending};
-use crate::request::{BROWSE_LEVEL, Call, Fits, LeasedRequest, NAMES_BYTES_MAX, Reply, Request, typed};
+use crate::offload_message;
+use crate::request::{BROWSE_LEVEL, Call, Fits, LeasedRequest, NAMES_BYTES_MAX, Reply, Request, Right, typed};
 
 /// How long a keyspace other than the default one may take to answer for a page, on a fast network.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -34,7 +37,7 @@ pub struct LeaseKeys {
     pub keys: Vec<Bytes>,
     /// Whether further keys follow.
     pub more: bool,
-    /// The keyspaces that did not answer.
+    /// The keyspaces that did not answer, as far as the caller may know them.
     pub unreached: BTreeSet<String>,
 }
 
@@ -64,7 +67,9 @@ impl Gate {
             self.authorize(call, Action::Request(&Request::TimeToLive(lease, true))).await?;
             // Each keyspace sends one key more than fits a page, which shows whether more follow.
             let request = LeasedRequest::Keys(lease, from, len_max.saturating_add(1));
-            let (all, unreached) = self.gather::<Bytes>(&Span::all(), &request).await;
+            let keyspaces = self.keyspaces_with_leases(&Span::all()).await;
+            let (all, unreached) = self.gather::<Bytes>(keyspaces, &request).await;
+            let unreached = self.known_to(call, unreached, DEFAULT).await?;
             let (mut page, mut bytes) = (LeaseKeys { keys: Vec::new(), more: false, unreached }, 0);
             for key in BTreeSet::from_iter(all) {
                 page.more = page.keys.len() >= len_max as usize || bytes >= NAMES_BYTES_MAX;
@@ -91,30 +96,41 @@ impl Gate {
         Box::pin(async move {
             let span = Span::prefix(prefix.clone());
             self.authorize(call, Action::Read(&span)).await?;
-            Ok(self.gather(&span, &LeasedRequest::Places { prefix, from, len_max }).await)
+            let holder = self.topology.mounts.holding([&Span::Key(prefix.clone())]).ok().flatten();
+            let keyspaces = self.keyspaces_with_leases(&span).await;
+            let request = LeasedRequest::Places { prefix, from, len_max };
+            let (places, unreached) = self.gather::<KeyValue>(keyspaces, &request).await;
+            Ok((places, self.known_to(call, unreached, holder.as_ref().map_or(DEFAULT, Mount::called)).await?))
         })
     }
 
     /// The store's revision, the time of a lease if it exists, and all its keys. Below feature level 8, these are only the keys in the
-    /// keyspaces that the answering node holds.
+    /// keyspaces that the answering node holds. From that level on the others are asked too, and skipped if they fail.
     pub fn lease_with_keys<'a>(
         &'a self,
         call: &'a Call,
         lease: LeaseId,
     ) -> Pending<'a, (Revision, Option<LeaseTime>, Vec<Bytes>)> {
         Box::pin(async move {
-            let (request, may_ask) = (Request::TimeToLive(lease, true), self.topology.level() >= BROWSE_LEVEL);
-            let mut keyspaces = if may_ask { self.keyspaces_with_leases(&Span::all()).await } else { Vec::new() };
-            if keyspaces.len() <= 1 {
-                return self.ask(call, request).await;
+            let (revision, time, mut keys): (Revision, Option<LeaseTime>, Vec<Bytes>) =
+                self.ask(call, Request::TimeToLive(lease, true)).await?;
+            if time.is_none() || self.topology.level() < BROWSE_LEVEL {
+                return Ok((revision, time, keys));
             }
-            let checked = self.authorize(call, Action::Request(&request)).await?;
-            let (revision, time, _): (Revision, Option<LeaseTime>, Vec<Bytes>) =
-                self.ask(&checked, Request::TimeToLive(lease, false)).await?;
-            keyspaces.retain(|_| time.is_some());
-            let asked: Vec<_> =
-                keyspaces.into_iter().map(|(number, name)| self.all_keys(number, name, lease)).collect();
-            let keys: Vec<_> = try_join_all(asked).await?.into_iter().flatten().collect();
+            // Another node may have answered, so it is not known which keyspaces the answer covers besides the default one.
+            let mut others = self.keyspaces_with_leases(&Span::all()).await;
+            others.retain(|(number, _)| *number != 0);
+            let (further, _) = self.gather::<Bytes>(others, &LeasedRequest::AllKeys(lease)).await;
+            if further.is_empty() {
+                return Ok((revision, time, keys));
+            }
+            let joining = offload_message(move || {
+                keys.extend(further);
+                keys.sort_unstable();
+                keys.dedup();
+                keys
+            });
+            let keys = joining.await?;
             // The lease may have got more keys since the check.
             for piece in keys.chunks(CHECKED_AT_ONCE) {
                 self.authorize(call, Action::ReadKeys(piece)).await?;
@@ -124,20 +140,37 @@ impl Gate {
         })
     }
 
-    async fn all_keys(&self, number: u32, name: String, lease: LeaseId) -> Result<Vec<Bytes>, Error> {
-        self.router.ask(Request::Leased(number, LeasedRequest::AllKeys(lease))).await.map_err(|error| match error {
-            Error::NoLeader if number > 0 => Error::KeyspaceLeaderless(name),
-            Error::TimedOut if number > 0 => Error::KeyspaceTimedOut(name),
-            error => error,
-        })
+    /// Those of the keyspaces `names` that the caller may see or read, or that are `readable` or the default one.
+    async fn known_to(
+        &self,
+        call: &Call,
+        mut names: BTreeSet<String>,
+        readable: &str,
+    ) -> Result<BTreeSet<String>, Error> {
+        if names.is_empty() || self.auth.is_off() || call.caller.is_node() {
+            return Ok(names);
+        }
+        let policy = self.auth.replica.current().await?;
+        if !policy.table.is_enabled() {
+            return Ok(names);
+        }
+        // Not `authorize`, which would write a refusal to the audit log.
+        let subject = self.auth.identify(&policy, &call.caller, &Need::User)?;
+        let mounts = self.topology.mounts.all();
+        names.retain(|name| {
+            let mount = mounts.iter().find(|mount| mount.called() == name.as_str());
+            [DEFAULT, readable].contains(&name.as_str())
+                || subject.has(&Need::Grant(Verb::See, Resource::Keyspace, Some(name.as_str())))
+                || mount.is_some_and(|mount| subject.has(&Need::Keys(Right::Read, Span::prefix(mount.prefix.clone()))))
+        });
+        Ok(names)
     }
 
-    /// Joins the answers of all keyspaces that may have leased keys in `span`, and names those that gave none.
-    async fn gather<T>(&self, span: &Span, request: &LeasedRequest) -> (Vec<T>, BTreeSet<String>)
+    /// Joins the answers of `keyspaces`, and names those that gave none.
+    async fn gather<T>(&self, keyspaces: Vec<(u32, String)>, request: &LeasedRequest) -> (Vec<T>, BTreeSet<String>)
     where
         Vec<T>: Fits<Reply>,
     {
-        let keyspaces = self.keyspaces_with_leases(span).await;
         let asked: Vec<_> = keyspaces.iter().map(|(number, _)| self.ask_briefly(*number, request.clone())).collect();
         let answers = join_all(asked).await;
         let (mut found, mut unreached) = (Vec::new(), BTreeSet::new());
