@@ -10,8 +10,8 @@ const ENCODER = new TextEncoder();
 const UNUSUAL = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -[\]-~]/g;
 /** Characters that cannot be seen, or that reorder their neighbours. */
 const INVISIBLE = /[\p{C}\p{Z}]/u;
-/** A text area keeps tabs and line feeds, but changes carriage returns. */
-const NOT_FOR_TEXT_AREAS = /[^\P{Cc}\t\n]/u;
+/** A text area keeps tabs and line feeds, but changes carriage returns, and hides or obeys format characters. */
+const NOT_FOR_TEXT_AREAS = /[^\P{Cc}\t\n]|\p{Cf}/u;
 
 export function fromText(text: string): Bytes {
   return Array.from(ENCODER.encode(text), (byte) => String.fromCharCode(byte)).join("") as Bytes;
@@ -45,7 +45,17 @@ export function unescaped(text: string): Bytes {
 export function shown(value: Bytes): { text: string; isEscaped: boolean } {
   const text = decoded(value);
   if (text !== undefined && !NOT_FOR_TEXT_AREAS.test(text)) return { text, isEscaped: false };
-  return { text: value.split("\n").map(escaped).join("\n"), isEscaped: true };
+  return { text: escapedLines(value), isEscaped: true };
+}
+
+/** Values that are compared. All are escaped if one has to be, or the byte 0x80 would look like the text `\x80`. */
+export function shownAlike(...values: (Bytes | undefined)[]): (string | undefined)[] {
+  const isEscaped = values.some((value) => value && shown(value).isEscaped);
+  return values.map((value) => value && (isEscaped ? escapedLines(value) : decoded(value)));
+}
+
+function escapedLines(value: Bytes): string {
+  return value.split("\n").map(escaped).join("\n");
 }
 
 /** For a URL. Slashes are encoded too, or the browser would resolve `..` in a key. */

@@ -72,7 +72,6 @@ function ofChain(cluster: Cluster, chain: Chain): Finding | undefined {
   const isGone = (node: Node) => node.standing === "dead" || node.standing === "left";
   const gone = cluster.nodes.filter((node) => isGone(node) && chain.members.some((one) => one.node === node.node));
   const copies = length - gone.length;
-  if (keyspaceOf(cluster, chain)?.sleeps) return undefined;
   if (chain.held) {
     return {
       severity: "error",
@@ -84,7 +83,7 @@ function ofChain(cluster: Cluster, chain: Chain): Finding | undefined {
     const why = `Its chain needs ${count(chain.least_copies, "member")}, and has ${copies} alive.`;
     return { severity: "error", what: `Writes to ${name} wait`, why };
   }
-  if (chain.own.trouble) {
+  if (chain.own.trouble && !keyspaceOf(cluster, chain)?.sleeps) {
     return { severity: "warning", what: `Node ${cluster.asked} does not serve ${name}`, why: chain.own.trouble };
   }
   if (length >= chain.wanted) return undefined;

@@ -5,7 +5,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { asFailure, type Failure } from "./api/http";
-import { Store } from "./store";
+import { Store, useStore } from "./store";
 
 export const isVisible = new Store(!document.hidden);
 document.addEventListener("visibilitychange", () => isVisible.set(!document.hidden));
@@ -20,7 +20,21 @@ export function refresh(): void {
 export interface Polled<T> {
   /** The last answer. It stays when a later request fails. */
   value?: T;
+  /** When `value` came, by `Date.now()`. */
+  answeredAt?: number;
   failure?: Failure;
+}
+
+/** The last answer, until it is `ageMaxMs` old. */
+export function useFresh<T>(polled: Polled<T> | undefined, ageMaxMs: number): T | undefined {
+  const endsAt = (polled?.answeredAt ?? 0) + ageMaxMs;
+  const [ended, setEnded] = useState(0);
+  useStore(isVisible); // the timers of a hidden tab may be late
+  useEffect(() => {
+    const timer = setTimeout(() => setEnded(endsAt), Math.max(endsAt - Date.now(), 0));
+    return () => clearTimeout(timer);
+  }, [endsAt]);
+  return ended !== endsAt && Date.now() < endsAt ? polled?.value : undefined;
 }
 
 export type Load<T> = (signal: AbortSignal, last: T | undefined) => Promise<T>;
@@ -36,6 +50,7 @@ export function usePoll<T>(subject: string, pauseMs: number, load: Load<T> | und
   useEffect(() => {
     if (!load) return;
     let value: T | undefined;
+    let answeredAt: number | undefined;
     let running: AbortController | undefined;
     let timer: number | undefined;
 
@@ -51,13 +66,13 @@ export function usePoll<T>(subject: string, pauseMs: number, load: Load<T> | und
       let failure: Failure | undefined;
       try {
         const answer = await load(signal, value);
-        if (!signal.aborted) value = answer;
+        if (!signal.aborted) [value, answeredAt] = [answer, Date.now()];
       } catch (error) {
         failure = asFailure(error);
       }
       if (signal.aborted) return;
       if (failure?.isDenied) value = undefined;
-      setState({ identity, value, failure });
+      setState({ identity, value, answeredAt, failure });
       if (!failure?.isLasting) timer = setTimeout(ask, pauseMs);
     };
 

@@ -20,7 +20,7 @@ def browser(module_folder: Path) -> Iterator[Browser]:
     """One for each file: while Playwright runs, the tests of other folders could not use asyncio."""
     program = shutil.which("chromium")
     if not program:
-        pytest.skip("it needs chromium")
+        pytest.fail("the tests of the console need the program chromium")
     expect.set_options(timeout=PATIENCE_MS)
     with sync_playwright() as playwright:
         chromium = playwright.chromium.launch(executable_path=program, args=["--disable-gpu", "--disable-quic"], artifacts_dir=module_folder)

@@ -92,6 +92,7 @@ def test_a_user_with_few_rights_sees_what_is_missing_and_works_with_the_rest(gua
     tab.go("Locks")
     tab.link("prices/").click()
     expect(tab.button("Break")).to_be_disabled()
+    expect(tab.page.locator("main")).not_to_contain_text("secrets/rotate")
     tab.excuse("status of 403 .*/v1/leases")
     tab.go("Leases")
     tab.shows("You may not list the leases")

@@ -21,11 +21,13 @@ export const isReachable = new Store(true);
 /** Whether the node has refused a request for lack of a valid login. */
 export const needsLogin = new Store(false);
 
-/** Why a request was not served. The status is 0 if no answer came. */
+/** Why a request was not served. The status is 0 if no answer came, and -1 if it could not be read. */
 export class Failure extends Error {
   constructor(
     readonly status: number,
     message: string,
+    /** Whether a write may have been done nevertheless. */
+    readonly isUnknown = [-1, 0, 502, 504].includes(status),
   ) {
     super(message);
   }

@@ -2,7 +2,7 @@
 // merges or decodes the slashes of a path could otherwise turn a write of `/a` into one of `a`.
 
 import { type Bytes, fromBase64, fromField, inUrl } from "../bytes";
-import { Failure, get, type Int, request } from "./http";
+import { asFailure, Failure, get, type Int, request } from "./http";
 
 export const PAGE_ROWS = 100;
 const HISTORY_ROWS = 20;
@@ -74,7 +74,7 @@ export async function loadCount(prefix: Bytes, signal: AbortSignal): Promise<Int
 }
 
 /** `null` if the key does not exist. */
-export async function loadEntry(key: Bytes, signal: AbortSignal): Promise<Entry | null> {
+export async function loadEntry(key: Bytes, signal?: AbortSignal): Promise<Entry | null> {
   type Row = { value?: string; mod_revision?: string; create_revision?: string; version?: string; lease?: string };
   const { kvs } = await request<{ kvs?: Row[] }>("POST", "v3/kv/range", { json: { key: btoa(key) }, signal });
   if (!kvs?.[0]) return null;
@@ -103,21 +103,29 @@ export type Expected = Entry | null | "anything";
 /** A key that has a lease keeps it. */
 export async function put(key: Bytes, value: Bytes, expected: Expected): Promise<void> {
   const json = { key: btoa(key), value: btoa(value) };
-  if (expected === "anything") return request("POST", "v3/kv/put", { json });
+  if (expected === "anything") return send("put", json);
   return writeIf(key, expected, { request_put: { ...json, ignore_lease: Boolean(expected?.lease) } });
 }
 
 export async function remove(key: Bytes, expected: Expected): Promise<void> {
   const json = { key: btoa(key) };
-  if (expected === "anything") return request("POST", "v3/kv/deleterange", { json });
+  if (expected === "anything") return send("deleterange", json);
   return writeIf(key, expected, { request_delete_range: json });
+}
+
+/** `/v3` answers 503 also to a write that timed out, and that may still take effect. */
+async function send<T>(call: string, json: object): Promise<T> {
+  try {
+    return await request<T>("POST", `v3/kv/${call}`, { json });
+  } catch (error) {
+    const failure = asFailure(error);
+    throw failure.status === 503 ? new Failure(503, failure.message, true) : failure;
+  }
 }
 
 async function writeIf(key: Bytes, expected: Entry | null, write: object): Promise<void> {
   const compare = [{ key: btoa(key), target: "MOD", result: "EQUAL", mod_revision: expected?.revision ?? "0" }];
-  const { succeeded } = await request<{ succeeded?: boolean }>("POST", "v3/kv/txn", {
-    json: { compare, success: [write] },
-  });
+  const { succeeded } = await send<{ succeeded?: boolean }>("txn", { compare, success: [write] });
   if (!succeeded) {
     const why = expected ? `the key has changed since revision ${expected.revision}` : "the key exists already";
     throw new Failure(412, `Nothing was written: ${why}.`);

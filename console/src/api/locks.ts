@@ -41,7 +41,10 @@ export function loadLocks(path: string, signal: AbortSignal): Promise<Paged & { 
   return get(path.slice(1), signal);
 }
 
-/** Breaks the lock, unless it has changed hands while the user read the question. */
+/**
+ * Breaks the lock, unless it has changed hands while the user read the question. The deletion itself has no condition, so it hits a
+ * holder that comes between the two requests.
+ */
 export async function breakLock({ name, holders }: Lock, reason: string): Promise<void> {
   const path = `v1/locks/${encodeURIComponent(name)}`;
   const fences = (claims: Claim[]) => claims.map((claim) => claim.fence).join();

@@ -2,7 +2,7 @@
 // opens it tells the others to close theirs, so all tabs together take one of the browser's six connections to the node.
 
 import { useEffect, useState } from "preact/hooks";
-import { isVisible } from "../poll";
+import { isVisible, refresh } from "../poll";
 import { asFailure, Failure, open, parseExactly } from "./http";
 import { asChange, type Change } from "./keys";
 
@@ -10,6 +10,8 @@ const CHANGES_MAX = 100;
 /** Only the beginning of each value is kept. */
 const VALUE_BYTES_MAX = 200;
 const RETRY_MS = 2000;
+/** The watch cannot go on from its revision. An event `error` in the stream means the same. */
+const GONE = 410;
 
 const otherTabs = new BroadcastChannel("quorate watch");
 
@@ -17,6 +19,8 @@ export interface Watched {
   /** The newest first. */
   changes: Change[];
   isOpen: boolean;
+  /** Whether the watch had to begin anew. */
+  hasGap?: boolean;
   failure?: Failure;
 }
 
@@ -27,6 +31,7 @@ export function useWatch(query: string, onDisplaced: () => void): Watched {
   useEffect(() => {
     let changes: Change[] = [];
     let after = "";
+    let hasGap = false;
     let running: AbortController | undefined;
     let timer: number | undefined;
 
@@ -44,14 +49,19 @@ export function useWatch(query: string, onDisplaced: () => void): Watched {
         for await (const [revision, arrived] of revisions(response)) {
           after = revision;
           changes = [...arrived.toReversed(), ...changes].slice(0, CHANGES_MAX);
-          setWatched({ changes, isOpen: true });
+          setWatched({ changes, isOpen: true, hasGap });
         }
       } catch (error) {
         if (signal.aborted) return;
         const failure = asFailure(error);
-        setWatched({ changes, isOpen: false, failure });
+        if (failure.status === GONE) {
+          after = "";
+          changes = [];
+          hasGap = true;
+          refresh();
+        }
+        setWatched({ changes, isOpen: false, hasGap, failure });
         if (failure.isLasting) return;
-        if (failure.status === 410) after = ""; // the changes in between are compacted
       }
       timer = setTimeout(follow, RETRY_MS);
     };
@@ -84,7 +94,7 @@ async function* revisions(response: Response): AsyncGenerator<[string, Change[]]
           .find((line) => line.startsWith(`${name}: `))
           ?.slice(name.length + 2);
       const [id, data] = [field("id"), field("data")];
-      if (data && field("event") === "error") throw new Failure(503, parseExactly<{ error: string }>(data).error);
+      if (data && field("event") === "error") throw new Failure(GONE, parseExactly<{ error: string }>(data).error);
       if (data) {
         const change = asChange(parseExactly(data));
         changes.push({ ...change, value: change.value.slice(0, VALUE_BYTES_MAX) as Change["value"] });

@@ -105,6 +105,7 @@ function LockRow({ user, lock }: { user: User; lock: Lock }) {
             The lock is taken from <b>{holders.map(who).join(", ")}</b>, and goes to the next in line at once. The
             holder learns of it only later, and may go on working until then. Writes with its fence are refused.
           </p>
+          <p>If the lock changes hands just as you confirm, the next holder loses it instead.</p>
           <label>
             Reason
             <input name="reason" required autocomplete="off" />

@@ -10,12 +10,14 @@ import { Card, Denied, Empty, Facts, Loaded, Page } from "../parts/basics";
 import { ChainDiagram } from "../parts/chain";
 import { EventList } from "../parts/events";
 import { Trend } from "../parts/trend";
-import { type Polled, usePoll } from "../poll";
+import { type Polled, useFresh, usePoll } from "../poll";
 import { link } from "../route";
 
 const CHAINS_MAX = 5;
 const FINDINGS_MAX = 8;
 const EVENTS_MAX = 8;
+/** An older answer says nothing about the present. */
+const ANSWER_AGE_MAX_MS = 5000;
 
 type Checks = Health & { history: number[] };
 
@@ -71,16 +73,18 @@ export function Overview({ user }: { user: User }) {
 /** Without `cluster`, the user may see only the health of this node. */
 function Verdict({ cluster, health }: { cluster?: Polled<Cluster>; health: Polled<Health> }) {
   const failure = cluster?.failure ?? health.failure;
-  const found = failure ? [] : findings(cluster?.value, health.value);
+  const freshCluster = useFresh(cluster, ANSWER_AGE_MAX_MS);
+  const freshHealth = useFresh(health, ANSWER_AGE_MAX_MS);
+  const found = failure ? [] : findings(freshCluster, freshHealth);
   const [tone, title, detail] = summary();
 
   function summary(): [string, string, string?] {
     if (failure) return ["error", "The state of the cluster is unknown", failure.message];
     if (found[0]?.severity === "error") return ["error", "The cluster needs help"];
     if (found[0]?.severity === "warning") return ["warning", "The cluster needs attention"];
-    if (!health.value || (cluster && !cluster.value)) return ["plain", "Checking…"];
-    if (!cluster?.value) return ["good", "This node serves"];
-    const alive = cluster.value.nodes.filter((node) => node.standing === "alive").length;
+    if (!freshHealth || (cluster && !freshCluster)) return ["plain", "Checking…"];
+    if (!freshCluster) return ["good", "This node serves"];
+    const alive = freshCluster.nodes.filter((node) => node.standing === "alive").length;
     return ["good", "All is well", `${count(alive, "node")} alive, and every chain has its members.`];
   }
 

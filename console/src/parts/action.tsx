@@ -62,8 +62,7 @@ function Dialog({ verb, title, tone = "primary", perform, children, onClose }: Q
       announce(await perform(new FormData(event.target as HTMLFormElement)));
       dialog.current?.close();
     } catch (error) {
-      const { status, message } = asFailure(error);
-      const isUnknown = [0, 502, 504].includes(status);
+      const { isUnknown, message } = asFailure(error);
       setRefusal(
         isUnknown ? `It is not known whether this was done. Look before you try again. (${message})` : message,
       );

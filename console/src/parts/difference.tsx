@@ -1,6 +1,7 @@
-// The lines in which two texts differ, by their longest common subsequence.
+// The lines in which two values differ, by their longest common subsequence.
 
 import { useMemo } from "preact/hooks";
+import { type Bytes, shownAlike } from "../bytes";
 import { count } from "../format";
 
 const CONTEXT_LINES = 3;
@@ -14,8 +15,11 @@ interface Line {
 }
 
 /** Without `before` there was no value, and without `after` there is none. */
-export function Difference({ before, after }: { before?: string; after?: string }) {
-  const lines = useMemo(() => folded(compare(before?.split("\n") ?? [], after?.split("\n") ?? [])), [before, after]);
+export function Difference({ before, after }: { before?: Bytes; after?: Bytes }) {
+  const lines = useMemo(() => {
+    const [old = [], now = []] = shownAlike(before, after).map((text) => text?.split("\n"));
+    return folded(compare(old, now));
+  }, [before, after]);
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard scrolls a long difference
     <pre class="difference" tabIndex={0}>

@@ -20,7 +20,7 @@ export function Changes({
 }) {
   const name = keyspace && called(keyspace.name);
   const query = `prefix=${inUrl(prefix)}${name ? `&keyspace=${encodeURIComponent(name)}` : ""}`;
-  const { changes, isOpen, failure } = useWatch(query, () => {
+  const { changes, isOpen, hasGap, failure } = useWatch(query, () => {
     announce("Another tab follows changes now, so this one has stopped.");
     onDisplaced();
   });
@@ -28,6 +28,7 @@ export function Changes({
   return (
     <Card title="Changes" tools={state}>
       {failure && <Notice tone="error">{failure.message}</Notice>}
+      {hasGap && <Notice tone="warning">Changes may be missing: following had to begin anew.</Notice>}
       {changes.length > 0 ? (
         <div class="changes">
           <Table label="changes" columns={["#Revision", "Change", "Key", "Value"]}>

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { type Change, historyPath, loadHistory } from "../../api/keys";
-import { type Bytes, shown } from "../../bytes";
+import type { Bytes } from "../../bytes";
 import { size } from "../../format";
 import { Badge, Card, Empty, Loaded } from "../../parts/basics";
 import { Difference } from "../../parts/difference";
@@ -40,14 +40,14 @@ export function KeyHistory({ name, revision }: { name: Bytes; revision?: string 
 
 function Step({ change, earlier, isFirst }: { change: Change; earlier?: Change; isFirst: boolean }) {
   const [isOpen, setOpen] = useState(isFirst && earlier !== undefined);
-  const text = (one?: Change) => (one?.type === "put" ? shown(one.value).text : undefined);
+  const value = (one?: Change) => (one?.type === "put" ? one.value : undefined);
   return (
     <details open={isOpen} onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>
         Revision {String(change.revision)} <ChangeBadge {...change} />{" "}
         {change.type === "put" && <small>{size(change.value.length)}</small>}
       </summary>
-      {isOpen && (earlier || change.type === "put") && <Difference before={text(earlier)} after={text(change)} />}
+      {isOpen && (earlier || change.type === "put") && <Difference before={value(earlier)} after={value(change)} />}
     </details>
   );
 }

@@ -2,7 +2,8 @@
 
 import { useState } from "preact/hooks";
 import { type Keyspace, loadKeyspaces } from "../../api/cluster";
-import { put } from "../../api/keys";
+import { Failure } from "../../api/http";
+import { loadEntry, put } from "../../api/keys";
 import type { User } from "../../api/user";
 import { type Bytes, escaped, fromText, unescaped } from "../../bytes";
 import { Action } from "../../parts/action";
@@ -32,7 +33,9 @@ export function KeysPage({ user }: { user: User }) {
 
   const create = async (fields: FormData) => {
     const created = unescaped(String(fields.get("key")));
-    await put(created, fromText(String(fields.get("value"))), canCompare(keyspaces, created) ? null : "anything");
+    const compares = canCompare(keyspaces, created);
+    if (!compares && (await loadEntry(created))) throw new Failure(412, "Nothing was written: the key exists already.");
+    await put(created, fromText(String(fields.get("value"))), compares ? null : "anything");
     refine({ key: escaped(created) });
     return `${escaped(created)} is created.`;
   };
@@ -57,6 +60,12 @@ export function KeysPage({ user }: { user: User }) {
           Value
           <textarea name="value" rows={8} spellcheck={false} />
         </label>
+        {keyspaces.some((keyspace) => !canCompare(keyspaces, fromText(keyspace.prefix))) && (
+          <p>
+            In a gossip or quorum keyspace, this overwrites a key that was created a moment ago, or that this node has
+            not heard of yet.
+          </p>
+        )}
       </Action>
     </>
   );

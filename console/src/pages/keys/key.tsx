@@ -15,6 +15,9 @@ import { KeyHistory } from "./history";
 const ESCAPED = "The value is not plain text, so \\xNN stands for a byte, and \\\\ for a backslash.";
 const UNCOMPARED = "This keyspace cannot compare revisions, so a change that somebody made meanwhile is lost.";
 
+/** Unsaved edits, by user and key. They outlast the editor, which the login replaces when a token expires. */
+const drafts = new Map<string, { first: Entry; base: Entry | null; draft: string }>();
+
 interface Props {
   name: Bytes;
   /** Whether the key's keyspace has compare-and-set and a history. */
@@ -24,7 +27,12 @@ interface Props {
 export function KeyView({ user, name, compares }: Props & { user: User }) {
   const mayRead = user.mayReadKey(name);
   const polled = usePoll(name, 2000, mayRead ? (signal) => loadEntry(name, signal) : undefined);
-  const [edited, setEdited] = useState<Entry>();
+  const draftId = JSON.stringify([user.name, name]);
+  const [edited, setEdited] = useState(drafts.get(draftId)?.first);
+  const closeEditor = () => {
+    drafts.delete(draftId);
+    setEdited(undefined);
+  };
   const entry = polled.value;
   const title = escaped(name);
   const lacks = user.lacksWrite(name);
@@ -60,7 +68,7 @@ export function KeyView({ user, name, compares }: Props & { user: User }) {
             <>
               {now ? <EntryFacts {...now} /> : <Empty title="This key does not exist" />}
               {edited ? (
-                <Editor {...{ name, compares, now }} first={edited} onClose={() => setEdited(undefined)} />
+                <Editor {...{ name, compares, now, draftId }} first={edited} onClose={closeEditor} />
               ) : (
                 now && <Value value={now.value} />
               )}
@@ -103,17 +111,23 @@ function Editor({
   compares,
   first,
   now,
+  draftId,
   onClose,
-}: Props & { first: Entry; now: Entry | null; onClose: () => void }) {
+}: Props & { first: Entry; now: Entry | null; draftId: string; onClose: () => void }) {
   const { text, isEscaped } = useMemo(() => shown(first.value), [first]);
-  const [draft, setDraft] = useState(text);
-  const [base, setBase] = useState<Entry | null>(first);
+  const [draft, setDraft] = useState(drafts.get(draftId)?.draft ?? text);
+  const [base, setBase] = useState((drafts.get(draftId) ?? { base: first }).base);
+  useLayoutEffect(() => {
+    if (draft === text) drafts.delete(draftId);
+    else drafts.set(draftId, { first, base, draft });
+  }, [draftId, first, base, draft, text]);
   const area = useRef<HTMLTextAreaElement>(null);
   useLayoutEffect(() => area.current?.focus(), []);
-  const before = useMemo(() => (base ? shown(base.value).text : undefined), [base]);
+  const before = base?.value;
+  const value = useMemo(() => (isEscaped ? unescaped(draft) : fromText(draft)), [draft, isEscaped]);
 
   const save = async () => {
-    await put(name, isEscaped ? unescaped(draft) : fromText(draft), compares ? base : "anything");
+    await put(name, value, compares ? base : "anything");
     onClose();
     return `${escaped(name)} is saved.`;
   };
@@ -122,7 +136,7 @@ function Editor({
       {compares && now?.revision !== base?.revision && (
         <>
           <Notice tone="warning">Somebody has {now ? "changed" : "deleted"} the key while you were editing it:</Notice>
-          <Difference before={before} after={now ? shown(now.value).text : undefined} />
+          <Difference before={before} after={now?.value} />
           <button type="button" onClick={() => setBase(now)}>
             Let my text replace that change
           </button>
@@ -142,7 +156,7 @@ function Editor({
           Discard
         </button>
         <Action verb="Save" title={`Save ${escaped(name)}?`} perform={save}>
-          <Difference before={before} after={draft} />
+          <Difference before={before} after={value} />
           {!compares && <p>{UNCOMPARED}</p>}
         </Action>
       </footer>
