@@ -113,7 +113,7 @@ async fn a_new_cluster_begins_with_the_only_node_that_is_left_and_has_all_that_w
 
     // A node of the old cluster restarts. The old and the new node refuse each other.
     cluster.nodes[0].start();
-    cluster.nodes[0].says("this one to \"after\"");
+    cluster.nodes[0].says(r#"this one to \"after\""#);
     assert!(!known(&cluster.nodes[2]).expect("it answers").contains(&cluster.nodes[0].settings.members[0].1));
     cluster.nodes[0].kill();
 

@@ -81,7 +81,7 @@ async fn a_node_of_another_cluster_is_refused_and_the_cluster_goes_on() {
     settings.data = cluster.folder.path().join("stranger");
     let mut stranger = Node::new(cluster.folder.path(), "stranger", settings);
     stranger.start();
-    let why = "node 3 belongs to cluster \"theirs\", this one to \"ours\"";
+    let why = r#"node 3 belongs to cluster \"theirs\", this one to \"ours\""#; // the log quotes a field, and escapes its quotes
     stranger.says(why);
     for at in [0, 1] {
         cluster.nodes[at].says(why);
