@@ -28,7 +28,7 @@ static PLAIN_TEXTS: LazyLock<Vec<String>> = LazyLock::new(|| {
     texts
 });
 
-/// Who has asked for what.
+/// A request as the log names it: its client, and its method or route.
 #[derive(Clone, Copy)]
 pub(crate) struct Asked<'a> {
     /// A service and its method, or a method of HTTP and a route.

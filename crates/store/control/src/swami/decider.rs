@@ -42,7 +42,7 @@ pub struct Swami {
     patience: Option<Patience>,
     /// When the swami last asked its member of the log to let another one lead.
     stepped_aside: Option<Instant>,
-    /// Who hears why the swami proposes a change.
+    /// The process that hears why the swami proposes a change.
     observer: Option<Pid>,
     phase: Phase,
 }

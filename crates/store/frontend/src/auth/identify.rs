@@ -11,7 +11,7 @@ use super::policy::{Policy, Subject};
 use crate::error::{Error, Pending};
 use crate::request::{Caller, Credentials};
 
-/// Who a caller is.
+/// What the credentials of a caller prove.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Identity {
     /// Authentication is off, so the caller may do everything.
@@ -30,7 +30,7 @@ pub enum Identity {
 }
 
 impl Auth {
-    /// Who the caller is. A node without a majority answers from the last users that it knows.
+    /// The identity of the caller. A node without a majority answers from the last users that it knows.
     ///
     /// # Errors
     /// When there are credentials that prove no user, and [`Error::NoLeader`] if this node cannot tell.

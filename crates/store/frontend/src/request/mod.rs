@@ -89,7 +89,7 @@ pub enum Request {
     TimeToLive(LeaseId, bool),
     /// All leases.
     Leases,
-    /// Waits until the client holds a lock. Ends with `LockHeld` if it may wait no longer, and with `Deadlock` if it would wait for ever.
+    /// Waits until the client holds a lock. Ends with `LockHeld` when its time to wait is over, and with `Deadlock` if it would wait for ever.
     Lock(LockRequest),
     /// Releases a lock, or leaves its queue; names the key of the client's place in the queue.
     Unlock(Bytes),

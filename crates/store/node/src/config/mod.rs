@@ -192,7 +192,7 @@ impl Config {
         NodeId(self.node)
     }
 
-    /// Whom the logs in the data folder belong to.
+    /// The cluster and the node that own the logs in the data folder.
     #[must_use]
     pub fn identity(&self) -> Identity {
         Identity { cluster: self.cluster.clone(), node: self.node_id() }
