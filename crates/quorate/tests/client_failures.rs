@@ -104,13 +104,15 @@ async fn a_write_that_gets_status_500_is_unknown_and_is_not_sent_to_that_node_ag
 
 #[tokio::test]
 async fn after_status_500_only_a_write_with_an_operation_id_goes_to_another_node() {
-    let (first, second) = (ScriptedNode::start(&[FAILS]).await, ScriptedNode::start(&[WRITES]).await);
+    let first = ScriptedNode::start(&[FAILS]).await;
+    let second = ScriptedNode::start(&[WRITES]).await;
     assert_eq!(soon(Client::new([&first.address, &second.address]).put("a", "1")).await, Ok(7));
     assert!(matches!(&first.ids()[..], [Some(_)]));
     assert_eq!(first.ids(), second.ids());
 
     let takes_no_ids = (AT_ONCE, 409, r#"{"error": "this keyspace takes no operation ids"}"#);
-    let (first, second) = (ScriptedNode::start(&[takes_no_ids, FAILS]).await, ScriptedNode::start(&[WRITES]).await);
+    let first = ScriptedNode::start(&[takes_no_ids, FAILS]).await;
+    let second = ScriptedNode::start(&[WRITES]).await;
     let written = soon(Client::new([&first.address, &second.address]).put("a", "1")).await;
     assert!(matches!(written, Err(Error::Unknown(_))), "{written:?}");
     assert!(matches!(&first.ids()[..], [Some(_), None]));

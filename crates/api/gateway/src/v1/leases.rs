@@ -98,7 +98,8 @@ pub(super) async fn times(frontend: &Frontend, leases: &[LeaseId]) -> Vec<Option
 }
 
 pub(super) async fn show(services: &Services, id: &str, head: &Parts) -> Result<String, Refused> {
-    let (id, query) = (id_of(id)?, Query::of(head, &["after", "limit"])?);
+    let id = id_of(id)?;
+    let query = Query::of(head, &["after", "limit"])?;
     let (limit, frontend, call) = (page::limit(&query)?, services.frontend(), services.call());
     let reading = async {
         let time = frontend.keyspace.remaining(id).await?.ok_or(Error::LeaseNotFound)?;

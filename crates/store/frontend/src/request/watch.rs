@@ -129,8 +129,12 @@ impl Wire for WatchSpec {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (span, start, watch_id) = (Wire::decode(input)?, Wire::decode(input)?, Wire::decode(input)?);
-        let (prev_kv, puts, deletes) = (Wire::decode(input)?, Wire::decode(input)?, Wire::decode(input)?);
+        let span = Wire::decode(input)?;
+        let start = Wire::decode(input)?;
+        let watch_id = Wire::decode(input)?;
+        let prev_kv = Wire::decode(input)?;
+        let puts = Wire::decode(input)?;
+        let deletes = Wire::decode(input)?;
         let progress_notify = Wire::decode(input)?;
         let (splits, skips_inner) = match input.byte()? {
             flags @ 0..=3 => (flags & 1 != 0, flags & 2 != 0),
