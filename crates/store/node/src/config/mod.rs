@@ -45,7 +45,7 @@ pub use client_tls::ClientTlsConfig;
 pub use gossip_key::{GossipKey, key_ring};
 pub use peer_tls::PeerTlsConfig;
 pub use secret::Secret;
-pub use workflows::WorkflowsConfig;
+pub use workflows::{AwsConfig, ConnectionConfig, WorkflowsConfig};
 
 use crate::folder;
 

@@ -23,12 +23,17 @@ const PLAIN: &[(&str, &str)] = &[
     ("backup", "to interval_ms keep without staging"),
     ("backup.s3", "region ca_file"),
     ("auth", "token_ttl_s bcrypt_cost audit_log public_member_list"),
-    ("workflows", "retention_ms shards ca_file"),
+    ("workflows", "retention_ms shards ca_file account_id mock_file"),
+    ("workflows.aws", "region credentials_file profile roles"),
 ];
 
 /// The settings that are URLs. They keep their scheme, host and port.
-const URLS: &[(&str, &str)] =
-    &[("", "listen_metrics sites"), ("backup.s3", "endpoint"), ("workflows", "http_allowed lambda_endpoint")];
+const URLS: &[(&str, &str)] = &[
+    ("", "listen_metrics sites"),
+    ("backup.s3", "endpoint"),
+    ("workflows", "http_allowed lambda_endpoint"),
+    ("workflows.aws", "endpoint"),
+];
 
 impl Config {
     /// The configuration as TOML, without its secrets.
