@@ -20,6 +20,7 @@
 //! | 8     | nodes fetch each other's events; requests for names of keys, histories and what leases hold; |
 //! |       | watchers that skip inner keyspaces |
 //! | 9     | nodes ask each other about themselves; all that `/v1` and live traces need from other nodes |
+//! | 10    | the third version of executions, which have mocked responses |
 
 /// The highest level that this build supports. It supports all below, too.
-pub const LEVEL_MAX: u32 = 9;
+pub const LEVEL_MAX: u32 = 10;
