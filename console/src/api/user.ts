@@ -19,6 +19,10 @@ interface Permission {
 /** Compares as greater than every key. */
 const BEYOND = "\u0100";
 
+const DEFAULT_ACCOUNT = "000000000000";
+/** The account in the ARNs that names of workflows stand for. Pages are shown only after the user is loaded. */
+export let account = DEFAULT_ACCOUNT;
+
 export class User {
   /** `name` is missing while authentication is off. */
   constructor(
@@ -95,9 +99,10 @@ function endOf(prefix: string): string {
 
 export async function loadUser(signal: AbortSignal): Promise<User> {
   type Who = { authentication: boolean; user?: string; roles: string[]; administrator: boolean };
-  const who = await get<Who & { dev?: "plain" | "demo" }>("v1/whoami", signal);
+  const who = await get<Who & { dev?: "plain" | "demo"; account_id?: string }>("v1/whoami", signal);
   const { authentication, user, roles, administrator } = who;
   devMode.set(who.dev);
+  account = who.account_id ?? DEFAULT_ACCOUNT;
   if (authentication && user === undefined) {
     needsLogin.set(true);
     throw new Failure(401, "Log in first.");

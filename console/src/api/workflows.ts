@@ -2,6 +2,7 @@
 
 import type { Load } from "../poll";
 import { asFailure, Failure, get, type Int, request } from "./http";
+import { account } from "./user";
 
 export type Mark = "active" | "parked" | "compensated" | "failed" | "aborted" | "succeeded";
 export type Counts = Record<string, number>;
@@ -112,7 +113,7 @@ export interface Branch {
 
 export type Paged<Name extends string, T> = Record<Name, T[]> & { next?: string };
 
-const HOME = /^arn:aws:states:us-east-1:0{12}:(stateMachine|execution|activity):/;
+const HOME = /^arn:aws:states:us-east-1:(\d{12}):(?:stateMachine|execution|activity):/;
 const BATCH_MAX = 100;
 export const PAGE_ROWS = 50;
 /** How many answers are joined to fill a page, and to count. Each has looked at about 25,000 executions. */
@@ -126,7 +127,7 @@ const SCAN_REST_MS = 5000;
 let changedAt = 0;
 
 /** The name by which the API and the command line take an ARN. */
-export const short = (arn: string) => arn.replace(HOME, "");
+export const short = (arn: string) => arn.replace(HOME, (home, id) => (id === account ? "" : home));
 
 /** The name that grants go by, of a machine, an execution or a map run. */
 export const grantName = (name: string) => name.replace(/^arn:([^:]*:){5}/, "").split(/[:/]/)[0] ?? "";

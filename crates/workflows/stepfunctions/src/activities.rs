@@ -26,7 +26,7 @@ impl Api {
     pub(crate) async fn create_activity(&self, request: &Request, caller: &dyn Caller) -> Answer {
         arn::check_name(request.text("name"))?;
         machines::check_encryption(request)?;
-        let arn = arn::prefix(caller.region(), ACTIVITY)? + request.text("name");
+        let arn = arn::prefix(caller, ACTIVITY)? + request.text("name");
         let tags = tags::merge(Vec::new(), request, &arn)?;
         let created = |at| answer(json!({"activityArn": arn, "creationDate": date(at)}));
         for _ in 0..ATTEMPTS_MAX {
@@ -60,7 +60,7 @@ impl Api {
     }
 
     pub(crate) async fn list_activities(&self, request: &Request, caller: &dyn Caller) -> Answer {
-        let arn_prefix = arn::listed_prefix(request, caller.region(), ACTIVITY)?;
+        let arn_prefix = arn::listed_prefix(request, caller, ACTIVITY)?;
         let prefix = key::activity(&arn_prefix);
         let (activities, token) = self.read_page(&prefix, &Page::new(request, &prefix)?).await?;
         let items: Value = activities.iter().map(|activity| item(activity.arn(), activity)).collect();

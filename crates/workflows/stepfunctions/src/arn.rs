@@ -10,11 +10,12 @@
 //!
 //! Permissions are given by `NAME`, and the catalog's keys are made of ARNs. Both rely on this: a name has neither `:` nor `/`.
 
+use crate::Caller;
 use crate::exception::Exception;
 use crate::shape::Request;
 
-/// The account of every resource.
-const ACCOUNT: &str = "000000000000";
+/// The account of new resources, unless the sender has another.
+pub const DEFAULT_ACCOUNT: &str = "000000000000";
 
 /// The length of a region.
 const REGION_CHARS_MAX: usize = 32;
@@ -109,19 +110,20 @@ impl<'a> Arn<'a> {
     }
 }
 
-/// The beginning of the ARNs of this kind in a region.
-pub fn prefix(region: &str, kind: &str) -> Result<String, Exception> {
+/// The beginning of the ARNs of this kind in the sender's region and account.
+pub fn prefix(caller: &dyn Caller, kind: &str) -> Result<String, Exception> {
+    let (region, account) = (caller.region(), caller.account());
     if !(1..=REGION_CHARS_MAX).contains(&region.len())
         || !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     {
         return Err(Exception::validation(format!("A region has 1 to {REGION_CHARS_MAX} letters, digits and hyphens")));
     }
-    Ok(format!("arn:aws:states:{region}:{ACCOUNT}:{kind}:"))
+    Ok(format!("arn:aws:states:{region}:{account}:{kind}:"))
 }
 
-/// The beginning of the ARNs that a list has: those of the sender's region, unless the request asks for all.
-pub fn listed_prefix(request: &Request, region: &str, kind: &str) -> Result<String, Exception> {
-    if request.is_true("allRegions") { Ok(String::new()) } else { prefix(region, kind) }
+/// The beginning of the ARNs that a list has: those of the sender's region and account, unless the request asks for all.
+pub fn listed_prefix(request: &Request, caller: &dyn Caller, kind: &str) -> Result<String, Exception> {
+    if request.is_true("allRegions") { Ok(String::new()) } else { prefix(caller, kind) }
 }
 
 /// Checks the name of a new state machine, activity or execution.

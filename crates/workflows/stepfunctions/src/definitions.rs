@@ -58,6 +58,7 @@ impl Api {
         let has_mock = request.get("mock").is_some();
         let (mut request, now) = (request.into_value(), self.herd.now());
         request["region"] = json!(caller.region());
+        request["account"] = json!(caller.account());
         let (calls, mut received) = mpsc::channel(1);
         let test = self.herd.with_host(move |host| {
             let _permit = permit;
@@ -126,7 +127,7 @@ async fn carry_out(call: Call, test_id: &str, caller: &dyn Caller) -> Result<Val
         return Err(CallFailure::new("States.TaskFailed", "TestState can only call a task's resource. Give a mock."));
     };
     let execution_arn =
-        format!("arn:aws:states:{}:000000000000:express:TestState:{test_id}:{test_id}", caller.region());
+        format!("arn:aws:states:{}:{}:express:TestState:{test_id}:{test_id}", caller.region(), caller.account());
     // Each test is a new operation, or a service that honours idempotency keys would answer all tests like the first.
     caller
         .invoke(Invocation {

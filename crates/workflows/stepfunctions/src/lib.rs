@@ -44,6 +44,7 @@ use quorate_states_language::execution::CallFailure;
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 
+pub use crate::arn::DEFAULT_ACCOUNT;
 pub use crate::exception::Exception;
 use crate::operation::Operation;
 pub use crate::permission::{Need, Right};
@@ -70,6 +71,10 @@ pub struct Api {
 pub trait Caller: Send + Sync {
     /// The region of new ARNs and of lists.
     fn region(&self) -> &str;
+    /// The account of new ARNs and of lists.
+    fn account(&self) -> &str {
+        DEFAULT_ACCOUNT
+    }
     /// The name of its user; `None` while authentication is off.
     fn user(&self) -> Option<String>;
     /// What AWS's SDKs send as `amz-sdk-invocation-id`: the same for all attempts of one request.

@@ -22,7 +22,7 @@ const UPDATABLE: [&str; 5] =
 impl Api {
     pub(crate) async fn create_machine(&self, request: &Request, caller: &dyn Caller) -> Answer {
         arn::check_name(request.text("name"))?;
-        let arn = arn::prefix(caller.region(), MACHINE)? + request.text("name");
+        let arn = arn::prefix(caller, MACHINE)? + request.text("name");
         let (is_express, now) = (request.optional("type") == Some("EXPRESS"), self.herd.now());
         let tags = tags::merge(Vec::new(), request, &arn)?;
         let source = revise(blank(now), request, caller)?;
@@ -163,7 +163,7 @@ impl Api {
     }
 
     pub(crate) async fn list_machines(&self, request: &Request, caller: &dyn Caller) -> Answer {
-        let arn_prefix = arn::listed_prefix(request, caller.region(), MACHINE)?;
+        let arn_prefix = arn::listed_prefix(request, caller, MACHINE)?;
         let prefix = key::machine(&arn_prefix);
         let (machines, token) = self.read_page::<StateMachine>(&prefix, &Page::new(request, &prefix)?).await?;
         let items = machines.iter().map(|machine| {

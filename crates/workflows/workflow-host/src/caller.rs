@@ -16,24 +16,31 @@ pub(crate) struct Sender<'t> {
     call: Call,
     user: Option<String>,
     region: String,
+    account: String,
     pub invocation_id: Option<String>,
 }
 
 impl<'t> Sender<'t> {
     /// Fails unless the caller is a user, or authentication is off.
-    pub async fn identified(tasks: &'t NodeTasks, caller: Caller, region: String) -> Result<Self, Exception> {
+    pub async fn identified(
+        tasks: &'t NodeTasks,
+        caller: Caller,
+        region: String,
+        account: String,
+    ) -> Result<Self, Exception> {
         let user = tasks.frontend.auth.user_of(&caller).await.map_err(|error| exception(&error))?;
-        Ok(Self { tasks, call: Call { caller, ..Call::default() }, user, region, invocation_id: None })
+        Ok(Self { tasks, call: Call { caller, ..Call::default() }, user, region, account, invocation_id: None })
     }
 
     pub fn author_of(tasks: &'t NodeTasks, invocation: &Invocation) -> Self {
-        let region = invocation.execution_arn.split(':').nth(3).unwrap_or_default().to_owned();
+        let field = |at| invocation.execution_arn.split(':').nth(at).unwrap_or_default().to_owned();
         let invocation_id = Some(format!("{}/{}/{}", invocation.run, invocation.operation_id, invocation.attempt));
         Self {
             tasks,
             call: call_of(invocation.author.as_deref()),
             user: invocation.author.clone(),
-            region,
+            region: field(3),
+            account: field(4),
             invocation_id,
         }
     }
@@ -47,6 +54,10 @@ pub(crate) fn call_of(author: Option<&str>) -> Call {
 impl quorate_stepfunctions::Caller for Sender<'_> {
     fn region(&self) -> &str {
         &self.region
+    }
+
+    fn account(&self) -> &str {
+        &self.account
     }
 
     fn user(&self) -> Option<String> {

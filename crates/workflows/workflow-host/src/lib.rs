@@ -27,7 +27,7 @@ use quorate_metrics::Page;
 use quorate_node::config::WorkflowsConfig;
 pub use quorate_states_language::time::parse as parse_timestamp;
 use quorate_stepfunctions::Api;
-pub use quorate_stepfunctions::Exception;
+pub use quorate_stepfunctions::{DEFAULT_ACCOUNT, Exception};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
@@ -97,7 +97,17 @@ impl Workflows {
     /// # Errors
     /// When a setting is wrong, or a file that it names cannot be used.
     pub fn check(config: &WorkflowsConfig) -> Result<(), String> {
+        let is_account = |text: &str| text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
+        if !config.account_id.as_deref().is_none_or(is_account) {
+            return Err("`account_id` in [workflows] is twelve digits, like \"123456789012\"".to_owned());
+        }
         tasks::check(config)
+    }
+
+    /// The account of new state machines and activities.
+    #[must_use]
+    pub fn account(&self) -> &str {
+        self.0.config.account_id.as_deref().unwrap_or(DEFAULT_ACCOUNT)
     }
 
     /// Starts the engine as soon as the cluster has workflows, so that this node does its part also if no client asks it.
@@ -124,9 +134,9 @@ impl Workflows {
             let _permit = self.0.room.try_acquire_many(kib).map_err(busy)?;
             let engine = self.engine().map_err(unavailable)?;
             let (tasks, mut running) = (Arc::clone(&engine.tasks), JoinSet::new());
-            let herd = engine.herd.clone();
+            let (herd, account) = (engine.herd.clone(), self.account().to_owned());
             let answer = async move {
-                let mut sender = Sender::identified(&tasks, request.caller, request.region).await?;
+                let mut sender = Sender::identified(&tasks, request.caller, request.region, account).await?;
                 sender.invocation_id = request.invocation_id;
                 if Api::only_reads(&request.target) {
                     let is_used = stores::exists(&tasks.frontend, quorate_herd::FIRST_SHARD).await;

@@ -59,6 +59,10 @@ pub(super) async fn who_am_i(services: &Services) -> Result<String, Refused> {
     if let Some(controls) = super::dev::installed() {
         answer["dev"] = controls.mode().into();
     }
+    let account = super::workflows::account(services);
+    if account != quorate_workflow_host::DEFAULT_ACCOUNT {
+        answer["account_id"] = account.into();
+    }
     Ok(answer.to_string())
 }
 

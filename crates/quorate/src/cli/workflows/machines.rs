@@ -10,12 +10,12 @@ use quorate_states_language::graph::graph as draw;
 use quorate_states_language::{Definition, Diagnostic};
 use serde_json::{Value, json};
 
-use super::service::{Service, note};
-use super::{ARN_PREFIX, Type, arn, date, document, history, is_execution, read_text, short, table, word};
+use super::service::{Service, account, note};
+use super::{Type, arn, arn_prefix, date, document, history, is_execution, read_text, short, table, word};
 use crate::cli::shared::{Consent, harmless};
 
 /// The API demands a role. Tasks run with the rights of the user who wrote the definition, so it means nothing.
-const ROLE_ARN: &str = "arn:aws:iam::000000000000:role/quorate";
+const ROLE: &str = "role/quorate";
 
 pub(super) fn validate(service: &Service, file: &Path, kind: Type) -> anyhow::Result<()> {
     let diagnostics = parse(&read_text(file)?, kind).err().unwrap_or_default();
@@ -30,7 +30,8 @@ pub(super) fn validate(service: &Service, file: &Path, kind: Type) -> anyhow::Re
 pub(super) async fn create(service: &Service, name: &str, file: &Path, kind: Type) -> anyhow::Result<()> {
     let text = read_text(file)?;
     let definition = parse(&text, kind).map_err(|flaws| invalid(&file.display().to_string(), &flaws))?;
-    let machine_arn = arn("stateMachine", name);
+    service.learn_account().await?;
+    let (machine_arn, prefix) = (arn("stateMachine", name), arn_prefix());
     let old = match service.describe_machine(&machine_arn).await {
         Err(error) if error.is("StateMachineDoesNotExist") || error.is("InvalidArn") => None,
         described => Some(described?),
@@ -41,7 +42,7 @@ pub(super) async fn create(service: &Service, name: &str, file: &Path, kind: Typ
     let mut lines = Vec::new();
     for activity in definition.activities() {
         let described = service.call("DescribeActivity", json!({"activityArn": activity})).await;
-        match (described, activity.strip_prefix(ARN_PREFIX)) {
+        match (described, activity.strip_prefix(&prefix)) {
             (Ok(_), _) => {}
             (Err(error), Some(rest)) if error.is("ActivityDoesNotExist") => {
                 let name = rest.trim_start_matches("activity:");
@@ -50,7 +51,7 @@ pub(super) async fn create(service: &Service, name: &str, file: &Path, kind: Typ
             }
             (Err(error), None) if error.is("ActivityDoesNotExist") => {
                 note(&format!(
-                    "{activity} does not exist, so its tasks will fail. This command creates only {ARN_PREFIX}activity:NAME"
+                    "{activity} does not exist, so its tasks will fail. This command creates only {prefix}activity:NAME"
                 ));
             }
             (Err(error), _) => note(&format!("cannot tell whether {activity} exists: {error}")),
@@ -58,7 +59,8 @@ pub(super) async fn create(service: &Service, name: &str, file: &Path, kind: Typ
     }
     let change = match old {
         None => {
-            let request = json!({"name": name, "definition": text, "roleArn": ROLE_ARN, "type": kind.name()});
+            let role = format!("arn:aws:iam::{}:{ROLE}", account());
+            let request = json!({"name": name, "definition": text, "roleArn": role, "type": kind.name()});
             service.call("CreateStateMachine", request).await.map(|_| "created")?
         }
         Some(old) if old["definition"] == text && old["status"] == "ACTIVE" => "unchanged",
@@ -99,6 +101,7 @@ pub(super) async fn graph(service: &Service, source: &str) -> anyhow::Result<()>
     } else if is_execution(source) {
         draw_execution(service, source).await?
     } else {
+        service.learn_account().await?;
         let described = service.describe_machine(&arn("stateMachine", source)).await?;
         draw(&definition_in(described["definition"].as_str().unwrap_or_default(), source)?, &BTreeMap::new())
     };
@@ -107,6 +110,7 @@ pub(super) async fn graph(service: &Service, source: &str) -> anyhow::Result<()>
 
 /// The node draws it, unless its release cannot, or the history is longer than a node replays.
 async fn draw_execution(service: &Service, name: &str) -> anyhow::Result<String> {
+    service.learn_account().await?;
     let execution = arn("execution", name);
     match service.call("Quorate.DescribeGraph", json!({"executionArn": execution, "format": "svg"})).await {
         Ok(drawn) if drawn["truncatedAt"].is_null() => return Ok(drawn["svg"].as_str().unwrap_or_default().to_owned()),

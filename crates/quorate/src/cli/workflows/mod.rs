@@ -1,7 +1,8 @@
 //! `quorate workflow`: state machines and their executions, through `/v1`.
 //!
 //! A state machine is called by its name, and an execution `MACHINE:NAME`, which is the end of its ARN. Whole ARNs work too, and
-//! are needed for what an SDK has created in another region. With `--output json`, answers are printed as the API gives them.
+//! are needed for what an SDK has created in another region, and for another account than the cluster's.
+//! With `--output json`, answers are printed as the API gives them.
 
 pub mod commit;
 mod executions;
@@ -21,10 +22,7 @@ use quorate_states_language::definition::DEFINITION_BYTES_MAX;
 use serde_json::Value;
 
 use crate::cli::shared::{Consent, Line, Remote, Table, left};
-use service::Service;
-
-/// How the ARNs begin that a request without a signature creates.
-const ARN_PREFIX: &str = "arn:aws:states:us-east-1:000000000000:";
+use service::{Service, account};
 
 /// What to do with workflows.
 #[derive(clap::Subcommand, Debug)]
@@ -191,6 +189,9 @@ pub enum WorkflowCommand {
 /// When no node answers, the request is refused, a definition is not valid, or an execution that is followed does not succeed.
 pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Result<()> {
     let service = &Service::new(remote);
+    if !command.begins_offline() {
+        service.learn_account().await?;
+    }
     match command {
         WorkflowCommand::Create { name, file, express } => {
             machines::create(service, &name, &file, Type::of(express)).await
@@ -235,6 +236,13 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
     }
 }
 
+impl WorkflowCommand {
+    /// Whether the command reads a file first, and may need no cluster. If it then needs one, it learns the account itself.
+    fn begins_offline(&self) -> bool {
+        matches!(self, Self::Create { .. } | Self::Validate { .. } | Self::Graph { .. })
+    }
+}
+
 /// The type of a state machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Type {
@@ -255,9 +263,14 @@ impl Type {
     }
 }
 
+/// How the ARNs begin that a request without a signature creates.
+fn arn_prefix() -> String {
+    format!("arn:aws:states:us-east-1:{}:", account())
+}
+
 /// `kind` is `stateMachine`, `execution` or `activity`.
 fn arn(kind: &str, name: &str) -> String {
-    if name.starts_with("arn:") { name.into() } else { format!("{ARN_PREFIX}{kind}:{name}") }
+    if name.starts_with("arn:") { name.into() } else { format!("{}{kind}:{name}", arn_prefix()) }
 }
 
 fn is_execution(name: &str) -> bool {
@@ -274,7 +287,7 @@ fn execution_arn(name: &str) -> anyhow::Result<String> {
 /// The name that these commands take for an ARN.
 fn short(arn: &Value) -> String {
     let arn = word(arn);
-    arn.strip_prefix(ARN_PREFIX).and_then(|rest| rest.split_once(':')).map_or(arn.clone(), |(_, name)| name.into())
+    arn.strip_prefix(&arn_prefix()).and_then(|rest| rest.split_once(':')).map_or(arn.clone(), |(_, name)| name.into())
 }
 
 /// A value as text: a string without its quotes. JSON and causes often have several lines, which read better joined than escaped.

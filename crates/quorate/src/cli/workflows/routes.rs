@@ -6,6 +6,9 @@ use quorate_client::api::encoded;
 use quorate_cluster_client::Route;
 use serde_json::{Map, Value};
 
+/// The one call that only `/v1` has.
+pub(super) const DESCRIBE_CALLER: &str = "Quorate.DescribeCaller";
+
 /// The members of a call that become parameters of its path.
 const PARAMETERS: [(&str, &str); 11] = [
     ("stateMachineArn", "machine"),
@@ -24,6 +27,7 @@ const PARAMETERS: [(&str, &str); 11] = [
 /// `None` for a call that only the Step Functions API has.
 pub(super) fn route(operation: &str, mut members: Map<String, Value>) -> Option<Route> {
     let (method, pattern) = match operation {
+        DESCRIBE_CALLER => (Method::GET, "whoami"),
         "ListStateMachines" => (Method::GET, "workflows?region=us-east-1"),
         "DescribeStateMachine" => (Method::GET, "workflows/{stateMachineArn}"),
         "CreateStateMachine" => (Method::PUT, "workflows/{name}"),

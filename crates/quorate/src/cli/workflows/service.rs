@@ -1,13 +1,19 @@
 //! The client of workflows, together with the flags that say how to print its answers.
 
 use std::ops::Deref;
+use std::sync::OnceLock;
 
 use quorate_worker::StepFunctions;
+use quorate_workflow_host::DEFAULT_ACCOUNT;
 use serde_json::{Value, json};
 
+use super::routes::DESCRIBE_CALLER;
 use crate::cli::shared::{Line, Output, Remote, aside};
 
 pub(super) use quorate_worker::{Call, CallError};
+
+/// The cluster's `account_id`, once a node has named one. A process speaks to one cluster.
+static ACCOUNT: OnceLock<String> = OnceLock::new();
 
 pub(super) struct Service {
     pub output: Output,
@@ -17,6 +23,16 @@ pub(super) struct Service {
 impl Service {
     pub fn new(remote: &Remote) -> Self {
         Self { output: remote.output, api: StepFunctions::new(remote.cluster(), note).routed_by(super::routes::route) }
+    }
+
+    /// Asks which account names stand for. Call it before any name becomes an ARN.
+    pub async fn learn_account(&self) -> Result<(), CallError> {
+        keep_account(self.call(DESCRIBE_CALLER, json!({})).await)
+    }
+
+    /// The same, but it waits for as long as the cluster is not available.
+    pub async fn wait_for_account(&self) -> Result<(), CallError> {
+        keep_account(self.insist(&Call::new(DESCRIBE_CALLER, json!({}))).await)
     }
 
     pub async fn describe_machine(&self, arn: &str) -> Result<Value, CallError> {
@@ -39,6 +55,22 @@ impl Deref for Service {
     fn deref(&self) -> &StepFunctions {
         &self.api
     }
+}
+
+/// The account in the ARNs that names stand for. See [`Service::learn_account`].
+pub(super) fn account() -> &'static str {
+    ACCOUNT.get().map_or(DEFAULT_ACCOUNT, String::as_str)
+}
+
+fn keep_account(answer: Result<Value, CallError>) -> Result<(), CallError> {
+    let caller = match answer {
+        Err(error) if error.is("UnknownOperationException") => return Ok(()), // an earlier release has only the default
+        answer => answer?,
+    };
+    if let Some(account) = caller["account_id"].as_str() {
+        ACCOUNT.get_or_init(|| account.to_owned());
+    }
+    Ok(())
 }
 
 /// Tells the user something beside the output.

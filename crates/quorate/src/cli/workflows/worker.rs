@@ -51,6 +51,8 @@ pub struct WorkerArgs {
 pub async fn worker(remote: &Remote, args: WorkerArgs) -> anyhow::Result<()> {
     // Otherwise a mistyped command would fail every task that waits.
     ensure!(is_program(&args.run[0]), "cannot run {}: there is no such program", args.run[0].display());
+    let service = Service::new(remote);
+    service.wait_for_account().await?;
     let settings = WorkerSettings {
         activity_arn: arn("activity", &args.activity),
         concurrency: args.concurrency,
@@ -59,7 +61,7 @@ pub async fn worker(remote: &Remote, args: WorkerArgs) -> anyhow::Result<()> {
         command: &|| guarded_command(&args.run),
         report: &|report| print(remote.output, report),
     };
-    quorate_worker::run(&Service::new(remote), settings).await
+    quorate_worker::run(&service, settings).await
 }
 
 fn print(output: Output, report: Report<'_>) {

@@ -244,7 +244,8 @@ fn invoke(task: &Task, parameters: Value, id: &str, call: Caller) -> Result<Valu
 
 /// The context of an express execution of a machine that exists only for the test.
 fn default_context(request: &Value, input: &Value, now: Millis, name: &str, machine: &str) -> Value {
-    let prefix = format!("arn:aws:states:{}:000000000000", request["region"].as_str().unwrap_or("us-east-1"));
+    let account = request["account"].as_str().unwrap_or("000000000000");
+    let prefix = format!("arn:aws:states:{}:{account}", request["region"].as_str().unwrap_or("us-east-1"));
     json!({
         "Execution": {
             "Id": format!("{prefix}:express:{machine}:{name}"),

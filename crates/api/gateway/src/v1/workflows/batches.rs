@@ -27,7 +27,11 @@ pub(super) fn single(route: Route) -> Option<Route> {
 }
 
 /// The parts of a batch. If one is malformed, nothing is done. This may take long.
-pub(super) fn operations(route: Route, mut members: Map<String, Value>) -> Result<Vec<Operation>, Refused> {
+pub(super) fn operations(
+    route: Route,
+    account: &str,
+    mut members: Map<String, Value>,
+) -> Result<Vec<Operation>, Refused> {
     let parts = match members.shift_remove("executions") {
         Some(Value::Array(parts)) if parts.len() <= EXECUTIONS_MAX => parts,
         _ => return Err(Refused::bad_request(format!("`executions` is a list with at most {EXECUTIONS_MAX} entries"))),
@@ -39,7 +43,7 @@ pub(super) fn operations(route: Route, mut members: Map<String, Value>) -> Resul
         let why = format!("the members beside `executions` are texts, with at most {SHARED_BYTES_MAX} bytes in all");
         return Err(Refused::bad_request(why));
     }
-    parts.into_iter().map(|part| operation(route, part, members.clone())).collect()
+    parts.into_iter().map(|part| operation(route, account, part, members.clone())).collect()
 }
 
 /// Returns the results in the order of the operations.
@@ -50,17 +54,17 @@ pub(super) async fn run(services: &Services, operations: Vec<Operation>) -> Valu
 }
 
 /// `members` are those that all parts share.
-fn operation(route: Route, part: Value, mut members: Map<String, Value>) -> Result<Operation, Refused> {
+fn operation(route: Route, account: &str, part: Value, mut members: Map<String, Value>) -> Result<Operation, Refused> {
     match (route, part) {
         (Route::StartExecution, Value::Object(own)) => {
             members.extend(own);
             let Some(Value::String(machine)) = members.shift_remove("machine") else {
                 return Err(Refused::bad_request("each execution needs a `machine`, in its entry or beside the list"));
             };
-            Operation::of(route, &machine, members)
+            Operation::of(route, account, &machine, members)
         }
         (Route::StartExecution, _) => Err(Refused::bad_request("each entry of `executions` is an object")),
-        (_, Value::String(execution)) => Operation::of(route, &execution, members),
+        (_, Value::String(execution)) => Operation::of(route, account, &execution, members),
         _ => Err(Refused::bad_request("each entry of `executions` is MACHINE:NAME, or an ARN")),
     }
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, StatusCode};
 use quorate_frontend::offload_message;
-use quorate_workflow_host::{Exception, REQUEST_BYTES_MAX, Request};
+use quorate_workflow_host::{DEFAULT_ACCOUNT, Exception, REQUEST_BYTES_MAX, Request, Workflows};
 use serde_json::{Map, Value, json};
 use tonic::body::Body;
 
@@ -86,14 +86,16 @@ pub(super) async fn answer(
 ) -> Result<Response<Body>, Refused> {
     let query = Query::of(head, translation::parameters(route))?;
     let body = read_body(body, REQUEST_BYTES_MAX).await?;
+    let own_account = account(services).to_owned();
     if let Some(single) = batches::single(route) {
-        let operations = offload_message(move || batches::operations(single, members_in(&body)?)).await??;
+        let operations =
+            offload_message(move || batches::operations(single, &own_account, members_in(&body)?)).await??;
         let results = batches::run(services, operations).await;
         return Ok(json_response(StatusCode::OK, &results));
     }
     let name = text(&decoded(parameter));
-    let operation = offload_message(move || Operation::of(route, &name, members_in(&body)?)).await??;
-    let operation = with_parameters(operation, route, &query)?;
+    let operation = offload_message(move || Operation::of(route, &own_account, &name, members_in(&body)?)).await??;
+    let operation = with_parameters(operation, route, &query, account(services))?;
     let target = operation.target;
     let answer = match call(services, operation).await {
         Ok(answer) => answer,
@@ -118,6 +120,11 @@ pub(super) async fn answer(
     };
     let answer = offload_message(move || answer.to_string()).await?;
     Ok(response(StatusCode::OK, JSON, answer))
+}
+
+/// The account in the ARNs that names stand for.
+pub(super) fn account(services: &Services) -> &str {
+    services.workflows().map_or(DEFAULT_ACCOUNT, Workflows::account)
 }
 
 fn members_in(body: &Bytes) -> Result<Map<String, Value>, Refused> {

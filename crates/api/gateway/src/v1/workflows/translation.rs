@@ -10,7 +10,7 @@ use super::super::{Route, page};
 /// The region of a request without a signature.
 pub(crate) const REGION: &str = "us-east-1";
 /// The API demands a role. Tasks run with the rights of the user who wrote the definition, so it means nothing.
-const ROLE_ARN: &str = "arn:aws:iam::000000000000:role/quorate";
+const ROLE: &str = "role/quorate";
 /// The members that hold JSON as text.
 const DOCUMENTS: [&str; 2] = ["definition", "input"];
 
@@ -88,7 +88,12 @@ pub(super) fn parameters(route: Route) -> &'static [&'static str] {
 }
 
 /// Adds the members that the parameters stand for.
-pub(super) fn with_parameters(mut operation: Operation, route: Route, query: &Query) -> Result<Operation, Refused> {
+pub(super) fn with_parameters(
+    mut operation: Operation,
+    route: Route,
+    query: &Query,
+    account: &str,
+) -> Result<Operation, Refused> {
     for (parameter, value) in query.pairs() {
         let value = text(value);
         let (member, value): (&str, Value) = match parameter {
@@ -98,7 +103,7 @@ pub(super) fn with_parameters(mut operation: Operation, route: Route, query: &Qu
             }
             "limit" => ("maxResults", page::limit(query)?.into()),
             "after" => ("nextToken", value.into()),
-            "machine" => ("stateMachineArn", arn("stateMachine", &value).into()),
+            "machine" => ("stateMachineArn", arn(account, "stateMachine", &value).into()),
             "map_run" => ("mapRunArn", value.into()),
             "status" => ("statusFilter", value.to_uppercase().into()),
             "since" => ("sinceMillis", moment(parameter, &value)?.into()),
@@ -118,7 +123,7 @@ pub(super) fn with_parameters(mut operation: Operation, route: Route, query: &Qu
 
 impl Operation {
     /// The operation for a route with this name in its path, and with these members in its body.
-    pub fn of(route: Route, name: &str, mut members: Map<String, Value>) -> Result<Self, Refused> {
+    pub fn of(route: Route, account: &str, name: &str, mut members: Map<String, Value>) -> Result<Self, Refused> {
         let (target, subject, known) = row(route);
         if let Some(unknown) = members.keys().find(|member| !known.contains(&member.as_str())) {
             let only = if known.is_empty() { String::new() } else { format!(", only `{}`", known.join("`, `")) };
@@ -126,18 +131,18 @@ impl Operation {
         }
         documents_to_text(&mut members);
         if route == Route::CreateMachine {
-            members.entry("roleArn").or_insert_with(|| ROLE_ARN.into());
+            members.entry("roleArn").or_insert_with(|| format!("arn:aws:iam::{account}:{ROLE}").into());
         }
         let mut add = |member: &str, value: String| members.insert(member.to_owned(), value.into());
         match subject {
             Subject::Nothing => None,
             Subject::Name => add("name", name.to_owned()),
-            Subject::Machine => add("stateMachineArn", arn("stateMachine", name)),
-            Subject::Execution => add("executionArn", arn("execution", name)),
-            Subject::Activity => add("activityArn", arn("activity", name)),
+            Subject::Machine => add("stateMachineArn", arn(account, "stateMachine", name)),
+            Subject::Execution => add("executionArn", arn(account, "execution", name)),
+            Subject::Activity => add("activityArn", arn(account, "activity", name)),
             Subject::Schedule => {
                 let (machine, schedule) = name.rsplit_once("/schedules/").unwrap_or_default();
-                add("stateMachineArn", arn("stateMachine", machine));
+                add("stateMachineArn", arn(account, "stateMachine", machine));
                 add("name", schedule.to_owned())
             }
         };
@@ -154,12 +159,8 @@ pub(super) fn documents_to_text(members: &mut Map<String, Value>) {
 }
 
 /// A name stands for the ARN that a request without a signature would create.
-fn arn(kind: &str, name: &str) -> String {
-    if name.starts_with("arn:") {
-        name.to_owned()
-    } else {
-        format!("arn:aws:states:{REGION}:000000000000:{kind}:{name}")
-    }
+fn arn(account: &str, kind: &str, name: &str) -> String {
+    if name.starts_with("arn:") { name.to_owned() } else { format!("arn:aws:states:{REGION}:{account}:{kind}:{name}") }
 }
 
 fn millis(parameter: &str, value: &str) -> Result<u64, Refused> {

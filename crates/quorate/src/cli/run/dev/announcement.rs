@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::Home;
 use super::certificates::DevCertificates;
 use super::node::Node;
+use super::settings;
 use crate::cli::shared::mention;
 
 /// Prints where the cluster is. `places` is the place of each node in the chain, if the cluster tells.
@@ -25,6 +26,9 @@ pub(super) fn announce(nodes: &[Node], places: Option<&BTreeMap<u32, &'static st
     let kept = if home.is_ephemeral { "deleted at the end" } else { "kept" };
     mention!("\n  data: {} ({kept})", home.data.display());
     mention!("  console: {scheme}://{}/console/", nodes[0].member.client);
+    for setting in settings::summary(&home.workflows) {
+        mention!("  workflows: {setting}");
+    }
 }
 
 /// Prints what to try.

@@ -6,6 +6,7 @@
 //! | module | has |
 //! |--------|-----|
 //! | `node`, `launcher` | the process of a node |
+//! | `settings`, `databases` | the nodes' table `[workflows]`, from flags and from earlier starts |
 //! | `faults` | killing, pausing, slowing down and cutting off |
 //! | `line`, `control` | how a request for a fault gets from a node to `dev`, and the fault back to the node |
 //! | `demo`, `tour` | `--demo`: a small shop on the cluster, and the steps that break it |
@@ -24,6 +25,7 @@ mod jlb;
 mod launcher;
 mod line;
 mod node;
+mod settings;
 mod tour;
 mod tunnel;
 
@@ -42,7 +44,7 @@ use quorate_node::config::{Bounds, Config, GossipKey, KeyspaceConfig, MemberConf
 use quorate_node::{bootstrap, folder};
 use quorate_server::interrupted;
 use quorate_timing::duration::milliseconds;
-use quorate_workflow_host::Workflows;
+use quorate_workflow_host::DEFAULT_ACCOUNT;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 use tokio::sync::mpsc;
@@ -59,6 +61,7 @@ use faults::Faults;
 use launcher::Launcher;
 use line::DevEnd;
 use node::Node;
+use settings::Settings;
 use tour::Tour;
 
 pub use faults::command::{FaultCommand, fault};
@@ -98,6 +101,9 @@ const NODE_COUNT: u16 = 3;
   quorate dev --nodes 1 --port 4001  one node on port 4001
   quorate dev --database shop=postgresql://ann@localhost/shop
                                      workflows may commit to this database
+  quorate dev --aws-endpoint http://127.0.0.1:5000 --lambda-endpoint http://127.0.0.1:3001
+                                     tasks call moto and local functions, also after later starts
+  quorate dev --unset aws            tasks call no service of AWS
   quorate dev --jlb                  a packet balancer of nine machines, in a network of its own")]
 pub struct DevArgs {
     /// How many nodes.
@@ -120,11 +126,8 @@ pub struct DevArgs {
     /// Answer linearizable reads, watches and writes within this time, or call the outcome unknown.
     #[arg(long = "patience", alias = "patience-ms", default_value = "7s", value_parser = milliseconds)]
     patience_ms: u64,
-    /// A PostgreSQL database that workflows may name, with its connection string. May be repeated.
-    #[arg(long = "database", value_name = "NAME=URL")]
-    databases: Vec<String>,
     /// Start a fleet of JLB instead: ingresses, trackers, hosts and an egress, in network namespaces.
-    #[arg(long, conflicts_with_all = ["nodes", "data", "tls", "port", "databases"])]
+    #[arg(long, conflicts_with_all = ["nodes", "data", "tls", "port", "workflow_settings"])]
     jlb: bool,
     /// With --jlb: use the demo's cluster, whose sockets are in this folder.
     #[arg(long, hide = true, requires = "jlb")]
@@ -134,6 +137,8 @@ pub struct DevArgs {
     demo: bool,
     #[command(flatten)]
     auto_compaction: KeyspaceConfig,
+    #[command(flatten)]
+    workflows: Settings,
 }
 
 /// Runs the cluster until it is interrupted.
@@ -148,7 +153,6 @@ pub async fn run(args: DevArgs) -> anyhow::Result<()> {
 }
 
 async fn run_cluster(args: DevArgs) -> anyhow::Result<()> {
-    Workflows::check(&workflows(&args)?).map_err(anyhow::Error::msg)?;
     let temporary =
         if args.ephemeral { Some(tempfile::tempdir().context("cannot make a temporary folder")?) } else { None };
     let data = match (&temporary, &args.data) {
@@ -157,11 +161,16 @@ async fn run_cluster(args: DevArgs) -> anyhow::Result<()> {
         (None, None) => default_data(&args)?,
     };
     let members: Vec<_> = (0..args.nodes).map(|at| member(&args, at)).collect();
+    let node_files: Vec<_> = members.iter().map(|member| data.join(member.name()).join("quorate.toml")).collect();
+    let workflows = args.workflows.resolve(&node_files)?;
+    if args.demo && workflows.account_id.as_ref().is_some_and(|account| account != DEFAULT_ACCOUNT) {
+        bail!("the demo's workflows are in the account {DEFAULT_ACCOUNT}: start it with --unset account_id");
+    }
     check_ports(&members)?;
-    let key = existing_key(&data, &members).unwrap_or_else(GossipKey::drawn);
+    let key = existing_key(&node_files).unwrap_or_else(GossipKey::drawn);
     let tls = args.tls.then(|| DevCertificates::prepare(&data)).transpose()?;
     let demo = args.demo.then(|| Demo::new(&members)).transpose()?.map(Rc::new);
-    let home = Home { founded: data.join("founded"), data, is_ephemeral: args.ephemeral, key, tls, demo };
+    let home = Home { founded: data.join("founded"), data, is_ephemeral: args.ephemeral, key, tls, demo, workflows };
     let (orders, ordered) = mpsc::channel(1);
     let orders = Orders(orders);
     let tour = home.demo.clone().map(|demo| Rc::new(Tour::new(demo, orders.clone())));
@@ -208,6 +217,7 @@ struct Home {
     key: GossipKey,
     tls: Option<DevCertificates>,
     demo: Option<Rc<Demo>>,
+    workflows: WorkflowsConfig,
 }
 
 /// Waits for the nodes, says where they are, and then looks after them and the demo.
@@ -374,18 +384,10 @@ fn check_ports(members: &[MemberConfig]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The gossip key of the cluster that is in `data` from before. Nodes that joined that cluster later have the key, too.
-fn existing_key(data: &Path, members: &[MemberConfig]) -> Option<GossipKey> {
-    let configs = members.iter().map(|member| data.join(member.name()).join("quorate.toml"));
-    configs.filter_map(|path| Config::read(&path).ok()).find_map(|config| config.gossip_keys.first().copied())
-}
-
-fn workflows(args: &DevArgs) -> anyhow::Result<WorkflowsConfig> {
-    Ok(WorkflowsConfig {
-        http_allowed: ["http://127.0.0.1:*", "http://localhost:*"].map(str::to_owned).into(),
-        databases: databases::parse(&args.databases)?,
-        ..WorkflowsConfig::default()
-    })
+/// The gossip key of the cluster that has left these configurations. Nodes that joined that cluster later have the key, too.
+fn existing_key(node_files: &[PathBuf]) -> Option<GossipKey> {
+    let mut configs = node_files.iter().filter_map(|path| Config::read(path).ok());
+    configs.find_map(|config| config.gossip_keys.first().copied())
 }
 
 fn write_config(args: &DevArgs, home: &Home, members: &[MemberConfig], me: &MemberConfig) -> anyhow::Result<PathBuf> {
@@ -411,7 +413,7 @@ fn write_config(args: &DevArgs, home: &Home, members: &[MemberConfig], me: &Memb
         peer_tls: PeerTlsConfig { secret: tls.as_ref().map(|_| (*key).into()), ..PeerTlsConfig::default() },
         auto_compaction_mode: args.auto_compaction.auto_compaction_mode,
         auto_compaction_retention: args.auto_compaction.auto_compaction_retention.clone(),
-        workflows: workflows(args)?,
+        workflows: home.workflows.clone(),
         bounds: Bounds { request_timeout_ms: args.patience_ms, ..Bounds::default() },
         members: members.to_vec(),
         ..Config::default()
