@@ -111,16 +111,25 @@ def key_routes(at: str) -> list[Row]:
 GRANT = "grants?verb=see&resource=node&name=1"
 # The owner may change the machine `mine` and the activity `mine`.
 NAP = {"definition": {"StartAt": "Nap", "States": {"Nap": {"Type": "Wait", "Seconds": 600, "End": True}}}}
+CHORE = {"Type": "Task", "Resource": "arn:aws:states:us-east-1:000000000000:activity:mine", "End": True}
+LIVE = {"routingConfiguration": [{"stateMachineVersionArn": 1, "weight": 100}]}
 WORKFLOW_ROUTES: list[Row] = [
     *((f"POST /v1/definitions/{verb}", NAP, USER) for verb in ("validate", "graph")),
     *((f"GET /v1/{everything}", None, ROOT) for everything in ("workflows", "activities", "executions", "executions/count", "operations?resource=r")),
     ("GET /v1/executions?status=parked", None, ROOT), ("PUT /v1/workflows/other", NAP, ROOT), ("PUT /v1/activities/other", None, ROOT),
     ("PUT /v1/workflows/mine", NAP, OWNER), ("PATCH /v1/workflows/mine", NAP, OWNER), ("PUT /v1/activities/mine", None, OWNER),
     ("PUT /v1/workflows/mine/schedules/s", {"cron": "0 0 1 1 *"}, OWNER), ("DELETE /v1/workflows/mine/schedules/s", None, OWNER),
-    *((f"GET /v1/workflows/mine{part}", None, OWNER) for part in ("", "/graph", "/schedules")),
+    ("POST /v1/workflows/mine/versions", None, OWNER),
+    *((f"{method} /v1/workflows/mine/aliases/live", body, OWNER) for method, body in (("PUT", LIVE), ("PATCH", LIVE), ("GET", None), ("DELETE", None))),
+    *((f"GET /v1/workflows/mine{part}", None, OWNER) for part in ("", "/graph", "/schedules", "/versions", "/aliases")),
+    ("POST /v1/definitions/test-state", {**NAP, "stateName": "Nap"}, ROOT),
+    ("POST /v1/definitions/test-state", {"definition": CHORE, "mock": {"result": "1"}}, USER),
+    ("POST /v1/task-tokens/succeed", {"taskToken": "none", "output": {}}, USER, "400"),
+    *((f"POST /v1/task-tokens/{verb}", {"taskToken": "none"}, USER, "400") for verb in ("fail", "heartbeat")),
+    ("GET /v1/map-runs/arn:aws:states:us-east-1:000000000000:mapRun:mine%2Flabel:1", None, OWNER, "404"),
     ("POST /v1/workflows/mine/executions", {"name": "e"}, OWNER), ("POST /v1/workflows/mine/run", None, OWNER, "409"),
     *((f"GET /v1/executions{part}?machine={name}", None, who) for part in ("", "/count") for name, who in (("mine", OWNER), ("other", ROOT))),
-    *((f"GET /v1/executions/mine:e{part}", None, OWNER) for part in ("", "/machine", "/history", "/graph", "/visits?state=Nap")),
+    *((f"GET /v1/executions/mine:e{part}", None, OWNER) for part in ("", "/machine", "/history", "/graph", "/visits?state=Nap", "/map-runs")),
     *((f"POST /v1/executions/mine:e/{verb}", None, OWNER, "409") for verb in ("redrive", "park")), ("POST /v1/executions/mine:e/stop", None, OWNER),
     # Each part of a batch is permitted by itself, which tests/workflows checks.
     *((f"POST /v1/executions/{verb}", {"executions": []}, USER) for verb in ("start", "stop", "redrive")),

@@ -5,10 +5,7 @@
 
 use std::sync::Arc;
 
-use quorate_states_language::execution::{
-    CallFailure, Description, Input, Refusal, Start, Status, Step, TaskId, Version,
-};
-use quorate_states_language::json::without_nulls;
+use quorate_states_language::execution::{CallFailure, Input, Refusal, Start, Step, TaskId, Version};
 use serde_json::{Value, json};
 
 use crate::layout::Id;
@@ -97,7 +94,7 @@ impl Herd {
             let cause = format!("the execution {arn} has expired");
             return Ok(Err(CallFailure::unknown("States.TaskFailed", cause)));
         };
-        Ok(Ok(described(record.execution.describe())))
+        Ok(Ok(record.execution.describe().into_result()))
     }
 }
 
@@ -114,17 +111,4 @@ impl Record {
             self.fence = call;
         }
     }
-}
-
-/// An execution as AWS shows it to the task that waited for it.
-fn described(execution: Description) -> Value {
-    let Description { start, status, started, stopped, output, error, cause, redrive_count, not_redrivable, .. } =
-        execution;
-    without_nulls(json!({
-        "Cause": cause, "Error": error, "ExecutionArn": start.arn, "Input": start.input, "InputDetails": { "Included": true },
-        "Name": start.name, "Output": output, "OutputDetails": (status == Status::Succeeded).then(|| json!({ "Included": true })),
-        "RedriveCount": redrive_count, "RedriveStatus": if not_redrivable.is_some() { "NOT_REDRIVABLE" } else { "REDRIVABLE" },
-        "RedriveStatusReason": not_redrivable, "StartDate": started, "StateMachineAliasArn": start.alias_arn,
-        "StateMachineArn": start.machine_arn, "StateMachineVersionArn": start.version_arn, "Status": status.name(), "StopDate": stopped,
-    }))
 }

@@ -195,16 +195,16 @@ impl Herd {
                 self.stop_nested(caller.invocation(resource, parameters, operation_id, attempt), arn).await?
             }
             Call::RunChild { map_run_arn, name, start_at, input, is_express, redrives } => {
-                let start = Start { input, start_at: Some(start_at), ..caller.child(&map_run_arn, name) };
+                let start = Start { input, start_at: Some(start_at), ..caller.start.of_child(&map_run_arn, name) };
                 let program = Arc::clone(&caller.program);
                 let child = Iteration { start, program, map_run_arn, is_express, call: task };
                 return self.run_iteration(child, redrives.then(|| format!("{}-{task}", caller.id))).await;
             }
             Call::StopChild { map_run_arn, name, start_at: None, .. } => {
-                self.stop(&caller.child(&map_run_arn, name).arn).await.map(|()| Value::Null)?
+                self.stop(&caller.start.of_child(&map_run_arn, name).arn).await.map(|()| Value::Null)?
             }
             Call::StopChild { map_run_arn, name, start_at, input, is_express } => {
-                let start = Start { input, start_at, ..caller.child(&map_run_arn, name) };
+                let start = Start { input, start_at, ..caller.start.of_child(&map_run_arn, name) };
                 let program = Arc::clone(&caller.program);
                 self.stop_iteration(Iteration { start, program, map_run_arn, is_express, call: task }).await?
             }
@@ -227,18 +227,6 @@ impl Caller {
         let (execution_arn, author) = (self.start.arn.clone(), self.program.author.clone());
         let run = Id::of(&self.start.token_prefix).to_string();
         Invocation { resource, parameters, operation_id, attempt, execution_arn, run, author }
-    }
-
-    /// The names of a child in a map run, whose ARN is `…:mapRun:MACHINE/LABEL:ID`.
-    fn child(&self, map_run_arn: &str, name: String) -> Start {
-        let (account, run) = map_run_arn.split_once(":mapRun:").unwrap_or_default();
-        let machine = run.rsplit_once(':').map_or(run, |(machine, _)| machine);
-        Start {
-            arn: format!("{account}:execution:{machine}:{name}"),
-            name,
-            machine_arn: format!("{account}:stateMachine:{machine}"),
-            ..self.start.clone()
-        }
     }
 
     fn holder(&self, name: String, owner: u64) -> LockHolder {

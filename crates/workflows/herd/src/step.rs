@@ -2,10 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_kv::{Comparison, Revision, Span};
 use quorate_states_language::execution::{Execution, Input, Refusal, SKIP, Start, Status, Step, Version};
+use quorate_states_language::mock_file::TEST_CASE_BYTES_MAX;
 use quorate_states_language::time::Millis;
 use tokio::sync::OwnedMutexGuard;
 
@@ -14,12 +16,16 @@ use crate::host::offload;
 use crate::layout::{self, Id};
 use crate::program::Parsed;
 use crate::store::{is_at, put, written};
+use crate::time::sleep;
 use crate::{Error, Herd, Program, Record, lock};
 
 /// How often a step is tried while other nodes change the execution.
 const TRIES_MAX: usize = 200;
 /// A step on more data than this runs on another thread, so that it delays no other execution.
 const SHORT_STEP_BYTES: usize = 32 << 10;
+/// How often, and with what pause, a start looks whether the feature level that it needs has come.
+const LEVEL_CHECKS_MAX: usize = 30;
+const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 
 /// A request to start an execution.
 pub struct Launch {
@@ -90,9 +96,11 @@ impl Herd {
         let (id, (program_id, program_bytes)) = (Id::of(&start.arn), program.stored().clone());
         let shard = self.shard_of(id).await?;
         let parsed = self.parsed(program).await?;
-        let (now, version) = (self.now(), Record::version_at(self.0.cluster.level()));
+        let version = self.version_for(&start).await?;
+        let now = self.now();
         start.token_prefix = format!("{id}{:016x}{:016x}", self.random(), self.random());
-        let (token_prefix, bytes) = (start.token_prefix.clone(), start.input.len());
+        let mock_bytes = if start.mocks.is_some() { TEST_CASE_BYTES_MAX } else { 0 };
+        let (token_prefix, bytes) = (start.token_prefix.clone(), start.input.len() + mock_bytes);
         let work = move |step: &mut Step<'_>| {
             let begin = if is_stopped { Execution::start_stopped } else { Execution::start };
             let mut record = Record {
@@ -137,6 +145,17 @@ impl Herd {
             }
         }
         Err(unknown.unwrap_or_else(contended))
+    }
+
+    /// The version of a new record. A cluster that has just been founded needs a moment to reach the level for mocks.
+    async fn version_for(&self, start: &Start) -> Result<Version, Error> {
+        for _ in 0..LEVEL_CHECKS_MAX {
+            if let Ok(version) = Record::version_for(start, self.0.cluster.level()) {
+                return Ok(version);
+            }
+            sleep(LEVEL_PAUSE).await;
+        }
+        Record::version_for(start, self.0.cluster.level())
     }
 
     /// Reads an execution.

@@ -355,12 +355,20 @@ async fn a_record_gets_a_version_once_all_nodes_know_it_and_a_later_version_is_r
     let mut record = json_of(&kv);
     assert_eq!(record["version"], 2);
 
-    record["version"] = json!(3);
+    record["version"] = json!(4);
     for execution in [record["execution"].clone(), json!("of another form")] {
         record["execution"] = execution;
         kv.value = record.to_string().into();
-        assert!(matches!(Record::of(&kv), Err(Error::Unavailable(why)) if why.contains("stored in version 3")));
+        assert!(matches!(Record::of(&kv), Err(Error::Unavailable(why)) if why.contains("stored in version 4")));
     }
+}
+
+#[test]
+fn a_record_with_mocks_has_a_version_that_earlier_releases_refuse() {
+    let mocked = Start { mocks: Some(Arc::default()), ..Start::default() };
+    assert!(matches!(Record::version_for(&mocked, 9), Err(Error::Unavailable(why)) if why.contains("level 10")));
+    assert_eq!(Record::version_for(&mocked, 10).expect("the level allows it").0, 3);
+    assert_eq!(Record::version_for(&Start::default(), 10).expect("any level allows it").0, 2);
 }
 
 #[tokio::test]

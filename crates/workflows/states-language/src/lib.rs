@@ -6,9 +6,9 @@
 //! The layers of rooms, highest first:
 //!
 //! ```text
-//! test_state
+//! test_run test_state
 //! execution graph
-//! definition
+//! definition mock_file
 //! expression
 //! json
 //! host number time
@@ -23,7 +23,9 @@ pub mod expression;
 pub mod graph;
 mod host;
 pub mod json;
+pub mod mock_file;
 pub mod number;
+pub mod test_run;
 mod test_state;
 pub mod time;
 

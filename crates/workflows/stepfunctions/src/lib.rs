@@ -29,11 +29,13 @@ mod search;
 mod shape;
 mod start;
 mod tags;
+mod test_cases;
 #[cfg(test)]
 mod tests;
 mod versions;
 mod wire;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,6 +64,7 @@ type Answer = Result<String, Exception>;
 pub struct Api {
     herd: Herd,
     programs: Arc<Programs>,
+    mock_file: Option<Arc<Path>>,
     parses: Arc<Semaphore>,
     replays: Arc<Semaphore>,
     state_tests: Arc<Semaphore>,
@@ -96,6 +99,7 @@ impl Api {
         Self {
             herd,
             programs: Arc::default(),
+            mock_file: None,
             parses: Arc::new(Semaphore::new(definitions::PARSES_MAX)),
             replays: Arc::new(Semaphore::new(graphs::REPLAYS_MAX)),
             state_tests: Arc::new(Semaphore::new(definitions::STATE_TESTS_MAX)),

@@ -67,7 +67,10 @@ pub(crate) fn need(operation: Operation, request: &Request) -> Result<Need<'_>, 
         TagResource | UntagResource => on(Change, "resourceArn", &[MACHINE, ACTIVITY]),
         ListTagsForResource => on(See, "resourceArn", &[MACHINE, ACTIVITY]),
 
-        StartExecution | StartSyncExecution => on(Run, "stateMachineArn", &[MACHINE]),
+        StartExecution | StartSyncExecution => {
+            let (arn, _) = crate::test_cases::split(request.text("stateMachineArn"));
+            Ok(Need::Machine(Run, Some(Arn::parse(arn, &[MACHINE])?.name)))
+        }
         StopExecution | ParkExecution | RedriveExecution => on(Run, "executionArn", &[EXECUTION, EXPRESS]),
         DescribeExecution
         | DescribeStateMachineForExecution

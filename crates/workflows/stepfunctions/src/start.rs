@@ -18,7 +18,7 @@ use crate::exception::Exception;
 use crate::programs::Runnable;
 use crate::shape::Request;
 use crate::wire::{answer, check_data, date, uuid};
-use crate::{Answer, Api, executions};
+use crate::{Answer, Api, executions, test_cases};
 
 /// AWS bills express executions in steps of this duration, and by at least this much memory.
 const BILLING_STEP_MILLIS: u64 = 100;
@@ -47,7 +47,7 @@ impl Note {
 /// What to start.
 #[derive(Clone, Default)]
 pub struct Order {
-    /// The ARN of a machine, version or alias.
+    /// The ARN of a machine, version or alias, which may have `#CASE` after it.
     pub target: String,
     pub name: Option<String>,
     pub input: String,
@@ -103,7 +103,8 @@ impl Api {
 
     /// Starts an execution, or returns the one that the same order has started.
     pub(crate) async fn start(&self, order: Order) -> Result<Record, Exception> {
-        let target = Arn::qualified(&order.target)?;
+        let (target, case) = test_cases::split(&order.target);
+        let target = Arn::qualified(target)?;
         order.name.as_deref().map_or(Ok(()), arn::check_name)?;
         check_input(&order.input)?;
         let (machine_arn, id) = (target.machine(), order.origin.unwrap_or_else(|| self.random_id()));
@@ -111,6 +112,10 @@ impl Api {
         if order.needs_express && !machine.is_express {
             return Err(Exception::wrong_machine_type());
         }
+        let mocks = match case {
+            Some(case) => Some(self.test_case(target.name, case).await?),
+            None => None,
+        };
         // Only under a name that somebody chose can there be another request's execution.
         let input_if_named = order.name.as_ref().filter(|_| !machine.is_express).map(|_| order.input.clone());
         let name = order.name.unwrap_or_else(|| uuid(id));
@@ -128,6 +133,7 @@ impl Api {
             token_prefix: String::new(),
             start_at: None,
             missing_activities: self.missing_activities(&runnable).await?,
+            mocks,
         };
         let counts = self.herd.counts();
         if (counts.running >= RUNNING_MAX || counts.calling >= CALLING_MAX)
@@ -149,7 +155,8 @@ impl Api {
         let Some(input) = input_if_named.filter(|_| !is_new) else { return Ok(record) };
         let existing = record.execution.describe();
         let is_own = note.origin.is_some() && Note::of(&record).origin == note.origin;
-        if is_own || existing.status == Status::Running && existing.start.input == input {
+        let is_same_case = existing.start.mocks.as_ref().map(|mocks| mocks.name.as_str()) == case;
+        if is_own || existing.status == Status::Running && existing.start.input == input && is_same_case {
             return Ok(record);
         }
         Err(Exception::client("ExecutionAlreadyExists", format!("Execution Already Exists: '{}'", existing.start.arn)))
@@ -157,7 +164,8 @@ impl Api {
 
     /// The execution that this order has started, also if its machine is gone.
     pub(crate) async fn started_by(&self, order: &Order) -> Result<Option<String>, Error> {
-        let (Ok(target), Some(origin)) = (Arn::qualified(&order.target), order.origin) else { return Ok(None) };
+        let (target, _) = test_cases::split(&order.target);
+        let (Ok(target), Some(origin)) = (Arn::qualified(target), order.origin) else { return Ok(None) };
         let name = order.name.clone().unwrap_or_else(|| uuid(origin));
         for arn in [standard_arn(&target, &name), express_arn(&target, &name, origin)] {
             if self.has_origin(&arn, origin).await? {

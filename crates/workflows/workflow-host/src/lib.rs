@@ -46,6 +46,9 @@ const REQUEST_KIB_MIN: usize = 8;
 /// How many threads evaluate long steps and wait for JSONata. Tests of states, parses and graphs take at most fourteen of them.
 const BLOCKING_THREADS_MAX: usize = 20;
 
+/// Names the mock file if the settings do not, as for Step Functions Local.
+const MOCK_FILE_VARIABLE: &str = "SFN_MOCK_CONFIG";
+
 /// The workflows of one node. Clones share everything.
 #[derive(Clone)]
 pub struct Workflows(Arc<Shared>);
@@ -192,7 +195,9 @@ impl Shared {
         let (handle, frontend) = (runtime.handle().clone(), (self.new_frontend)());
         let cluster = Arc::new(stores::NodeCluster { frontend: frontend.clone(), shard_count: self.config.shards });
         let herd = Herd::new(cluster, Some(self.sandbox.clone()), Duration::from_millis(self.config.retention_ms));
-        let tasks = Arc::new(NodeTasks::new(frontend.clone(), &herd, Api::new(herd.clone()), &self.config)?);
+        let mock_file = self.config.mock_file.clone().or_else(|| std::env::var_os(MOCK_FILE_VARIABLE).map(Into::into));
+        let api = Api::new(herd.clone()).with_mock_file(mock_file);
+        let tasks = Arc::new(NodeTasks::new(frontend.clone(), &herd, api, &self.config)?);
         herd.set_tasks(tasks.clone());
         let (stop, stopped) = oneshot::channel();
         let engine = Engine { runtime: handle, herd: herd.clone(), tasks: Arc::clone(&tasks), _stop: stop };

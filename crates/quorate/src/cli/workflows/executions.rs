@@ -34,9 +34,9 @@ pub(super) fn start_request(machine: &str, input: &str, name: Option<String>) ->
 }
 
 impl Start {
-    /// The ARN of the state machine in its parts, without a version or alias.
+    /// The ARN of the state machine in its parts, without a version, an alias or a test case.
     fn machine(&self) -> Vec<&str> {
-        self.request["stateMachineArn"].as_str().unwrap_or_default().split(':').take(7).collect()
+        self.request["stateMachineArn"].as_str().unwrap_or_default().split([':', '#']).take(7).collect()
     }
 
     async fn kind(&self, service: &Service) -> anyhow::Result<Type> {

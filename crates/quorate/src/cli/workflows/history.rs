@@ -113,7 +113,7 @@ fn details(event: &Value) -> &Value {
     members.find(|(name, _)| name.ends_with("EventDetails")).map_or(&Value::Null, |(_, details)| details)
 }
 
-fn line(service: &Service, event: &Value) -> Line {
+pub(super) fn line(service: &Service, event: &Value) -> Line {
     if service.output == Output::Json {
         return event.to_string().into();
     }

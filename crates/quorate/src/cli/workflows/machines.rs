@@ -11,25 +11,28 @@ use quorate_states_language::{Definition, Diagnostic};
 use serde_json::{Value, json};
 
 use super::service::{Service, account, note};
-use super::{Type, arn, arn_prefix, date, document, history, is_execution, read_text, short, table, word};
+use super::source::{Source, Substitutions};
+use super::{Type, arn, arn_prefix, date, document, history, is_execution, short, table, word};
 use crate::cli::shared::{Consent, harmless};
 
 /// The API demands a role. Tasks run with the rights of the user who wrote the definition, so it means nothing.
-const ROLE: &str = "role/quorate";
+pub(super) fn role_arn() -> String {
+    format!("arn:aws:iam::{}:role/quorate", account())
+}
 
-pub(super) fn validate(service: &Service, file: &Path, kind: Type) -> anyhow::Result<()> {
-    let diagnostics = parse(&read_text(file)?, kind).err().unwrap_or_default();
+pub(super) fn validate(service: &Service, source: &Source, kind: Type) -> anyhow::Result<()> {
+    let diagnostics = parse(&source.text, kind).err().unwrap_or_default();
     let listed: Value = (diagnostics.iter())
         .map(|one| json!({"severity": "ERROR", "code": one.code, "message": one.message, "location": one.location}))
         .collect();
     let answer = json!({"result": if diagnostics.is_empty() { "OK" } else { "FAIL" }, "diagnostics": listed});
     service.print(&answer, diagnostics.is_empty().then_some("OK"))?;
-    if diagnostics.is_empty() { Ok(()) } else { Err(invalid(&file.display().to_string(), &diagnostics)) }
+    if diagnostics.is_empty() { Ok(()) } else { Err(invalid(&source.name, &diagnostics)) }
 }
 
-pub(super) async fn create(service: &Service, name: &str, file: &Path, kind: Type) -> anyhow::Result<()> {
-    let text = read_text(file)?;
-    let definition = parse(&text, kind).map_err(|flaws| invalid(&file.display().to_string(), &flaws))?;
+pub(super) async fn create(service: &Service, name: &str, source: &Source, kind: Type) -> anyhow::Result<()> {
+    let text = source.text.as_str();
+    let definition = parse(text, kind).map_err(|flaws| invalid(&source.name, &flaws))?;
     service.learn_account().await?;
     let (machine_arn, prefix) = (arn("stateMachine", name), arn_prefix());
     let old = match service.describe_machine(&machine_arn).await {
@@ -59,8 +62,7 @@ pub(super) async fn create(service: &Service, name: &str, file: &Path, kind: Typ
     }
     let change = match old {
         None => {
-            let role = format!("arn:aws:iam::{}:{ROLE}", account());
-            let request = json!({"name": name, "definition": text, "roleArn": role, "type": kind.name()});
+            let request = json!({"name": name, "definition": text, "roleArn": role_arn(), "type": kind.name()});
             service.call("CreateStateMachine", request).await.map(|_| "created")?
         }
         Some(old) if old["definition"] == text && old["status"] == "ACTIVE" => "unchanged",
@@ -93,11 +95,12 @@ pub(super) async fn delete(service: &Service, name: &str, consent: Consent) -> a
     service.print(&service.call("DeleteStateMachine", request).await?, [format!("deleted {name}")])
 }
 
-pub(super) async fn graph(service: &Service, source: &str) -> anyhow::Result<()> {
+pub(super) async fn graph(service: &Service, source: &str, substitutions: &Substitutions) -> anyhow::Result<()> {
     let file = Path::new(source);
-    let is_file = source == "-" || (file.exists() && !file.is_dir()) || source.ends_with(".json");
+    let has_extension = [".json", ".yaml", ".yml"].iter().any(|extension| source.ends_with(extension));
+    let is_file = source == "-" || (file.exists() && !file.is_dir()) || has_extension;
     let svg = if is_file || (source.contains('/') && !source.contains(':')) {
-        draw(&definition_in(&read_text(file)?, source)?, &BTreeMap::new())
+        draw(&definition_in(&substitutions.read(file)?.text, source)?, &BTreeMap::new())
     } else if is_execution(source) {
         draw_execution(service, source).await?
     } else {
@@ -127,12 +130,15 @@ fn definition_in(text: &str, source: &str) -> anyhow::Result<Definition> {
     parse(text, Type::Standard).map_err(|flaws| invalid(source, &flaws))
 }
 
-fn parse(text: &str, kind: Type) -> Result<Definition, Vec<Diagnostic>> {
-    let mut sandbox = Sandbox::new("/proc/self/exe".into(), vec!["jsonata-worker".into()]);
-    Definition::parse(text, kind == Type::Express, &mut sandbox)
+pub(super) fn parse(text: &str, kind: Type) -> Result<Definition, Vec<Diagnostic>> {
+    Definition::parse(text, kind == Type::Express, &mut sandbox())
 }
 
-fn invalid(source: &str, diagnostics: &[Diagnostic]) -> anyhow::Error {
+pub(super) fn sandbox() -> Sandbox {
+    Sandbox::new("/proc/self/exe".into(), vec!["jsonata-worker".into()])
+}
+
+pub(super) fn invalid(source: &str, diagnostics: &[Diagnostic]) -> anyhow::Error {
     let lines: String = diagnostics.iter().map(|one| format!("\n  {}", harmless(&one.to_string()))).collect();
     anyhow!("{source} is not a valid definition:{lines}")
 }

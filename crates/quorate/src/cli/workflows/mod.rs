@@ -8,14 +8,21 @@ pub mod commit;
 mod executions;
 mod history;
 mod machines;
+mod map_runs;
 mod routes;
 mod schedules;
 mod search;
 mod service;
+mod source;
+mod task_tokens;
+mod test;
+mod test_state;
+mod versions;
 pub mod worker;
+mod yaml;
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, bail};
 use quorate_states_language::definition::DEFINITION_BYTES_MAX;
@@ -23,6 +30,7 @@ use serde_json::Value;
 
 use crate::cli::shared::{Consent, Line, Remote, Table, left};
 use service::{Service, account};
+use source::{DefinitionFile, Substitutions};
 
 /// What to do with workflows.
 #[derive(clap::Subcommand, Debug)]
@@ -34,13 +42,14 @@ use service::{Service, account};
   quorate workflow graph order:first > order.svg"#)]
 pub enum WorkflowCommand {
     /// Create a state machine and the activities that it names, or give it a new definition.
-    #[command(after_help = "Example:
-  quorate workflow create order order.json     executions that are running keep their old definition")]
+    #[command(after_help = "Examples:
+  quorate workflow create order order.json     executions that are running keep their old definition
+  quorate workflow create order order.asl.yaml --set Table=orders --substitutions staging.yaml")]
     Create {
         /// The name of the state machine.
         name: String,
-        /// Its definition; `-` is standard input.
-        file: PathBuf,
+        #[command(flatten)]
+        file: DefinitionFile,
         /// Make it an express workflow: at most five minutes, and no history.
         #[arg(long)]
         express: bool,
@@ -49,19 +58,25 @@ pub enum WorkflowCommand {
     #[command(after_help = "Example:
   quorate workflow validate order.json")]
     Validate {
-        /// The definition; `-` is standard input.
-        file: PathBuf,
+        #[command(flatten)]
+        file: DefinitionFile,
         /// Refuse what express workflows cannot do.
         #[arg(long)]
         express: bool,
     },
+    /// Run a definition with mocked tasks and without waits, and check its end. Needs no cluster.
+    #[command(after_help = test::EXAMPLES)]
+    Test(Box<test::Test>),
+    /// Run one state of a definition, with a mock or with its real task.
+    #[command(after_help = test_state::EXAMPLES)]
+    TestState(Box<test_state::TestState>),
     /// Start an execution, and print its name.
     #[command(after_help = r#"Examples:
   quorate workflow start order '{"sku": 7}'
   quorate workflow start order - --name order-17 < input.json     a name can be used only once
   total=$(quorate workflow start order --follow | jq .total)"#)]
     Start {
-        /// The state machine, which may have `:VERSION` or `:ALIAS` after it.
+        /// The state machine, which may have `:VERSION` or `:ALIAS` after it, and `#CASE` for a test case of the mock file.
         machine: String,
         /// JSON; `-` is standard input.
         #[arg(default_value = "{}", allow_negative_numbers = true)]
@@ -170,7 +185,25 @@ pub enum WorkflowCommand {
     Graph {
         /// A file, `MACHINE`, `MACHINE:NAME`, or an ARN.
         source: String,
+        #[command(flatten)]
+        substitutions: Substitutions,
     },
+    /// Show how far the distributed Map states of an execution are.
+    #[command(after_help = "Example:
+  quorate workflow map-run import:first")]
+    MapRun {
+        /// `MACHINE:NAME`, or the ARN of an execution or of a map run.
+        name: String,
+    },
+    /// Answer a task that waits for its token.
+    #[command(subcommand, after_help = task_tokens::EXAMPLES)]
+    Task(task_tokens::TaskCommand),
+    /// Publish and list the versions of a state machine.
+    #[command(subcommand, after_help = versions::VERSION_EXAMPLES)]
+    Version(versions::VersionCommand),
+    /// Give a name to a version, or share the executions between two.
+    #[command(subcommand, after_help = versions::ALIAS_EXAMPLES)]
+    Alias(versions::AliasCommand),
     /// Start executions at regular times.
     #[command(subcommand, after_help = schedules::EXAMPLES)]
     Schedule(schedules::ScheduleCommand),
@@ -194,9 +227,11 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
     }
     match command {
         WorkflowCommand::Create { name, file, express } => {
-            machines::create(service, &name, &file, Type::of(express)).await
+            machines::create(service, &name, &file.read()?, Type::of(express)).await
         }
-        WorkflowCommand::Validate { file, express } => machines::validate(service, &file, Type::of(express)),
+        WorkflowCommand::Validate { file, express } => machines::validate(service, &file.read()?, Type::of(express)),
+        WorkflowCommand::Test(test) => test::run(service, &test),
+        WorkflowCommand::TestState(test) => test_state::run(service, *test).await,
         WorkflowCommand::Start { machine, input, name, follow } => {
             let request = executions::start_request(&machine, &input, name)?;
             if follow { executions::run(service, request).await } else { executions::start(service, request).await }
@@ -230,7 +265,11 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         WorkflowCommand::Count(search) => search::count(service, search).await,
         WorkflowCommand::Queues => search::queues(service).await,
         WorkflowCommand::Delete { machine, consent } => machines::delete(service, &machine, consent).await,
-        WorkflowCommand::Graph { source } => machines::graph(service, &source).await,
+        WorkflowCommand::Graph { source, substitutions } => machines::graph(service, &source, &substitutions).await,
+        WorkflowCommand::MapRun { name } => map_runs::show(service, &name).await,
+        WorkflowCommand::Task(command) => task_tokens::run(service, command).await,
+        WorkflowCommand::Version(command) => versions::version(service, command).await,
+        WorkflowCommand::Alias(command) => versions::alias(service, command).await,
         WorkflowCommand::Schedule(command) => schedules::run(service, command).await,
         WorkflowCommand::Operations { resource } => executions::operations(service, &resource).await,
     }
@@ -239,7 +278,7 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
 impl WorkflowCommand {
     /// Whether the command reads a file first, and may need no cluster. If it then needs one, it learns the account itself.
     fn begins_offline(&self) -> bool {
-        matches!(self, Self::Create { .. } | Self::Validate { .. } | Self::Graph { .. })
+        matches!(self, Self::Create { .. } | Self::Validate { .. } | Self::Test(_) | Self::Graph { .. })
     }
 }
 
@@ -315,12 +354,17 @@ fn unique_name() -> String {
 
 /// Reads a file, or standard input for `-`. Editors and shells of Windows write a byte order mark, and sometimes UTF-16.
 fn read_text(file: &Path) -> anyhow::Result<String> {
+    read_text_within(file, DEFINITION_BYTES_MAX)
+}
+
+/// The same, for a file with another limit.
+fn read_text_within(file: &Path, text_bytes_max: usize) -> anyhow::Result<String> {
     let read = || {
         let source: Box<dyn Read> =
             if file == "-" { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(file)?) };
-        let (mut bytes, bytes_max) = (Vec::new(), 2 * DEFINITION_BYTES_MAX + 2);
+        let (mut bytes, bytes_max) = (Vec::new(), 2 * text_bytes_max + 2);
         if source.take(bytes_max as u64 + 1).read_to_end(&mut bytes)? > bytes_max {
-            bail!("it has more than {DEFINITION_BYTES_MAX} bytes");
+            bail!("it has more than {text_bytes_max} bytes");
         }
         let units =
             |bytes: &[u8], unit: fn([u8; 2]) -> u16| bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>();

@@ -36,6 +36,14 @@ pub(super) fn route(operation: &str, mut members: Map<String, Value>) -> Option<
         "Quorate.ListSchedules" => (Method::GET, "workflows/{stateMachineArn}/schedules"),
         "Quorate.PutSchedule" => (Method::PUT, "workflows/{stateMachineArn}/schedules/{name}"),
         "Quorate.DeleteSchedule" => (Method::DELETE, "workflows/{stateMachineArn}/schedules/{name}"),
+        "ListStateMachineVersions" => (Method::GET, "workflows/{stateMachineArn}/versions"),
+        "PublishStateMachineVersion" => (Method::POST, "workflows/{stateMachineArn}/versions"),
+        "ListStateMachineAliases" => (Method::GET, "workflows/{stateMachineArn}/aliases"),
+        "DescribeStateMachineAlias" => (Method::GET, name_alias(&mut members)?),
+        "CreateStateMachineAlias" => (Method::PUT, name_alias(&mut members)?),
+        "UpdateStateMachineAlias" => (Method::PATCH, name_alias(&mut members)?),
+        "DeleteStateMachineAlias" => (Method::DELETE, name_alias(&mut members)?),
+        "TestState" => (Method::POST, "definitions/test-state"),
         "StartExecution" => (Method::POST, "workflows/{stateMachineArn}/executions"),
         "StartSyncExecution" => (Method::POST, "workflows/{stateMachineArn}/run"),
         "ListExecutions" | "Quorate.FindExecutions" => (Method::GET, "executions"),
@@ -48,6 +56,11 @@ pub(super) fn route(operation: &str, mut members: Map<String, Value>) -> Option<
         "StopExecution" => (Method::POST, "executions/{executionArn}/stop"),
         "RedriveExecution" => (Method::POST, "executions/{executionArn}/redrive"),
         "Quorate.ParkExecution" => (Method::POST, "executions/{executionArn}/park"),
+        "ListMapRuns" => (Method::GET, "executions/{executionArn}/map-runs"),
+        "DescribeMapRun" => (Method::GET, "map-runs/{mapRunArn}"),
+        "SendTaskSuccess" => (Method::POST, "task-tokens/succeed"),
+        "SendTaskFailure" => (Method::POST, "task-tokens/fail"),
+        "SendTaskHeartbeat" => (Method::POST, "task-tokens/heartbeat"),
         "Quorate.ListOperations" => (Method::GET, "operations"),
         "ListActivities" => (Method::GET, "activities"),
         "DescribeActivity" => (Method::GET, "activities/{activityArn}"),
@@ -68,6 +81,17 @@ pub(super) fn route(operation: &str, mut members: Map<String, Value>) -> Option<
     }
     let body = if members.is_empty() { String::new() } else { Value::Object(members).to_string() };
     Some(Route { method, path, body: body.into() })
+}
+
+/// Names an alias by its machine and its name, as its path does, and returns that path. A new alias has no ARN, but its versions do.
+fn name_alias(members: &mut Map<String, Value>) -> Option<&'static str> {
+    let own = members.shift_remove("stateMachineAliasArn");
+    let qualified =
+        plain(own.or_else(|| Some(members.get("routingConfiguration")?[0]["stateMachineVersionArn"].clone()))?);
+    let (machine, qualifier) = qualified.rsplit_once(':')?;
+    members.insert("stateMachineArn".to_owned(), machine.into());
+    members.entry("name").or_insert_with(|| qualifier.into());
+    Some("workflows/{stateMachineArn}/aliases/{name}")
 }
 
 fn plain(value: Value) -> String {

@@ -5,12 +5,13 @@ use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::branch::{Branch, Errand, Phase, ROOT, Stage, value};
 use super::map_run::child_name;
 use super::{ActivityTask, Agenda, Call, Description, Execution, Mutant, OperationState, Status, TaskId};
 use crate::definition::Resource;
+use crate::json;
 
 impl Execution {
     /// What the engine must do now.
@@ -159,5 +160,19 @@ impl Execution {
             Phase::Attempting(_) => self.follows_child(branch),
             _ => false,
         }
+    }
+}
+
+impl Description {
+    /// The execution as AWS shows it to the task that waited for it.
+    pub fn into_result(self) -> Value {
+        let Self { start, status, started, stopped, output, error, cause, redrive_count, not_redrivable, .. } = self;
+        json::without_nulls(json!({
+            "Cause": cause, "Error": error, "ExecutionArn": start.arn, "Input": start.input, "InputDetails": { "Included": true },
+            "Name": start.name, "Output": output, "OutputDetails": (status == Status::Succeeded).then(|| json!({ "Included": true })),
+            "RedriveCount": redrive_count, "RedriveStatus": if not_redrivable.is_some() { "NOT_REDRIVABLE" } else { "REDRIVABLE" },
+            "RedriveStatusReason": not_redrivable, "StartDate": started, "StateMachineAliasArn": start.alias_arn,
+            "StateMachineArn": start.machine_arn, "StateMachineVersionArn": start.version_arn, "Status": status.name(), "StopDate": stopped,
+        }))
     }
 }

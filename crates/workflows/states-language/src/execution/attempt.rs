@@ -101,7 +101,11 @@ impl Run<'_, '_> {
             let heartbeat_seconds = heartbeat_seconds.filter(|_| waits_for_token(&attempt.resource));
             attempt.heartbeat_deadline = heartbeat_seconds.map(|seconds| self.after(seconds));
         }
+        let mocked = self.execution.mocked_attempt(id).map(|mocked| (mocked, attempt.clone()));
         self.suspend(id, Phase::Attempting(Box::new(attempt)));
+        if let Some((mocked, attempt)) = mocked {
+            self.answer_with_mock(id, &attempt, mocked);
+        }
     }
 
     pub fn on_claim(&mut self, task: TaskId, worker: Option<String>) -> Result<(), Refusal> {
@@ -198,7 +202,7 @@ impl Run<'_, '_> {
         self.conclude(id, outcome, None);
     }
 
-    fn submit(&mut self, id: BranchId, response: &Value, stage: Stage) {
+    pub fn submit(&mut self, id: BranchId, response: &Value, stage: Stage) {
         let attempt = self.attempt_mut(id);
         attempt.stage = stage;
         let (kind, mut details) = attempt.event(["TaskSubmitted"; 3]);
@@ -238,7 +242,7 @@ impl Run<'_, '_> {
     }
 
     /// Ends an attempt. `output` is its result as the worker wrote it.
-    fn conclude(&mut self, id: BranchId, outcome: Outcome, output: Option<Text>) {
+    pub fn conclude(&mut self, id: BranchId, outcome: Outcome, output: Option<Text>) {
         let attempt = self.take_attempt(id);
         let failed = |fault: &Fault| {
             let (kind, details) = attempt.event(["ActivityFailed", "LambdaFunctionFailed", "TaskFailed"]);
@@ -294,7 +298,7 @@ impl Run<'_, '_> {
 }
 
 /// The result of a `.sync` task, from the description of the execution that it started.
-pub(crate) fn job_result(mut description: Value, pattern: Pattern) -> Result<Value, Fault> {
+fn job_result(mut description: Value, pattern: Pattern) -> Result<Value, Fault> {
     let has_succeeded = description["Status"] == "SUCCEEDED";
     if let Value::Object(members) = &mut description {
         let was_redriven = members.get("RedriveCount").is_some_and(|count| count != 0);

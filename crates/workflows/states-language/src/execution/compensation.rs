@@ -63,7 +63,7 @@ pub(super) struct Compensation {
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Purpose {
+pub(super) enum Purpose {
     Resend,
     Query,
     /// A person decides whether the operation happened.
@@ -390,6 +390,12 @@ impl Execution {
     /// Whether all that keeps the execution from its end are children that it has stopped.
     pub fn only_waits_for_children(&self) -> bool {
         self.compensation.is_some() && self.ledger.is_empty() && !self.is_parked()
+    }
+
+    /// What the compensation does, and to the operation of which task.
+    pub(super) fn compensated_task(&self) -> Option<(Purpose, &str)> {
+        let (purpose, index) = self.compensation.as_ref()?.current?;
+        Some((purpose, &self.ledger.get(index)?.name))
     }
 
     /// Whether the compensation sends an operation again, in order to learn its outcome.

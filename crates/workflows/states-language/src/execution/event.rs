@@ -36,6 +36,14 @@ enum Member {
 }
 
 impl Event {
+    /// The state that the event enters, if it enters one.
+    pub(crate) fn entered_state(&self) -> Option<&str> {
+        match self.details.0.as_deref()? {
+            [("name", Member::Text(name)), ..] if self.kind.ends_with("StateEntered") => Some(name),
+            _ => None,
+        }
+    }
+
     /// Appends the event as one line of JSON, as `GetExecutionHistory` has it, without a line break.
     pub fn write(&self, out: &mut String) {
         let Self { id, previous, kind, at, .. } = self;

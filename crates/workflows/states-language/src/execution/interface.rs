@@ -1,6 +1,8 @@
 //! What passes between an execution and the engine that stores it and carries out its effects.
 
+use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +12,7 @@ use super::branch::is_default;
 use super::{Event, Version};
 use crate::definition::{Definition, Resource};
 use crate::host::Host;
+use crate::mock_file::TestCase;
 use crate::time::Millis;
 
 /// Names one attempt or call. Never reused within an execution, also not after a redrive.
@@ -45,6 +48,24 @@ pub struct Start {
     /// The activities that the definition names and that do not exist. A task on one fails the execution.
     #[serde(default, skip_serializing_if = "is_default")]
     pub missing_activities: Vec<String>,
+    /// The responses that its tasks get in place of calls. Needs [`Version::THIRD`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mocks: Option<Arc<TestCase>>,
+}
+
+impl Start {
+    /// The same with the names of a child in a map run, whose ARN is `…:mapRun:MACHINE/LABEL:ID`.
+    #[must_use]
+    pub fn of_child(&self, map_run_arn: &str, name: String) -> Self {
+        let (account, run) = map_run_arn.split_once(":mapRun:").unwrap_or_default();
+        let machine = run.rsplit_once(':').map_or(run, |(machine, _)| machine);
+        Self {
+            arn: format!("{account}:execution:{machine}:{name}"),
+            name,
+            machine_arn: format!("{account}:stateMachine:{machine}"),
+            ..self.clone()
+        }
+    }
 }
 
 /// What one step needs, and the events that it writes.

@@ -42,6 +42,9 @@ pub(crate) fn read(frame: &mut Frame, map: &Map, mut response: Value) -> Result<
     };
     let mut content = content.map_err(|reason| Fault::new(READER_FAILED, reason))?;
     let pointer = reader.config["ItemsPointer"].as_str().unwrap_or_default();
+    if let Some(selected) = content.pointer(pointer).filter(|_| !pointer.is_empty()) {
+        frame.inspect("afterItemsPointer", selected);
+    }
     let Some(Value::Array(mut items)) = content.pointer_mut(pointer).map(Value::take) else {
         return Err(Fault::new(READER_FAILED, "Attempting to map over non-iterable node."));
     };

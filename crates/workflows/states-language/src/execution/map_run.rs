@@ -310,6 +310,10 @@ impl Run<'_, '_> {
             Some(template) => frame.evaluate(template, &*frame.data()?),
             None => Ok(json!({})),
         })?;
+        if let Some(outcome) = self.execution.mocked_transfer(id, "reader") {
+            self.on_read(id, outcome);
+            return Ok(());
+        }
         let transfer = self.transfer(id, &reader.resource, &arguments);
         self.suspend(id, Phase::Reading(transfer));
         Ok(())
@@ -350,6 +354,10 @@ impl Run<'_, '_> {
                 EXECUTION_BYTES_MAX / 4
             );
             return Err(Fault::new("States.ResultWriterFailed", cause));
+        }
+        if let Some(outcome) = self.execution.mocked_transfer(id, "writer") {
+            self.on_written(id, outcome);
+            return Ok(());
         }
         arguments["Results"] = results;
         let transfer = self.transfer(id, resource, &arguments);

@@ -11,6 +11,7 @@
 //! | `run` | one step: enters and leaves states until all branches wait |
 //! | `flow` | how data flows through one state |
 //! | `task`, `attempt` | a `Task` state, and each attempt to carry it out |
+//! | `mocked` | the attempts that a test case answers |
 //! | `verdict` | whether a failed attempt may have had an effect |
 //! | `fork`, `map_run`, `items` | `Parallel` and `Map` |
 //! | `fault`, `recovery` | `Retry`, `Catch`, the end of an execution, and redrive |
@@ -34,6 +35,7 @@ pub(crate) mod fork;
 mod interface;
 pub(crate) mod items;
 mod map_run;
+mod mocked;
 mod operation;
 mod recovery;
 mod run;
@@ -105,6 +107,9 @@ pub struct Execution {
     redrives: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     redriven: Option<Millis>,
+    /// How often each name of the test case was invoked. From the third version on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    mocked_invocations: BTreeMap<String, u64>,
     #[serde(skip)]
     mutant: Option<Mutant>,
 }

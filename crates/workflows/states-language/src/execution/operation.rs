@@ -323,7 +323,8 @@ impl Run<'_, '_> {
             return;
         }
         operation.state = state;
-        if !is_registered(task) {
+        let operation = &self.execution.ledger[index];
+        if !is_registered(task) || self.execution.is_mocked(&operation.name) {
             return;
         }
         let operation_id = operation.id.clone();

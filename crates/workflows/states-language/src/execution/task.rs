@@ -59,7 +59,9 @@ impl Request {
 
 impl<'s> Run<'_, 's> {
     pub fn start_task(&mut self, id: BranchId, task: &Task) -> Result<(), Fault> {
+        let is_mocked = self.execution.is_mocked(&self.execution.branch(id).state);
         if let Resource::Activity(arn) = &task.resource
+            && !is_mocked
             && self.execution.start.missing_activities.contains(arn)
         {
             return Err(Fault::runtime(format!("The activity {arn} does not exist.")));
@@ -81,7 +83,8 @@ impl<'s> Run<'_, 's> {
         let mut attempt = Attempt::new(task_id, task.resource.clone(), text(&request.arguments), request.timeouts);
         attempt.role_arn = request.role_arn;
         self.open_operation(id, task, &attempt)?;
-        if is_registered(task) {
+        // A real execution with the same operation id must not find a mocked result.
+        if is_registered(task) && !is_mocked {
             let call = self.execution.next_id();
             self.spend(attempt.arguments.len());
             self.suspend(id, Phase::Beginning { call, affects: request.affects, attempt: Box::new(attempt) });

@@ -4,6 +4,7 @@
 //! |---------|------|
 //! | 1 | nothing: a record that names no version |
 //! | 2 | its version; chores that stop a child and wait for its end; whether the attempts of an operation had different arguments; the head that makes the calls; how a compensation fails |
+//! | 3 | a test case, and how often its responses were used. Only an execution with a test case has this version |
 //!
 //! Each version can hold all that the earlier ones can, so a record needs no migration: its next step writes it in the newest version
 //! that all nodes know. A field or a variant that an earlier release would drop or refuse needs a new version.
@@ -20,8 +21,10 @@ impl Version {
     pub const FIRST: Self = Self(1);
     /// From feature level 7 on.
     pub const SECOND: Self = Self(2);
+    /// From feature level 10 on.
+    pub const THIRD: Self = Self(3);
     /// The newest that this build can read and write.
-    pub const NEWEST: Self = Self::SECOND;
+    pub const NEWEST: Self = Self::THIRD;
 }
 
 impl Default for Version {

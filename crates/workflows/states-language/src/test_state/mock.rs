@@ -80,10 +80,10 @@ fn check_unmocked(request: &Value, state: &State) -> Result<(), Refusal> {
             Err(invalid("RoleArn must be specified when testing a Task state"))
         }
         Kind::Task(task) => match task.resource {
-            Resource::Activity(_) | Resource::Service { pattern: Pattern::WaitForTaskToken, .. } => {
-                Err(invalid("TestState does not support activities or task tokens when a mock is not specified."))
-            }
-            _ => Ok(()),
+            Resource::Lambda(_) | Resource::Service { pattern: Pattern::RequestResponse, .. } => Ok(()),
+            _ => Err(invalid(
+                "TestState does not support activities, .sync or .waitForTaskToken when a mock is not specified.",
+            )),
         },
         _ => Ok(()),
     }

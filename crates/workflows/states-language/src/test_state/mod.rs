@@ -6,6 +6,7 @@
 mod mock;
 mod schema;
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -14,11 +15,11 @@ use core::cell::Cell;
 use serde_json::{Map, Value, json};
 
 use self::mock::Mock;
-use crate::definition::{self, Definition, Kind, Pattern, Resource, Task};
+use crate::definition::{self, Definition, Kind};
 use crate::execution::fault::{Fault, pause};
 use crate::execution::flow::{Exit, Frame};
 use crate::execution::task::{Request, waits_for_token};
-use crate::execution::{Call, CallFailure, Limits, attempt, fork, items};
+use crate::execution::{Call, CallFailure, Limits, fork, items};
 use crate::expression::uuid;
 use crate::time::{self, Millis};
 use crate::{Host, json};
@@ -76,6 +77,9 @@ pub fn test_state(
         // A definition that does not ask for it sees the context exactly as AWS has it.
         if matches!(state.kind, Kind::Task(_)) && source.contains("OperationId") {
             context["Task"]["OperationId"] = id.as_str().into();
+        }
+        if is_within_map(&definition, name) {
+            context["Map"] = json!({"Item": {"Index": 0, "Value": input}});
         }
         context
     });
@@ -136,7 +140,10 @@ impl Test<'_, '_> {
                 let arguments = Request::evaluate(&mut self.frame, task)?.arguments;
                 let result = match mock {
                     Some(mock) => mock.outcome.clone()?,
-                    None => invoke(task, arguments, id, call)?,
+                    None => {
+                        let resource = task.resource.clone();
+                        call(Call::Invoke { resource, parameters: arguments, operation_id: id.into(), attempt: 0 })?
+                    }
                 };
                 self.frame.inspect("result", &result);
                 result
@@ -231,15 +238,23 @@ impl Test<'_, '_> {
     }
 }
 
-fn invoke(task: &Task, parameters: Value, id: &str, call: Caller) -> Result<Value, Fault> {
-    let response =
-        call(Call::Invoke { resource: task.resource.clone(), parameters, operation_id: id.into(), attempt: 0 })?;
-    match (&task.resource, response["ExecutionArn"].as_str()) {
-        (Resource::Service { pattern: pattern @ (Pattern::Sync | Pattern::Sync2), .. }, Some(arn)) => {
-            attempt::job_result(call(Call::AwaitExecution(arn.into()))?, *pattern)
+/// Whether the iterations of some `Map` state can reach this state.
+fn is_within_map(definition: &Definition, name: &str) -> bool {
+    let firsts = definition.states.values().filter_map(|state| match &state.kind {
+        Kind::Map(map) => Some(&map.start_at),
+        _ => None,
+    });
+    let (mut open, mut reached) = (Vec::from_iter(firsts), BTreeSet::new());
+    while let Some(next) = open.pop() {
+        let Some(state) = definition.states.get(next).filter(|_| reached.insert(next.as_str())) else { continue };
+        open.extend(state.next.iter().chain(state.catchers.iter().map(|catcher| &catcher.next)));
+        match &state.kind {
+            Kind::Choice { rules, default } => open.extend(rules.iter().map(|rule| &rule.next).chain(default)),
+            Kind::Parallel(branches) => open.extend(branches),
+            _ => {} // the first state of each `Map` is open already
         }
-        _ => Ok(response),
     }
+    reached.contains(name)
 }
 
 /// The context of an express execution of a machine that exists only for the test.

@@ -125,9 +125,11 @@ enum Also {
 
 /// Checks a mocked result in the `fieldValidationMode` `STRICT` or `PRESENT`. The error is the reason.
 pub(super) fn check(result: &Value, resource: &Resource, mode: &str) -> Result<(), String> {
-    // With any other pattern, the result is not the call's response.
-    let Resource::Service { service, operation, pattern: Pattern::RequestResponse } = resource else { return Ok(()) };
+    let Resource::Service { service, operation, pattern } = resource else { return Ok(()) };
     let shape = match (service.strip_prefix("aws-sdk:").unwrap_or(service), operation.as_str()) {
+        // The result of `.sync` is the response of the operation that AWS polls, and that of a token is whatever its holder sends.
+        ("states", "startExecution") if matches!(pattern, Pattern::Sync | Pattern::Sync2) => &EXECUTION,
+        _ if *pattern != Pattern::RequestResponse => return Ok(()),
         ("lambda", "invoke") => &INVOCATION,
         ("events" | "eventbridge", "putEvents") => &EVENTS,
         ("sqs", "sendMessage") | ("sns", "publish") => &MESSAGE,

@@ -4,7 +4,7 @@
 //! | in `/v1` | in the operation |
 //! |----------|------------------|
 //! | `order`, `order:first`, or an ARN | an ARN |
-//! | `input` and `definition` as JSON, or as text that holds JSON | text |
+//! | `input`, `definition` and other documents as JSON, or as text that holds JSON | text |
 //! | `limit`, and `next` with the path of the next page | `maxResults`, `nextToken` |
 //! | a status of HTTP, and `exception` beside `error` | an exception |
 //!
@@ -44,10 +44,18 @@ macro_rules! workflow_routes {
             | Route::ListSchedules
             | Route::PutSchedule
             | Route::DeleteSchedule
+            | Route::ListVersions
+            | Route::PublishVersion
+            | Route::ListAliases
+            | Route::ShowAlias
+            | Route::CreateAlias
+            | Route::UpdateAlias
+            | Route::DeleteAlias
             | Route::StartExecution
             | Route::RunExecution
             | Route::ValidateDefinition
             | Route::DrawDefinition
+            | Route::TestState
             | Route::ListExecutions
             | Route::CountExecutions
             | Route::StartExecutions
@@ -61,6 +69,11 @@ macro_rules! workflow_routes {
             | Route::StopExecution
             | Route::RedriveExecution
             | Route::ParkExecution
+            | Route::ListMapRuns
+            | Route::ShowMapRun
+            | Route::SucceedTask
+            | Route::FailTask
+            | Route::HeartbeatTask
             | Route::ListOperations
             | Route::ListActivities
             | Route::ShowActivity
@@ -73,7 +86,7 @@ pub(super) use workflow_routes as routes;
 
 /// Whether the client of this route wants to wait for an execution, also without the parameter `wait`.
 pub(super) fn waits(route: Route) -> bool {
-    matches!(route, Route::RunExecution | Route::StopExecution | Route::StopExecutions)
+    matches!(route, Route::RunExecution | Route::StopExecution | Route::StopExecutions | Route::TestState)
 }
 
 /// Answers a request about workflows.
@@ -147,9 +160,11 @@ fn refusal(exception: &Exception) -> Value {
 /// AWS's protocol has 400 for every mistake of a client.
 fn status_of(exception: &Exception) -> StatusCode {
     match exception.name {
-        "ActivityDoesNotExist" | "ExecutionDoesNotExist" | "ResourceNotFound" | "StateMachineDoesNotExist" => {
-            StatusCode::NOT_FOUND
-        }
+        "ActivityDoesNotExist"
+        | "ExecutionDoesNotExist"
+        | "ResourceNotFound"
+        | "StateMachineDoesNotExist"
+        | "TaskDoesNotExist" => StatusCode::NOT_FOUND,
         "ConflictException"
         | "ExecutionAlreadyExists"
         | "ExecutionNotCompensating"
@@ -157,7 +172,8 @@ fn status_of(exception: &Exception) -> StatusCode {
         | "ServiceQuotaExceededException"
         | "StateMachineAlreadyExists"
         | "StateMachineDeleting"
-        | "StateMachineTypeNotSupported" => StatusCode::CONFLICT,
+        | "StateMachineTypeNotSupported"
+        | "TaskTimedOut" => StatusCode::CONFLICT,
         "ExecutionLimitExceeded" | "ThrottlingException" => StatusCode::TOO_MANY_REQUESTS,
         _ if exception.status == 500 => StatusCode::GATEWAY_TIMEOUT, // it may have been done
         _ => StatusCode::from_u16(exception.status).unwrap_or(StatusCode::BAD_REQUEST),

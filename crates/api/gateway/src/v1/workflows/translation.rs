@@ -12,7 +12,19 @@ pub(crate) const REGION: &str = "us-east-1";
 /// The API demands a role. Tasks run with the rights of the user who wrote the definition, so it means nothing.
 const ROLE: &str = "role/quorate";
 /// The members that hold JSON as text.
-const DOCUMENTS: [&str; 2] = ["definition", "input"];
+const DOCUMENTS: [&str; 5] = ["definition", "input", "output", "variables", "context"];
+const ALIAS_MEMBERS: &[&str] = &["routingConfiguration", "description"];
+const STATE_TEST_MEMBERS: &[&str] = &[
+    "definition",
+    "stateName",
+    "input",
+    "variables",
+    "mock",
+    "context",
+    "stateConfiguration",
+    "inspectionLevel",
+    "roleArn",
+];
 
 pub(super) struct Operation {
     /// Its `X-Amz-Target`.
@@ -29,7 +41,11 @@ enum Subject {
     Name,
     Machine,
     Schedule,
+    /// An alias that does not exist yet.
+    NewAlias,
+    Alias,
     Execution,
+    MapRun,
     Activity,
 }
 
@@ -46,12 +62,22 @@ fn row(route: Route) -> (&'static str, Subject, &'static [&'static str]) {
         Route::ListSchedules => ("Quorate.ListSchedules", Machine, &[]),
         Route::PutSchedule => ("Quorate.PutSchedule", Schedule, &["cron", "everySeconds", "input"]),
         Route::DeleteSchedule => ("Quorate.DeleteSchedule", Schedule, &[]),
+        Route::ListVersions => ("AWSStepFunctions.ListStateMachineVersions", Machine, &[]),
+        Route::PublishVersion => {
+            ("AWSStepFunctions.PublishStateMachineVersion", Machine, &["description", "revisionId"])
+        }
+        Route::ListAliases => ("AWSStepFunctions.ListStateMachineAliases", Machine, &[]),
+        Route::ShowAlias => ("AWSStepFunctions.DescribeStateMachineAlias", Alias, &[]),
+        Route::CreateAlias => ("AWSStepFunctions.CreateStateMachineAlias", NewAlias, ALIAS_MEMBERS),
+        Route::UpdateAlias => ("AWSStepFunctions.UpdateStateMachineAlias", Alias, ALIAS_MEMBERS),
+        Route::DeleteAlias => ("AWSStepFunctions.DeleteStateMachineAlias", Alias, &[]),
         Route::StartExecution => ("AWSStepFunctions.StartExecution", Machine, &["name", "input"]),
         Route::RunExecution => ("AWSStepFunctions.StartSyncExecution", Machine, &["name", "input"]),
         Route::ValidateDefinition => {
             ("AWSStepFunctions.ValidateStateMachineDefinition", Nothing, &["definition", "type"])
         }
         Route::DrawDefinition => ("Quorate.DrawDefinition", Nothing, &["definition"]),
+        Route::TestState => ("AWSStepFunctions.TestState", Nothing, STATE_TEST_MEMBERS),
         Route::ListExecutions => ("Quorate.FindExecutions", Nothing, &[]),
         Route::CountExecutions => ("Quorate.CountExecutions", Nothing, &[]),
         Route::ShowExecution => ("Quorate.WaitForExecution", Execution, &[]),
@@ -62,6 +88,11 @@ fn row(route: Route) -> (&'static str, Subject, &'static [&'static str]) {
         Route::StopExecution => ("AWSStepFunctions.StopExecution", Execution, &["error", "cause"]),
         Route::RedriveExecution => ("AWSStepFunctions.RedriveExecution", Execution, &["clientToken"]),
         Route::ParkExecution => ("Quorate.ParkExecution", Execution, &["reason"]),
+        Route::ListMapRuns => ("AWSStepFunctions.ListMapRuns", Execution, &[]),
+        Route::ShowMapRun => ("AWSStepFunctions.DescribeMapRun", MapRun, &[]),
+        Route::SucceedTask => ("AWSStepFunctions.SendTaskSuccess", Nothing, &["taskToken", "output"]),
+        Route::FailTask => ("AWSStepFunctions.SendTaskFailure", Nothing, &["taskToken", "error", "cause"]),
+        Route::HeartbeatTask => ("AWSStepFunctions.SendTaskHeartbeat", Nothing, &["taskToken"]),
         Route::ListOperations => ("Quorate.ListOperations", Nothing, &[]),
         Route::ListActivities => ("AWSStepFunctions.ListActivities", Nothing, &[]),
         Route::CreateActivity => ("AWSStepFunctions.CreateActivity", Name, &[]),
@@ -82,6 +113,7 @@ pub(super) fn parameters(route: Route) -> &'static [&'static str] {
         Route::ListExecutionEvents => &["reverse", "data", "limit", "after"],
         Route::DrawExecution => &["map", "iteration", "format"],
         Route::ListVisits => &["state", "map", "iteration", "limit", "after"],
+        Route::ListVersions | Route::ListAliases | Route::ListMapRuns => &["limit", "after"],
         Route::ListOperations => &["resource"],
         _ => &[],
     }
@@ -130,8 +162,12 @@ impl Operation {
             return Err(Refused::bad_request(format!("there is no member `{unknown:.80}` here{only}")));
         }
         documents_to_text(&mut members);
-        if route == Route::CreateMachine {
+        if matches!(route, Route::CreateMachine | Route::TestState) {
             members.entry("roleArn").or_insert_with(|| format!("arn:aws:iam::{account}:{ROLE}").into());
+        }
+        let (owner, alias) = name.rsplit_once("/aliases/").unwrap_or_default();
+        if matches!(route, Route::CreateAlias | Route::UpdateAlias) {
+            qualify_versions(&mut members, &arn(account, "stateMachine", owner))?;
         }
         let mut add = |member: &str, value: String| members.insert(member.to_owned(), value.into());
         match subject {
@@ -139,6 +175,9 @@ impl Operation {
             Subject::Name => add("name", name.to_owned()),
             Subject::Machine => add("stateMachineArn", arn(account, "stateMachine", name)),
             Subject::Execution => add("executionArn", arn(account, "execution", name)),
+            Subject::NewAlias => add("name", alias.to_owned()),
+            Subject::Alias => add("stateMachineAliasArn", format!("{}:{alias}", arn(account, "stateMachine", owner))),
+            Subject::MapRun => add("mapRunArn", name.to_owned()),
             Subject::Activity => add("activityArn", arn(account, "activity", name)),
             Subject::Schedule => {
                 let (machine, schedule) = name.rsplit_once("/schedules/").unwrap_or_default();
@@ -148,6 +187,21 @@ impl Operation {
         };
         Ok(Self { target, region: None, members })
     }
+}
+
+/// Turns the numbers of versions in the routes of an alias into ARNs. The operation takes the machine from these ARNs, so they must agree
+/// with the path.
+fn qualify_versions(members: &mut Map<String, Value>, machine_arn: &str) -> Result<(), Refused> {
+    let routes = members.get_mut("routingConfiguration").and_then(Value::as_array_mut).into_iter().flatten();
+    for version in routes.filter_map(|route| route.get_mut("stateMachineVersionArn")) {
+        if let Some(number) = version.as_u64() {
+            *version = format!("{machine_arn}:{number}").into();
+        }
+        if version.as_str().and_then(|arn| arn.rsplit_once(':')).is_none_or(|(owner, _)| owner != machine_arn) {
+            return Err(Refused::bad_request("a route needs the number or the ARN of a version of this state machine"));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn documents_to_text(members: &mut Map<String, Value>) {
