@@ -10,6 +10,7 @@
 | `ports`      | free ports                                                  |
 | `pki`        | certificates                                                |
 | `programs`   | programs of other projects, and earlier releases of ours    |
+| `moto`       | `Moto`: an emulator of AWS's services                       |
 | `waiting`    | `until`                                                     |
 | `plugin`     | options, marks, fixtures and the summary for pytest         |
 """

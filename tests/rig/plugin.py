@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from .moto import Moto
 from .process import processes, workspace
 from .programs import TARGET, locked
 
@@ -60,6 +61,13 @@ def module_folder() -> Iterator[Path]:
     """The same for fixtures that serve all tests of a file. The tests that depend on it run in their order, in one process."""
     with workspace() as path:
         yield path
+
+
+@pytest.fixture(scope="session")
+def moto() -> Iterator[Moto]:
+    """AWS's services. The tests of one process share them, so each has its own names."""
+    with workspace():
+        yield Moto()
 
 
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups

@@ -132,6 +132,8 @@ pub struct Invocation {
     pub run: String,
     /// The user whose rights the task has.
     pub author: Option<String>,
+    /// The role in the state's `Credentials`.
+    pub role_arn: Option<String>,
 }
 
 /// A state that holds a lock, or waits for it.

@@ -179,9 +179,9 @@ impl Herd {
             author: caller.program.author.clone(),
         };
         Ok(Ok(match call {
-            Call::Invoke { resource, parameters, operation_id, attempt } => {
+            Call::Invoke { resource, parameters, operation_id, attempt, role_arn } => {
                 let callee = Callee::of(&resource);
-                let invocation = caller.invocation(resource, parameters, operation_id, attempt);
+                let invocation = Invocation { role_arn, ..caller.invocation(resource, parameters, operation_id, attempt) };
                 return Ok(match tasks.invoke(invocation).await {
                     Err(failure) if caller.is_inherited => Err(failure.of_repeated_call(callee)),
                     outcome => outcome,
@@ -226,7 +226,7 @@ impl Caller {
     fn invocation(&self, resource: Resource, parameters: Value, operation_id: String, attempt: u64) -> Invocation {
         let (execution_arn, author) = (self.start.arn.clone(), self.program.author.clone());
         let run = Id::of(&self.start.token_prefix).to_string();
-        Invocation { resource, parameters, operation_id, attempt, execution_arn, run, author }
+        Invocation { resource, parameters, operation_id, attempt, execution_arn, run, author, role_arn: None }
     }
 
     fn holder(&self, name: String, owner: u64) -> LockHolder {

@@ -123,7 +123,7 @@ impl Api {
 
 /// Carries out the task of a test, with the rights of the sender.
 async fn carry_out(call: Call, test_id: &str, caller: &dyn Caller) -> Result<Value, CallFailure> {
-    let Call::Invoke { resource, parameters, attempt, .. } = call else {
+    let Call::Invoke { resource, parameters, attempt, role_arn, .. } = call else {
         return Err(CallFailure::new("States.TaskFailed", "TestState can only call a task's resource. Give a mock."));
     };
     let execution_arn =
@@ -138,6 +138,7 @@ async fn carry_out(call: Call, test_id: &str, caller: &dyn Caller) -> Result<Val
             execution_arn,
             run: test_id.to_owned(),
             author: caller.user(),
+            role_arn,
         })
         .await
 }

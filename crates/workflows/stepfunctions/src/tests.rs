@@ -181,6 +181,7 @@ async fn a_task_that_is_called_again_gets_the_same_child() {
                 execution_arn: format!("{HOME}:execution:parent:e"),
                 run: "run".to_owned(),
                 author: None,
+                role_arn: None,
             };
             let outcome = api.invoke(&invocation, &ANN).await.expect("the resource is ours");
             outcome.map(|result| result["ExecutionArn"].clone()).map_err(|failure| failure.error)
@@ -274,6 +275,7 @@ async fn a_start_that_arrives_after_its_cancellation_finds_an_aborted_child() {
         execution_arn: format!("{HOME}:execution:parent:e"),
         run: "run".to_owned(),
         author: None,
+        role_arn: None,
     };
     let child = api.cancel_start(&invocation(0, "late"), None, &ANN).await.expect("the store answers");
     let started = api.invoke(&invocation(0, "late"), &ANN).await.expect("the resource is ours").expect("it is its own");

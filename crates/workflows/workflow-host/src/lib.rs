@@ -4,7 +4,7 @@
 //! |------|------|
 //! | `stores` | internal keyspaces as the engine's shards |
 //! | `caller` | the permissions of a request or a task |
-//! | `tasks` | what tasks call: `web` (HTTP and Lambda), `keys` (transactions), `locks`, `commit` (two-phase commit) |
+//! | `tasks` | what tasks call: `web` (HTTP and Lambda), `aws` (AWS's services), `keys` (transactions), `locks`, `commit` (two-phase commit) |
 //!
 //! Workflows have a thread of their own, since a gateway's thread may have leases to renew. It starts when somebody in the cluster first
 //! uses them.

@@ -97,7 +97,11 @@ impl Execution {
             _ => return None, // no other phase has a call
         };
         let (resource, parameters) = (resource.clone(), value(arguments));
-        Some(Call::Invoke { resource, parameters, operation_id, attempt: branch.answered })
+        let role_arn = match &branch.phase {
+            Phase::Attempting(attempt) => attempt.role_arn.clone(),
+            _ => None,
+        };
+        Some(Call::Invoke { resource, parameters, operation_id, attempt: branch.answered, role_arn })
     }
 
     /// Whether the execution runs, or how it ended. Cheaper than [`Execution::describe`].

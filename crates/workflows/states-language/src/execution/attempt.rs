@@ -76,7 +76,7 @@ impl Attempt {
 impl Run<'_, '_> {
     pub fn make_attempt(&mut self, id: BranchId, mut attempt: Attempt) {
         let (kind, details) = attempt.event(["ActivityScheduled", "LambdaFunctionScheduled", "TaskScheduled"]);
-        let (Timeouts { seconds, heartbeat_seconds }, role_arn) = (attempt.timeouts, attempt.role_arn.take());
+        let (Timeouts { seconds, heartbeat_seconds }, role_arn) = (attempt.timeouts, attempt.role_arn.clone());
         let details = match &attempt.resource {
             Resource::Activity(arn) => details
                 .text("resource", arn.as_str())

@@ -118,7 +118,7 @@ pub(super) struct Attempt {
     pub stage: Stage,
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeouts: Timeouts,
-    /// Only for the history.
+    /// The role in the state's `Credentials`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub role_arn: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]

@@ -269,6 +269,8 @@ pub enum Call {
         operation_id: String,
         /// Counts the earlier calls that were refused. So a call that may have had an effect is repeated unchanged.
         attempt: u64,
+        /// The role in the state's `Credentials`.
+        role_arn: Option<String>,
     },
     /// Waits until this execution has ended. Returns what `DescribeExecution` answers, with keys in PascalCase and
     /// dates in milliseconds.

@@ -22,7 +22,7 @@ use crate::definition::{Combines, Kind, Pattern, Resource, Task};
 pub(crate) struct Request {
     pub arguments: Value,
     timeouts: Timeouts,
-    role_arn: Option<String>,
+    pub role_arn: Option<String>,
     affects: Vec<(String, Rule)>,
 }
 

@@ -137,12 +137,12 @@ impl Test<'_, '_> {
     fn run(&mut self, mock: Option<&Mock>, now: Millis, id: &str, call: Caller) -> Result<Exit, Fault> {
         let result = match (&self.frame.state.kind, mock) {
             (Kind::Task(task), _) => {
-                let arguments = Request::evaluate(&mut self.frame, task)?.arguments;
+                let Request { arguments: parameters, role_arn, .. } = Request::evaluate(&mut self.frame, task)?;
                 let result = match mock {
                     Some(mock) => mock.outcome.clone()?,
                     None => {
                         let resource = task.resource.clone();
-                        call(Call::Invoke { resource, parameters: arguments, operation_id: id.into(), attempt: 0 })?
+                        call(Call::Invoke { resource, parameters, operation_id: id.into(), attempt: 0, role_arn })?
                     }
                 };
                 self.frame.inspect("result", &result);

@@ -1,6 +1,7 @@
 //! What the tasks of a workflow can call. Requests to the cluster have the rights of the definition's author. Other servers are reached
 //! only if the node's configuration names them.
 
+mod aws;
 mod commit;
 mod keys;
 mod locks;
@@ -21,6 +22,7 @@ use serde_json::Value;
 
 use crate::caller::Sender;
 use crate::stores::{classified, until_exists};
+use aws::AwsTasks;
 pub(crate) use commit::watch_databases;
 use web::Web;
 
@@ -31,19 +33,22 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct NodeTasks {
     pub frontend: Frontend,
     pub api: Api,
+    pub aws: AwsTasks,
     web: Web,
     committer: Committer,
 }
 
 pub(crate) fn check(config: &WorkflowsConfig) -> Result<(), String> {
     Committer::check(&config.databases)?;
+    aws::client(config)?;
     Web::new(config).map(drop)
 }
 
 impl NodeTasks {
     pub fn new(frontend: Frontend, herd: &Herd, api: Api, config: &WorkflowsConfig) -> Result<Self, String> {
         let committer = commit::committer(&frontend, Some(herd.clone()), config)?;
-        Ok(Self { frontend, api, web: Web::new(config)?, committer })
+        let aws = AwsTasks::new(frontend.clone(), config)?;
+        Ok(Self { frontend, api, aws, web: Web::new(config)?, committer })
     }
 
     /// Does the background work, until the future is dropped.
@@ -67,6 +72,9 @@ impl Tasks for NodeTasks {
                 Resource::Activity(_) => ("activity", ""),
                 Resource::Service { service, operation, .. } => (service.as_str(), operation.as_str()),
             };
+            if let Some(service) = service.strip_prefix("aws-sdk:").filter(|service| *service != "sfn") {
+                return self.aws.invoke(service, operation, &invocation).await;
+            }
             match (service, operation) {
                 ("http", "invoke") => self.web.invoke_http(&invocation).await,
                 ("lambda", "invoke") => self.web.invoke_lambda(&invocation).await,

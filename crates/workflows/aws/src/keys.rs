@@ -1,0 +1,133 @@
+//! The key that signs a request. It comes from the settings or from a file that they name, never from the environment or a metadata service.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Request};
+use quorate_runtime::clock;
+use quorate_sigv4::{self as sigv4, Authorization};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::endpoint::Target;
+
+/// For how long a key from a file is used before the file is read again.
+const REREAD_AFTER: Duration = Duration::from_secs(1);
+
+/// An access key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Key {
+    /// Its name.
+    pub id: String,
+    /// Its secret.
+    pub secret: String,
+    /// What a temporary key also has.
+    pub session_token: Option<String>,
+}
+
+/// Where a key comes from.
+#[derive(Clone, Debug)]
+pub enum KeySource {
+    /// The settings.
+    Given(Key),
+    /// A file like `~/.aws/credentials`, which some program may renew.
+    File {
+        /// The file.
+        path: PathBuf,
+        /// Its section.
+        profile: String,
+    },
+}
+
+/// The current key of a source.
+pub(crate) struct Keys {
+    source: KeySource,
+    /// With the time when it was read.
+    current: Mutex<(Key, Instant)>,
+}
+
+impl Keys {
+    /// The error is the reason.
+    pub fn new(source: KeySource) -> Result<Self, String> {
+        let key = source.read()?;
+        Ok(Self { source, current: Mutex::new((key, Instant::now())) })
+    }
+
+    /// The last key stays in use while the file has none, as when it is being written.
+    pub async fn current(&self) -> Key {
+        let mut current = self.current.lock().await;
+        if matches!(self.source, KeySource::File { .. }) && current.1.elapsed() >= REREAD_AFTER {
+            let source = self.source.clone();
+            if let Ok(Ok(key)) = tokio::task::spawn_blocking(move || source.read()).await {
+                current.0 = key;
+            }
+            current.1 = Instant::now();
+        }
+        current.0.clone()
+    }
+}
+
+impl KeySource {
+    fn read(&self) -> Result<Key, String> {
+        let key = match self {
+            Self::Given(key) => key.clone(),
+            Self::File { path, profile } => read_file(path, profile)?,
+        };
+        let is_word = |text: &String| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+        if ![&key.id, &key.secret].into_iter().chain(&key.session_token).all(is_word) {
+            return Err("a key's id, secret and token must be ASCII without spaces, and not empty".to_owned());
+        }
+        Ok(key)
+    }
+}
+
+fn read_file(path: &Path, profile: &str) -> Result<Key, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let lacking = || format!("{} has no aws_access_key_id and aws_secret_access_key in [{profile}]", path.display());
+    parse(&text, profile).ok_or_else(lacking)
+}
+
+pub(crate) fn parse(file: &str, profile: &str) -> Option<Key> {
+    let (mut section, mut values) = ("", BTreeMap::new());
+    for line in file.lines().map(str::trim) {
+        if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            section = name.trim().strip_prefix("profile ").unwrap_or(name).trim();
+        } else if let Some((name, value)) = line.split_once('=').filter(|_| section == profile) {
+            values.insert(name.trim().to_ascii_lowercase(), value.trim().to_owned());
+        }
+    }
+    let id = values.remove("aws_access_key_id")?;
+    let secret = values.remove("aws_secret_access_key")?;
+    Some(Key { id, secret, session_token: values.remove("aws_session_token").filter(|token| !token.is_empty()) })
+}
+
+impl Key {
+    /// Signs a request that has its `Host`, with all its headers. Returns `None` if one of them is not ASCII.
+    pub(crate) fn sign(&self, request: &mut Request<Bytes>, target: &Target<'_>) -> Option<()> {
+        let payload_hash = &sigv4::sha256_hex(request.body());
+        let headers = request.headers_mut();
+        headers.remove(AUTHORIZATION);
+        headers.insert(sigv4::DATE_HEADER, sigv4::timestamp(clock::wall_ms() / 1000).parse().ok()?);
+        if target.signing_name == "s3" {
+            headers.insert("x-amz-content-sha256", payload_hash.parse().ok()?);
+        }
+        if let Some(token) = &self.session_token {
+            headers.insert("x-amz-security-token", token.parse().ok()?);
+        }
+        let covered =
+            sigv4::Request { method: request.method(), uri: request.uri(), headers: request.headers(), payload_hash };
+        let signature = Authorization::sign(&covered, &self.id, &self.secret, target.region, target.signing_name)?;
+        request.headers_mut().insert(AUTHORIZATION, HeaderValue::try_from(signature.to_string()).ok()?);
+        Some(())
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Key").field("id", &self.id).finish_non_exhaustive()
+    }
+}
