@@ -147,3 +147,6 @@ def test_substitutions_are_filled_only_on_request_and_then_all_of_them(desk):
     assert desk.output("a.yaml", definition, "--set", "A=1", "--set", "B.Arn=x: y") == [1, "1", "x: y"]
     assert "stay as they are: A, B.Arn" in desk.workflow("validate", "a.yaml")[1]
     assert "needs values for B.Arn" in desk.workflow("validate", "a.yaml", "--set", "A=1", status=1)[1]
+    sam = desk.write("sam.yaml", "DefinitionSubstitutions:\n  A: !Ref Orders\n  B.Arn: !Sub arn:${AWS::Partition}\n")
+    assert "needs values for A." in desk.workflow("validate", "a.yaml", "--substitutions", sam, status=1)[1]
+    assert desk.output("a.yaml", definition, "--substitutions", sam, "--set", "Orders=o") == ["o", "o", "arn:aws"]

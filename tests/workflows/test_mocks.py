@@ -112,9 +112,9 @@ def test_nodes_without_the_file_go_on_with_the_mocks(api, cluster, mocked, calle
     children = {"Type": "Map", "ItemProcessor": {"ProcessorConfig": {"Mode": "DISTRIBUTED", "ExecutionType": "STANDARD"}, **sequence(FUNCTION)}}
     again = {"Type": "Choice", "Choices": [{"Variable": "$[0]", "StringEquals": "first", "Next": "Gate"}], "Default": "Each"}
     states = {"Call": {**FUNCTION, "Next": "Again"}, "Again": again, "Gate": task("gate", Next="Call"), "Each": {**children, "End": True}}
-    responses = {"Call": returns(["first"], ["second", "third"]), "S0": returns("child")}
+    responses = {"Call": returns(["first"], ["second", "third"]), "S0": returns("left", "right")}
     execution = start(api, mocked("failover", {"StartAt": "Call", "States": states}, responses))
     cluster[0].kill()
     claimed = until("the task is offered", lambda: api.call("GetActivityTask", activityArn=f"{ARN}:activity:gate").get("taskToken"))
     api.call("SendTaskSuccess", taskToken=claimed, output="1")
-    assert json.loads(api.ended(execution)["output"]) == ["child", "child"] and callee.requests == []
+    assert json.loads(api.ended(execution)["output"]) == ["left", "right"] and callee.requests == []

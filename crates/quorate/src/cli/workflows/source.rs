@@ -77,11 +77,19 @@ impl Substitutions {
             return Ok(None);
         }
         let mut values = BTreeMap::from(PSEUDO_PARAMETERS.map(|(name, value)| (name.to_owned(), value.into())));
-        if let Some(file) = &self.values_file {
-            let text = read_text(file)?;
-            values.extend(values_in(&text).with_context(|| format!("cannot use {}", file.display()))?);
-        }
         values.extend(self.values.iter().map(|(name, value)| (name.clone(), value.as_str().into())));
+        let Some(file) = &self.values_file else { return Ok(Some(values)) };
+        let text = read_text(file)?;
+        let mut written = values_in(&text).with_context(|| format!("cannot use {}", file.display()))?;
+        written.retain(|(name, _)| self.values.iter().all(|(given, _)| given != name));
+        // SAM's values often refer to resources. One whose reference has no value counts as missing.
+        let mut references = Filler { values: Some(values.clone()), missing: BTreeSet::new() };
+        for (name, value) in written {
+            let filled = value.as_str().map(|text| references.fill(text, Place::Text).into()).unwrap_or(value);
+            if std::mem::take(&mut references.missing).is_empty() {
+                values.insert(name, filled);
+            }
+        }
         Ok(Some(values))
     }
 }
@@ -89,7 +97,9 @@ impl Substitutions {
 /// Reads a file of JSON or YAML that is not a definition.
 pub(super) fn read_data(file: &Path, bytes_max: usize) -> anyhow::Result<Value> {
     let text = read_text_within(file, bytes_max)?;
-    data_in(&text).with_context(|| format!("cannot use {}", file.display()))
+    let is_json = file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
+    let data = if is_json { serde_json::from_str(&text).map_err(Into::into) } else { data_in(&text) };
+    data.with_context(|| format!("cannot use {}", file.display()))
 }
 
 fn data_in(text: &str) -> anyhow::Result<Value> {

@@ -393,3 +393,8 @@ impl Run<'_, '_> {
 pub(super) fn child_name(map_run_arn: &str, index: usize) -> String {
     format!("{:.28}{index:08x}", map_run_arn.rsplit(':').next().unwrap_or_default())
 }
+
+/// The number in a name that [`child_name`] has made.
+pub(super) fn child_index(name: &str) -> Option<u64> {
+    u64::from_str_radix(name.get(28..)?, 16).ok()
+}

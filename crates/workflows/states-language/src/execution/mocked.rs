@@ -9,6 +9,8 @@
 //! | `NAME (reader)`, `NAME (writer)` | the `ItemReader` and the `ResultWriter` of a `Map` | the real call |
 //!
 //! Each name has one counter in an execution, which every invocation advances: a retry, a loop, or another iteration of an inline `Map`.
+//! The children of a distributed `Map` share no state, so each counts on from its own index.
+//!
 //! Source: Step Functions Local 2.0.0 and LocalStack count in this way.
 
 use alloc::format;
@@ -21,6 +23,7 @@ use super::branch::{Attempt, BranchId, Phase, Stage, value};
 use super::compensation::Purpose;
 use super::event::Details;
 use super::fault::{Fault, RUNTIME};
+use super::map_run::child_index;
 use super::run::Run;
 use super::{CallFailure, Callee, Execution, TaskId, Verdict};
 use crate::definition::{Pattern, Resource};
@@ -73,7 +76,8 @@ impl Execution {
 
     fn next_mocked(&mut self, name: &str) -> Option<Mocked> {
         let case = self.start.mocks.as_ref().filter(|case| case.mocks(name))?;
-        let count = self.mocked_invocations.entry(name.into()).or_default();
+        let first = self.start.start_at.as_ref().and_then(|_| child_index(&self.start.name));
+        let count = self.mocked_invocations.entry(name.into()).or_insert(first.unwrap_or(0));
         let invocation = *count;
         *count += 1;
         Some(match case.response(name, invocation) {
