@@ -56,6 +56,7 @@ export interface Box {
   state?: string;
   notes?: string;
   activityArn?: string;
+  calls?: string;
   x: number;
   y: number;
   width: number;
@@ -83,6 +84,8 @@ export interface Visit extends Outcome {
   startDate: number;
   stopDate?: number;
   attempts: number;
+  parameters?: string;
+  submitted?: string;
   mapRunArn?: string;
 }
 

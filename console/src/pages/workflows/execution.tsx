@@ -25,6 +25,7 @@ import type { Query } from "./executions";
 import { Picture } from "./graph";
 import { neglect } from "./machines";
 import { Actions, here, Status, statusOf, Texts, time, took } from "./parts";
+import { Call } from "./tasks";
 
 /** Of how many active tasks the queues are looked at. */
 const QUEUES_MAX = 4;
@@ -63,6 +64,7 @@ function Found({
   const last = useRef<Graph | undefined>(undefined);
   last.current = polled.value ?? last.current;
   const boxes = last.current?.boxes ?? [];
+  const calls = boxes.find((box) => box.state === state)?.calls;
   const machine = short(execution.stateMachineArn);
   const isRedrivable = status === "parked" || (execution.stopDate && execution.redriveStatus === "REDRIVABLE");
   const pickers = boxes
@@ -111,7 +113,7 @@ function Found({
           </Loaded>
         </Card>
         <div class="stack">
-          {state && <Visits name={name} pauseMs={pauseMs} query={{ state, map, iteration }} />}
+          {state && <Visits name={name} pauseMs={pauseMs} query={{ state, map, iteration }} calls={calls} />}
           <Card title="Execution" tools={!state && <span class="quiet">Choose a state to see its data</span>}>
             <Facts
               of={{
@@ -167,7 +169,7 @@ function Workers({ arn }: { arn: string }) {
   ) : null;
 }
 
-function Visits({ name, pauseMs, query }: Subject & { query: Query }) {
+function Visits({ name, pauseMs, query, calls }: Subject & { query: Query; calls?: string }) {
   const pages = usePages(path(["executions", name, "visits"], { ...query, limit: "20" }));
   const polled = usePoll(
     pages.path,
@@ -185,7 +187,9 @@ function Visits({ name, pauseMs, query }: Subject & { query: Query }) {
           {visit.attempts > 1 && ` · ${visit.attempts} attempts`}
         </span>
       </summary>
-      <Texts {...visit} />
+      <Texts {...visit}>
+        <Call {...visit} />
+      </Texts>
       {visit.mapRunArn && (
         <p class="datum">
           <a href={here({ map_run: visit.mapRunArn })}>Show its children</a>
@@ -194,7 +198,7 @@ function Visits({ name, pauseMs, query }: Subject & { query: Query }) {
     </details>
   );
   return (
-    <Card title={`State ${query.state}`}>
+    <Card title={`State ${query.state}`} tools={calls && <code class="calls">{calls}</code>}>
       <Loaded from={polled}>
         {({ visits, next }) => (
           <div class="history">

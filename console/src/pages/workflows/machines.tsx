@@ -23,6 +23,7 @@ import { usePoll } from "../../poll";
 import { Executions, type Query, STATUSES, useCounts } from "./executions";
 import { Picture } from "./graph";
 import { Field, filled, here, InputField, Text, time } from "./parts";
+import { Warnings } from "./tasks";
 
 /** A worker that is busy does not poll, so a short silence means nothing. */
 const SILENCE_MS_MAX = 30_000;
@@ -158,6 +159,7 @@ export function OneMachine({ user, name, query }: { user: User; name: string; qu
               </p>
             </Action>
           </div>
+          <Warnings definition={definition} type={type} />
           <div class="sides">
             <div class="stack">
               {type === "EXPRESS" ? (

@@ -1,6 +1,7 @@
 // What the views of workflows share: statuses, times, data, and the actions on executions.
 
 import { parse, stringify } from "lossless-json";
+import type { ComponentChildren } from "preact";
 import type { User } from "../../api/user";
 import { batch, change, grantName, type Outcome, type Summary, short } from "../../api/workflows";
 import { clock, count, duration } from "../../format";
@@ -56,12 +57,13 @@ export function Text({ title, text }: { title: string; text?: string }) {
   );
 }
 
-export function Texts({ input, output, error, cause }: Outcome) {
+export function Texts({ input, output, error, cause, children }: Outcome & { children?: ComponentChildren }) {
   return (
     <>
       <Text title="Error" text={error} />
       <Text title="Cause" text={cause} />
       <Text title="Input" text={input} />
+      {children}
       <Text title="Output" text={output} />
     </>
   );

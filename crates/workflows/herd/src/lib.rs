@@ -64,7 +64,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_jsonata::Sandbox;
 use quorate_states_language::definition::Resource;
-use quorate_states_language::execution::CallFailure;
+use quorate_states_language::execution::{CallFailure, UNSUPPORTED};
 use quorate_states_language::time::Millis;
 use quorate_timing::Backoff;
 use serde_json::Value;
@@ -107,6 +107,16 @@ pub trait Tasks: Send + Sync {
     /// `arn` is what the attempt returned, if it did; it then has no parameters.
     fn cancel_start(&self, invocation: Invocation, arn: Option<String>)
     -> BoxFuture<'_, Result<Option<String>, Error>>;
+
+    /// Waits until the job with this handle has ended, and returns the result of its task. Only a host whose calls submit jobs is asked.
+    fn await_job(&self, handle: String, _author: Option<String>) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move { Err(CallFailure::unknown(UNSUPPORTED, format!("this node cannot wait for {handle}"))) })
+    }
+
+    /// Stops that job as far as it can, and waits a while for its end. Returns `{"Status": "SUCCEEDED"}` if the stop came too late.
+    fn stop_job(&self, _handle: String, _author: Option<String>) -> BoxFuture<'_, Value> {
+        Box::pin(async { Value::Null })
+    }
 
     /// Waits until the holder has the lock, and returns its fence.
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>>;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use quorate_kv::Revision;
 use quorate_states_language::definition::{Pattern, Resource};
-use quorate_states_language::execution::{Call, CallFailure, Callee, Input, Start, Step, TaskId};
+use quorate_states_language::execution::{Call, CallFailure, Callee, Input, JOB_PREFIX, Start, Step, TaskId};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -186,6 +186,14 @@ impl Herd {
                     Err(failure) if caller.is_inherited => Err(failure.of_repeated_call(callee)),
                     outcome => outcome,
                 });
+            }
+            Call::AwaitExecution(handle) if handle.starts_with(JOB_PREFIX) => {
+                return Ok(tasks.await_job(handle, caller.program.author.clone()).await);
+            }
+            Call::StopExecution(handle) | Call::StopNested { arn: Some(handle), .. }
+                if handle.starts_with(JOB_PREFIX) =>
+            {
+                tasks.stop_job(handle, caller.program.author.clone()).await
             }
             Call::AwaitExecution(arn) => return self.outcome_of(&arn).await,
             Call::StopExecution(arn) => self.stop(&arn).await.map(|()| Value::Null)?,

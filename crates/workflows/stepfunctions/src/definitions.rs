@@ -30,19 +30,42 @@ const STATE_TEST_DURATION_MAX: Duration = Duration::from_secs(300);
 /// The most diagnostics in an answer.
 const DIAGNOSTICS_MAX: usize = 100;
 
+/// What is wrong with a definition, and what a cluster cannot run of it.
+#[derive(Default)]
+pub struct Review {
+    /// Why it is refused.
+    pub errors: Vec<Diagnostic>,
+    /// The tasks that will fail when they run.
+    pub warnings: Vec<Diagnostic>,
+}
+
+impl Review {
+    /// The errors and then the warnings, as `ValidateStateMachineDefinition` lists them.
+    pub fn diagnostics(&self) -> Vec<Value> {
+        let item = |severity: &str, Diagnostic { code, message, location }: &Diagnostic| {
+            without_nulls(json!({"severity": severity, "code": code, "message": message, "location": location}))
+        };
+        let errors = self.errors.iter().map(|error| item("ERROR", error));
+        errors.chain(self.warnings.iter().map(|warning| item("WARNING", warning))).collect()
+    }
+}
+
 impl Api {
-    pub(crate) async fn validate_definition(&self, request: &Request) -> Answer {
+    pub(crate) async fn validate_definition(&self, request: &Request, caller: &dyn Caller) -> Answer {
         let is_express = request.optional("type") == Some("EXPRESS");
-        let diagnostics =
-            self.parse_definition(request.text("definition"), is_express).await?.err().unwrap_or_default();
+        let mut review = match self.parse_definition(request.text("definition"), is_express).await? {
+            Ok(definition) => caller.review(&definition).await,
+            Err(errors) => Review { errors, warnings: Vec::new() },
+        };
+        if request.optional("severity") != Some("WARNING") {
+            review.warnings.clear(); // AWS's default
+        }
         let limit =
             request.number("maxResults").filter(|limit| *limit > 0).map_or(DIAGNOSTICS_MAX, |limit| limit as usize);
-        let items = diagnostics.iter().take(limit).map(|diagnostic| {
-            without_nulls(json!({"severity": "ERROR", "code": diagnostic.code, "message": diagnostic.message, "location": diagnostic.location}))
-        });
+        let diagnostics = review.diagnostics();
         answer(json!({
-            "result": if diagnostics.is_empty() { "OK" } else { "FAIL" },
-            "diagnostics": items.collect::<Value>(),
+            "result": if review.errors.is_empty() { "OK" } else { "FAIL" },
+            "diagnostics": diagnostics[..diagnostics.len().min(limit)],
             "truncated": diagnostics.len() > limit,
         }))
     }
@@ -85,25 +108,26 @@ impl Api {
     }
 
     /// Fails as AWS does if a definition is not valid. Its author must also have the right to run the activities that it calls.
+    /// Returns the warnings, if there are any.
     pub(crate) async fn check_definition(
         &self,
         text: &str,
         is_express: bool,
         author: &dyn Caller,
-    ) -> Result<(), Exception> {
+    ) -> Result<Option<Vec<Value>>, Exception> {
         let definition = self.valid_definition(text, is_express).await?;
+        let review = author.review(&definition).await;
+        if !review.errors.is_empty() {
+            return Err(invalid_definition(&review.errors));
+        }
         for arn in definition.activities() {
             author.check(Need::Activity(Right::Run, arn.split_once(":activity:").map(|(_, name)| name))).await?;
         }
-        Ok(())
+        Ok((!review.warnings.is_empty()).then(|| review.diagnostics()))
     }
 
     pub(crate) async fn valid_definition(&self, text: &str, is_express: bool) -> Result<Definition, Exception> {
-        self.parse_definition(text, is_express).await?.map_err(|diagnostics| {
-            let list =
-                diagnostics.iter().take(DIAGNOSTICS_MAX).map(Diagnostic::to_string).collect::<Vec<_>>().join(", ");
-            Exception::client("InvalidDefinition", format!("Invalid State Machine Definition: '{}'", excerpt(&list)))
-        })
+        self.parse_definition(text, is_express).await?.map_err(|errors| invalid_definition(&errors))
     }
 
     pub(crate) async fn parse_definition(
@@ -119,6 +143,11 @@ impl Api {
         });
         Ok(parse.await?)
     }
+}
+
+fn invalid_definition(errors: &[Diagnostic]) -> Exception {
+    let list = errors.iter().take(DIAGNOSTICS_MAX).map(Diagnostic::to_string).collect::<Vec<_>>().join(", ");
+    Exception::client("InvalidDefinition", format!("Invalid State Machine Definition: '{}'", excerpt(&list)))
 }
 
 /// Carries out the task of a test, with the rights of the sender.

@@ -57,8 +57,8 @@ impl Api {
             let mut rest = progress.visits_of(&state).filter(|(visit, _)| visit.event > after).peekable();
             let (mut items, mut bytes, mut last) = (Vec::new(), 0, after);
             while let Some((visit, iteration)) = rest.next_if(|_| items.len() < page.size && bytes < VISITS_BYTES_MAX) {
-                bytes +=
-                    [&visit.input, &visit.output, &visit.cause].into_iter().flatten().map(String::len).sum::<usize>();
+                let texts = [&visit.input, &visit.output, &visit.cause, &visit.parameters, &visit.submitted];
+                bytes += texts.into_iter().flatten().map(String::len).sum::<usize>();
                 last = visit.event;
                 items.push(visit_item(visit, iteration));
             }
@@ -173,18 +173,22 @@ fn picture(definition: &Definition, progress: Option<&Progress>, is_svg: bool) -
 }
 
 fn box_item(definition: &Definition, shape: &Shape) -> Value {
-    let activity = match shape.name.and_then(|name| definition.states.get(name)).map(|state| &state.kind) {
+    let (activity, call) = match shape.name.and_then(|name| definition.states.get(name)).map(|state| &state.kind) {
         Some(Kind::Task(task)) => match &task.resource {
-            Resource::Activity(arn) => Some(arn),
-            _ => None,
+            Resource::Activity(arn) => (Some(arn), None),
+            Resource::Lambda(arn) => (None, Some(arn.clone())),
+            Resource::Service { service, operation, pattern } => {
+                (None, Some(format!("{service}:{operation}{}", pattern.suffix())))
+            }
         },
-        _ => None,
+        _ => (None, None),
     };
     without_nulls(json!({
         "type": shape.kind,
         "state": shape.name,
         "notes": shape.name.map(|_| &shape.notes),
         "activityArn": activity,
+        "calls": call,
         "x": pixels(shape.x),
         "y": pixels(shape.y),
         "width": pixels(shape.width),
@@ -216,6 +220,8 @@ fn visit_item(visit: &Visit, iteration: Option<Iteration>) -> Value {
         "stopDate": visit.ended,
         "attempts": visit.attempts,
         "input": visit.input,
+        "parameters": visit.parameters,
+        "submitted": visit.submitted,
         "output": visit.output,
         "error": visit.error,
         "cause": visit.cause,

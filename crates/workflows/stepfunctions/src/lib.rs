@@ -42,11 +42,13 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_herd::time::sleep;
 use quorate_herd::{Herd, Invocation};
+use quorate_states_language::Definition;
 use quorate_states_language::execution::CallFailure;
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 
 pub use crate::arn::DEFAULT_ACCOUNT;
+pub use crate::definitions::Review;
 pub use crate::exception::Exception;
 use crate::operation::Operation;
 pub use crate::permission::{Need, Right};
@@ -86,6 +88,10 @@ pub trait Caller: Send + Sync {
     }
     /// Fails unless the sender has what a request needs.
     fn check<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, Result<(), Exception>>;
+    /// What speaks against running this definition here, with the sender's rights.
+    fn review<'a>(&'a self, _definition: &'a Definition) -> BoxFuture<'a, Review> {
+        Box::pin(async { Review::default() })
+    }
     /// Carries out a task without a mock, for `TestState`.
     fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>>;
 }
@@ -215,7 +221,7 @@ impl Api {
             UpdateMapRun => self.update_map_run(&request).await,
             UpdateStateMachine => self.update_machine(&request, caller).await,
             UpdateStateMachineAlias => self.update_alias(&request).await,
-            ValidateStateMachineDefinition => self.validate_definition(&request).await,
+            ValidateStateMachineDefinition => self.validate_definition(&request, caller).await,
             WaitForExecution => self.wait_for_execution(&request).await,
             StartExecution | StartSyncExecution => unreachable!("`serve` has handled it"),
         }

@@ -26,12 +26,17 @@ impl Api {
         let (is_express, now) = (request.optional("type") == Some("EXPRESS"), self.herd.now());
         let tags = tags::merge(Vec::new(), request, &arn)?;
         let source = revise(blank(now), request, caller)?;
-        self.check_definition(&source.definition, is_express, caller).await?;
+        let warnings = self.check_definition(&source.definition, is_express, caller).await?;
         let publication =
             xxh3_64(json!([request.is_true("publish"), request.get("versionDescription")]).to_string().as_bytes());
         let version_arn = request.is_true("publish").then(|| format!("{arn}:1"));
         let created = |at| {
-            answer(json!({"stateMachineArn": arn, "creationDate": date(at), "stateMachineVersionArn": version_arn}))
+            answer(json!({
+                "stateMachineArn": arn,
+                "creationDate": date(at),
+                "stateMachineVersionArn": version_arn,
+                "diagnostics": warnings,
+            }))
         };
 
         for _ in 0..ATTEMPTS_MAX {
@@ -77,14 +82,14 @@ impl Api {
             let message = "Either the definition, the role ARN, the LoggingConfiguration, or the TracingConfiguration must be specified";
             return Err(Exception::client("MissingRequiredParameter", message));
         }
-        let mut checked_as_express = None;
+        let (mut checked_as_express, mut warnings) = (None, None);
         for _ in 0..ATTEMPTS_MAX {
             let mut stored = self.active_machine(arn).await?;
             let machine = &mut stored.value;
             let Some(current) = self.read_source(&machine.source).await? else { continue };
             let mut source = revise(current.clone(), request, caller)?;
             if request.get("definition").is_some() && checked_as_express != Some(machine.is_express) {
-                self.check_definition(&source.definition, machine.is_express, caller).await?;
+                warnings = self.check_definition(&source.definition, machine.is_express, caller).await?;
                 checked_as_express = Some(machine.is_express);
             }
             let (mut change, now) = (Change::default(), self.herd.now());
@@ -106,6 +111,7 @@ impl Api {
                     "updateDate": date(source.settings.updated),
                     "revisionId": source.settings.revision_id,
                     "stateMachineVersionArn": version.map(|number| format!("{arn}:{number}")),
+                    "diagnostics": warnings,
                 }));
             }
         }

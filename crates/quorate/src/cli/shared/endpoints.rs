@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use quorate_client::endpoint::{DEFAULT_ENDPOINTS, ENDPOINTS_VARIABLE, endpoints};
 use quorate_cluster_client::Credentials;
@@ -15,6 +16,8 @@ pub struct Endpoints {
     addresses: Vec<String>,
     /// The certificates and the password.
     pub credentials: Credentials,
+    /// Whether the user has named the nodes, with the flag or the variable.
+    pub is_named: bool,
 }
 
 /// The addresses as the user writes them.
@@ -50,7 +53,8 @@ impl FromArgMatches for Endpoints {
         }
         let credentials = raw.credentials.read(&raw.endpoints);
         let credentials = credentials.map_err(|why| clap::Error::raw(ErrorKind::ValueValidation, why))?;
-        Ok(Self { addresses, credentials })
+        let is_named = matches.value_source("endpoints") != Some(ValueSource::DefaultValue);
+        Ok(Self { addresses, credentials, is_named })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -92,7 +92,15 @@ impl Parser<'_> {
     fn finish(self, head: Option<(String, Option<u64>, Saga)>) -> Result<Definition, Vec<Diagnostic>> {
         match head {
             Some((start_at, timeout_seconds, saga)) if self.diagnostics.is_empty() => {
-                Ok(Definition { start_at, states: self.states, timeout_seconds, saga, references: self.references })
+                let mentions = self.mentions.into_iter().collect();
+                Ok(Definition {
+                    start_at,
+                    states: self.states,
+                    timeout_seconds,
+                    saga,
+                    references: self.references,
+                    mentions,
+                })
             }
             _ => Err(self.diagnostics),
         }

@@ -41,6 +41,8 @@ pub struct Definition {
     pub saga: Saga,
     /// The variables that each state reads, as `DescribeStateMachine` returns them.
     pub references: BTreeMap<String, Vec<String>>,
+    /// Each function and service that it calls, with the first place that names it, such as `/States/Save/Resource`.
+    pub mentions: Vec<(Resource, String)>,
 }
 
 /// The language of a state's expressions.
@@ -157,7 +159,7 @@ pub struct Task {
 }
 
 /// What a task calls. The names are a stored format.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Resource {
     /// An activity, by its ARN.
@@ -176,7 +178,7 @@ pub enum Resource {
 }
 
 /// When a call of a service ends its task. The names are a stored format.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Pattern {
     /// With the response.
@@ -187,6 +189,18 @@ pub enum Pattern {
     Sync2,
     /// `.waitForTaskToken`: when somebody returns the token.
     WaitForTaskToken,
+}
+
+impl Pattern {
+    /// How an ARN with this pattern ends.
+    pub fn suffix(self) -> &'static str {
+        match self {
+            Self::RequestResponse => "",
+            Self::Sync => ".sync",
+            Self::Sync2 => ".sync:2",
+            Self::WaitForTaskToken => ".waitForTaskToken",
+        }
+    }
 }
 
 /// How an operation combines with unfinished operations of other executions on the same resource.
@@ -290,6 +304,15 @@ pub struct ItemReader {
     pub config: Value,
     /// `MaxItems`.
     pub items_max: Option<Template>,
+}
+
+impl ItemReader {
+    /// The part of `ReaderConfig` that is valid on AWS, but that the interpreter cannot carry out.
+    pub fn unsupported_setting(&self) -> Option<&str> {
+        let known = [("InputType", "MANIFEST"), ("InputType", "PARQUET"), ("Transformation", "LOAD_AND_FLATTEN")];
+        let found = known.into_iter().find(|(field, setting)| self.config[*field] == *setting);
+        found.map(|(_, setting)| setting).or_else(|| self.config["ManifestType"].as_str())
+    }
 }
 
 /// How a `Map` state groups its items.

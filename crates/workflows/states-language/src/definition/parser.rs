@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::{Language, State};
+use super::{Language, Resource, State};
 use crate::Host;
 
 const DIAGNOSTICS_MAX: usize = 100;
@@ -37,7 +37,7 @@ impl fmt::Display for Diagnostic {
 /// A place in a definition.
 #[derive(Clone, Default)]
 pub(super) struct Location {
-    absolute: String,
+    pub absolute: String,
     /// From the innermost state on.
     pub relative: String,
 }
@@ -74,6 +74,7 @@ pub(super) struct Parser<'a> {
     pub names: BTreeSet<String>,
     pub labels: BTreeSet<String>,
     pub references: BTreeMap<String, Vec<String>>,
+    pub mentions: BTreeMap<Resource, String>,
     pub expression_count: usize,
     /// How many `Parallel` and `Map` states lie around the current state.
     pub depth: usize,
@@ -107,6 +108,7 @@ impl<'a> Parser<'a> {
             names: BTreeSet::new(),
             labels: BTreeSet::new(),
             references: BTreeMap::new(),
+            mentions: BTreeMap::new(),
             expression_count: 0,
             depth: 0,
             is_distributed: false,

@@ -1,7 +1,7 @@
 //! Reads a `Task` state with its resource, and the `Retry` and `Catch` that it shares with `Parallel` and `Map`.
 //!
-//! The ARN of any service is valid, so that a definition can be tested with mocks. A task fails when it calls a service that the
-//! cluster does not have.
+//! The ARN of any service is valid here, so that a stored definition stays valid whatever a release knows about services. The node
+//! reviews [`Definition::mentions`](super::Definition::mentions) when somebody creates or validates a definition.
 
 use alloc::format;
 use alloc::string::String;
@@ -69,6 +69,9 @@ impl Parser<'_> {
                 );
             }
             _ => {}
+        }
+        if !matches!(resource, Resource::Activity(_)) {
+            self.mentions.entry(resource.clone()).or_insert_with(|| field.at.absolute.clone());
         }
         Some(resource)
     }

@@ -5,7 +5,7 @@
 //! | activity | `Offered`, `Claimed` | the worker's answer |
 //! | function or service | `Calling` | the call's result |
 //! | `.waitForTaskToken` | `Calling`, `Submitted` | the answer of the token's holder |
-//! | `.sync` | `Calling`, `Awaiting` | the end of the execution that the call started |
+//! | `.sync` | `Calling`, `Awaiting` | the end of the execution or the job that the call started |
 //!
 //! The timers start with the event `…Started`: a task that no worker claims never times out, as in AWS.
 
@@ -21,7 +21,7 @@ use super::event::Details;
 use super::fault::{Fault, Origin, TIMEOUT};
 use super::run::Run;
 use super::task::waits_for_token;
-use super::{CallFailure, Callee, Refusal, TaskId, Verdict};
+use super::{CallFailure, Callee, JOB_PREFIX, Refusal, TaskId, Verdict, jobs};
 use crate::definition::{Pattern, Resource};
 use crate::json::{self, DATA_BYTES_MAX};
 
@@ -44,12 +44,7 @@ impl Attempt {
             Resource::Activity(_) => (kinds[0], Details::new()),
             Resource::Lambda(_) => (kinds[1], Details::new()),
             Resource::Service { service, operation, pattern } => {
-                let suffix = match pattern {
-                    Pattern::RequestResponse => "",
-                    Pattern::Sync => ".sync",
-                    Pattern::Sync2 => ".sync:2",
-                    Pattern::WaitForTaskToken => ".waitForTaskToken",
-                };
+                let suffix = pattern.suffix();
                 let details = Details::new().text("resourceType", service.as_str());
                 (kinds[2], details.text("resource", format!("{operation}{suffix}")))
             }
@@ -75,6 +70,9 @@ impl Attempt {
 
 impl Run<'_, '_> {
     pub fn make_attempt(&mut self, id: BranchId, mut attempt: Attempt) {
+        if let Some(arguments) = jobs::marked(&attempt.resource, &attempt.arguments) {
+            attempt.arguments = arguments;
+        }
         let (kind, details) = attempt.event(["ActivityScheduled", "LambdaFunctionScheduled", "TaskScheduled"]);
         let (Timeouts { seconds, heartbeat_seconds }, role_arn) = (attempt.timeouts, attempt.role_arn.clone());
         let details = match &attempt.resource {
@@ -171,19 +169,28 @@ impl Run<'_, '_> {
         }
     }
 
-    pub fn on_called(&mut self, id: BranchId, outcome: Result<Value, CallFailure>) {
+    pub fn on_called(&mut self, id: BranchId, mut outcome: Result<Value, CallFailure>) {
         let attempt = self.attempt_mut(id);
         let (early, pattern, is_calling) = (attempt.early.take(), attempt.pattern(), attempt.stage == Stage::Calling);
         // The engine waits for that execution and stops it, so the ARN must not be a stranger's word.
         let starts_execution =
             matches!(&attempt.resource, crate::definition::Resource::Service { service, .. } if service == "states");
         let callee = Callee::of(&attempt.resource);
+        let awaits_job = matches!(&attempt.stage, Stage::Awaiting { arn, .. } if arn.starts_with(JOB_PREFIX));
+        if is_calling
+            && let Ok(response) = &mut outcome
+            && let Some(handle) = jobs::take_handle(&attempt.resource, response)
+        {
+            let stage = Stage::Awaiting { call: self.execution.next_id(), arn: handle };
+            return self.submit(id, response, stage);
+        }
         let outcome = match (outcome, early) {
             (Err(_), Some(answer)) => return self.answer(id, answer),
             (Err(failure), None) => {
                 let verdict = if is_calling { failure.verdict(callee) } else { Verdict::Unknown };
                 Outcome::Failed(failure.into(), verdict)
             }
+            (Ok(result), _) if awaits_job => Outcome::Done(result),
             // A child that has ended without success has undone its own steps.
             (Ok(description), _) if !is_calling => job_result(description, pattern)
                 .map_or_else(|fault| Outcome::Failed(fault, Verdict::NotDone), Outcome::Done),

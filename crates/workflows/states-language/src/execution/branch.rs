@@ -151,7 +151,7 @@ pub(super) enum Stage {
     Calling,
     /// The call has returned, and the token is out.
     Submitted,
-    /// The call has started this execution.
+    /// The call has started this execution, or the job with this handle.
     Awaiting { call: TaskId, arn: String },
 }
 

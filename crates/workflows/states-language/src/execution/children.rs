@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::branch::{Attempt, Branch, BranchId, Chore, Errand, Phase, Stage};
 use super::map_run::child_name;
 use super::run::Run;
-use super::{Call, Execution, Status, TaskId, Version};
+use super::{Call, Execution, JOB_PREFIX, Status, TaskId, Version};
 use crate::definition::{Pattern, Resource};
 
 impl Run<'_, '_> {
@@ -86,7 +86,7 @@ impl Execution {
     pub(super) fn children_to_stop(&self) -> Vec<Option<&str>> {
         fn arn(chore: &Chore) -> Option<&str> {
             match &chore.errand {
-                Errand::StopNested { arn, .. } => arn.as_deref(),
+                Errand::StopNested { arn, .. } => arn.as_deref().filter(|arn| !arn.starts_with(JOB_PREFIX)),
                 _ => None,
             }
         }

@@ -27,7 +27,7 @@ use super::fault::{DATA_LIMIT_EXCEEDED, Fault};
 use super::operation::{Operation, Undo};
 use super::run::Run;
 use super::task::waits_for_token;
-use super::verdict::{may_be_final_answer, may_mean_other_arguments};
+use super::verdict::{Callee, is_dead_end, may_be_final_answer, may_mean_other_arguments};
 use super::{End, Execution, Mutant, OperationState, Refusal, Status, TaskId, Verdict, Version};
 use crate::definition::{Resource, Retrier, Unknown};
 use crate::json::{self, DATA_BYTES_MAX};
@@ -240,7 +240,11 @@ impl Run<'_, '_> {
     /// Whether a repeated request has failed in a way that leaves its outcome unknown, and would do so each time.
     fn cannot_resolve(&self, index: usize, fault: &Fault) -> bool {
         let operation = &self.execution.ledger[index];
-        let has_new_token = waits_for_token(&self.task_named(&operation.name).resource);
+        let resource = &self.task_named(&operation.name).resource;
+        if is_dead_end(Callee::of(resource), fault.name()) {
+            return true;
+        }
+        let has_new_token = waits_for_token(resource);
         let has_varied = has_new_token || operation.sent.as_ref().is_some_and(|sent| sent.has_varied);
         fault.is(DATA_LIMIT_EXCEEDED) || has_varied && may_mean_other_arguments(fault.name())
     }
@@ -267,7 +271,9 @@ impl Run<'_, '_> {
         let name = self.execution.ledger[index].name.clone();
         let error = fault.error.as_deref().unwrap_or("an error");
         let count = self.count_failure(error);
-        let is_stalled = self.execution.is_resending() && may_be_final_answer(error) && count >= SAME_ANSWERS_MAX;
+        let callee = Callee::of(&self.task_named(&name).resource);
+        let is_stalled =
+            self.execution.is_resending() && may_be_final_answer(callee, error) && count >= SAME_ANSWERS_MAX;
         let retries = match self.task_named(&name).compensate.as_ref().filter(|it| !it.retriers.is_empty()) {
             _ if self.execution.breaks(Mutant::NeverRetriesUndo) => {
                 return self.execution.branch_mut(id).phase = Phase::Halted;

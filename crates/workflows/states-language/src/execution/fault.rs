@@ -5,7 +5,7 @@ use alloc::string::String;
 
 use serde_json::{Value, json};
 
-use super::{CallFailure, WORKER_FAILED, WORKER_KILLED};
+use super::{CallFailure, UNSUPPORTED, WORKER_FAILED, WORKER_KILLED};
 use crate::definition::Retrier;
 use crate::expression::Failure;
 
@@ -86,6 +86,8 @@ impl Fault {
     pub fn matches(&self, errors: &[String]) -> bool {
         !self.is(RUNTIME)
             && errors.iter().any(|error| match error.as_str() {
+                // A handler that was written for the failures of a service must not hide that the service was never called.
+                "States.ALL" | "States.TaskFailed" if self.is(UNSUPPORTED) => false,
                 "States.ALL" => !self.is(DATA_LIMIT_EXCEEDED),
                 "States.TaskFailed" => !self.is(DATA_LIMIT_EXCEEDED) && !self.is(TIMEOUT),
                 "States.HeartbeatTimeout" if self.origin == Origin::Heartbeat => true,

@@ -273,7 +273,7 @@ pub enum Call {
         role_arn: Option<String>,
     },
     /// Waits until this execution has ended. Returns what `DescribeExecution` answers, with keys in PascalCase and
-    /// dates in milliseconds.
+    /// dates in milliseconds. Given the handle of a job, waits for that job and returns the task's result.
     AwaitExecution(String),
     /// Stops this execution. Only [`Version::FIRST`] has it, in place of [`Call::StopNested`].
     StopExecution(String),
@@ -284,7 +284,7 @@ pub enum Call {
         operation_id: String,
         /// As in that [`Call::Invoke`].
         attempt: u64,
-        /// The execution, if that call has returned.
+        /// The execution or the handle of the job, if that call has returned.
         arn: Option<String>,
         /// Otherwise its parameters.
         parameters: Value,

@@ -8,16 +8,16 @@ use core::mem;
 
 use serde_json::Value;
 
-use super::EXECUTION_BYTES_MAX;
 use super::branch::{Batcher, Text, text, value};
 use super::fault::Fault;
 use super::flow::Frame;
+use super::{EXECUTION_BYTES_MAX, UNSUPPORTED};
 use crate::definition::Map;
 use crate::json::{self, DATA_BYTES_MAX};
 
 pub(super) const READER_FAILED: &str = "States.ItemReaderFailed";
 /// How much an `ItemReader` may deliver. The items are part of the execution until their children start.
-pub(crate) const READ_BYTES_MAX: usize = EXECUTION_BYTES_MAX / 2;
+pub const READ_BYTES_MAX: usize = EXECUTION_BYTES_MAX / 2;
 
 /// What a `Map` makes of its children.
 #[derive(PartialEq)]
@@ -33,6 +33,9 @@ pub(super) enum Transformation {
 /// The items in a reader's response: an array, or an object with `Items`, `Contents`, or a file as `Body`.
 pub(crate) fn read(frame: &mut Frame, map: &Map, mut response: Value) -> Result<Vec<Value>, Fault> {
     let Some(reader) = &map.item_reader else { return Ok(Vec::new()) };
+    if let Some(setting) = reader.unsupported_setting() {
+        return Err(Fault::new(UNSUPPORTED, format!("An ItemReader with {setting} is not supported.")));
+    }
     let items_max = frame.count(&reader.items_max, "MaxItems", &*frame.data()?)?.filter(|count| *count > 0);
     let items_max = items_max.map_or(usize::MAX, |count| count as usize);
     let member = ["Items", "Contents", "Body"].into_iter().find(|name| response.get(name).is_some());

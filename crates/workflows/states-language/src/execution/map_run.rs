@@ -13,7 +13,7 @@ use super::event::Details;
 use super::fault::Fault;
 use super::items::{self, Transformation};
 use super::run::{Extra, Run};
-use super::{CallFailure, EXECUTION_BYTES_MAX, Execution, Refusal, Status};
+use super::{CallFailure, EXECUTION_BYTES_MAX, Execution, Refusal, Status, UNSUPPORTED};
 use crate::definition::{Kind, Map, Mode, Resource};
 use crate::expression::uuid;
 use crate::json;
@@ -324,6 +324,7 @@ impl Run<'_, '_> {
         let Kind::Map(map) = &self.state(id).kind else { return };
         let items = match outcome {
             Ok(response) => self.frame(id, Extra::Nothing, |frame| items::read(frame, map, response)),
+            Err(failure) if failure.error == UNSUPPORTED => Err(failure.into()),
             Err(failure) => Err(Fault::new(items::READER_FAILED, format!("{}: {}", failure.error, failure.cause))),
         };
         match items {
@@ -360,6 +361,9 @@ impl Run<'_, '_> {
             return Ok(());
         }
         arguments["Results"] = results;
+        if matches!(resource, Resource::Service { service, .. } if service == "s3") {
+            arguments["MapRunArn"] = json!(self.execution.branch_mut(id).fork_mut().map_run);
+        }
         let transfer = self.transfer(id, resource, &arguments);
         self.suspend(id, Phase::Writing(transfer));
         Ok(())
@@ -373,6 +377,7 @@ impl Run<'_, '_> {
                 let result = json!({"MapRunArn": branch.fork_mut().map_run, "ResultWriterDetails": response});
                 self.finish_fork(id, result);
             }
+            Err(failure) if failure.error == UNSUPPORTED => self.fail(id, failure.into()),
             Err(CallFailure { error, cause, .. }) => {
                 self.fail(id, Fault::new("States.ResultWriterFailed", format!("{error}: {cause}")));
             }

@@ -34,6 +34,7 @@ pub(crate) mod flow;
 pub(crate) mod fork;
 mod interface;
 pub(crate) mod items;
+pub(crate) mod jobs;
 mod map_run;
 mod mocked;
 mod operation;
@@ -58,10 +59,12 @@ pub use self::interface::{
     ActivityTask, Agenda, Call, CallFailure, Description, Input, Mutant, OperationState, Refusal, Rule, Start, Status,
     Step, TaskId,
 };
+pub use self::items::READ_BYTES_MAX;
+pub use self::jobs::{JOB_MEMBER, JOB_PREFIX};
 use self::map_run::MapRun;
 use self::operation::Operation;
 use self::run::Run;
-pub use self::verdict::{Callee, Verdict, WORKER_FAILED, WORKER_KILLED};
+pub use self::verdict::{Callee, UNSUPPORTED, Verdict, WORKER_FAILED, WORKER_KILLED};
 pub use self::version::Version;
 use crate::time::Millis;
 

@@ -16,11 +16,13 @@
 use alloc::format;
 use alloc::string::ToString;
 
-use self::Callee::{Commit, Function, Http, Keys, Worker, Workflows};
+use self::Callee::{Aws, Commit, Function, Http, Keys, Worker, Workflows};
 use self::Verdict::{NotDone, TurnedAway, Unknown};
 use super::CallFailure;
 use crate::definition::Resource;
 
+/// The error of a task that this cluster cannot run. Only an `ErrorEquals` that names it matches it.
+pub const UNSUPPORTED: &str = "Quorate.Unsupported";
 /// The error of `quorate worker` for a command that a signal has ended.
 pub const WORKER_KILLED: &str = "Quorate.Worker.Killed";
 /// Its error for any other command that has failed. In `ErrorEquals` it also matches [`WORKER_KILLED`].
@@ -52,20 +54,22 @@ pub enum Callee {
     Commit,
     /// `states:startExecution` and `aws-sdk:sfn:*`.
     Workflows,
+    /// Any other service of AWS, through an optimized integration or `aws-sdk:`.
+    Aws,
     /// A service without rows of its own.
     Other,
 }
 
-/// The callees, the errors, and what these say. A final `*` stands for any rest.
+/// The callees, the errors, and what these say. A `*` at either end stands for any text.
 type Row = (&'static [Callee], &'static [&'static str], Verdict);
 
-const CALLS: &[Callee] = &[Http, Function, Keys, Commit, Workflows, Callee::Other];
+const CALLS: &[Callee] = &[Http, Function, Keys, Commit, Workflows, Aws, Callee::Other];
 
 #[rustfmt::skip]
 const TABLE: &[Row] = &[
     // The node has not sent the request. Parameters that are not valid were not valid before, either.
     (CALLS, &["States.Runtime"], NotDone),
-    (CALLS, &["States.Permissions", "Quorate.Unsupported", "Quorate.Unavailable", "Quorate.Refused"], TurnedAway),
+    (CALLS, &["States.Permissions", UNSUPPORTED, "Quorate.Unavailable", "Quorate.Refused"], TurnedAway),
 
     (&[Http], &["States.Http.StatusCode.400", "States.Http.StatusCode.402", "States.Http.StatusCode.422"], NotDone),
     (&[Http], &[
@@ -104,6 +108,14 @@ const TABLE: &[Row] = &[
     ], Unknown),
     // Our own API promises that its other errors change nothing.
     (&[Workflows], &["StepFunctions.*", "Sfn.*"], TurnedAway),
+
+    // ECS has found no place for the task, and says so to each request with this client token.
+    (&[Aws], &["AmazonECS.Unknown"], NotDone),
+    // Some services give these errors a status below 500. A job that has failed (`States.TaskFailed`) may have done a part of its work.
+    (&[Aws], &["*Internal*", "*Timeout*", "*InProgress*", "States.*"], Unknown),
+    // Most actions remember no id, so a refusal says nothing about an earlier request: a condition may fail, and a name may be taken,
+    // because that request has succeeded. The caller marks each 5xx, lost answer and partial success as unknown.
+    (&[Aws], &["*Exception", "EventBridge.FailedEntry", "ApiGateway.*"], TurnedAway),
 ];
 
 impl Callee {
@@ -118,14 +130,15 @@ impl Callee {
                 ("quorate", "txn") => Keys,
                 ("quorate", "commit") => Commit,
                 ("states", "startExecution") | ("aws-sdk:sfn", _) => Workflows,
-                _ => Self::Other,
+                _ if service.starts_with("arn:") => Self::Other,
+                _ => Aws,
             },
         }
     }
 
     /// What an error with this name says.
     pub fn verdict(self, error: &str) -> Verdict {
-        let matches = |name: &&str| name.strip_suffix('*').map_or(*name == error, |stem| error.starts_with(stem));
+        let matches = |pattern: &&str| fits(pattern, error);
         let row = TABLE.iter().find(|(callees, errors, _)| callees.contains(&self) && errors.iter().any(matches));
         row.map_or(Unknown, |(.., verdict)| *verdict)
     }
@@ -161,13 +174,33 @@ impl CallFailure {
     }
 }
 
+fn fits(pattern: &str, error: &str) -> bool {
+    let stem = pattern.trim_matches('*');
+    match (pattern.starts_with('*'), pattern.ends_with('*')) {
+        (true, true) => error.contains(stem),
+        (true, false) => error.ends_with(stem),
+        (false, true) => error.starts_with(stem),
+        (false, false) => error == stem,
+    }
+}
+
+/// Whether a repeated request that fails with this error will never tell what the first one did.
+pub(super) fn is_dead_end(callee: Callee, error: &str) -> bool {
+    let errors = ["States.TaskFailed", "*ConditionalCheckFailed*", "*AlreadyExists*", "*ParameterMismatch*"];
+    callee == Aws && errors.iter().any(|pattern| fits(pattern, error))
+}
+
 /// Whether servers also answer with this refusal when they know the id, but from a request with other arguments.
 pub(super) fn may_mean_other_arguments(error: &str) -> bool {
     ["States.Http.StatusCode.400", "States.Http.StatusCode.422"].contains(&error)
 }
 
 /// Whether a server that is working has chosen this answer, and so may give it to every repetition.
-pub(super) fn may_be_final_answer(error: &str) -> bool {
-    let status = error.strip_prefix("States.Http.StatusCode.");
-    status.is_some_and(|status| !status.starts_with('5') && !["408", "429"].contains(&status))
+pub(super) fn may_be_final_answer(callee: Callee, error: &str) -> bool {
+    let passing = ["Quorate.*", "*SdkClient*", "*Throttl*", "*TooManyRequests*", "*Exceeded*", "*Unavailable*"];
+    match error.strip_prefix("States.Http.StatusCode.").or_else(|| error.strip_prefix("ApiGateway.")) {
+        _ if callee == Aws && passing.iter().any(|pattern| fits(pattern, error)) => false,
+        Some(status) => !status.starts_with('5') && !["408", "429"].contains(&status),
+        None => callee == Aws && Aws.verdict(error) == TurnedAway,
+    }
 }

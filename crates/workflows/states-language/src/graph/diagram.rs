@@ -235,7 +235,9 @@ fn exits(state: &State) -> Vec<Exit<'_>> {
 fn notes(state: &State) -> Vec<String> {
     let name = |resource: &Resource| match resource {
         Resource::Activity(arn) | Resource::Lambda(arn) => shortened(arn.splitn(7, ':').last().unwrap_or(arn)),
-        Resource::Service { service, operation, .. } => shortened(&format!("{service}:{operation}")),
+        Resource::Service { service, operation, pattern } => {
+            shortened(&format!("{}:{operation}{}", service.trim_start_matches("aws-sdk:"), pattern.suffix()))
+        }
     };
     let mut notes = vec![match &state.kind {
         Kind::Task(task) => format!("Task {}", name(&task.resource)),

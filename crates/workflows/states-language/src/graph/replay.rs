@@ -93,6 +93,7 @@ impl<'d> Replay<'d> {
             "EvaluationFailed" => self.on_evaluation_failed(&mut told),
             "ExecutionFailed" | "ExecutionAborted" | "ExecutionTimedOut" => self.on_end(&mut told),
             "ExecutionRedriven" => self.on_redriven(),
+            "TaskSubmitted" => self.on_submitted(&mut told),
             kind if kind.ends_with("StateEntered") => self.on_entered(&mut told),
             kind if kind.ends_with("StateExited") => self.on_exited(&mut told),
             kind if kind.ends_with("StateAborted") => self.on_aborted(&told),
@@ -188,8 +189,19 @@ impl<'d> Replay<'d> {
         let own = told.visit().filter(|at| self.active.contains(at) && self.visits[*at].kind == "Task");
         let at = own.or_else(|| self.resume(|visit| visit.kind == "Task", |visit| visit.request == request))?;
         let visit = &mut self.visits[at];
+        if self.detailed == Some(visit.state) && told.kind == "TaskScheduled" {
+            (visit.parameters, visit.submitted) = (request.clone(), None);
+        }
         (visit.request, visit.is_failing) = (request, false);
         visit.attempts += 1;
+        Some(at)
+    }
+
+    fn on_submitted(&mut self, told: &mut Told) -> Option<usize> {
+        let at = told.visit()?;
+        if self.detailed == Some(self.visits[at].state) {
+            self.visits[at].submitted = told.take("output");
+        }
         Some(at)
     }
 
@@ -321,6 +333,8 @@ impl<'d> Replay<'d> {
             output: None,
             error: None,
             cause: None,
+            parameters: None,
+            submitted: None,
             map_run_arn: None,
             scope: None,
             predecessor: None,

@@ -30,6 +30,10 @@ pub struct Visit<'d> {
     pub error: Option<String>,
     /// The cause of that error.
     pub cause: Option<String>,
+    /// The arguments of its last attempt, if its state is the detailed one and calls a service.
+    pub parameters: Option<String>,
+    /// What the service answered when that attempt submitted its job or its token.
+    pub submitted: Option<String>,
     /// The map run of a distributed `Map`.
     pub map_run_arn: Option<String>,
     pub(super) scope: Option<Scope>,

@@ -10,6 +10,8 @@ const FUNCTION: &str = "arn:aws:lambda:us-east-1:000000000000:function:f";
 const KEYS: &str = "arn:aws:states:::quorate:txn";
 const COMMIT: &str = "arn:aws:states:::quorate:commit";
 const NESTED: &str = "arn:aws:states:::states:startExecution";
+const ITEM: &str = "arn:aws:states:::dynamodb:putItem";
+const SDK: &str = "arn:aws:states:::aws-sdk:glue:startCrawler";
 
 /// A resource, an error, and whether it settles a first request and a repeated one.
 const CALLS: &[(&str, &str, bool, bool)] = &[
@@ -37,6 +39,11 @@ const CALLS: &[(&str, &str, bool, bool)] = &[
     (NESTED, "StepFunctions.ExecutionAlreadyExistsException", true, true),
     (NESTED, "StepFunctions.AccessDeniedException", true, false),
     (NESTED, "StepFunctions.InternalFailureException", false, false),
+    (ITEM, "DynamoDB.ProvisionedThroughputExceededException", true, false),
+    (ITEM, "DynamoDB.InternalServerErrorException", false, false),
+    (SDK, "Glue.CrawlerRunningException", true, false),
+    (SDK, "Glue.OperationTimeoutException", false, false),
+    ("arn:aws:states:::ecs:runTask.sync", "AmazonECS.Unknown", true, true),
     ("arn:aws:states:::sqs:sendMessage", "Anything", false, false),
 ];
 
@@ -163,4 +170,16 @@ fn a_resolution_parks_after_an_hour_of_the_same_answer_but_outlasts_an_outage() 
     driver.apply(Input::Redrive);
     driver.answer(Err(failure("States.Http.StatusCode.409")));
     assert!(!is_parked(&driver));
+}
+
+#[test]
+fn a_condition_or_a_job_that_fails_in_a_resolution_needs_a_person() {
+    for error in ["DynamoDB.ConditionalCheckFailedException", "States.TaskFailed"] {
+        let mut driver = saga(ITEM, json!({}));
+        driver.answer(Err(lost()));
+        driver.answer(Err(failure("DynamoDB.ThrottlingException")));
+        driver.tick();
+        driver.answer(Err(failure(error)));
+        assert!(is_parked(&driver), "{error}");
+    }
 }

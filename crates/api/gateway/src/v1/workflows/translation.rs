@@ -169,6 +169,9 @@ impl Operation {
         if matches!(route, Route::CreateAlias | Route::UpdateAlias) {
             qualify_versions(&mut members, &arn(account, "stateMachine", owner))?;
         }
+        if route == Route::ValidateDefinition {
+            members.insert("severity".to_owned(), "WARNING".into());
+        }
         let mut add = |member: &str, value: String| members.insert(member.to_owned(), value.into());
         match subject {
             Subject::Nothing => None,

@@ -1,0 +1,35 @@
+"""Tasks on AWS's services in the page of workflows."""
+
+from __future__ import annotations
+
+from playwright.sync_api import expect
+from rig import Cluster
+from workflows.scripted import Scripted
+from workflows.states import sequence, task
+
+RENDER = task("batch:submitJob.sync", Parameters={"JobName": "<b>render</b>", "JobQueue": "gpu", "JobDefinition": "blender"})
+NOTIFY = task("sns:publish", Parameters={"TopicArn": "arn:aws:sns:us-east-1:000000000000:done", "Message.$": "$"})
+
+
+def test_a_machine_warns_of_a_task_that_cannot_run_and_a_state_shows_its_job(binary, folder, visit):
+    with Scripted() as aws:
+        aws.play({"/v1/submitjob": [{"jobId": "job-17"}], "/v1/describejobs": [{"jobs": [{"status": "RUNNING"}]}]})
+        node = Cluster(binary, folder, 1, settings=f'[workflows.aws.services.batch]\nendpoint = "{aws.url}"\n').up()[0]
+        node.do("PUT /v1/workflows/film", {"definition": sequence(RENDER, NOTIFY)})
+        tab = visit(f"{node.url}/console/#/workflows?machine=film")
+        expect(tab.page.locator(".notice.warning")).to_contain_text("S1: sns:publish will fail")
+        expect(tab.card("Graph")).to_contain_text("batch:submitJob.sync")
+        tab.audit()
+
+        tab.do("Start")
+        tab.button("S0: active").click()
+        state = tab.card("State S0")
+        expect(state).to_contain_text("batch:submitJob.sync")
+        expect(state).to_contain_text("<b>render</b>")
+        expect(state).to_contain_text('"JobId": "job-17"')
+        expect(state).not_to_contain_text("SdkHttpMetadata")
+        tab.audit()
+
+        aws.answers["/v1/describejobs"] = [{"jobs": [{"status": "SUCCEEDED"}]}]
+        tab.button("S1: failed").click()
+        expect(tab.card("State S1")).to_contain_text("Quorate.Unsupported")
