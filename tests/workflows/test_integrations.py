@@ -161,7 +161,7 @@ def test_a_map_reads_a_file_or_a_listing_and_writes_its_results(api, moto, name)
 @pytest.mark.parametrize(
     ("resource", "severity", "words"),
     [
-        ("quorate:tx", "ERROR", "Did you mean quorate:txn?"),
+        ("quorate:tx", "ERROR", "are quorate:txn and"),
         ("dynamodb:putitem", "ERROR", "Did you mean dynamodb:putItem?"),
         ("dynamdb:putItem", "ERROR", "Did you mean dynamodb:putItem?"),
         ("dynamodb:query", "ERROR", "Did you mean aws-sdk:dynamodb:query?"),

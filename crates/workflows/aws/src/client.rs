@@ -166,7 +166,18 @@ impl Aws {
         let _turn = route.turns.acquire().await;
         let key = self.key(route, raw.role).await?;
         let host_prefix = raw.host_prefix.map(|label| format!("{label}."));
-        self.exchange(route, &key, Raw { host_prefix: host_prefix.as_deref(), ..raw }).await
+        self.exchange(route, Some(&key), Raw { host_prefix: host_prefix.as_deref(), ..raw }).await
+    }
+
+    /// The same without a signature, for an API that must not see one.
+    ///
+    /// # Errors
+    /// Any but [`Error::Refused`].
+    pub async fn send_unsigned(&self, raw: Raw<'_>) -> Result<Response<Bytes>, Error> {
+        let route = self.route(raw.service)?;
+        let _turn = route.turns.acquire().await;
+        let host_prefix = raw.host_prefix.map(|label| format!("{label}."));
+        self.exchange(route, None, Raw { host_prefix: host_prefix.as_deref(), ..raw }).await
     }
 
     fn route(&self, service: &str) -> Result<&Route, Error> {
@@ -221,7 +232,7 @@ impl Aws {
         let (service, host_prefix) = (operation.service(), operation.action.host_prefix.as_deref());
         let within = if INVOKING.contains(&service) { INVOCATION_TIMEOUT } else { ANSWER_TIMEOUT };
         let raw = Raw { service, request, within, bytes_max: ANSWER_BYTES_MAX, role: None, host_prefix };
-        let response = self.exchange(route, key, raw).await?;
+        let response = self.exchange(route, Some(key), raw).await?;
         if response.body().len() <= PARSED_IN_PLACE_BYTES_MAX {
             return answer::read(operation, names, response);
         }
@@ -230,7 +241,7 @@ impl Aws {
     }
 
     /// Here `host_prefix` has its separator, and `key` is that of the role.
-    async fn exchange(&self, route: &Route, key: &Key, raw: Raw<'_>) -> Result<Response<Bytes>, Error> {
+    async fn exchange(&self, route: &Route, key: Option<&Key>, raw: Raw<'_>) -> Result<Response<Bytes>, Error> {
         let Raw { service, mut request, within, bytes_max, host_prefix, .. } = raw;
         let Account { endpoint, region, .. } = &*route.account;
         let target = endpoint.target(service, region, host_prefix.unwrap_or_default())?;
@@ -242,7 +253,9 @@ impl Aws {
         let headers = request.headers_mut();
         headers.insert(HOST, target.origin.authority.parse().map_err(|error| invalid(&error))?);
         headers.remove(CONTENT_LENGTH);
-        key.sign(&mut request, &target).ok_or_else(|| invalid(&"a header is not ASCII"))?;
+        if let Some(key) = key {
+            key.sign(&mut request, &target).ok_or_else(|| invalid(&"a header is not ASCII"))?;
+        }
         // Proxies may change these, so they are not signed.
         request.headers_mut().extend(length.map(|length| (CONTENT_LENGTH, length.into())));
         request.headers_mut().entry(USER_AGENT).or_insert(HeaderValue::from_static("quorate"));

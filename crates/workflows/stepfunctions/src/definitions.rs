@@ -40,11 +40,9 @@ pub struct Review {
 }
 
 impl Review {
-    /// The errors and then the warnings, as `ValidateStateMachineDefinition` lists them.
+    /// The errors and then the warnings, as `ValidateStateMachineDefinition` lists them. A missing location is null.
     pub fn diagnostics(&self) -> Vec<Value> {
-        let item = |severity: &str, Diagnostic { code, message, location }: &Diagnostic| {
-            without_nulls(json!({"severity": severity, "code": code, "message": message, "location": location}))
-        };
+        let item = |severity: &str, Diagnostic { code, message, location }: &Diagnostic| json!({"severity": severity, "code": code, "message": message, "location": location});
         let errors = self.errors.iter().map(|error| item("ERROR", error));
         errors.chain(self.warnings.iter().map(|warning| item("WARNING", warning))).collect()
     }
@@ -62,7 +60,7 @@ impl Api {
         }
         let limit =
             request.number("maxResults").filter(|limit| *limit > 0).map_or(DIAGNOSTICS_MAX, |limit| limit as usize);
-        let diagnostics = review.diagnostics();
+        let diagnostics: Vec<_> = review.diagnostics().into_iter().map(without_nulls).collect();
         answer(json!({
             "result": if review.errors.is_empty() { "OK" } else { "FAIL" },
             "diagnostics": diagnostics[..diagnostics.len().min(limit)],
@@ -123,7 +121,7 @@ impl Api {
         for arn in definition.activities() {
             author.check(Need::Activity(Right::Run, arn.split_once(":activity:").map(|(_, name)| name))).await?;
         }
-        Ok((!review.warnings.is_empty()).then(|| review.diagnostics()))
+        Ok((!review.warnings.is_empty()).then(|| review.diagnostics().into_iter().map(without_nulls).collect()))
     }
 
     pub(crate) async fn valid_definition(&self, text: &str, is_express: bool) -> Result<Definition, Exception> {

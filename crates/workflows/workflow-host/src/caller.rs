@@ -5,10 +5,12 @@ use quorate_control::auth::{Resource, Verb};
 use quorate_frontend::auth::{Action, Caller};
 use quorate_frontend::{Call, Error};
 use quorate_herd::{Invocation, Tasks as _};
+use quorate_states_language::Definition;
 use quorate_states_language::execution::CallFailure;
-use quorate_stepfunctions::{Exception, Need, Right};
+use quorate_stepfunctions::{Exception, Need, Review, Right};
 use serde_json::Value;
 
+use crate::review::review_here;
 use crate::tasks::NodeTasks;
 
 pub(crate) struct Sender<'t> {
@@ -86,6 +88,10 @@ impl quorate_stepfunctions::Caller for Sender<'_> {
         Box::pin(async move {
             self.tasks.frontend.gate.authorize(&self.call, action).await.map(drop).map_err(|error| exception(&error))
         })
+    }
+
+    fn review<'a>(&'a self, definition: &'a Definition) -> BoxFuture<'a, Review> {
+        Box::pin(review_here(definition, self.tasks, self.user.as_deref()))
     }
 
     fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {

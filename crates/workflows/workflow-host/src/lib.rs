@@ -4,12 +4,14 @@
 //! |------|------|
 //! | `stores` | internal keyspaces as the engine's shards |
 //! | `caller` | the permissions of a request or a task |
-//! | `tasks` | what tasks call: `web` (HTTP and Lambda), `aws` (AWS's services), `keys` (transactions), `locks`, `commit` (two-phase commit) |
+//! | `review` | the tasks of a definition that cannot run |
+//! | `tasks` | what tasks call: `web` (HTTP and Lambda), `aws` and `integrations` (AWS's services), `keys` (transactions), `locks`, `commit` (two-phase commit) |
 //!
 //! Workflows have a thread of their own, since a gateway's thread may have leases to renew. It starts when somebody in the cluster first
 //! uses them.
 
 mod caller;
+mod review;
 mod stores;
 mod tasks;
 
@@ -27,13 +29,14 @@ use quorate_metrics::Page;
 use quorate_node::config::WorkflowsConfig;
 pub use quorate_states_language::time::parse as parse_timestamp;
 use quorate_stepfunctions::Api;
-pub use quorate_stepfunctions::{DEFAULT_ACCOUNT, Exception};
+pub use quorate_stepfunctions::{DEFAULT_ACCOUNT, Exception, Review};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
 use caller::Sender;
 pub use caller::exception;
+pub use review::{needs_settings, review};
 use tasks::NodeTasks;
 
 /// Every `X-Amz-Target` that is known.

@@ -8,11 +8,12 @@ use anyhow::{anyhow, bail};
 use quorate_jsonata::Sandbox;
 use quorate_states_language::graph::graph as draw;
 use quorate_states_language::{Definition, Diagnostic};
+use quorate_workflow_host::{Review, review};
 use serde_json::{Value, json};
 
 use super::service::{Service, account, note};
 use super::source::{Source, Substitutions};
-use super::{Type, arn, arn_prefix, date, document, history, is_execution, short, table, word};
+use super::{Type, arn, arn_prefix, date, document, history, is_execution, short, table, warnings, word};
 use crate::cli::shared::{Consent, harmless};
 
 /// The API demands a role. Tasks run with the rights of the user who wrote the definition, so it means nothing.
@@ -20,19 +21,20 @@ pub(super) fn role_arn() -> String {
     format!("arn:aws:iam::{}:role/quorate", account())
 }
 
-pub(super) fn validate(service: &Service, source: &Source, kind: Type) -> anyhow::Result<()> {
-    let diagnostics = parse(&source.text, kind).err().unwrap_or_default();
-    let listed: Value = (diagnostics.iter())
-        .map(|one| json!({"severity": "ERROR", "code": one.code, "message": one.message, "location": one.location}))
-        .collect();
-    let answer = json!({"result": if diagnostics.is_empty() { "OK" } else { "FAIL" }, "diagnostics": listed});
-    service.print(&answer, diagnostics.is_empty().then_some("OK"))?;
-    if diagnostics.is_empty() { Ok(()) } else { Err(invalid(&source.name, &diagnostics)) }
+pub(super) async fn validate(service: &Service, source: &Source, kind: Type) -> anyhow::Result<()> {
+    let (errors, diagnostics) = match accepted(&source.text, kind) {
+        Ok(definition) => (Vec::new(), warnings::for_validate(service, &source.text, &definition, kind).await),
+        Err(errors) => (errors.clone(), Review { errors, warnings: Vec::new() }.diagnostics()),
+    };
+    warnings::tell(&diagnostics);
+    let answer = json!({"result": if errors.is_empty() { "OK" } else { "FAIL" }, "diagnostics": diagnostics});
+    service.print(&answer, errors.is_empty().then_some("OK"))?;
+    if errors.is_empty() { Ok(()) } else { Err(invalid(&source.name, &errors)) }
 }
 
 pub(super) async fn create(service: &Service, name: &str, source: &Source, kind: Type) -> anyhow::Result<()> {
     let text = source.text.as_str();
-    let definition = parse(text, kind).map_err(|flaws| invalid(&source.name, &flaws))?;
+    let definition = accepted(text, kind).map_err(|flaws| invalid(&source.name, &flaws))?;
     service.learn_account().await?;
     let (machine_arn, prefix) = (arn("stateMachine", name), arn_prefix());
     let old = match service.describe_machine(&machine_arn).await {
@@ -71,6 +73,7 @@ pub(super) async fn create(service: &Service, name: &str, source: &Source, kind:
             service.call("UpdateStateMachine", request).await.map(|_| "updated")?
         }
     };
+    warnings::tell(&warnings::of_cluster(service, text, &definition, kind).await);
     lines.push(format!("{change} {name}"));
     service.print(&json!({"stateMachineArn": machine_arn, "change": change}), lines)
 }
@@ -136,6 +139,13 @@ pub(super) fn parse(text: &str, kind: Type) -> Result<Definition, Vec<Diagnostic
 
 pub(super) fn sandbox() -> Sandbox {
     Sandbox::new("/proc/self/exe".into(), vec!["jsonata-worker".into()])
+}
+
+/// A definition that a node would create: it parses, and none of its tasks is misspelled.
+fn accepted(text: &str, kind: Type) -> Result<Definition, Vec<Diagnostic>> {
+    let definition = parse(text, kind)?;
+    let errors = review(&definition).errors;
+    if errors.is_empty() { Ok(definition) } else { Err(errors) }
 }
 
 pub(super) fn invalid(source: &str, diagnostics: &[Diagnostic]) -> anyhow::Error {

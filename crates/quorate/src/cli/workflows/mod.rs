@@ -18,6 +18,7 @@ mod task_tokens;
 mod test;
 mod test_state;
 mod versions;
+mod warnings;
 pub mod worker;
 mod yaml;
 
@@ -54,7 +55,7 @@ pub enum WorkflowCommand {
         #[arg(long)]
         express: bool,
     },
-    /// Check a definition. Needs no cluster.
+    /// Check a definition. Needs no cluster; with --endpoints, also warns of tasks that its settings do not allow.
     #[command(after_help = "Example:
   quorate workflow validate order.json")]
     Validate {
@@ -229,7 +230,9 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         WorkflowCommand::Create { name, file, express } => {
             machines::create(service, &name, &file.read()?, Type::of(express)).await
         }
-        WorkflowCommand::Validate { file, express } => machines::validate(service, &file.read()?, Type::of(express)),
+        WorkflowCommand::Validate { file, express } => {
+            machines::validate(service, &file.read()?, Type::of(express)).await
+        }
         WorkflowCommand::Test(test) => test::run(service, &test),
         WorkflowCommand::TestState(test) => test_state::run(service, *test).await,
         WorkflowCommand::Start { machine, input, name, follow } => {

@@ -33,6 +33,7 @@ pub(super) fn route(operation: &str, mut members: Map<String, Value>) -> Option<
         "CreateStateMachine" => (Method::PUT, "workflows/{name}"),
         "UpdateStateMachine" => (Method::PATCH, "workflows/{stateMachineArn}"),
         "DeleteStateMachine" => (Method::DELETE, "workflows/{stateMachineArn}"),
+        "ValidateStateMachineDefinition" => (Method::POST, "definitions/validate"),
         "Quorate.ListSchedules" => (Method::GET, "workflows/{stateMachineArn}/schedules"),
         "Quorate.PutSchedule" => (Method::PUT, "workflows/{stateMachineArn}/schedules/{name}"),
         "Quorate.DeleteSchedule" => (Method::DELETE, "workflows/{stateMachineArn}/schedules/{name}"),

@@ -17,12 +17,18 @@ static ACCOUNT: OnceLock<String> = OnceLock::new();
 
 pub(super) struct Service {
     pub output: Output,
+    /// Whether the user has named the cluster.
+    pub is_named: bool,
     api: StepFunctions,
 }
 
 impl Service {
     pub fn new(remote: &Remote) -> Self {
-        Self { output: remote.output, api: StepFunctions::new(remote.cluster(), note).routed_by(super::routes::route) }
+        Self {
+            output: remote.output,
+            is_named: remote.endpoints.is_named,
+            api: StepFunctions::new(remote.cluster(), note).routed_by(super::routes::route),
+        }
     }
 
     /// Asks which account names stand for. Call it before any name becomes an ARN.

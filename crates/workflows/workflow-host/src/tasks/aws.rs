@@ -57,8 +57,9 @@ impl AwsTasks {
         let operation = operation(service, action).await?;
         self.permit(service, invocation.author.as_deref()).await?;
         let Invocation { operation_id, attempt, role_arn, .. } = invocation;
-        // With the token of a job that has failed, a retry would get that job again.
-        let is_new_job = is_job(invocation) && *attempt > 0;
+        // With the token of a job that has failed, a retry would get that job again. With a new task token, it would be refused.
+        let is_awaited = !matches!(invocation.resource, Resource::Service { pattern: Pattern::RequestResponse, .. });
+        let is_new_job = is_awaited && *attempt > 0;
         let token = if is_new_job { format!("{operation_id}-{attempt}") } else { operation_id.clone() };
         let call = Call { operation, parameters, names, token: Some(&token), role: role_arn.as_deref() };
         Ok(self.client.call(call).await)

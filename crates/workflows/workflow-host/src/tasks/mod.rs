@@ -3,6 +3,7 @@
 
 mod aws;
 mod commit;
+pub(crate) mod integrations;
 mod keys;
 mod locks;
 mod web;
@@ -21,9 +22,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::caller::Sender;
+use crate::review::Need;
 use crate::stores::{classified, until_exists};
 use aws::AwsTasks;
 pub(crate) use commit::watch_databases;
+use integrations::table::Service;
 use web::Web;
 
 /// For how long a task repeats a request that the cluster does not answer, and how long it pauses in between.
@@ -36,6 +39,8 @@ pub(crate) struct NodeTasks {
     pub aws: AwsTasks,
     web: Web,
     committer: Committer,
+    has_lambda_endpoint: bool,
+    has_origins: bool,
 }
 
 pub(crate) fn check(config: &WorkflowsConfig) -> Result<(), String> {
@@ -48,7 +53,22 @@ impl NodeTasks {
     pub fn new(frontend: Frontend, herd: &Herd, api: Api, config: &WorkflowsConfig) -> Result<Self, String> {
         let committer = commit::committer(&frontend, Some(herd.clone()), config)?;
         let aws = AwsTasks::new(frontend.clone(), config)?;
-        Ok(Self { frontend, api, aws, web: Web::new(config)?, committer })
+        let (has_lambda_endpoint, has_origins) = (config.lambda_endpoint.is_some(), !config.http_allowed.is_empty());
+        Ok(Self { frontend, api, aws, web: Web::new(config)?, committer, has_lambda_endpoint, has_origins })
+    }
+
+    /// Why a task of this author that has this need would fail at this node.
+    pub async fn obstacle(&self, need: Need<'_>, author: Option<&str>) -> Option<String> {
+        let unset = |setting| Some(format!("the node's configuration has no `{setting}` in [workflows]"));
+        let service = match need {
+            Need::Origins if !self.has_origins => return unset("http_allowed"),
+            Need::Functions if self.has_lambda_endpoint => return None,
+            Need::Functions if !self.aws.client.is_configured("lambda") => return unset("lambda_endpoint"),
+            Need::Functions => "lambda",
+            Need::Service(service) => service,
+            Need::Nothing | Need::Origins => return None,
+        };
+        self.aws.permit(service, author).await.err().map(|failure| failure.cause)
     }
 
     /// Does the background work, until the future is dropped.
@@ -75,6 +95,10 @@ impl Tasks for NodeTasks {
             if let Some(service) = service.strip_prefix("aws-sdk:").filter(|service| *service != "sfn") {
                 return self.aws.invoke(service, operation, &invocation).await;
             }
+            if let (Some(service), Resource::Service { pattern, .. }) = (Service::named(service), &invocation.resource)
+            {
+                return integrations::invoke(&self.aws, service, operation, *pattern, &invocation).await;
+            }
             match (service, operation) {
                 ("http", "invoke") => self.web.invoke_http(&invocation).await,
                 ("lambda", "invoke") => self.web.invoke_lambda(&invocation).await,
@@ -98,6 +122,14 @@ impl Tasks for NodeTasks {
         arn: Option<String>,
     ) -> BoxFuture<'_, Result<Option<String>, HerdError>> {
         Box::pin(async move { self.api.cancel_start(&invocation, arn, &Sender::author_of(self, &invocation)).await })
+    }
+
+    fn await_job(&self, handle: String, author: Option<String>) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move { integrations::await_job(&self.aws, &handle, author.as_deref()).await })
+    }
+
+    fn stop_job(&self, handle: String, author: Option<String>) -> BoxFuture<'_, Value> {
+        Box::pin(async move { integrations::stop_job(&self.aws, &handle, author.as_deref()).await })
     }
 
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {

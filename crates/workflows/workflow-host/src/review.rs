@@ -1,0 +1,210 @@
+//! Finds the tasks of a definition that cannot run, before they do.
+//!
+//! | a task | is | because |
+//! |--------|----|---------|
+//! | that no release of Quorate and no region of AWS has: a misspelled name, `.sync` on what has no job | an error | it can never run |
+//! | that AWS has, or may have by now, and Quorate has not | a warning | it can run with mocks, or on a path that is never taken |
+//! | that this node's settings or the author's roles do not allow | a warning | settings and roles change |
+//!
+//! A name counts as misspelled only if a known name is close to it. The review is no part of the parser, so a stored definition stays valid.
+
+use quorate_aws::{Unknown, nearest};
+use quorate_states_language::definition::{Kind, Pattern, Resource};
+use quorate_states_language::{Definition, Diagnostic};
+use quorate_stepfunctions::Review;
+
+use crate::tasks::NodeTasks;
+use crate::tasks::integrations::table::{SERVICES, Service};
+
+/// The names of AWS's services in `aws-sdk:`, so that none is taken for a misspelling of another. Source: the `serviceId`s of botocore.
+const AWS_SERVICES: &str = include_str!("aws-services.txt");
+/// The services that are not in the table of integrations, with their actions. Each accepts any pattern.
+const OWN: [(&str, &[&str]); 4] =
+    [("http", &["invoke"]), ("lambda", &["invoke"]), ("quorate", &["commit", "txn"]), ("states", &["startExecution"])];
+/// A review ends after so many errors and warnings.
+const FINDINGS_MAX: usize = 100;
+/// No name of a service or an action is longer.
+const NAME_BYTES_MAX: usize = 100;
+
+/// What a task that Quorate has needs of a node's settings.
+#[derive(Clone, Copy)]
+pub(crate) enum Need<'a> {
+    Nothing,
+    Functions,
+    Origins,
+    /// The service with this name in `[workflows.aws]`.
+    Service(&'a str),
+}
+
+enum Flaw {
+    /// With what to write instead.
+    Wrong(String),
+    Unsupported,
+}
+
+/// Reviews a definition as far as that needs no cluster.
+#[must_use]
+pub fn review(definition: &Definition) -> Review {
+    let mut review = Review::default();
+    for (resource, location) in &definition.mentions {
+        let name = name_of(resource);
+        match need_of(resource) {
+            _ if review.errors.len() + review.warnings.len() >= FINDINGS_MAX => break,
+            Ok(_) => {}
+            Err(Flaw::Wrong(advice)) => {
+                let message = format!("The resource provided arn:aws:states:::{name} is not recognized. {advice}");
+                review.errors.push(Diagnostic {
+                    code: "SCHEMA_VALIDATION_FAILED",
+                    message,
+                    location: Some(location.clone()),
+                });
+            }
+            Err(Flaw::Unsupported) => {
+                let message = format!("Quorate cannot call {name}. Let a worker of an activity do it");
+                warn(&mut review, "TASK_NOT_SUPPORTED", message, Some(location));
+            }
+        }
+    }
+    for (name, state) in &definition.states {
+        if let Kind::Map(map) = &state.kind
+            && let Some(setting) = map.item_reader.as_ref().and_then(|reader| reader.unsupported_setting())
+        {
+            let message = format!("The ItemReader of '{name}' has {setting}, which Quorate cannot read");
+            warn(&mut review, "TASK_NOT_SUPPORTED", message, None);
+        }
+    }
+    review
+}
+
+/// Reviews a definition with the settings of this node and the roles of its author.
+pub(crate) async fn review_here(definition: &Definition, tasks: &NodeTasks, author: Option<&str>) -> Review {
+    for (resource, _) in &definition.mentions {
+        if let Resource::Service { service, .. } = resource
+            && let Some(service) = service.strip_prefix("aws-sdk:")
+        {
+            quorate_aws::unpack(service).await;
+        }
+    }
+    let mut review = review(definition);
+    for (resource, location) in &definition.mentions {
+        if !review.errors.is_empty() || review.warnings.len() >= FINDINGS_MAX {
+            break;
+        }
+        let Ok(need) = need_of(resource) else { continue };
+        if let Some(why) = tasks.obstacle(need, author).await {
+            warn(&mut review, "TASK_NOT_CONFIGURED", format!("{} will fail: {why}", name_of(resource)), Some(location));
+        }
+    }
+    review
+}
+
+/// Whether a cluster's settings decide if this definition can run.
+#[must_use]
+pub fn needs_settings(definition: &Definition) -> bool {
+    definition.mentions.iter().any(|(resource, _)| need_of(resource).is_ok_and(|need| !matches!(need, Need::Nothing)))
+}
+
+fn warn(review: &mut Review, code: &'static str, message: String, location: Option<&String>) {
+    if review.warnings.len() < FINDINGS_MAX {
+        review.warnings.push(Diagnostic { code, message, location: location.cloned() });
+    }
+}
+
+fn name_of(resource: &Resource) -> String {
+    match resource {
+        Resource::Activity(arn) | Resource::Lambda(arn) => format!("{arn:.200}"),
+        Resource::Service { service, operation, pattern } => {
+            format!("{service:.100}:{operation:.100}{}", pattern.suffix())
+        }
+    }
+}
+
+fn need_of(resource: &Resource) -> Result<Need<'_>, Flaw> {
+    let (service, action, pattern) = match resource {
+        Resource::Activity(_) => return Ok(Need::Nothing),
+        Resource::Lambda(_) => return Ok(Need::Functions),
+        Resource::Service { service, operation, pattern } => (service.as_str(), operation.as_str(), *pattern),
+    };
+    if service.starts_with("arn:") || service.len().max(action.len()) > NAME_BYTES_MAX {
+        return Err(Flaw::Unsupported);
+    }
+    if let Some(service) = service.strip_prefix("aws-sdk:") {
+        return sdk_need(service, action, pattern);
+    }
+    if let Some((_, actions)) = OWN.iter().find(|(name, _)| *name == service) {
+        return match service {
+            _ if !actions.contains(&action) => Err(no_such_action(service, action, actions)),
+            "http" => Ok(Need::Origins),
+            "lambda" => Ok(Need::Functions),
+            _ => Ok(Need::Nothing),
+        };
+    }
+    let Some(known) = Service::named(service) else { return Err(no_such_service(service, action)) };
+    if known.missing.contains(&action) {
+        return Err(Flaw::Unsupported);
+    }
+    if !known.supported().any(|name| name == action) {
+        let actions: Vec<_> = known.supported().chain(known.missing.iter().copied()).collect();
+        return Err(match quorate_aws::find(known.sdk, action) {
+            Ok(_) => suggestion(&format!("aws-sdk:{}:{action}", known.sdk)),
+            Err(_) => no_such_action(service, action, &actions),
+        });
+    }
+    match (pattern, known.job(action)) {
+        (Pattern::Sync2, Some(_)) => Err(suggestion(&format!("{service}:{action}.sync"))),
+        (Pattern::Sync | Pattern::Sync2, None) => Err(no_job()),
+        _ => Ok(Need::Service(known.sdk_of(action))),
+    }
+}
+
+fn sdk_need<'a>(service: &'a str, action: &str, pattern: Pattern) -> Result<Need<'a>, Flaw> {
+    match quorate_aws::find(service, action) {
+        Ok(_) if service == "sfn" => Ok(Need::Nothing),
+        Ok(_) if matches!(pattern, Pattern::Sync | Pattern::Sync2) => Err(no_job()),
+        Ok(_) => Ok(Need::Service(service)),
+        Err(Unknown::Action { nearest: Some(name) }) => Err(suggestion(&format!("aws-sdk:{service}:{name}"))),
+        Err(Unknown::Action { nearest: None }) => Err(Flaw::Unsupported),
+        Err(Unknown::Service { .. }) if AWS_SERVICES.split_whitespace().any(|name| name == service) => {
+            Err(Flaw::Unsupported)
+        }
+        Err(Unknown::Service { .. }) => {
+            let renamed = Service::named(service).map(|known| known.sdk.to_owned()).filter(|sdk| !sdk.is_empty());
+            let name = renamed.or_else(|| nearest(service, AWS_SERVICES.split_whitespace()));
+            Err(name.map_or(Flaw::Unsupported, |name| suggestion(&format!("aws-sdk:{name}:{action}"))))
+        }
+    }
+}
+
+fn no_such_service(service: &str, action: &str) -> Flaw {
+    let by_sdk_name =
+        SERVICES.iter().find(|known| known.sdk == service && known.supported().any(|name| name == action));
+    if let Some(known) = by_sdk_name {
+        return suggestion(&format!("{}:{action}", known.name));
+    }
+    if quorate_aws::find(service, action).is_ok() {
+        return suggestion(&format!("aws-sdk:{service}:{action}"));
+    }
+    if AWS_SERVICES.split_whitespace().any(|name| name == service) {
+        return Flaw::Unsupported;
+    }
+    let names = SERVICES.iter().map(|known| known.name).chain(OWN.map(|(name, _)| name));
+    nearest(service, names).map_or(Flaw::Unsupported, |name| suggestion(&format!("{name}:{action}")))
+}
+
+fn no_such_action(service: &str, action: &str, actions: &[&str]) -> Flaw {
+    match nearest(action, actions.iter().copied()) {
+        Some(name) => suggestion(&format!("{service}:{name}")),
+        None if service == "quorate" => {
+            Flaw::Wrong("Quorate's own tasks are quorate:txn and quorate:commit".to_owned())
+        }
+        None => Flaw::Unsupported,
+    }
+}
+
+fn suggestion(name: &str) -> Flaw {
+    Flaw::Wrong(format!("Did you mean {name}?"))
+}
+
+fn no_job() -> Flaw {
+    Flaw::Wrong("This action starts no job to wait for, so leave out `.sync`".to_owned())
+}
