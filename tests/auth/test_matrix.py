@@ -134,6 +134,8 @@ WORKFLOW_ROUTES: list[Row] = [
     # Each part of a batch is permitted by itself, which tests/workflows checks.
     *((f"POST /v1/executions/{verb}", {"executions": []}, USER) for verb in ("start", "stop", "redrive")),
     ("GET /v1/activities/mine", None, OWNER), ("GET /v1/activities/mine/queue", None, OWNER),
+    ("POST /v1/tasks/exchange", {"reports": [{"taskToken": "t"}]}, USER), ("POST /v1/tasks/exchange", {"activities": ["mine"]}, OWNER),
+    ("POST /v1/tasks/exchange", {"activities": ["mine", "other"]}, ROOT),
     ("DELETE /v1/activities/mine", None, OWNER), ("DELETE /v1/workflows/mine", None, OWNER),
 ]
 OTHER_ROUTES: list[Row] = [

@@ -19,7 +19,8 @@ const INVOCATION_ID: &str = "amz-sdk-invocation-id";
 const INVOCATION_ID_BYTES_MAX: usize = 64;
 const REGION_BYTES_MAX: usize = 32;
 /// The operations whose clients want to wait.
-const WAITING: [&str; 5] = ["GetActivityTask", "StartSyncExecution", "StopExecution", "TestState", "WaitForExecution"];
+const WAITING: [&str; 6] =
+    ["ExchangeTasks", "GetActivityTask", "StartSyncExecution", "StopExecution", "TestState", "WaitForExecution"];
 
 pub(super) fn is_call<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST && request.uri().path() == "/" && request.headers().contains_key(TARGET)

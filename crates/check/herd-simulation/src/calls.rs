@@ -14,6 +14,7 @@ use crate::faults::{Mishap, Way};
 use crate::machines::activity;
 use crate::node::{Anybody, Life, NODE_COUNT};
 use crate::services::Request;
+use crate::workers;
 use crate::world::World;
 
 /// The digits of a token before the id of its task.
@@ -101,10 +102,14 @@ impl Life {
     }
 }
 
-/// Starts one worker for each node. A worker does any number of tasks at once.
+/// Starts as many workers as there are nodes, each with one of the two protocols. A worker does any number of tasks at once.
 pub fn start_workers(world: &Arc<World>) {
     for node in 0..NODE_COUNT {
-        tokio::spawn(poll(Arc::clone(world), node));
+        if world.one_in(2) {
+            tokio::spawn(poll(Arc::clone(world), node));
+        } else {
+            tokio::spawn(workers::run(Arc::clone(world)));
+        }
     }
 }
 
@@ -119,6 +124,14 @@ async fn poll(world: Arc<World>, node: usize) {
 }
 
 async fn work(world: Arc<World>, task: Value) {
+    world.state().on_delivery(&task);
+    if let Some((operation, answer)) = perform(&world, &task).await {
+        world.ask(operation, &answer).await;
+    }
+}
+
+/// Does a task. Returns the operation that reports its end, and the members of that report. `None` says that the worker has died.
+pub async fn perform(world: &Arc<World>, task: &Value) -> Option<(&'static str, Value)> {
     let [token, input, operation_id] =
         ["taskToken", "input", "operationId"].map(|name| task[name].as_str().unwrap_or_default());
     let request = Request {
@@ -127,10 +140,8 @@ async fn work(world: Arc<World>, task: Value) {
         arguments: serde_json::from_str(input).expect("the input of a task is JSON"),
     };
     let mishap = world.state().mishap(Way::Call, &request);
-    let (operation, answer) = match world.carry(mishap, move |state| state.serve(&request)).await {
-        Some(Some(result)) => ("SendTaskSuccess", json!({"taskToken": token, "output": result.to_string()})),
-        Some(None) => ("SendTaskFailure", json!({"taskToken": token, "error": "Refused"})),
-        None => return, // the worker has died
-    };
-    world.ask(operation, &answer).await;
+    Some(match world.carry(mishap, move |state| state.serve(&request)).await? {
+        Some(result) => ("SendTaskSuccess", json!({"taskToken": token, "output": result.to_string()})),
+        None => ("SendTaskFailure", json!({"taskToken": token, "error": "Refused"})),
+    })
 }

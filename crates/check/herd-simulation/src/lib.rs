@@ -5,6 +5,7 @@
 //! | `machines` | draws the definitions, with parents and children |
 //! | `node`, `store` | the cluster under the engine: shards, heads, clocks |
 //! | `services`, `calls` | what tasks call, with its effects; the way there, and the workers |
+//! | `workers` | workers of our own protocol; the claims about workers |
 //! | `people` | starts, stops, parks, skips and redrives executions |
 //! | `faults` | what goes wrong, and when |
 //! | `judge`, `timers` | the claims |
@@ -23,6 +24,7 @@ mod scheduler;
 mod services;
 mod store;
 mod timers;
+mod workers;
 mod world;
 
 use std::collections::BTreeMap;
@@ -45,7 +47,7 @@ const AFTERMATH: Duration = Duration::from_secs(8);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What must happen in some history, since the claims would otherwise hold for no good reason.
-const SOMETIMES: [&str; 12] = [
+const SOMETIMES: [&str; 15] = [
     "succeeded",
     "failed",
     "aborted",
@@ -58,6 +60,9 @@ const SOMETIMES: [&str; 12] = [
     "skipped",
     "redriven",
     "scheduled",
+    "claimed with a report",
+    "redelivered",
+    "steps share a write",
 ];
 
 /// What a history can refute.
@@ -73,6 +78,8 @@ pub enum Guarantee {
     Ending,
     /// A jump of a clock delays a timer or a schedule by no more than its length.
     Timers,
+    /// No task is lost on its way to a worker, and none goes to a second worker after the first has confirmed it.
+    Workers,
     /// No assertion of the engine fails.
     Assertions,
 }
@@ -94,6 +101,7 @@ impl fmt::Display for Flaw {
             Guarantee::Parking => "nothing parks without a reason",
             Guarantee::Ending => "when faults cease, everything ends",
             Guarantee::Timers => "a jump of a clock costs no more than its length",
+            Guarantee::Workers => "each task reaches a worker, and stays with the one that confirms it",
             Guarantee::Assertions => "no assertion fails",
         };
         write!(formatter, "{claim}: {}", self.reason)

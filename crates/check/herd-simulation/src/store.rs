@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use quorate_checker::simulate::Draw;
 use quorate_herd::time::{sleep, timeout};
 use quorate_herd::{Changes, Error, Store};
-use quorate_kv::{Command, Done, Kv, MemoryTable, Op, Reply, Revision, Span, Txn, TxnDone};
+use quorate_kv::{Command, Done, Kv, MemoryTable, Op, OpDone, Reply, Revision, Span, Txn, TxnDone};
 use quorate_model::Machine as _;
 use tokio::sync::Notify;
 
@@ -96,17 +96,28 @@ impl State {
         let shard = &mut self.shards[shard];
         let Reply::Done(answer) = shard.kv.apply(0, command) else { unreachable!("only a query gets a view") };
         let done = answer.outcome.map_err(|refused| Error::Refused(format!("{refused:?}")))?;
-        if let (Command::Txn(txn), Done::Txn(TxnDone { succeeded: true, .. })) = (command, &done)
+        if let (Command::Txn(txn), Done::Txn(done @ TxnDone { succeeded: true, .. })) = (command, &done)
             && !txn.is_read_only()
         {
             shard.changed.notify_waiters();
-            let pages: Vec<_> = written(txn, EVENTS).map(String::from_utf8_lossy).collect();
-            for record in written(txn, RECORD) {
-                let record = serde_json::from_slice(record).expect("the engine stores records that it can read");
-                self.on_step(node, &record, &pages.concat());
-            }
+            self.on_written(node, txn, done);
         }
         Ok((answer.revision, done))
+    }
+
+    fn on_written(&mut self, node: usize, txn: &Txn, done: &TxnDone) {
+        let pages: Vec<_> = written(txn, EVENTS).map(String::from_utf8_lossy).collect();
+        for bytes in written(txn, RECORD) {
+            let record = serde_json::from_slice(bytes).expect("the engine stores records that it can read");
+            self.on_step(node, &record, &pages.concat());
+            self.judge_claims(&record, &serde_json::from_slice(bytes).expect("a record is JSON"));
+        }
+        for inner in txn.success.iter().zip(&done.answers) {
+            if let (Op::Txn(txn), OpDone::Txn(done @ TxnDone { succeeded: true, .. })) = inner {
+                self.log.reach("steps share a write");
+                self.on_written(node, txn, done);
+            }
+        }
     }
 }
 

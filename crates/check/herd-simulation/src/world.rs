@@ -15,6 +15,7 @@ use crate::node::{NODE_COUNT, Node};
 use crate::services::Services;
 use crate::store::{SHARD_COUNT, Shard};
 use crate::timers::Timers;
+use crate::workers::Deliveries;
 use crate::{Flaw, Guarantee, History, Settings, Totals, lock};
 
 pub struct World {
@@ -34,6 +35,7 @@ pub struct State {
     pub shards: Vec<Shard>,
     pub services: Services,
     pub judge: Judge,
+    pub deliveries: Deliveries,
     pub timers: Timers,
     pub log: Log,
 }
@@ -58,6 +60,7 @@ impl World {
             shards: (0..SHARD_COUNT).map(|_| Shard::draw(&mut draw)).collect(),
             services: Services::default(),
             judge: Judge::default(),
+            deliveries: Deliveries::default(),
             timers: Timers::default(),
             log: Log { begun, lines, claim: settings.claim, totals: Totals::default(), flaw: None },
             draw,

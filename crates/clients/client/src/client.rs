@@ -48,8 +48,14 @@ impl Client {
     #[must_use]
     pub fn new<S: Into<String>>(endpoints: impl IntoIterator<Item = S>) -> Self {
         let nodes = Nodes::new(&endpoint::endpoints(endpoints.into_iter().map(Into::into)));
-        let idle = Arc::new(Semaphore::new(LOCKS_MAX as usize));
-        Self { nodes, connections: Arc::default(), idle }
+        Self::sharing(nodes, Arc::default())
+    }
+
+    /// A client on the nodes and connections of another one. Only for the command line.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sharing(nodes: Nodes, connections: Arc<Connections>) -> Self {
+        Self { nodes, connections, idle: Arc::new(Semaphore::new(LOCKS_MAX as usize)) }
     }
 
     /// A client of the nodes that the variable `QUORATE_ENDPOINTS` names, with commas between. Without it, those of `quorate dev`.

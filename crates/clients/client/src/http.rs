@@ -166,7 +166,7 @@ impl Connections {
         Ok((response, stream))
     }
 
-    /// Posts JSON to `/`, as AWS's protocol does. `target` names the operation. Only for the command line.
+    /// Posts JSON to `/`, as AWS's protocol does. `target` names the operation. Only for the command line and for workers.
     #[doc(hidden)]
     pub async fn ask_aws(
         &self,

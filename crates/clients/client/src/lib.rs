@@ -1,4 +1,4 @@
-//! Quorate's client library: keys, transactions, watches, leases, locks and elections.
+//! Quorate's client library: keys, transactions, watches, leases, locks, elections, and workers for workflows.
 //!
 //! | to                                              | start at                                                          |
 //! |-------------------------------------------------|-------------------------------------------------------------------|
@@ -10,6 +10,7 @@
 //! | keep keys for as long as a process runs         | [`Client::lease`]                                                 |
 //! | let only one process work, and fence its writes | [`Client::lock`]                                                  |
 //! | follow an election                              | [`Client::observe`]                                               |
+//! | do the tasks of workflows                       | [`Client::worker`]                                                |
 //!
 //! Each request goes to the next node when one fails. A write is done at most once, and an [`Error`] says whether it may have been done.
 //!
@@ -37,6 +38,7 @@ mod lock;
 mod security;
 mod transaction;
 mod watch;
+pub mod worker;
 
 pub use api::WhenCutOff;
 pub use client::Client;

@@ -36,6 +36,12 @@ impl Cluster {
         Self::new(&[endpoint.to_owned()], &self.credentials, self.timeout)
     }
 
+    /// The published client, on the same nodes and connections.
+    #[must_use]
+    pub fn client(&self) -> quorate_client::Client {
+        quorate_client::Client::sharing(self.nodes.clone(), Arc::clone(&self.connections))
+    }
+
     /// The addresses of the nodes.
     #[must_use]
     pub fn endpoints(&self) -> &[String] {

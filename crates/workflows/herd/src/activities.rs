@@ -17,9 +17,9 @@ use crate::{BACKOFF, Error, Herd, Record};
 /// How long after its answer a node confirms a claim.
 const CONFIRM_AFTER: Duration = Duration::from_millis(100);
 /// How long a claim may stay unconfirmed, in milliseconds.
-const UNCONFIRMED_MS_MAX: u64 = 5_000;
+pub(crate) const UNCONFIRMED_MS_MAX: u64 = 5_000;
 /// Among how many of the first tasks a poll chooses after it has lost one to another node.
-const SPREAD: u64 = 32;
+pub(crate) const SPREAD: u64 = 32;
 /// The digits of a token before the id of its task: the execution's id, and a proof of the same length.
 const PREFIX_DIGITS: usize = 2 * Id::DIGITS;
 
@@ -88,12 +88,7 @@ impl Herd {
     }
 
     async fn claim(self, id: Id, task: TaskId, worker: Option<String>, answer: oneshot::Sender<Handover>) {
-        let claim = move |record: &mut Record, step: &mut Step<'_>| {
-            let ActivityTask { input, operation_id } = record.execution.activity(task).ok_or(Refusal::TaskGone)?;
-            record.execution.on(Input::Claim { task, worker: worker.clone() }, step)?;
-            record.unconfirmed.push((task, step.now + UNCONFIRMED_MS_MAX));
-            Ok(Claimed { token: record.execution.token(task), input, operation_id })
-        };
+        let claim = move |record: &mut Record, step: &mut Step<'_>| record.claim(task, worker.clone(), step);
         let claimed = self.step(id, Arc::new(claim)).await.map(|stepped| stepped.and_then(|(_, claimed)| claimed.ok()));
         if let Ok(shard) = self.shard_of(id).await {
             self.0.board.end_claim(shard.index, id, task);
@@ -128,10 +123,9 @@ impl Herd {
     /// See [`Error`].
     pub async fn answer(&self, token: &str, input: impl Fn(TaskId) -> Input) -> Result<Result<(), TokenError>, Error> {
         let Some((id, task)) = parts(token) else { return Ok(Err(TokenError::Invalid)) };
-        let (input, token) = (input(task), Id::of(token));
+        let (input, token) = (input(task), token.to_owned());
         let answer = move |record: &mut Record, step: &mut Step<'_>| {
-            // Hashes are compared, so that the time tells nothing of the secret.
-            if Id::of(record.execution.token(task)) != token {
+            if !record.has_token(task, &token) {
                 return Err(Refusal::Ended);
             }
             record.execution.on(input.clone(), step).map_err(|_| Refusal::TaskGone)?;
@@ -147,8 +141,26 @@ impl Herd {
 }
 
 impl Record {
+    /// Makes an unconfirmed claim.
+    pub(crate) fn claim(
+        &mut self,
+        task: TaskId,
+        worker: Option<String>,
+        step: &mut Step<'_>,
+    ) -> Result<Claimed, Refusal> {
+        let ActivityTask { input, operation_id } = self.execution.activity(task).ok_or(Refusal::TaskGone)?;
+        self.execution.on(Input::Claim { task, worker }, step)?;
+        self.unconfirmed.push((task, step.now + UNCONFIRMED_MS_MAX));
+        Ok(Claimed { token: self.execution.token(task), input, operation_id })
+    }
+
+    /// Compares hashes, so that the time tells nothing of the secret.
+    pub(crate) fn has_token(&self, task: TaskId, token: &str) -> bool {
+        Id::of(self.execution.token(task)) == Id::of(token)
+    }
+
     /// Returns whether the claim was unconfirmed.
-    fn confirm(&mut self, task: TaskId) -> bool {
+    pub(crate) fn confirm(&mut self, task: TaskId) -> bool {
         self.unconfirmed.extract_if(.., |(known, _)| *known == task).count() > 0
     }
 
@@ -161,7 +173,7 @@ impl Record {
     }
 }
 
-fn parts(token: &str) -> Option<(Id, TaskId)> {
+pub(crate) fn parts(token: &str) -> Option<(Id, TaskId)> {
     let (prefix, task) = token.split_at_checked(PREFIX_DIGITS)?;
     Some((Id::parse(prefix.get(..Id::DIGITS)?)?, task.parse().ok()?))
 }

@@ -143,6 +143,11 @@ impl Board {
         lock(&self.0).shard(shard).entries.get(&id).map_or(0, |entry| entry.lead)
     }
 
+    /// The revision of an unfinished execution's last step, as far as this node has heard.
+    pub fn revision(&self, shard: usize, id: Id) -> Option<Revision> {
+        lock(&self.0).shard(shard).entries.get(&id).map(|entry| entry.revision)
+    }
+
     /// Measures all leads again, after this node's time has jumped.
     pub fn retime(&self, now: Millis) {
         for shard in &mut lock(&self.0).shards {
@@ -193,6 +198,24 @@ impl Board {
             activity,
             arrival: Arc::clone(&lock(&self.0).queues.entry(activity).or_default().arrival),
         }
+    }
+
+    /// Takes the oldest tasks of these activities, after skipping up to `skip` of them. [`Board::end_claim`] must follow for each.
+    pub fn take_oldest(&self, activities: &[Id], count: usize, skip: usize) -> Vec<(Id, TaskId)> {
+        let mut state = lock(&self.0);
+        let mut oldest = BTreeSet::new();
+        for activity in activities {
+            let queued = state.queues.get(activity).into_iter().flat_map(|queue| &queue.tasks);
+            oldest.extend(queued.take(skip + count).map(|queued| (*queued, *activity)));
+        }
+        let skip = skip.min(oldest.len().saturating_sub(count));
+        let mut taken = Vec::new();
+        for (queued @ (_, id, task), activity) in oldest.into_iter().skip(skip).take(count) {
+            state.dequeue(activity, &queued);
+            state.claiming.insert((id, task));
+            taken.push((id, task));
+        }
+        taken
     }
 
     /// How many tasks of an activity wait for a worker.

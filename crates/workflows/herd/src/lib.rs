@@ -13,9 +13,11 @@
 //! | `catalog` | documents of the API: state machines, activities, schedules |
 //! | `program`, `record` | what an execution runs; what is stored of it |
 //! | `step` | load, apply, commit |
+//! | `record_cache`, `group_commit` | spare a step its read; let steps share a write |
 //! | `queries`, `search` | histories; lists and counts of executions |
 //! | `board`, `driver` | the agendas in memory; the task that keeps them current |
 //! | `activities`, `runner` | tasks for workers; timers and calls |
+//! | `exchange` | our own protocol for workers: many results and claims in one request |
 //! | `pollers` | when workers last polled at this node |
 //! | `callers` | which head makes the calls, and which calls two heads may have made |
 //! | `children` | starts, stops and awaits the children of an execution |
@@ -39,7 +41,9 @@ mod catalog;
 mod children;
 mod clock;
 mod driver;
+mod exchange;
 mod expiry;
+mod group_commit;
 mod host;
 mod layout;
 mod operations;
@@ -48,6 +52,7 @@ mod pollers;
 mod program;
 mod queries;
 mod record;
+mod record_cache;
 mod runner;
 mod search;
 mod step;
@@ -73,6 +78,7 @@ use tokio::sync::{OnceCell, Semaphore};
 pub use activities::{Claimed, TokenError};
 pub use board::Counts;
 pub use catalog::Document;
+pub use exchange::{Assignment, Exchange, Exchanged, Progress, Receipt, Report};
 pub use parking::Parked;
 pub use pollers::Queue;
 pub use program::Program;
@@ -172,6 +178,7 @@ struct Shared {
     tasks: OnceLock<Arc<dyn Tasks>>,
     shards: OnceCell<Vec<store::Shard>>,
     programs: Mutex<program::Cache>,
+    records: Mutex<record_cache::RecordCache>,
     turns: step::Turns,
     board: board::Board,
     pollers: Mutex<pollers::Pollers>,
@@ -191,6 +198,7 @@ impl Herd {
             tasks: OnceLock::new(),
             shards: OnceCell::new(),
             programs: Mutex::default(),
+            records: Mutex::default(),
             turns: step::Turns::default(),
             board: board::Board::default(),
             pollers: Mutex::default(),

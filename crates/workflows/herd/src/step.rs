@@ -15,6 +15,7 @@ use crate::children::Iteration;
 use crate::host::offload;
 use crate::layout::{self, Id};
 use crate::program::Parsed;
+use crate::record::Agenda;
 use crate::store::{is_at, put, written};
 use crate::time::sleep;
 use crate::{Error, Herd, Program, Record, lock};
@@ -128,7 +129,7 @@ impl Herd {
                 Ok(Some(revision)) => {
                     record.revision = revision;
                     self.0.board.count_step();
-                    self.0.board.note(shard.index, id, revision, agenda, self.now());
+                    self.note_step(shard.index, &record, agenda);
                     return Ok((record, true));
                 }
                 Ok(None) => {}
@@ -248,7 +249,10 @@ impl Herd {
         let shard = self.shard_of(id).await?;
         let _turn = self.0.turns.take(id).await;
         for _ in 0..TRIES_MAX {
-            let Some(mut record) = self.load_by_id(id).await? else { return Ok(None) };
+            let cached = self.cached_record(shard.index, id);
+            let is_cached = cached.is_some();
+            let loaded = if is_cached { cached } else { self.load_by_id(id).await? };
+            let Some(mut record) = loaded else { return Ok(None) };
             record.execution = self.0.cluster.before_step(record.execution);
             let parsed = self.parsed_for(&record).await?;
             let version = record.version.max(Record::version_at(self.0.cluster.level()));
@@ -268,17 +272,33 @@ impl Herd {
             };
             let (mut record, outcome, agenda, writes) = self.evaluate(parsed, now, version, bytes, work).await?;
             if outcome.is_ok() {
-                let Some(revision) = shard.write(vec![is_at(&layout::record(id), record.revision)], writes).await?
+                let Some(revision) = shard.write_step(is_at(&layout::record(id), record.revision), writes).await?
                 else {
                     continue;
                 };
                 record.revision = revision;
                 self.0.board.count_step();
+            } else if is_cached {
+                continue; // only the stored record can refuse
             }
-            self.0.board.note(shard.index, id, record.revision, agenda, self.now());
+            self.note_step(shard.index, &record, agenda);
             return Ok(Some((record, outcome)));
         }
         Err(contended())
+    }
+
+    /// Tells the board of a record, and keeps the record if a worker is likely to take its next step soon.
+    fn note_step(&self, shard: usize, record: &Record, agenda: Option<Agenda>) {
+        if agenda.as_ref().is_some_and(|agenda| !agenda.activities.is_empty() || !record.unconfirmed.is_empty()) {
+            lock(&self.0.records).keep(record);
+        }
+        self.0.board.note(shard, record.id, record.revision, agenda, self.now());
+    }
+
+    /// Takes a record from the cache, unless the board has heard of another step.
+    fn cached_record(&self, shard: usize, id: Id) -> Option<Record> {
+        let record = lock(&self.0.records).take(id)?;
+        (self.0.board.revision(shard, id) == Some(record.revision)).then_some(record)
     }
 
     /// The time of an execution, which never goes back. It is ahead of this node's if a node with a faster clock has taken a step.

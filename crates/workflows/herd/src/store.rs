@@ -12,6 +12,7 @@ use quorate_states_language::time::Millis;
 use ring::rand::{SystemRandom, generate};
 use serde::de::DeserializeOwned;
 
+use crate::group_commit::Group;
 use crate::layout::{self, Id};
 use crate::{Error, Herd};
 
@@ -81,6 +82,7 @@ pub trait Store: Send + Sync {
 pub(crate) struct Shard {
     pub index: usize,
     pub store: Arc<dyn Store>,
+    pub group: Group,
 }
 
 impl Herd {
@@ -88,7 +90,7 @@ impl Herd {
     pub(crate) async fn shards(&self) -> Result<&[Shard], Error> {
         let cluster = &self.0.cluster;
         let open = async || {
-            let first = Shard { index: 0, store: cluster.open(FIRST_SHARD).await? };
+            let first = Shard::new(0, cluster.open(FIRST_SHARD).await?);
             let (key, wanted) = (layout::shard_count(), cluster.shard_count().clamp(1, SHARD_COUNT_MAX));
             if first.get(&key).await?.is_none() {
                 first
@@ -98,7 +100,7 @@ impl Herd {
             }
             let count: usize = decode(&first.get(&key).await?.unwrap_or_default().value)?;
             let others = (1..count)
-                .map(async |index| Ok(Shard { index, store: cluster.open(&format!("{FIRST_SHARD}-{index}")).await? }));
+                .map(async |index| Ok(Shard::new(index, cluster.open(&format!("{FIRST_SHARD}-{index}")).await?)));
             Ok([vec![first], try_join_all(others).await?].concat())
         };
         Ok(self.0.shards.get_or_try_init(open).await?)
@@ -115,6 +117,10 @@ impl Herd {
 }
 
 impl Shard {
+    pub fn new(index: usize, store: Arc<dyn Store>) -> Self {
+        Self { index, store, group: Group::default() }
+    }
+
     pub async fn get(&self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
         Ok(self.range(Range::of(Span::Key(key.clone()))).await?.pop())
     }

@@ -16,7 +16,7 @@ impl Herd {
     #[must_use]
     pub fn unused(&self) -> Self {
         let unused = Self::new(Arc::clone(&self.0.cluster), None, Duration::ZERO);
-        let _ = unused.0.shards.set(vec![Shard { index: 0, store: Arc::new(EmptyStore) }]); // a new engine has none
+        let _ = unused.0.shards.set(vec![Shard::new(0, Arc::new(EmptyStore))]); // a new engine has none
         unused
     }
 }

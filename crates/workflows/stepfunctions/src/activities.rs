@@ -54,7 +54,7 @@ impl Api {
     }
 
     pub(crate) async fn describe_activity(&self, request: &Request) -> Answer {
-        let mut described = item(request.text("activityArn"), &self.activity(request).await?);
+        let mut described = item(request.text("activityArn"), &self.activity(request.text("activityArn")).await?);
         described["encryptionConfiguration"] = json!({"type": "AWS_OWNED_KEY"});
         answer(described)
     }
@@ -68,7 +68,7 @@ impl Api {
     }
 
     pub(crate) async fn get_activity_task(&self, request: &Request) -> Answer {
-        self.activity(request).await?;
+        self.activity(request.text("activityArn")).await?;
         match self.herd.poll(request.text("activityArn"), request.owned("workerName"), POLL_WAIT).await? {
             Some(task) => {
                 answer(json!({"taskToken": task.token, "input": task.input, "operationId": task.operation_id}))
@@ -128,8 +128,8 @@ impl Api {
         }
     }
 
-    async fn activity(&self, request: &Request) -> Result<Stored<Activity>, Exception> {
-        let arn = Arn::parse(request.text("activityArn"), &[ACTIVITY])?.text;
+    pub(crate) async fn activity(&self, arn: &str) -> Result<Stored<Activity>, Exception> {
+        let arn = Arn::parse(arn, &[ACTIVITY])?.text;
         let activity = self.read(&key::activity(arn)).await?;
         activity.ok_or_else(|| Exception::client("ActivityDoesNotExist", format!("Activity Does Not Exist: '{arn}'")))
     }

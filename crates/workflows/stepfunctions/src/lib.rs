@@ -14,6 +14,7 @@ mod catalog;
 mod definitions;
 mod deletion;
 mod exception;
+mod exchange;
 mod executions;
 mod graphs;
 mod invoke;
@@ -116,7 +117,7 @@ impl Api {
     #[must_use]
     pub fn only_reads(target: &str) -> bool {
         let name = target.split_once('.').map_or(target, |(_, name)| name);
-        ["Count", "Describe", "Find", "Get", "List", "WaitFor"].iter().any(|verb| name.starts_with(verb))
+        ["Count", "Describe", "Exchange", "Find", "Get", "List", "WaitFor"].iter().any(|verb| name.starts_with(verb))
     }
 
     /// Answers a request with JSON. `target` is its `X-Amz-Target`: `AWSStepFunctions.OPERATION`, or `Quorate.OPERATION` for our own.
@@ -194,6 +195,7 @@ impl Api {
             DescribeStateMachineAlias => self.describe_alias(&request).await,
             DescribeStateMachineForExecution => self.describe_machine_for_execution(&request).await,
             DrawDefinition => self.draw(request.text("definition"), &request).await,
+            ExchangeTasks => self.exchange_tasks(request, caller).await,
             GetActivityTask => self.get_activity_task(&request).await,
             GetExecutionHistory => self.get_history(&request).await,
             ListActivities => self.list_activities(&request, caller).await,

@@ -4,9 +4,9 @@
 
 use quorate_states_language::json::DATA_BYTES_MAX;
 
-use crate::schedules;
 use crate::shape::Shape::{self, Boolean, Data, Enum, Integer, List, Pattern, Percentage, Sensitive, Structure, Text};
 use crate::shape::{Member, optional, required};
+use crate::{exchange, schedules};
 
 /// The size of a definition.
 const DEFINITION_BYTES_MAX: usize = 1 << 20;
@@ -104,6 +104,7 @@ const UNTIL: Member = optional("untilMillis", Integer(0, i64::MAX));
 const FORMAT: Member = optional("format", Enum(&["json", "svg"]));
 const MAP: Member = optional("map", NAME);
 const ITERATION: Member = optional("iteration", Text(1, 256));
+const REPORT: Shape = Structure("Report", &[TASK_TOKEN, optional("output", DATA), ERROR, CAUSE]);
 
 fn is_plain(name: &str) -> bool {
     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
@@ -205,6 +206,11 @@ operations! {
         DeleteSchedule: [required("name", SCHEDULE_NAME), MACHINE],
         DescribeGraph: [optional("executionArn", ARN), ANY_MACHINE, MAP, ITERATION, FORMAT],
         DrawDefinition: [required("definition", DEFINITION), FORMAT],
+        ExchangeTasks: [
+            optional("reports", List(0, exchange::REPORTS_MAX, &REPORT)), optional("activities", List(0, exchange::ACTIVITIES_MAX, &ARN)),
+            optional("maxTasks", Integer(0, exchange::TASKS_MAX)), optional("waitMillis", Integer(0, exchange::WAIT_MILLIS_MAX)),
+            optional("workerName", NAME),
+        ],
         FindExecutions: [
             ANY_MACHINE, ANY_MAP_RUN, NAME_PART, SINCE, UNTIL, PAGE_SIZE, PAGE_TOKEN,
             optional("statusFilter", Enum(&["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABORTED", "PARKED"])),

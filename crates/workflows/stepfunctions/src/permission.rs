@@ -48,6 +48,8 @@ pub(crate) fn need(operation: Operation, request: &Request) -> Result<Need<'_>, 
         DeleteActivity => on(Change, "activityArn", &[ACTIVITY]),
         DescribeActivity => on(See, "activityArn", &[ACTIVITY]),
         GetActivityTask => on(Run, "activityArn", &[ACTIVITY]),
+        // The handler first checks each of the activities that the request names.
+        ExchangeTasks => Ok(Need::User),
         ListActivities => Ok(Need::Activity(See, None)),
 
         CreateStateMachine => Ok(Need::Machine(Change, Some(request.text("name")))),

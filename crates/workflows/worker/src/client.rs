@@ -23,7 +23,7 @@ pub type Router = fn(&str, Map<String, Value>) -> Option<Route>;
 
 /// A client of the Step Functions API.
 pub struct StepFunctions {
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
     /// Tells the user something beside the results.
     pub(crate) note: fn(&str),
     router: Option<Router>,

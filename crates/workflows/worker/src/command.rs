@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use anyhow::Context;
+use quorate_client::worker::Failure;
 use quorate_states_language::execution::{WORKER_FAILED, WORKER_KILLED};
 use quorate_states_language::json::{self, DATA_BYTES_MAX};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use crate::Report;
+use crate::{Report, Reporter};
 
 /// How long a command may take to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
@@ -24,18 +24,6 @@ const GRACE: Duration = Duration::from_secs(5);
 const CAUSE_BYTES_MAX: usize = 8192;
 /// The API's limit on the name of an error.
 const ERROR_BYTES_MAX: usize = 256;
-
-/// Why a task has no result.
-pub(crate) struct Failure {
-    pub error: String,
-    pub cause: String,
-}
-
-impl Failure {
-    fn new(kind: &str, cause: impl Into<String>) -> Self {
-        Self { error: format!("Quorate.Worker.{kind}"), cause: cause.into() }
-    }
-}
 
 /// A command. If it is dropped before it has finished, it is killed with all that it has started.
 pub(crate) struct Running {
@@ -47,20 +35,17 @@ impl Running {
     pub fn start(mut command: Command, operation_id: &str) -> Result<Self, Failure> {
         command.env("QUORATE_OPERATION_ID", operation_id).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let child =
-            command.spawn().map_err(|error| Failure::new("Failed", format!("cannot start the command: {error}")))?;
+        let child = command
+            .spawn()
+            .map_err(|error| Failure::refused(WORKER_FAILED, format!("cannot start the command: {error}")))?;
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         Ok(Self { child, group })
     }
 
     /// Gives the command its input, and waits for the task's output.
-    pub async fn finish(
-        &mut self,
-        input: &str,
-        report: &dyn Fn(Report<'_>),
-    ) -> anyhow::Result<Result<String, Failure>> {
+    pub async fn finish(&mut self, input: &str, report: &Reporter) -> Result<String, Failure> {
         let pipes = self.child.stdin.take().zip(self.child.stdout.take()).zip(self.child.stderr.take());
-        let ((mut stdin, stdout), stderr) = pipes.context("the command has no pipes")?;
+        let ((mut stdin, stdout), stderr) = pipes.ok_or_else(|| Failure::unknown("the command has no pipes"))?;
         let feed = async move {
             let _ = stdin.write_all(format!("{input}\n").as_bytes()).await; // it need not read its input
         };
@@ -72,7 +57,7 @@ impl Running {
         if !errors.is_empty() {
             report(Report::ErrorOutput(&errors));
         }
-        Ok(outcome(status, output?, errors))
+        outcome(status, output?, errors)
     }
 
     pub async fn terminate(&mut self) {
@@ -100,14 +85,17 @@ fn outcome(status: ExitStatus, (output, is_whole): (Vec<u8>, bool), errors: Stri
         let cause = if errors.is_empty() { status.to_string() } else { errors };
         let name =
             value.as_ref().ok().and_then(|value| value["Error"].as_str()).filter(|name| name.len() <= ERROR_BYTES_MAX);
-        return Err(Failure { error: name.unwrap_or(error).to_owned(), cause });
+        return Err(Failure::refused(name.unwrap_or(error), cause));
     }
     match value {
         Ok(_) if is_whole && text.len() <= DATA_BYTES_MAX => Ok(text.into()),
         Ok(value) if is_whole && json::fits(&value, DATA_BYTES_MAX) => Ok(json::text(&value)),
         // The command has had its effect, and a failed task would not be compensated.
         Err(_) if is_whole && json::fits(&text.into(), DATA_BYTES_MAX) => Ok(json::text(&text.into())),
-        _ => Err(Failure::new("InvalidOutput", format!("The command printed more than {DATA_BYTES_MAX} bytes."))),
+        _ => Err(Failure::refused(
+            "Quorate.Worker.InvalidOutput",
+            format!("The command printed more than {DATA_BYTES_MAX} bytes."),
+        )),
     }
 }
 

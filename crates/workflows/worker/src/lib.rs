@@ -7,4 +7,4 @@ mod worker;
 
 pub use client::{Call, CallError, Router, StepFunctions};
 pub use command::is_program;
-pub use worker::{Report, WorkerSettings, run};
+pub use worker::{Report, Reporter, WorkerSettings, run};

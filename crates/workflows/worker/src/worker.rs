@@ -1,33 +1,29 @@
-//! The worker: runs a command for each task of an activity.
+//! The worker: runs a command for each task of an activity. `quorate_client::worker` takes the tasks and reports on them.
 //!
 //! | event                         | action                                                          |
 //! |-------------------------------|-----------------------------------------------------------------|
-//! | a task arrives                | start the command, with the input on standard input             |
-//! | the command runs              | send heartbeats                                                 |
-//! | a heartbeat is refused        | the task has timed out or was stopped: end the command          |
-//! | the command ends              | report that, to any node, for as long as it takes               |
+//! | a task arrives                | confirm it, and start the command with the input                |
+//! | the task is cancelled         | it has timed out or was stopped: end the command                |
 //! | the first SIGINT or SIGTERM   | take no more tasks, and finish those that run                   |
 //! | the second                    | kill the commands and end; their tasks time out                 |
 
-use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
-use futures_util::future::{LocalBoxFuture, join_all};
-use serde_json::{Value, json};
+use futures_util::future::LocalBoxFuture;
+use quorate_client::Error;
+use quorate_client::worker::{Event, Failure, Outcome, Task};
+use quorate_cluster_client::START;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::sync::{Notify, mpsc};
 
-use crate::command::{Failure, Running};
-use crate::{Call, CallError, StepFunctions};
-
-/// How long a node holds a poll.
-const POLL_WAIT: Duration = Duration::from_secs(60);
+use crate::command::Running;
+use crate::{CallError, StepFunctions};
 
 /// What a worker does.
-pub struct WorkerSettings<'a> {
+pub struct WorkerSettings {
     /// Whose tasks it takes.
     pub activity_arn: String,
     /// How many commands may run at once.
@@ -37,10 +33,13 @@ pub struct WorkerSettings<'a> {
     /// How often it tells the cluster that a command still runs.
     pub heartbeat: Duration,
     /// Makes the command for one task.
-    pub command: &'a dyn Fn() -> Command,
+    pub command: Box<dyn Fn() -> Command + Send + Sync>,
     /// Is told what comes of the tasks.
-    pub report: &'a dyn Fn(Report<'_>),
+    pub report: Reporter,
 }
+
+/// Tells the user what comes of the tasks.
+pub type Reporter = Arc<dyn Fn(Report<'_>) + Send + Sync>;
 
 /// What a worker tells its user.
 #[derive(Clone, Copy, Debug)]
@@ -63,128 +62,84 @@ pub enum Report<'a> {
 /// # Errors
 /// When the activity does not exist, the user may not take its tasks, or a second signal comes.
 #[must_use]
-pub fn run<'a>(api: &'a StepFunctions, settings: WorkerSettings<'a>) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+pub fn run(api: &StepFunctions, settings: WorkerSettings) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     Box::pin(async move {
+        let WorkerSettings { activity_arn, concurrency, count, heartbeat, command, report } = settings;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         let host: String = rustix::system::uname().nodename().to_string_lossy().chars().take(64).collect();
-        let request =
-            json!({"activityArn": settings.activity_arn, "workerName": format!("{host}-{}", std::process::id())});
-        let worker = Worker {
-            api,
-            poll: Call::new("GetActivityTask", request).waiting(POLL_WAIT),
-            tasks_left: Cell::new(settings.count.unwrap_or(u64::MAX)),
-            stopping: watch::Sender::new(false),
-            settings,
+        // Each task holds a sender, so the channel closes when all commands have ended or were killed.
+        let (alive, mut all_ended) = mpsc::channel::<()>(1);
+        let (note, reporter) = (api.note, Arc::clone(&report));
+        let worker = (api.cluster.client().worker())
+            .name(&format!("{host}-{}", std::process::id()))
+            .concurrency(concurrency.into())
+            .tasks_max(count.unwrap_or(u64::MAX))
+            .heartbeat(heartbeat)
+            .timeout(api.cluster.timeout())
+            .confirming_first() // a commit costs less than a process
+            .on_event(move |event| tell(event, &reporter, note))
+            .activity_on_text(&activity_arn, move |input, task| {
+                perform(command(), input, task, Arc::clone(&report), alive.clone())
+            });
+        let stop = Notify::new();
+        let two_signals = async {
+            for _ in 0..2 {
+                tokio::select! {
+                    _ = interrupt.recv() => {}
+                    _ = terminate.recv() => {}
+                }
+                stop.notify_one();
+            }
         };
-        let mut slots = std::pin::pin!(join_all((0..worker.settings.concurrency).map(|_| worker.serve())));
-        loop {
-            tokio::select! {
-                outcomes = &mut slots => return outcomes.into_iter().collect(),
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-            }
-            if worker.stopping.send_replace(true) {
-                bail!("interrupted twice: the tasks that were running get no answer");
-            }
+        tokio::select! {
+            ended = worker.run_until(stop.notified()) => return ended.map_err(explain),
+            () = two_signals => {}
         }
+        all_ended.recv().await;
+        bail!("interrupted twice: the tasks that were running get no answer")
     })
 }
 
-struct Worker<'a> {
-    api: &'a StepFunctions,
-    settings: WorkerSettings<'a>,
-    poll: Call,
-    /// How many more tasks may be asked for.
-    tasks_left: Cell<u64>,
-    stopping: watch::Sender<bool>,
-}
-
-impl Worker<'_> {
-    /// Does one task after the other. After an error, the others that do so finish their tasks first.
-    async fn serve(&self) -> anyhow::Result<()> {
-        let mut stopping = self.stopping.subscribe();
-        while self.tasks_left.get() > 0 && !*stopping.borrow() {
-            self.tasks_left.set(self.tasks_left.get() - 1);
-            let task = tokio::select! {
-                biased;
-                task = self.api.insist(&self.poll) => task,
-                _ = stopping.changed() => break,
-            };
-            let done = match task {
-                Ok(task) if task["taskToken"].as_str().is_some_and(|token| !token.is_empty()) => {
-                    self.perform(&task).await
-                }
-                Ok(_) => {
-                    self.tasks_left.set(self.tasks_left.get() + 1); // the poll has ended without a task
-                    Ok(())
-                }
-                Err(error) => Err(error.into()),
-            };
-            if done.is_err() {
-                self.stopping.send_replace(true);
-                return done;
-            }
+async fn perform(
+    command: Command,
+    input: String,
+    task: Task,
+    report: Reporter,
+    _alive: mpsc::Sender<()>,
+) -> Result<String, Failure> {
+    let mut running = Running::start(command, task.operation_id())?;
+    tokio::select! {
+        result = running.finish(&input, &report) => result,
+        () = task.cancelled() => {
+            running.terminate().await;
+            Err(Failure::unknown("the command was ended"))
         }
-        Ok(())
-    }
-
-    async fn perform(&self, task: &Value) -> anyhow::Result<()> {
-        let token = &task["taskToken"];
-        let id = task["operationId"].as_str().unwrap_or_default();
-        let input = task["input"].as_str().unwrap_or("null");
-        let mut running = match Running::start((self.settings.command)(), id) {
-            Ok(running) => running,
-            Err(failure) => return self.answer(token, id, Err(failure)).await,
-        };
-        let outcome = tokio::select! {
-            outcome = running.finish(input, self.settings.report) => outcome?,
-            () = self.beat(token) => {
-                running.terminate().await;
-                self.report(id, "abandoned", "the task has timed out or was stopped, so its command was ended");
-                return Ok(());
-            }
-        };
-        self.answer(token, id, outcome).await
-    }
-
-    /// Tells the cluster what came of a task.
-    async fn answer(&self, token: &Value, id: &str, outcome: Result<String, Failure>) -> anyhow::Result<()> {
-        let call = match &outcome {
-            Ok(output) => Call::new("SendTaskSuccess", json!({"taskToken": token, "output": output})),
-            Err(Failure { error, cause }) => {
-                Call::new("SendTaskFailure", json!({"taskToken": token, "error": error, "cause": cause}))
-            }
-        };
-        match (self.api.insist(&call).await, outcome) {
-            (Ok(_), Ok(_)) => self.report(id, "succeeded", ""),
-            (Ok(_), Err(failure)) => self.report(id, "failed", &failure.error),
-            (Err(error), _) if is_gone(&error) => {
-                self.report(id, "late", "the task has timed out, was stopped, or has this answer already");
-            }
-            (Err(error), _) => return Err(error.into()),
-        }
-        Ok(())
-    }
-
-    /// Sends heartbeats, and returns when the task is gone.
-    async fn beat(&self, token: &Value) {
-        let call = Call::new("SendTaskHeartbeat", json!({"taskToken": token}));
-        loop {
-            sleep(self.settings.heartbeat).await;
-            match self.api.insist(&call).await {
-                Err(error) if is_gone(&error) => return,
-                Err(error) => (self.api.note)(&format!("a heartbeat was refused: {error}")),
-                Ok(_) => {}
-            }
-        }
-    }
-
-    fn report(&self, operation_id: &str, outcome: &'static str, detail: &str) {
-        (self.settings.report)(Report::Ended { operation_id, outcome, detail });
     }
 }
 
-fn is_gone(error: &CallError) -> bool {
-    ["TaskTimedOut", "TaskDoesNotExist", "InvalidToken"].iter().any(|exception| error.is(exception))
+fn tell(event: Event<'_>, report: &Reporter, note: fn(&str)) {
+    match event {
+        Event::Ended { operation_id, outcome } => {
+            let (outcome, detail) = match outcome {
+                Outcome::Succeeded => ("succeeded", ""),
+                Outcome::Failed(failure) => ("failed", failure.error()),
+                Outcome::Late => ("late", "the task has timed out, was stopped, or has this answer already"),
+                Outcome::Cancelled => ("abandoned", "the task has timed out or was stopped, so its command was ended"),
+            };
+            report(Report::Ended { operation_id, outcome, detail });
+        }
+        Event::Unreachable(why) => note(&format!("no node answers ({why}). {START}. Trying again")),
+        _ => {} // the library may tell more than a user of the command needs
+    }
+}
+
+/// Words a refusal as the other commands of workflows do.
+fn explain(error: Error) -> anyhow::Error {
+    let name = match &error {
+        Error::Refused { status: 404, .. } => "ActivityDoesNotExist",
+        Error::PermissionDenied(_) => "AccessDeniedException",
+        _ => return error.into(),
+    };
+    CallError::Refused { name: name.to_owned(), message: error.to_string() }.into()
 }

@@ -136,6 +136,7 @@ routes! {
     CreateActivity: PUT "/v1/activities/{activity}";
     DeleteActivity: DELETE "/v1/activities/{activity}";
     ShowQueue: GET "/v1/activities/{activity}/queue";
+    ExchangeTasks: POST "/v1/tasks/exchange";
     ListCommits: GET "/v1/commits";
     ShowCommit: GET "/v1/commits/{branch}";
     ResolveCommit: POST "/v1/commits/{branch}/resolve";

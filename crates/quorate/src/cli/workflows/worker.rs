@@ -1,6 +1,7 @@
 //! The flags of `quorate worker`, and what it prints. `quorate_worker` runs it.
 
 use std::ffi::OsString;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -53,13 +54,14 @@ pub async fn worker(remote: &Remote, args: WorkerArgs) -> anyhow::Result<()> {
     ensure!(is_program(&args.run[0]), "cannot run {}: there is no such program", args.run[0].display());
     let service = Service::new(remote);
     service.wait_for_account().await?;
+    let output = remote.output;
     let settings = WorkerSettings {
         activity_arn: arn("activity", &args.activity),
         concurrency: args.concurrency,
         count: args.count,
         heartbeat: args.heartbeat,
-        command: &|| guarded_command(&args.run),
-        report: &|report| print(remote.output, report),
+        command: Box::new(move || guarded_command(&args.run)),
+        report: Arc::new(move |report| print(output, report)),
     };
     quorate_worker::run(&service, settings).await
 }

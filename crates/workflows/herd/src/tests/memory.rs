@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_kv::{Command, Done, Event, Kv, MemoryTable, Reply, Revision, Span, Txn, TxnDone};
-use quorate_model::Machine as _;
+use quorate_model::{Machine as _, Wire as _};
 use quorate_states_language::time::Millis;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -34,6 +34,8 @@ pub struct MemoryCluster {
 pub struct MemoryStore {
     pub kv: Mutex<Kv<MemoryTable>>,
     revision: watch::Sender<Revision>,
+    /// How many reads, writes and bytes of written commands it has had.
+    pub costs: Mutex<[usize; 3]>,
     write_count: AtomicU64,
     lost_every: Arc<AtomicU64>,
 }
@@ -66,7 +68,7 @@ impl MemoryCluster {
 impl Cluster for MemoryCluster {
     fn open<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, Error>> {
         let (kv, revision, lost_every) = (Mutex::default(), watch::Sender::default(), Arc::clone(&self.lost_every));
-        let new = Arc::new(MemoryStore { kv, revision, write_count: 0.into(), lost_every });
+        let new = Arc::new(MemoryStore { kv, revision, costs: Mutex::default(), write_count: 0.into(), lost_every });
         let store: Arc<dyn Store> = lock(&self.stores).entry(name.to_owned()).or_insert(new).clone();
         Box::pin(async { Ok(store) })
     }
@@ -93,6 +95,16 @@ impl Cluster for MemoryCluster {
 }
 
 impl MemoryStore {
+    fn count(&self, txn: &Txn) {
+        let [reads, writes, bytes] = &mut *lock(&self.costs);
+        if txn.is_read_only() {
+            *reads += 1;
+        } else {
+            *writes += 1;
+            *bytes += Command::Txn(txn.clone()).to_bytes().len();
+        }
+    }
+
     fn apply(&self, command: &Command) -> Result<(Revision, Done), Error> {
         let Reply::Done(answer) = lock(&self.kv).apply(0, command) else { unreachable!("only a query gets a view") };
         self.revision.send_replace(answer.revision);
@@ -104,6 +116,7 @@ impl Store for MemoryStore {
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
         Box::pin(async move {
             tokio::task::yield_now().await;
+            self.count(&txn);
             let every = if txn.is_read_only() { 0 } else { self.lost_every.load(Ordering::Relaxed) };
             let count = self.write_count.fetch_add(u64::from(every > 0), Ordering::Relaxed);
             let is_lost = count.checked_rem(every) == Some(0);

@@ -32,6 +32,9 @@ pub(super) use queues::Queues;
 pub(crate) use translation::REGION;
 use translation::{Operation, with_parameters};
 
+/// A body up to this size is translated on the gateway's thread, which takes less than handing it to another thread.
+const SHORT_BODY_BYTES_MAX: usize = 8 << 10;
+
 /// A pattern for all routes that are answered here.
 macro_rules! workflow_routes {
     () => {
@@ -80,13 +83,17 @@ macro_rules! workflow_routes {
             | Route::CreateActivity
             | Route::DeleteActivity
             | Route::ShowQueue
+            | Route::ExchangeTasks
     };
 }
 pub(super) use workflow_routes as routes;
 
-/// Whether the client of this route wants to wait for an execution, also without the parameter `wait`.
+/// Whether the client of this route wants to wait for an execution or a task, also without the parameter `wait`.
 pub(super) fn waits(route: Route) -> bool {
-    matches!(route, Route::RunExecution | Route::StopExecution | Route::StopExecutions | Route::TestState)
+    matches!(
+        route,
+        Route::RunExecution | Route::StopExecution | Route::StopExecutions | Route::TestState | Route::ExchangeTasks
+    )
 }
 
 /// Answers a request about workflows.
@@ -107,10 +114,14 @@ pub(super) async fn answer(
         return Ok(json_response(StatusCode::OK, &results));
     }
     let name = text(&decoded(parameter));
-    let operation = offload_message(move || Operation::of(route, &own_account, &name, members_in(&body)?)).await??;
+    let is_short = body.len() <= SHORT_BODY_BYTES_MAX;
+    let translate = move || Operation::of(route, &own_account, &name, members_in(&body)?);
+    let operation = if is_short { translate()? } else { offload_message(translate).await?? };
     let operation = with_parameters(operation, route, &query, account(services))?;
     let target = operation.target;
-    let answer = match call(services, operation).await {
+    let answer =
+        if is_short { call_with_short_body(services, operation).await } else { call(services, operation).await };
+    let answer = match answer {
         Ok(answer) => answer,
         Err(exception) => {
             let status = status_of(&exception);
@@ -145,12 +156,24 @@ fn members_in(body: &Bytes) -> Result<Map<String, Value>, Refused> {
 }
 
 async fn call(services: &Services, Operation { target, region, members }: Operation) -> Result<String, Exception> {
-    let unavailable = |why: String| Exception::new(503, "ServiceUnavailable", why);
-    let workflows = services.workflows().ok_or_else(|| unavailable("this node runs no workflows".to_owned()))?;
     let body = offload_message(move || Value::Object(members).to_string()).await;
-    let body = body.map_err(|error| unavailable(error.to_string()))?.into();
+    let body = body.map_err(|error| unavailable(error.to_string()))?;
+    send(services, target, region, body.into()).await
+}
+
+async fn call_with_short_body(services: &Services, operation: Operation) -> Result<String, Exception> {
+    let Operation { target, region, members } = operation;
+    send(services, target, region, Value::Object(members).to_string().into()).await
+}
+
+async fn send(services: &Services, target: &str, region: Option<String>, body: Bytes) -> Result<String, Exception> {
+    let workflows = services.workflows().ok_or_else(|| unavailable("this node runs no workflows".to_owned()))?;
     let (target, region) = (target.to_owned(), region.unwrap_or_else(|| REGION.to_owned()));
     workflows.respond(Request { target, region, caller: services.call().caller, invocation_id: None, body }).await
+}
+
+fn unavailable(why: String) -> Exception {
+    Exception::new(503, "ServiceUnavailable", why)
 }
 
 fn refusal(exception: &Exception) -> Value {

@@ -98,6 +98,9 @@ fn row(route: Route) -> (&'static str, Subject, &'static [&'static str]) {
         Route::CreateActivity => ("AWSStepFunctions.CreateActivity", Name, &[]),
         Route::ShowActivity | Route::ShowQueue => ("AWSStepFunctions.DescribeActivity", Activity, &[]),
         Route::DeleteActivity => ("AWSStepFunctions.DeleteActivity", Activity, &[]),
+        Route::ExchangeTasks => {
+            ("Quorate.ExchangeTasks", Nothing, &["reports", "activities", "maxTasks", "waitMillis", "workerName"])
+        }
         _ => unreachable!("only the routes of workflows are sent here, and a batch as its parts"),
     }
 }
@@ -172,6 +175,9 @@ impl Operation {
         if route == Route::ValidateDefinition {
             members.insert("severity".to_owned(), "WARNING".into());
         }
+        if route == Route::ExchangeTasks {
+            complete_exchange(account, &mut members)?;
+        }
         let mut add = |member: &str, value: String| members.insert(member.to_owned(), value.into());
         match subject {
             Subject::Nothing => None,
@@ -202,6 +208,29 @@ fn qualify_versions(members: &mut Map<String, Value>, machine_arn: &str) -> Resu
         }
         if version.as_str().and_then(|arn| arn.rsplit_once(':')).is_none_or(|(owner, _)| owner != machine_arn) {
             return Err(Refused::bad_request("a route needs the number or the ARN of a version of this state machine"));
+        }
+    }
+    Ok(())
+}
+
+/// Makes ARNs of the names of activities, and text of each output.
+fn complete_exchange(account: &str, members: &mut Map<String, Value>) -> Result<(), Refused> {
+    for activity in members.get_mut("activities").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Value::String(name) = activity {
+            *name = arn(account, "activity", name);
+        }
+    }
+    let reports = members.get_mut("reports").and_then(Value::as_array_mut).into_iter().flatten();
+    for (member, value) in reports.filter_map(Value::as_object_mut).flatten() {
+        match member.as_str() {
+            "output" if !value.is_string() => *value = value.to_string().into(),
+            "taskToken" | "output" | "error" | "cause" => {}
+            // A misspelled result would count as a heartbeat.
+            unknown => {
+                let why =
+                    format!("a report has no member `{unknown:.80}`, only `taskToken`, `output`, `error`, `cause`");
+                return Err(Refused::bad_request(why));
+            }
         }
     }
     Ok(())

@@ -1,0 +1,382 @@
+//! Our own protocol for workers. One *exchange* carries reports on several tasks, and claims the next ones.
+//!
+//! 1. All that an exchange does to one execution is one step. So a result and the claim of the task that it makes due are one commit.
+//! 2. Tasks that wait in a queue are claimed first, the oldest first. Only the room that they leave goes to tasks that a result makes
+//!    due. So a busy execution cannot keep a worker for itself.
+//! 3. Only the worker confirms a claim, by any report on its task. After a lost answer the claim stays unconfirmed, and the task is
+//!    offered again. A repeated request thus delays some tasks, and loses none.
+//! 4. A worker needs time to confirm. So a claim that has used half of its time before the answer is released instead.
+//! 5. A task that kills its worker at once is never confirmed, and would never time out. So a task that is offered again is marked, and
+//!    the worker confirms such a task before it begins.
+//!
+//! Rejected: confirming at the node, as a poll does, because one lost answer would lose many tasks. Rejected: remembering each answer
+//! for a repeated request, because any node may get the repetition, and so each exchange would need one more write.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::future::select_all;
+use futures_util::stream::FuturesUnordered;
+use quorate_states_language::execution::{Input, Refusal, Step, TaskId};
+use quorate_states_language::time::Millis;
+use tokio::runtime::Handle;
+
+use crate::activities::{SPREAD, UNCONFIRMED_MS_MAX, parts};
+use crate::layout::Id;
+use crate::time::{Instant, sleep, timeout};
+use crate::{BACKOFF, Claimed, Herd, Record};
+
+/// How old a claim may be when it is handed to a worker for the first time.
+const CLAIM_AGE_MAX: Duration = Duration::from_millis(UNCONFIRMED_MS_MAX / 2);
+/// How long an answer that has a task waits for the steps of other executions, whose shard may have no head.
+const STRAGGLER_WAIT_MAX: Duration = Duration::from_secs(1);
+/// An answer takes no further task once it has so many bytes of input.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+/// What a worker tells and asks in one request.
+#[derive(Clone, Debug, Default)]
+pub struct Exchange {
+    /// The name of the worker, for histories.
+    pub worker: Option<String>,
+    /// What has become of tasks.
+    pub reports: Vec<Report>,
+    /// The ARNs of the activities whose tasks the worker does.
+    pub activities: Vec<String>,
+    /// How many tasks it has room for.
+    pub tasks_max: usize,
+    /// How long to wait for a task. An exchange with reports never waits.
+    pub wait: Duration,
+}
+
+/// What a worker says about one task.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// The task's token.
+    pub token: String,
+    /// What has become of the task.
+    pub progress: Progress,
+}
+
+/// What has become of a task.
+#[derive(Clone, Debug)]
+pub enum Progress {
+    /// The worker has it.
+    Running,
+    /// It has this result, as JSON.
+    Succeeded(String),
+    /// It has failed.
+    Failed {
+        /// The name of the error.
+        error: Option<String>,
+        /// Its explanation.
+        cause: Option<String>,
+    },
+}
+
+/// What has become of a report.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Receipt {
+    /// It counts.
+    Accepted,
+    /// The token names no open task. The task may have ended by an earlier copy of this report.
+    Gone,
+    /// It may or may not be stored. Send it again.
+    Unknown,
+}
+
+/// A task that an exchange has claimed.
+#[derive(Clone, Debug)]
+pub struct Assignment {
+    /// The index of its activity in [`Exchange::activities`].
+    pub activity: usize,
+    /// The task.
+    pub task: Claimed,
+    /// Whether it was claimed before, by a worker that never reported on it.
+    pub is_redelivered: bool,
+}
+
+/// The answer to an exchange.
+#[derive(Clone, Debug, Default)]
+pub struct Exchanged {
+    /// One for each report, in their order.
+    pub receipts: Vec<Receipt>,
+    /// What the worker has to do next.
+    pub assignments: Vec<Assignment>,
+}
+
+/// Who asks for tasks, and for which.
+struct Claimant {
+    worker: Option<String>,
+    activities: Vec<String>,
+}
+
+/// The part of an exchange that concerns one execution.
+#[derive(Default)]
+struct Part {
+    /// Each with its place in the request.
+    reports: Vec<(usize, TaskId, Report)>,
+    /// The tasks that were taken from the queues.
+    queued: Vec<TaskId>,
+    /// How many further tasks may be claimed if a report ends one.
+    spare: usize,
+}
+
+/// What the step of a part has done.
+#[derive(Default)]
+struct Done {
+    /// The places of the reports that count.
+    accepted: Vec<usize>,
+    claims: Vec<Claim>,
+}
+
+struct Claim {
+    task: TaskId,
+    /// When it is released, which tells it from a later claim of the same task.
+    expires: Millis,
+    made: Instant,
+    assignment: Assignment,
+}
+
+/// Committed claims that no worker has yet. Those that are left when this is dropped are released.
+struct Held {
+    herd: Herd,
+    id: Id,
+    claims: Vec<Claim>,
+}
+
+impl Herd {
+    /// Applies a worker's reports, and claims its next tasks. Dropping the future loses no task.
+    pub async fn exchange(&self, exchange: Exchange) -> Exchanged {
+        let Exchange { worker, reports, activities, tasks_max, wait } = exchange;
+        let asked = activities.iter().filter(|_| tasks_max > 0);
+        let queues: Vec<Id> = asked.map(Id::of).collect();
+        let _pollers: Vec<_> = queues.iter().map(|queue| self.poller(*queue, worker.clone())).collect();
+        let claimant = Arc::new(Claimant { worker, activities });
+        if reports.is_empty() {
+            let assignments = self.wait_for_tasks(&claimant, &queues, tasks_max, wait).await;
+            return Exchanged { receipts: Vec::new(), assignments };
+        }
+        let queued = self.0.board.take_oldest(&queues, tasks_max, 0);
+        let spare = tasks_max - queued.len();
+        self.carry_out(&claimant, reports, queued, spare).await
+    }
+
+    async fn wait_for_tasks(
+        &self,
+        claimant: &Arc<Claimant>,
+        queues: &[Id],
+        tasks_max: usize,
+        wait: Duration,
+    ) -> Vec<Assignment> {
+        let until = Instant::now() + wait;
+        let pollings: Vec<_> = queues.iter().map(|queue| self.0.board.polling(*queue)).collect();
+        let (mut skip, mut backoff) = (0, BACKOFF);
+        while !queues.is_empty() {
+            let queued = self.0.board.take_oldest(queues, tasks_max, skip);
+            if queued.is_empty() {
+                let arrivals = pollings.iter().map(|polling| Box::pin(polling.arrival.notified()));
+                if timeout(until.remaining(), select_all(arrivals)).await.is_none() {
+                    break;
+                }
+                continue;
+            }
+            let assignments = self.carry_out(claimant, Vec::new(), queued, 0).await.assignments;
+            if !assignments.is_empty() || Instant::now() >= until {
+                return assignments;
+            }
+            // Another node was faster, or a shard has no head.
+            sleep(backoff.next_pause()).await;
+            skip = (self.random() % SPREAD) as usize;
+        }
+        Vec::new()
+    }
+
+    /// Takes one step for each execution, all at once, so that those of a shard share a write.
+    async fn carry_out(
+        &self,
+        claimant: &Arc<Claimant>,
+        reports: Vec<Report>,
+        queued: Vec<(Id, TaskId)>,
+        spare: usize,
+    ) -> Exchanged {
+        let mut receipts = vec![Receipt::Gone; reports.len()];
+        let mut steps = FuturesUnordered::new();
+        for (id, part) in Part::split(reports, queued, spare) {
+            for (place, ..) in &part.reports {
+                receipts[*place] = Receipt::Unknown;
+            }
+            steps.push(tokio::spawn(self.clone().step_part(id, part, Arc::clone(claimant))));
+        }
+        let (mut all_held, mut until) = (Vec::new(), None::<Instant>);
+        loop {
+            let next = match until {
+                Some(until) => timeout(until.remaining(), steps.next()).await.flatten(),
+                None => steps.next().await,
+            };
+            let Some(joined) = next else { break };
+            let Ok(Some((decided, held))) = joined else { continue }; // its reports stay unknown
+            for (place, receipt) in decided {
+                receipts[place] = receipt;
+            }
+            if !held.claims.is_empty() {
+                until.get_or_insert_with(|| Instant::now() + STRAGGLER_WAIT_MAX);
+                all_held.push(held);
+            }
+        }
+        Exchanged { receipts, assignments: hand_over(all_held) }
+    }
+
+    /// Returns the receipts by their places, and the claims. `None` says that the step may or may not be committed.
+    async fn step_part(self, id: Id, part: Part, claimant: Arc<Claimant>) -> Option<(Vec<(usize, Receipt)>, Held)> {
+        let part = Arc::new(part);
+        let shared = Arc::clone(&part);
+        // Heartbeats that change nothing need no write, so their step ends as a refusal.
+        let change = move |record: &mut Record, step: &mut Step<'_>| shared.apply(&claimant, record, step);
+        let stepped = self.step(id, Arc::new(change)).await;
+        if let Ok(shard) = self.shard_of(id).await {
+            for task in &part.queued {
+                self.0.board.end_claim(shard.index, id, *task);
+            }
+        }
+        let Done { accepted, claims } = match stepped.ok()? {
+            Some((_, Ok(done))) => done,
+            Some((record, Err(_))) => Done { accepted: part.open_tasks(&record), claims: Vec::new() },
+            None => Done::default(),
+        };
+        let receipt = |place: &usize| if accepted.contains(place) { Receipt::Accepted } else { Receipt::Gone };
+        let decided = part.reports.iter().map(|(place, ..)| (*place, receipt(place))).collect();
+        Some((decided, Held { herd: self, id, claims }))
+    }
+
+    /// Offers tasks again at once. If that fails, their claims expire.
+    async fn release(self, id: Id, claims: Vec<(TaskId, Millis)>) {
+        let release = move |record: &mut Record, step: &mut Step<'_>| {
+            let own: Vec<_> = record.unconfirmed.extract_if(.., |claim| claims.contains(claim)).collect();
+            for (task, _) in &own {
+                let _ = record.execution.on(Input::Release(*task), step); // the task may have timed out
+            }
+            if own.is_empty() { Err(Refusal::TaskGone) } else { Ok(()) }
+        };
+        let _ = self.step(id, Arc::new(release)).await;
+    }
+}
+
+/// Takes the claims that an answer may have (rule 4), and releases the others.
+fn hand_over(all_held: Vec<Held>) -> Vec<Assignment> {
+    let (mut assignments, mut bytes) = (Vec::new(), 0);
+    for mut held in all_held {
+        let fits = |claim: &mut Claim| {
+            // Otherwise a cluster whose commits are slow would never hand out a task.
+            let is_fresh = claim.made.elapsed() < CLAIM_AGE_MAX || claim.assignment.is_redelivered;
+            let fits = is_fresh && bytes < ANSWER_BYTES_MAX;
+            if fits {
+                bytes += claim.assignment.task.input.len();
+            }
+            fits
+        };
+        assignments.extend(held.claims.extract_if(.., fits).map(|claim| claim.assignment));
+    }
+    assignments
+}
+
+impl Part {
+    /// Sorts reports and queued tasks by their executions, and shares the spare room among those that get a result.
+    fn split(reports: Vec<Report>, queued: Vec<(Id, TaskId)>, spare: usize) -> BTreeMap<Id, Self> {
+        let (mut all, mut results) = (BTreeMap::<Id, Self>::new(), Vec::new());
+        for (place, report) in reports.into_iter().enumerate() {
+            let Some((id, task)) = parts(&report.token) else { continue };
+            if !matches!(report.progress, Progress::Running) {
+                results.push(id);
+            }
+            all.entry(id).or_default().reports.push((place, task, report));
+        }
+        for (id, task) in queued {
+            all.entry(id).or_default().queued.push(task);
+        }
+        for id in results.iter().cycle().take(spare) {
+            all.entry(*id).or_default().spare += 1;
+        }
+        all
+    }
+
+    /// Refuses if there is nothing to write.
+    fn apply(&self, claimant: &Claimant, record: &mut Record, step: &mut Step<'_>) -> Result<Done, Refusal> {
+        let (made, mut done) = (Instant::now(), Done::default());
+        let (mut has_changed, mut spare) = (false, 0);
+        for (place, task, Report { token, progress }) in &self.reports {
+            let task = *task;
+            if !record.has_token(task, token) {
+                continue;
+            }
+            let input = match progress.clone() {
+                Progress::Running if record.is_at_rest_with(task) => {
+                    done.accepted.push(*place);
+                    continue;
+                }
+                Progress::Running => Input::Heartbeat(task),
+                Progress::Succeeded(output) => Input::Succeed { task, output },
+                Progress::Failed { error, cause } => Input::Fail { task, error, cause },
+            };
+            if record.execution.on(input, step).is_err() {
+                continue;
+            }
+            record.confirm(task);
+            if matches!(progress, Progress::Running) {
+                // A task whose claim has expired is with this worker after all. Any other task refuses this.
+                let _ = record.execution.on(Input::Claim { task, worker: None }, step);
+            } else {
+                spare = self.spare;
+            }
+            has_changed = true;
+            done.accepted.push(*place);
+        }
+        for (task, activity_arn) in record.execution.agenda().activities {
+            let is_queued = self.queued.contains(&task);
+            if !is_queued && spare == 0 {
+                continue;
+            }
+            let Some(activity) = claimant.activities.iter().position(|arn| *arn == activity_arn) else { continue };
+            let events = step.events.len();
+            let Ok(claimed) = record.claim(task, claimant.worker.clone(), step) else { continue };
+            // Only the first claim of a task is an event.
+            let assignment = Assignment { activity, task: claimed, is_redelivered: step.events.len() == events };
+            done.claims.push(Claim { task, expires: step.now + UNCONFIRMED_MS_MAX, made, assignment });
+            spare -= usize::from(!is_queued);
+            has_changed = true;
+        }
+        if has_changed { Ok(done) } else { Err(Refusal::TaskGone) }
+    }
+
+    /// The places of the heartbeats that count without a write.
+    fn open_tasks(&self, record: &Record) -> Vec<usize> {
+        let counts = |(_, task, report): &&(usize, TaskId, Report)| {
+            matches!(report.progress, Progress::Running)
+                && record.has_token(*task, &report.token)
+                && record.is_at_rest_with(*task)
+        };
+        self.reports.iter().filter(counts).map(|(place, ..)| *place).collect()
+    }
+}
+
+impl Record {
+    /// Whether a worker has this task, and the execution has no timer that a heartbeat could move or a claim that it could confirm.
+    fn is_at_rest_with(&self, task: TaskId) -> bool {
+        let agenda = self.execution.agenda();
+        let is_offered = agenda.activities.iter().any(|(offered, _)| *offered == task);
+        let is_at_rest = self.unconfirmed.is_empty() && agenda.due.is_none() && !self.has_ended();
+        is_at_rest && !is_offered && self.execution.activity(task).is_some()
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        if !self.claims.is_empty()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let claims = self.claims.iter().map(|claim| (claim.task, claim.expires)).collect();
+            runtime.spawn(self.herd.clone().release(self.id, claims));
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Our own protocol for workers: its order, its budgets, and what becomes of claims that reach no worker.
+
+use super::*;
+
+fn wish(reports: Vec<Report>, tasks_max: usize) -> Exchange {
+    Exchange { reports, activities: vec![ACTIVITY.to_owned()], tasks_max, ..Exchange::default() }
+}
+
+fn result(assignment: &Assignment) -> Report {
+    Report { token: assignment.task.token.clone(), progress: Progress::Succeeded("{}".to_owned()) }
+}
+
+fn heartbeat(assignment: &Assignment) -> Report {
+    Report { progress: Progress::Running, ..result(assignment) }
+}
+
+async fn take(herd: &Herd, tasks_max: usize) -> Vec<Assignment> {
+    herd.exchange(Exchange { wait: PATIENCE, ..wish(Vec::new(), tasks_max) }).await.assignments
+}
+
+/// An engine without a driver, so that only workers use the store, and the executions of so many tasks each.
+async fn started(count: usize, tasks: usize) -> (Arc<MemoryCluster>, Herd) {
+    let cluster = Arc::new(MemoryCluster::default());
+    let herd = Herd::new(cluster.clone(), None, PATIENCE);
+    let program = sequence(&vec![task(json!({})); tasks]);
+    for name in 0..count {
+        start(&herd, name, &program).await;
+    }
+    costs(&cluster);
+    (cluster, herd)
+}
+
+/// The reads, writes and written bytes since the last call.
+fn costs(cluster: &MemoryCluster) -> [usize; 3] {
+    let all: Vec<_> = lock(&cluster.stores).values().map(|store| std::mem::take(&mut *lock(&store.costs))).collect();
+    [0, 1, 2].map(|kind| all.iter().map(|costs| costs[kind]).sum())
+}
+
+#[tokio::test]
+async fn a_round_of_results_and_claims_costs_one_write_for_each_shard_and_no_read() {
+    let (cluster, herd) = started(16, 10).await;
+    let mut assignments = take(&herd, 16).await;
+    for _ in 0..10 {
+        let answer = herd.exchange(wish(assignments.iter().map(result).collect(), 16)).await;
+        assert_eq!(answer.receipts, [Receipt::Accepted; 16]);
+        assignments = answer.assignments;
+    }
+    let [reads, writes, bytes] = costs(&cluster);
+    println!("160 tasks by exchanges: {reads} reads, {writes} writes, {bytes} bytes");
+    assert_eq!((reads, writes), (0, 2 * 11));
+
+    let (cluster, polled) = started(16, 10).await;
+    for _ in 0..160 {
+        succeed(&polled, &claim(&polled).await, "{}").await.expect("the task is open");
+    }
+    let [reads, writes, polled_bytes] = costs(&cluster);
+    println!("160 tasks by polls: {reads} reads, {writes} writes, {polled_bytes} bytes");
+    assert!(bytes < polled_bytes * 3 / 4);
+    let mut histories = Vec::new();
+    for herd in [&herd, &polled] {
+        let mut history = events(herd, &ended(herd, 0).await, 1, false, 1000).await;
+        for event in &mut history {
+            event["timestamp"].take();
+        }
+        histories.push(history);
+    }
+    assert_eq!(histories[0].len(), 52);
+    assert_eq!(histories[0], histories[1]);
+}
+
+#[tokio::test]
+async fn a_task_that_waits_comes_before_the_one_that_a_result_makes_due() {
+    let (_, herd) = started(3, 2).await;
+    let (mut assignments, mut order) = (take(&herd, 1).await, Vec::new());
+    while let [assignment] = &assignments[..] {
+        order.push(assignment.task.token[..32].to_owned());
+        assignments = herd.exchange(wish(vec![result(assignment)], 1)).await.assignments;
+    }
+    assert_eq!(order, [0, 1, 2, 0, 1, 2].map(|name| layout::Id::of(arn(name)).to_string()));
+}
+
+#[tokio::test]
+async fn a_result_claims_no_task_of_another_activity_and_counts_once() {
+    let (_, [herd]) = engines(PATIENCE).await;
+    start(&herd, "a", &sequence(&[task(json!({})), task(json!({"Resource": format!("{ACTIVITY}-other")}))])).await;
+    let report = result(&take(&herd, 1).await[0]);
+    let forged =
+        Report { token: format!("{}{}{}", &report.token[..32], "0".repeat(32), &report.token[64..]), ..report.clone() };
+    let answer = herd.exchange(wish(vec![forged, report.clone(), report], 5)).await;
+    assert_eq!(answer.receipts, [Receipt::Gone, Receipt::Accepted, Receipt::Gone]);
+    assert!(answer.assignments.is_empty());
+}
+
+#[tokio::test]
+async fn only_a_claim_without_a_report_is_offered_again() {
+    let (cluster, [herd]) = engines(PATIENCE).await;
+    *lock(&cluster.stopped_at) = Some(Duration::ZERO);
+    for name in 0..2 {
+        start(&herd, name, &sequence(&[task(json!({}))])).await;
+    }
+    let [kept, lost] = take(&herd, 2).await.try_into().expect("two tasks wait");
+    assert_eq!(herd.exchange(wish(vec![heartbeat(&kept)], 0)).await.receipts, [Receipt::Accepted]);
+    *lock(&cluster.stopped_at) = Some(Duration::from_secs(6));
+    let [again] = take(&herd, 2).await.try_into().expect("one task is offered again");
+    assert_eq!((again.task.token, again.is_redelivered, lost.is_redelivered), (lost.task.token, true, false));
+
+    let steps = herd.counts().steps;
+    assert_eq!(herd.exchange(wish(vec![heartbeat(&kept)], 0)).await.receipts, [Receipt::Accepted]);
+    assert_eq!(herd.counts().steps, steps, "a heartbeat that moves no timer is not written");
+}
+
+#[tokio::test]
+async fn an_exchange_that_is_dropped_at_any_moment_gives_its_task_back() {
+    for turns in 0..12 {
+        let (_, herd) = started(1, 1).await;
+        let pause = async {
+            for _ in 0..turns {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = pause => assert_eq!(take(&herd, 1).await.len(), 1),
+            taken = take(&herd, 1) => assert_eq!(taken.len(), 1),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_cached_record_does_not_refuse_what_another_node_has_made_possible() {
+    let (cluster, herd) = started(1, 2).await;
+    let first = take(&herd, 1).await;
+    let other = Herd::new(cluster, None, PATIENCE);
+    let second = other.exchange(wish(vec![result(&first[0])], 1)).await.assignments;
+    assert_eq!(herd.exchange(wish(vec![result(&second[0])], 0)).await.receipts, [Receipt::Accepted]);
+}
