@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Completed workflows a second on one Quorate node, Restate, DBOS and moto, by turns, each time on fresh data.
 
-Needs wrk, Node.js 20 or later with npm, PostgreSQL, and a Python with boto3 and psycopg2. Installs the peers into
+Needs wrk, cargo, Node.js 20 or later with npm, PostgreSQL, and a Python with boto3 and psycopg2. Installs the peers into
 target/bench-workflows. Everything listens on loopback, on ports 2760 to 2769, with telemetry and update checks off.
 
 There are two loads: ten Pass states, and ten steps that each run user code (add one) and are made durable
@@ -9,8 +9,9 @@ before the next begins. The systems do not do the same work:
 
 - Quorate commits ten Pass states together, so the first load compares what a workflow costs, not what a commit costs.
   That machine is express, so that StartSyncExecution can wait for the end: as durable as a standard one, but kept for
-  ten minutes. In the second load, workers in Node.js poll for each of a standard machine's ten activity tasks and
-  answer it. Their process also starts the executions, and confirms each end with DescribeExecution.
+  ten minutes. In the second load, a worker does each of a standard machine's ten activity tasks. Its process also
+  starts the executions, and asks for each end. There are three such workers: one on the Rust client's library, one in
+  Node.js on the same protocol, which compares best with Restate's service, and one in Node.js on that of Step Functions.
 - Restate and DBOS journal every step, and a step is always user code. So they run only the second
   load. Restate calls a service in Node.js. It has one partition for each core instead of its default of 24,
   because that is faster on a small machine.
@@ -53,6 +54,7 @@ PIP_PACKAGES = [f"dbos=={DBOS}", f"moto[stepfunctions]=={MOTO}", "flask==3.1.3",
 PROGRAMS = pathlib.Path(__file__).resolve().parent / "peers"
 INSTALLED = ROOT / "target/bench-workflows"
 PYTHON, MODULES = INSTALLED / "python/bin/python", INSTALLED / "restate/node_modules"
+TEN_STEPS = INSTALLED / "rust/release/examples/ten_steps"
 QUORATE_PORT, INGRESS_PORT, ADMIN_PORT, FABRIC_PORT, SERVICE_PORT, POSTGRES_PORT, MOTO_PORT = 2760, *range(2762, 2768)
 # All that the programs see of the environment, so no key or endpoint of the user's reaches them.
 ENVIRONMENT = {
@@ -164,11 +166,23 @@ def quorate_passes(rig: Rig) -> Figures:
     return rig.wrk(QUORATE_PORT, "/", {"stateMachineArn": machine, "input": "0"}, '"status":"SUCCEEDED"', [api.cluster[0].pid])
 
 
-def quorate_activities(rig: Rig) -> Figures:
+def quorate_worker(rig: Rig, *command: object) -> Figures:
     api = quorate(rig)
-    machine = api.create("ten", sequence(*[task("step")] * 10), "step")
-    load = rig.start("node", PROGRAMS / "quorate_activities.js", QUORATE_PORT, machine, f"{ARN}:activity:step", is_load=True)
+    api.create("ten", sequence(*[task("step")] * 10), "step")
+    load = rig.start(*command, is_load=True)
     return rig.program([load], CLIENTS, [api.cluster[0].pid, load.pid])
+
+
+def quorate_library(rig: Rig) -> Figures:
+    return quorate_worker(rig, TEN_STEPS, f"{HOST}:{QUORATE_PORT}")
+
+
+def quorate_exchanges(rig: Rig) -> Figures:
+    return quorate_worker(rig, "node", PROGRAMS / "quorate_exchanges.js", QUORATE_PORT)
+
+
+def quorate_activities(rig: Rig) -> Figures:
+    return quorate_worker(rig, "node", PROGRAMS / "quorate_activities.js", QUORATE_PORT, f"{ARN}:stateMachine:ten", f"{ARN}:activity:step")
 
 
 def restate(rig: Rig) -> Figures:
@@ -209,28 +223,41 @@ def moto(rig: Rig) -> Figures:
 RUNS: list[tuple[str, str, Callable[[Rig], Figures]]] = [
     ("Quorate", NO_EFFECT, quorate_passes),
     (f"Restate {RESTATE}", USER_CODE, restate),
-    ("Quorate", USER_CODE, quorate_activities),
+    ("Quorate, Rust library", USER_CODE, quorate_library),
+    ("Quorate, own protocol from Node.js", USER_CODE, quorate_exchanges),
+    ("Quorate, Step Functions' protocol from Node.js", USER_CODE, quorate_activities),
     (f"DBOS {DBOS}", USER_CODE, dbos),
     (f"moto {MOTO} (not durable)", NO_EFFECT, moto),
 ]
 
 
-def install() -> None:
-    ready, wanted = INSTALLED / "ready", " ".join(NPM_PACKAGES + PIP_PACKAGES)
+def install(measures: list[Callable[[Rig], Figures]]) -> None:
+    """Installs and builds what these runs need."""
+    if restate in measures:
+        # Restate's only install script reports the installation to its makers.
+        flags = ["--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier"]
+        install_once("npm", NPM_PACKAGES, ["npm", "install", "--prefix", MODULES.parent, *flags, *NPM_PACKAGES])
+    if dbos in measures or moto in measures:
+        pip = [PYTHON, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", *PIP_PACKAGES]
+        install_once("pip", PIP_PACKAGES, [sys.executable, "-m", "venv", PYTHON.parents[1]], pip)
+    if quorate_library in measures:
+        build = ["cargo", "build", "--quiet", "--release", "--target-dir", TEN_STEPS.parents[2], "-p", "quorate-client", "--example", "ten_steps"]
+        subprocess.run(build, check=True, cwd=ROOT)
+
+
+def install_once(name: str, packages: list[str], *commands: list[Any]) -> None:
+    ready, wanted = INSTALLED / f"{name}.ready", " ".join(packages)
     if ready.exists() and ready.read_text() == wanted:
         return
-    # Restate's only install script reports the installation to its makers.
-    npm = ["npm", "install", "--prefix", MODULES.parent, "--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier", *NPM_PACKAGES]
-    pip = [PYTHON, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", *PIP_PACKAGES]
-    for command in (npm, [sys.executable, "-m", "venv", PYTHON.parents[1]], pip):
+    for command in commands:
         subprocess.run(command, check=True, stdout=sys.stderr)
     ready.write_text(wanted)
 
 
 def rows(results: list[list[Figures]]) -> Iterator[list[object]]:
     for load in (NO_EFFECT, USER_CODE):
-        systems = {name: rounds for (name, own, _), rounds in zip(RUNS, results) if own == load}
-        for name in sorted(systems, key=lambda name: name != "Quorate"):
+        systems = {name: rounds for (name, own, _), rounds in zip(RUNS, results) if own == load and rounds}
+        for name in sorted(systems, key=lambda name: not name.startswith("Quorate")):
             clients, rate, p50_ms, cpu_ms = zip(*systems[name])
             yield [load, name, clients[0], spread(rate), spread(p50_ms), spread(cpu_ms)]
 
@@ -241,14 +268,18 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=5, help="that each load is measured")
     parser.add_argument("--warm-up", type=int, default=4, help="seconds that each load runs before that")
+    parser.add_argument("--only", nargs="+", default=[""], metavar="TEXT", help="run only the systems whose names have one of these texts")
     parser.add_argument("--out", type=pathlib.Path, help="a file for the result")
     parser.parse_args(namespace=ARGS)
     if min(ARGS.rounds, ARGS.seconds, ARGS.warm_up) < 1:
         parser.error("--rounds, --seconds and --warm-up must be at least 1")
-    install()
+    measures = [measure for name, _, measure in RUNS if any(text in name for text in ARGS.only)]
+    install(measures)
     results: list[list[Figures]] = [[] for _ in RUNS]
     for _ in range(ARGS.rounds):
         for (name, load, measure), rounds in zip(RUNS, results):
+            if measure not in measures:
+                continue
             with Rig() as rig:
                 rounds.append(measure(rig))
             print(f"{name}, {load}: {short(rounds[-1].rate)} a second", file=sys.stderr)

@@ -62,6 +62,9 @@ def test_the_commands_work_at_a_node_of_the_previous_release(binary, folder):
     assert "ExecutionDoesNotExist" in workflow("show", "order:second", status=1)
     for words in (("list", "order", "--name", "other"), ("count",), ("queues",)):
         assert "earlier release" in workflow(*words, status=1)
+    worked = attempt(binary, "worker", "pack", "--count", 1, "--endpoints", node.address, "--", "cat")
+    assert "succeeded" in worked.stdout + worked.stderr, worked
+    assert "ActivityDoesNotExist" in attempt(binary, "worker", "missing", "--endpoints", node.address, "--", "cat").stderr
     assert "deleted" in workflow("delete", "order")
 
     workflow("create", "quick", "-", "--express", input=json.dumps(sequence({"Type": "Succeed"})))

@@ -1,6 +1,6 @@
 """A client of Quorate: keys, transactions, watches, leases, elections, and locks that know how stale they are.
 
-`Client` has all of them, and `quorate.aio.Client` the same for asyncio.
+`Client` has all of them, and `quorate.aio.Client` the same for asyncio. `Worker` does the tasks of workflows.
 """
 
 from .client import Client
@@ -13,6 +13,7 @@ from .lock import WAIT_MAX_S, Lock
 from .node import ANSWER_WITHIN_S
 from .txn import Compare, Delete, Get, Outcome, Put
 from .watch import Change, Watch
+from .worker import Failure, Task, Worker
 
 __all__ = [
     "ANSWER_WITHIN_S",
@@ -24,6 +25,7 @@ __all__ = [
     "Delete",
     "Entry",
     "Error",
+    "Failure",
     "Fenced",
     "Get",
     "Held",
@@ -36,9 +38,11 @@ __all__ = [
     "PermissionDenied",
     "Put",
     "Refused",
+    "Task",
     "Unauthenticated",
     "Unknown",
     "Unreachable",
     "Watch",
+    "Worker",
     "chip_clock",
 ]

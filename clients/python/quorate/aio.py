@@ -12,7 +12,7 @@ import concurrent.futures
 import contextlib
 import ssl
 import threading
-from collections.abc import AsyncGenerator, Callable, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -28,13 +28,19 @@ from .renewal import Renewed
 from .txn import Compare, Operation, Outcome
 from .watch import Change
 from .watch import Watch as BlockingWatch
+from .worker import Task
+from .worker import Worker as BlockingWorker
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["Client", "Fenced", "Lease", "Lock", "Watch"]
+__all__ = ["Client", "Fenced", "Lease", "Lock", "Watch", "Worker"]
 
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[[Any, Task], Awaitable[Any]])
+
+#: How often a worker looks whether a task was cancelled, in seconds.
+CANCEL_CHECK_S = 0.1
 
 
 class Client:
@@ -283,6 +289,45 @@ def report_in_loop(renewed: Renewed, callback: Callable[[str], object]) -> None:
             loop.call_soon_threadsafe(callback, why)
 
     renewed.on_failure(hand_over)
+
+
+class Worker:
+    """Does the tasks of some activities with async functions. The function of a task that times out or is stopped is cancelled."""
+
+    def __init__(self, client: Client, *, concurrency: int = 1, heartbeat: float = 0.5, name: str | None = None) -> None:
+        self._worker = BlockingWorker(client._client, concurrency=concurrency, heartbeat=heartbeat, name=name)
+        self._loop: asyncio.AbstractEventLoop
+
+    def activity(self, name: str) -> Callable[[F], F]:
+        """A decorator. The function gets the input and the `Task` of each task of the activity, and returns its result."""
+
+        def register(function: F) -> F:
+            async def supervise(data: Any, task: Task) -> Any:
+                running = asyncio.ensure_future(function(data, task))
+                while not running.done() and not task.cancelled.is_set():
+                    await asyncio.wait([running], timeout=CANCEL_CHECK_S)
+                running.cancel()
+                return await running
+
+            self._worker.activity(name)(lambda data, task: asyncio.run_coroutine_threadsafe(supervise(data, task), self._loop).result())
+            return function
+
+        return register
+
+    async def run(self) -> None:
+        """Does tasks until `stop` is called or this is cancelled. In both cases it first finishes and reports the tasks that it has."""
+        self._loop = asyncio.get_running_loop()
+        running = asyncio.wrap_future(on_own_thread(self._worker.run))
+        try:
+            await asyncio.shield(running)
+        except asyncio.CancelledError:
+            self.stop()
+            await running
+            raise
+
+    def stop(self) -> None:
+        """Makes `run` take no more tasks, and return when it has finished those that it has."""
+        self._worker.stop()
 
 
 def on_own_thread(work: Callable[[], T]) -> concurrent.futures.Future[T]:

@@ -5,7 +5,7 @@ one. So it depends on the request what becomes of it:
 
 | the request | the next node |
 | --- | --- |
-| reads, or is about a lock or a lease | is asked the same: twice does no harm |
+| reads, is about a lock or a lease, or is a worker's | is asked the same: twice does no harm |
 | writes keys | is asked the same, with the same operation id: the cluster does it once |
 | is anything else | is not asked: `Unknown` says so |
 
@@ -55,8 +55,10 @@ REFUSES_IDS = (400, 409, 429)
 REFUSES_EARLY = (401, 403, 507)
 #: Requests about locks and leases go to every node if need be: their holder depends on them, and a node may die while they merely wait.
 LOCKS_AND_LEASES = ("/v1/locks/", "/v3/lease/", "/v3/lock/")
+#: The request of workers.
+EXCHANGE_PATH = "/v1/tasks/exchange"
 #: What may be done twice, though its method is none that reads.
-HARMLESS = ("/v3/kv/range", "/v3/election/leader", *LOCKS_AND_LEASES)
+HARMLESS = ("/v3/kv/range", "/v3/election/leader", EXCHANGE_PATH, *LOCKS_AND_LEASES)
 #: How many nodes may die or fall silent with any other request.
 VICTIMS_MAX = 2
 

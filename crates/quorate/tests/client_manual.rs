@@ -1,12 +1,16 @@
-//! The Rust in the manual is compiled: each of its blocks is a part of this file, or of the client's example.
+//! The Rust in the manual is compiled: each of its blocks is a part of this file, or of the client's examples.
 
 use std::time::Duration;
 
 use quorate_client::{Client, Comparison, Condition, Error, Operation, Security, TlsOptions};
 
-const MANUAL: &str = include_str!("../../../docs/store/clients.md");
-const COMPILED: [&str; 2] =
-    [include_str!("client_manual.rs"), include_str!("../../clients/client/examples/nightly.rs")];
+const MANUAL: &str =
+    concat!(include_str!("../../../docs/store/clients.md"), include_str!("../../../docs/workflows/workers.md"));
+const COMPILED: [&str; 3] = [
+    include_str!("client_manual.rs"),
+    include_str!("../../clients/client/examples/nightly.rs"),
+    include_str!("../../clients/client/examples/worker.rs"),
+];
 
 #[test]
 fn each_rust_block_of_the_manual_is_compiled() {

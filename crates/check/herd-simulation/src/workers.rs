@@ -71,6 +71,12 @@ impl Worker {
         let answer = world.ask_node(world.below(NODE_COUNT), "ExchangeTasks", &request, Anybody::default()).await;
         let answer = answer?.ok()?;
         let [receipts, tasks] = ["receipts", "tasks"].map(|name| answer[name].as_array().cloned().unwrap_or_default());
+        // Few answers have tasks, and those are the ones whose loss matters.
+        let is_fragile = !tasks.is_empty() && world.state().faults.are_active;
+        if is_fragile && world.one_in(4) {
+            world.state().log.fault("answers lost", format_args!("an exchange with {} tasks", tasks.len()));
+            return None;
+        }
         match mishap {
             Some(Mishap::AnswerLost | Mishap::Repeated | Mishap::Overdue) => return None,
             Some(Mishap::AnswerSlow) => sleep(world.millis(20..LATE_MS_MAX)).await,

@@ -1,0 +1,312 @@
+"""A function becomes an activity of workflows.
+
+One thread waits for tasks, two send reports, and each function runs on a thread of its own. A request with results also asks for the next
+tasks. Any report confirms a task, so one that runs for 100 ms gets a heartbeat; a task without a report is offered again after 5 s.
+
+| the function | the task | may it have had an effect? |
+| --- | --- | --- |
+| returns a value | succeeds | yes |
+| raises `Failure` | fails with that name | no, so it is not compensated |
+| raises anything else | fails with `Quorate.Unknown` | yes |
+| returns more than 256 KiB, or what is no JSON | fails with `Quorate.Worker.InvalidOutput` | yes |
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import inspect
+import json
+import logging
+import os
+import signal
+import socket
+import threading
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from typing import Any, TypeVar
+
+from .client import EXCHANGE_PATH, Client
+from .errors import Error, Unreachable, error_of, refusal
+from .node import ANSWER_WITHIN_S
+
+#: How long a node holds a request without reports, in seconds. A stop waits for that request, so that no task is left with it.
+POLL_WAIT_S = 2.0
+#: When a task gets its first heartbeat, how much earlier one is sent to share a request, and the pause after a request without an answer.
+CONFIRM_AFTER_S, EARLY_MAX_S, OUTAGE_PAUSE_S = 0.1, 0.05, 0.25
+#: How many requests with reports may be under way.
+REQUESTS_MAX = 2
+#: The limits of a node on one request, and on one report.
+TASKS_MAX, REPORTS_MAX = 64, 256
+OUTPUT_BYTES_MAX, ERROR_CHARS_MAX, CAUSE_CHARS_MAX, NAME_CHARS_MAX = 256 << 10, 256, 32_768, 80
+#: A request takes no further report once it has so many bytes.
+REQUEST_BYTES_MAX = 512 << 10
+
+log = logging.getLogger("quorate.worker")
+
+
+class Failure(Exception):
+    """Raised by a function to say that no attempt with this operation id has had an effect. `Retry` and `Catch` match `error`."""
+
+    def __init__(self, error: str, cause: str = "") -> None:
+        super().__init__(error, cause)
+        self.error = error
+        self.cause = cause
+
+
+@dataclasses.dataclass(frozen=True)
+class Task:
+    """One attempt at a task."""
+
+    #: The same for all attempts. A task can come again, so give this id to whatever the function changes, as its idempotency key.
+    operation_id: str
+    #: Set when the task has timed out or was stopped. The function is not interrupted, but its result does not count.
+    cancelled: threading.Event = dataclasses.field(default_factory=threading.Event)
+
+
+Function = Callable[[Any, Task], Any]
+F = TypeVar("F", bound=Function)
+
+
+@dataclasses.dataclass
+class _Open:
+    """A task that the worker has."""
+
+    token: str
+    task: Task
+    function: Function
+    input: str
+    #: When to report on it; None while a report is under way, and after it was cancelled.
+    due: float | None
+    has_begun: bool = False
+    #: The members of its last report, once its function has returned.
+    result: dict[str, str] | None = None
+
+
+class Worker:
+    """Does the tasks of some activities. It runs once."""
+
+    def __init__(self, client: Client, *, concurrency: int = 1, heartbeat: float = 0.5, name: str | None = None) -> None:
+        """`concurrency` is how many tasks it does at once, of all its activities together. `heartbeat` is how often it tells the cluster
+        that a task still runs, and so learns of a cancellation, in seconds. `name` is shown in histories.
+        """
+        if concurrency < 1 or heartbeat <= 0:
+            raise ValueError("`concurrency` is at least 1, and `heartbeat` more than 0")
+        self._client = client
+        self._concurrency = concurrency
+        self._heartbeat = heartbeat
+        self._name = (name or f"{socket.gethostname()[:64]}-{os.getpid()}")[:NAME_CHARS_MAX]
+        self._functions: dict[str, Function] = {}
+        # Guards all that follows.
+        self._changed = threading.Condition()
+        self._open: dict[str, _Open] = {}
+        # How many tasks the requests under way ask for, and how many results they carry. Those have given up their room.
+        self._asked_count = 0
+        self._ending_count = 0
+        self._is_stopping = False
+        self._is_outage_told = False
+        self._refusal: Error | None = None
+
+    def activity(self, name: str) -> Callable[[F], F]:
+        """A decorator. The function gets the input and the `Task` of each task of the activity with this name or ARN, and returns its result."""
+
+        def register(function: F) -> F:
+            if inspect.iscoroutinefunction(function):
+                raise TypeError("an async function needs `quorate.aio.Worker`")
+            self._functions[name] = function
+            return function
+
+        return register
+
+    def run(self) -> None:
+        """Does tasks until `stop` is called, and waits out outages. On the main thread, the first SIGINT or SIGTERM stops it, too.
+
+        Raises `Refused` if an activity does not exist or the user may not run it, after the tasks that had begun are finished.
+        """
+        if not self._functions:
+            raise ValueError("give the worker an activity")
+        threads = [threading.Thread(target=work, daemon=True) for work in [self._poll] + [self._report] * REQUESTS_MAX]
+        with _on_first_signal(self.stop):
+            for thread in threads:
+                thread.start()
+            for thread in threads:
+                thread.join()
+        if self._refusal:
+            raise self._refusal
+
+    def stop(self) -> None:
+        """Makes `run` take no more tasks, finish and report those that it has, and return. Any thread may call this."""
+        with self._changed:
+            self._is_stopping = True
+            self._changed.notify_all()
+
+    def _room(self) -> int:
+        free = self._concurrency - len(self._open) + self._ending_count - self._asked_count
+        return 0 if self._is_stopping else max(0, min(free, TASKS_MAX))
+
+    def _poll(self) -> None:
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._is_stopping or self._room())
+                if self._is_stopping:
+                    return
+                tasks_max = self._room()
+                self._asked_count += tasks_max
+            self._exchange([], tasks_max)
+
+    def _report(self) -> None:
+        while True:
+            with self._changed:
+                if not self._wait_until_due():
+                    return
+                reports = self._take_due()
+                self._ending_count += sum(is_result for _, is_result, _ in reports)
+                tasks_max = self._room()
+                self._asked_count += tasks_max
+            self._exchange(reports, tasks_max)
+
+    def _wait_until_due(self) -> bool:
+        """Returns False when there will be no further report."""
+        while self._open or self._asked_count or not self._is_stopping:
+            first = min((it.due for it in self._open.values() if it.due is not None), default=None)
+            if first is not None and first <= time.monotonic():
+                return True
+            self._changed.wait(None if first is None else first - time.monotonic())
+        return False
+
+    def _take_due(self) -> list[tuple[_Open, bool, bytes]]:
+        """The tasks of the next request, each with whether its report is its last, and with that report."""
+        until = time.monotonic() + min(EARLY_MAX_S, self._heartbeat / 2)
+        due = sorted((it for it in self._open.values() if it.due is not None and it.due <= until), key=lambda it: it.due or 0)
+        reports, size = [], 0
+        for it in due[:REPORTS_MAX]:
+            report = json.dumps({"taskToken": it.token, **(it.result or {})}, ensure_ascii=False).encode(errors="replace")
+            reports.append((it, it.result is not None, report))
+            it.due = None
+            size += len(report)
+            if size >= REQUEST_BYTES_MAX:
+                break
+        return reports
+
+    def _exchange(self, reports: list[tuple[_Open, bool, bytes]], tasks_max: int) -> None:
+        # Without activities, reports need no right. So they arrive also after a refusal.
+        activities = list(self._functions) if tasks_max else []
+        receipts, tasks = ["unknown"] * len(reports), []
+        try:
+            answer = self._ask([report for *_, report in reports], activities, tasks_max)
+            receipts, tasks = answer["receipts"], answer["tasks"]
+            self._is_outage_told = False
+        except Unreachable as error:
+            if not self._is_outage_told:
+                log.warning("%s. Trying again", error)
+            self._is_outage_told = True
+            time.sleep(0 if reports else OUTAGE_PAUSE_S)
+        except Error as error:
+            self._refusal = self._refusal or error
+            self.stop()
+            if not activities:  # a function that runs is not disturbed
+                receipts = ["unknown" if it.has_begun and not is_result else "gone" for it, is_result, _ in reports]
+        with self._changed:
+            self._asked_count -= tasks_max
+            for (it, is_result, _), receipt in zip(reports, receipts):
+                self._ending_count -= is_result
+                self._on_receipt(it, is_result, receipt)
+            for task in tasks:
+                self._on_task(task, self._functions[activities[task["activity"]]])
+            self._changed.notify_all()
+
+    def _ask(self, reports: list[bytes], activities: list[str], tasks_max: int) -> Any:
+        wait = 0 if reports else POLL_WAIT_S
+        wish = json.dumps({"activities": activities, "maxTasks": tasks_max, "waitMillis": round(wait * 1000), "workerName": self._name})
+        body = b'{"reports":[%b],%b' % (b",".join(reports), wish[1:].encode())
+        status, answer = self._client.request("POST", EXCHANGE_PATH, body, ANSWER_WITHIN_S + wait)
+        if status >= 500 or (status == 200 and not (isinstance(answer, dict) and "tasks" in answer)):
+            raise Unreachable(refusal(answer, status))
+        if status != 200:
+            raise error_of(status, answer)
+        return answer
+
+    def _on_receipt(self, it: _Open, is_result: bool, receipt: str) -> None:
+        now = time.monotonic()
+        if receipt not in ("accepted", "gone"):
+            it.due = now + OUTAGE_PAUSE_S
+        elif receipt == "accepted" and not is_result:
+            it.due = now if it.result else now + self._heartbeat
+            self._begin(it)
+        elif it.has_begun and not it.result:
+            it.task.cancelled.set()  # it keeps its room until its function returns
+        else:
+            del self._open[it.token]
+
+    def _on_task(self, task: dict[str, Any], function: Function) -> None:
+        # After an outage, a task may come to the worker that has it. Its next report confirms that claim, too.
+        if task["taskToken"] in self._open:
+            return
+        it = _Open(task["taskToken"], Task(task["operationId"]), function, task["input"], time.monotonic())
+        self._open[it.token] = it
+        # A task that comes again may be what killed its first worker. Once it is confirmed, its timeouts count.
+        if not task["redelivered"]:
+            it.due = time.monotonic() + CONFIRM_AFTER_S
+            self._begin(it)
+
+    def _begin(self, it: _Open) -> None:
+        if not it.has_begun:
+            it.has_begun = True
+            threading.Thread(target=self._perform, args=[it], daemon=True).start()
+
+    def _perform(self, it: _Open) -> None:
+        result = _result_of(it)
+        with self._changed:
+            it.result = result
+            if it.task.cancelled.is_set():
+                del self._open[it.token]
+            elif it.due is not None:
+                it.due = time.monotonic()
+            self._changed.notify_all()
+
+
+def _result_of(it: _Open) -> dict[str, str]:
+    """Calls a task's function, and returns the members of its report."""
+    try:
+        value = it.function(json.loads(it.input), it.task)
+    except Failure as failure:
+        return _failure(failure.error, failure.cause)
+    except BaseException:  # also `SystemExit`, which would end only this thread
+        if not it.task.cancelled.is_set():
+            log.exception("the task %s has failed", it.task.operation_id)
+        return _failure("Quorate.Unknown", traceback.format_exc()[-CAUSE_CHARS_MAX:])
+    try:
+        output = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+        size = len(output.encode())
+    except (TypeError, ValueError, RecursionError) as error:
+        return _failure("Quorate.Worker.InvalidOutput", error)
+    if size > OUTPUT_BYTES_MAX:
+        return _failure("Quorate.Worker.InvalidOutput", f"The result has more than {OUTPUT_BYTES_MAX} bytes.")
+    return {"output": output}
+
+
+def _failure(error: object, cause: object) -> dict[str, str]:
+    return {"error": str(error)[:ERROR_CHARS_MAX], "cause": str(cause)[:CAUSE_CHARS_MAX]}
+
+
+@contextlib.contextmanager
+def _on_first_signal(stop: Callable[[], None]) -> Iterator[None]:
+    """A second signal does what it did before. Only the main thread can handle signals."""
+    numbers = (signal.SIGINT, signal.SIGTERM) if threading.current_thread() is threading.main_thread() else ()
+
+    def restore() -> None:
+        for number, handler in before.items():
+            signal.signal(number, signal.SIG_DFL if handler is None else handler)
+
+    def on_signal(*_: object) -> None:
+        restore()
+        stop()
+
+    before = {number: signal.getsignal(number) for number in numbers}
+    for number in numbers:
+        signal.signal(number, on_signal)
+    try:
+        yield
+    finally:
+        restore()
