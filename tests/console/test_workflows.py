@@ -144,6 +144,16 @@ def test_a_user_sees_one_machine_and_is_told_what_is_missing(binary, folder, vis
     assert statuses(node) == {"first": "ABORTED"}
 
 
+def test_names_are_those_of_the_account_that_is_set(binary, folder, visit):
+    [node] = Cluster(binary, folder, 1, settings='workflows.account_id = "123456789012"').up()
+    node.do("PUT /v1/workflows/nap", {"definition": NAP})
+    node.do("POST /v1/workflows/nap/executions", {"name": "first"})
+    tab = visit(f"{node.url}/console/#/workflows")
+    tab.link("first").click()
+    tab.do("Stop")
+    assert statuses(node) == {"first": "ABORTED"} and "123456789012" not in tab.page.url
+
+
 def test_a_person_decides_commits_in_doubt(binary, folder, visit):
     database = Database(folder / "database")
     for run, account in (("kept", 1), ("dropped", 2)):

@@ -59,6 +59,18 @@ impl Attempt {
         }
     }
 
+    /// Whether the call lasts as long as a function runs. As on AWS, heartbeats are due only after that.
+    fn runs_function(&self) -> bool {
+        self.stage == Stage::Calling && Callee::of(&self.resource) == Callee::Function
+    }
+
+    /// Begins the time for the next heartbeat anew, if one is expected.
+    fn renew_heartbeat(&mut self, now: u64) {
+        if self.heartbeat_deadline.is_some() {
+            self.heartbeat_deadline = self.timeouts.heartbeat_seconds.map(|seconds| now + seconds * 1000);
+        }
+    }
+
     /// The resource's pattern; an activity or function is a plain request.
     fn pattern(&self) -> Pattern {
         match self.resource {
@@ -126,9 +138,7 @@ impl Run<'_, '_> {
     pub fn on_heartbeat(&mut self, task: TaskId) -> Result<(), Refusal> {
         let now = self.step.now;
         let (_, attempt) = self.find(task, Attempt::has_token_out)?;
-        if attempt.heartbeat_deadline.is_some() {
-            attempt.heartbeat_deadline = attempt.timeouts.heartbeat_seconds.map(|seconds| now + seconds * 1000);
-        }
+        attempt.renew_heartbeat(now);
         Ok(())
     }
 
@@ -210,7 +220,11 @@ impl Run<'_, '_> {
     }
 
     pub fn submit(&mut self, id: BranchId, response: &Value, stage: Stage) {
+        let now = self.step.now;
         let attempt = self.attempt_mut(id);
+        if attempt.runs_function() {
+            attempt.renew_heartbeat(now);
+        }
         attempt.stage = stage;
         let (kind, mut details) = attempt.event(["TaskSubmitted"; 3]);
         if json::fits(response, DATA_BYTES_MAX) {
@@ -226,6 +240,9 @@ impl Run<'_, '_> {
             return self.answer(id, answer);
         }
         let origin = if attempt.deadline.is_some_and(|at| at <= now) { Origin::Reported } else { Origin::Heartbeat };
+        if origin == Origin::Heartbeat && attempt.runs_function() {
+            return attempt.renew_heartbeat(now);
+        }
         let fault = Fault { error: Some(TIMEOUT.into()), cause: None, origin };
         let attempt = self.take_attempt(id);
         let (kind, details) = attempt.event(["ActivityTimedOut", "LambdaFunctionTimedOut", "TaskTimedOut"]);

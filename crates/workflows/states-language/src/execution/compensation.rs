@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use super::attempt::Outcome;
 use super::branch::{Attempt, Branch, BranchId, Phase, Text, Timeouts, is_default, text, value};
 use super::event::Details;
-use super::fault::{DATA_LIMIT_EXCEEDED, Fault};
+use super::fault::{DATA_LIMIT_EXCEEDED, Fault, RUNTIME};
 use super::operation::{Operation, Undo};
 use super::run::Run;
 use super::task::waits_for_token;
@@ -213,6 +213,10 @@ impl Run<'_, '_> {
                 result
             }
             (Purpose::Resend, Outcome::Failed(fault, _)) if self.cannot_resolve(index, &fault) => {
+                return self.park_after(id, &fault);
+            }
+            // The answer is no text, and will be none the next time.
+            (Purpose::Resend, Outcome::Failed(fault, Verdict::Unknown)) if fault.is(RUNTIME) => {
                 return self.park_after(id, &fault);
             }
             (Purpose::Resend, Outcome::Failed(fault, Verdict::NotDone)) => {

@@ -73,7 +73,7 @@ const TABLE: &[Row] = &[
 
     (&[Http], &["States.Http.StatusCode.400", "States.Http.StatusCode.402", "States.Http.StatusCode.422"], NotDone),
     (&[Http], &[
-        "States.Http.Socket",
+        "States.Http.Socket", "Events.ConnectionResource.*",
         "States.Http.StatusCode.401", "States.Http.StatusCode.403", "States.Http.StatusCode.404", "States.Http.StatusCode.405",
         "States.Http.StatusCode.407", "States.Http.StatusCode.408", "States.Http.StatusCode.410", "States.Http.StatusCode.411",
         // The first request may be what has changed the precondition.
@@ -84,6 +84,12 @@ const TABLE: &[Row] = &[
     (&[Function], &[
         "Lambda.SdkClientException", "Lambda.InvalidParameterValueException", "Lambda.ResourceNotFoundException",
         "Lambda.TooManyRequestsException", "Lambda.AWSLambdaException",
+        "Lambda.InvalidRequestContentException", "Lambda.RequestTooLargeException", "Lambda.UnsupportedMediaTypeException",
+        "Lambda.RecursiveInvocationException",
+        // Lambda could not start the function.
+        "Lambda.ResourceConflictException", "Lambda.ResourceNotReadyException", "Lambda.SnapStart*", "Lambda.InvalidRuntimeException",
+        "Lambda.InvalidZipFileException", "Lambda.InvalidSubnetIDException", "Lambda.InvalidSecurityGroupIDException",
+        "Lambda.SubnetIPAddressLimitReachedException", "Lambda.ENI*", "Lambda.EC2*", "Lambda.EFS*", "Lambda.KMS*",
     ], TurnedAway),
     // An error of its own is a function's or a worker's refusal. These names are not its own: it has timed out, crashed, or passes on
     // the failure of something that it has called.

@@ -65,6 +65,19 @@ fn heartbeats_put_off_a_timeout_that_starts_with_the_claim() {
 }
 
 #[test]
+fn heartbeats_are_due_only_after_the_function_has_returned() {
+    let fields = json!({"HeartbeatSeconds": 5, "Parameters": {"FunctionName": "f", "Payload.$": "$$.Task.Token"}});
+    let mut driver = Driver::new(&service("lambda:invoke.waitForTaskToken", fields), &json!({}));
+    driver.news();
+    driver.tick();
+    driver.now += 2000;
+    driver.answer(Ok(json!({})));
+    assert_eq!(driver.news(), "TaskSubmitted");
+    assert_eq!(driver.tick(), 5000);
+    assert_eq!(driver.describe().error.as_deref(), Some("States.Timeout"));
+}
+
+#[test]
 fn a_token_may_return_before_the_call_that_carries_it() {
     let machine = service("sqs:sendMessage.waitForTaskToken", json!({"Parameters": {"token.$": "$$.Task.Token"}}));
     let mut driver = Driver::new(&machine, &json!({}));

@@ -88,7 +88,7 @@ impl Tasks for NodeTasks {
                 return outcome;
             }
             let (service, operation) = match &invocation.resource {
-                Resource::Lambda(arn) => return self.web.call_function(arn, &invocation.parameters, &invocation).await,
+                Resource::Lambda(arn) => return self.web.call_function(&self.aws, arn, &invocation).await,
                 Resource::Activity(_) => ("activity", ""),
                 Resource::Service { service, operation, .. } => (service.as_str(), operation.as_str()),
             };
@@ -100,8 +100,8 @@ impl Tasks for NodeTasks {
                 return integrations::invoke(&self.aws, service, operation, *pattern, &invocation).await;
             }
             match (service, operation) {
-                ("http", "invoke") => self.web.invoke_http(&invocation).await,
-                ("lambda", "invoke") => self.web.invoke_lambda(&invocation).await,
+                ("http", "invoke") => self.web.invoke_http(&self.frontend, &invocation).await,
+                ("lambda", "invoke") => self.web.invoke_lambda(&self.aws, &invocation).await,
                 ("quorate", "txn") => keys::run(&self.frontend, &invocation).await,
                 ("quorate", "commit") => commit::run(&self.frontend, &self.committer, &invocation).await,
                 ("quorate", _) => Err(CallFailure::new(
