@@ -7,6 +7,7 @@ readers have.
 | --- | --- |
 | `sh` | each command has to end with 0 |
 | `sh interrupt` | each command has to go on until it is interrupted, as with Ctrl-C |
+| `sh dev` | the command is `quorate dev`, and the page's cluster is started with its flags |
 | `sh no-test` | nothing: the commands need another machine, a package, or a long time |
 | `LANGUAGE file=NAME` | the text is written to that file before the first command |
 

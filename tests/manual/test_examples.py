@@ -2,6 +2,7 @@
 
 Each page gets a cluster of its own (`quorate dev`) on free ports, a home folder, and one shell for all of its commands. The addresses of `quorate
 dev`, like 127.0.0.1:2379, stand for those of that cluster, and /etc/quorate.toml and /var/lib/quorate for files in the home folder.
+On a page that starts `moto_server`, its address 127.0.0.1:5000 stands for the tests' own.
 """
 
 import contextlib
@@ -20,6 +21,7 @@ PAGE_WITHIN_S = 100
 #: How long a command runs before it is interrupted.
 INTERRUPT_AFTER_S = 1.5
 ADDRESS = re.compile(r"\b127\.0\.0\.1:([1-5]?)23(79|80)\b")
+MOTO = "http://127.0.0.1:5000"
 OTHER_PORT = re.compile(r"(?::|--port |http\.server )(\d{4,5})\b")
 
 
@@ -44,13 +46,13 @@ def script(runs, results):
     return "\n".join(lines)
 
 
-def run_in_one_shell(binary, folder, page, runs):
+def run_in_one_shell(binary, folder, page, runs, dev_flags):
     """Returns the exit status and the output of each command."""
     home, results, programs = (folder / part for part in ("home", "results", "bin"))
     for path in (home, results, programs):
         path.mkdir()
     (programs / "quorate").symlink_to(binary)
-    dev = Dev(binary, folder)
+    dev = Dev(binary, folder, flags=dev_flags)
     dev.data = home / ".local/share/quorate/dev"  # the folder that `dev` takes with its usual port
     port = dev.up()[0].port
     for _, fence, text in fences(page):
@@ -91,11 +93,15 @@ def case(page):
 
 
 @pytest.mark.parametrize("page", [case(page) for page in PAGES if has_examples(page)])
-def test_the_commands_do_what_the_page_says(binary, folder, page):
+def test_the_commands_do_what_the_page_says(binary, folder, page, request):
     examples = [command for command in commands(page) if command.fence != "sh no-test"]
-    runs = [command for command in examples if not command.missing()]
+    if "moto_server" in page.read_text():
+        for command in examples:
+            command.text = command.text.replace(MOTO, request.getfixturevalue("moto").url)
+    dev_flags = [flag for command in examples if command.fence == "sh dev" for flag in shlex.split(command.text, comments=True)[2:]]
+    runs = [command for command in examples if command.fence != "sh dev" and not command.missing()]
     with other_ports_of(page):
-        outcomes = run_in_one_shell(binary, folder, page, runs)
+        outcomes = run_in_one_shell(binary, folder, page, runs, dev_flags)
     differences = [(command, command.difference(*outcome)) for command, outcome in zip(runs, outcomes)]
     if failures := [f"{command.place}: {command.text}\n{difference}" for command, difference in differences if difference]:
         pytest.fail("\n\n".join(failures), pytrace=False)

@@ -53,7 +53,8 @@ impl NodeTasks {
     pub fn new(frontend: Frontend, herd: &Herd, api: Api, config: &WorkflowsConfig) -> Result<Self, String> {
         let committer = commit::committer(&frontend, Some(herd.clone()), config)?;
         let aws = AwsTasks::new(frontend.clone(), config)?;
-        let (has_lambda_endpoint, has_origins) = (config.lambda_endpoint.is_some(), !config.http_allowed.is_empty());
+        let has_lambda_endpoint = config.lambda_endpoint.is_some();
+        let has_origins = !config.http_allowed.is_empty() || !config.connections.is_empty();
         Ok(Self { frontend, api, aws, web: Web::new(config)?, committer, has_lambda_endpoint, has_origins })
     }
 
