@@ -9,6 +9,14 @@ from .ports import HOST, free_port, is_listening
 from .process import Process, new_folder
 
 REGION = "us-east-1"
+#: Starts the server. By default, moto would run functions and Batch's jobs in the machine's Docker.
+WITHOUT_DOCKER = """
+from moto.core.config import default_user_config
+from moto.server import main
+
+default_user_config.update({"batch": {"use_docker": False}, "lambda": {"use_docker": False}})
+main()
+"""
 
 
 class Moto(Process):
@@ -21,7 +29,8 @@ class Moto(Process):
         #: The table [workflows.aws] of a node that calls it, as values and as TOML.
         self.settings = {"endpoint": self.url, "region": REGION}
         self.toml = f'[workflows.aws]\nendpoint = "{self.url}"\n'
-        self.spawn(sys.executable, "-m", "moto.server", "--host", HOST, "--port", port)
+        no_docker = {"DOCKER_HOST": f"tcp://{HOST}:{free_port()}"}
+        self.spawn(sys.executable, "-c", WITHOUT_DOCKER, "--host", HOST, "--port", port, environment=no_docker)
         self.wait_until("moto listens", lambda: is_listening(port))
 
     def client(self, service: str) -> Any:
