@@ -65,7 +65,9 @@ def test_items_are_written_changed_read_and_deleted(api, moto, name):
     result = call(api, "dynamodb:putItem", **put)
     assert result["SdkHttpMetadata"]["HttpStatusCode"] == 200 and result["SdkResponseMetadata"]["RequestId"]
     refusal = call(api, "dynamodb:putItem", **put)
-    assert refusal.startswith("DynamoDB.ConditionalCheckFailedException: The conditional request failed (Service: AmazonDynamoDBv2; Status Code: 400;")
+    assert refusal.startswith(
+        "DynamoDB.ConditionalCheckFailedException: The conditional request failed (Service: AmazonDynamoDBv2; Status Code: 400;"
+    )
     call(api, "dynamodb:updateItem", TableName=name, Key=key, UpdateExpression="SET n = :n", ExpressionAttributeValues={":n": {"N": "1"}})
     assert call(api, "dynamodb:getItem", TableName=name, Key=key)["Item"] == {**item, "n": {"N": "1"}}
     call(api, "dynamodb:deleteItem", TableName=name, Key=key)
