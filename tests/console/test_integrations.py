@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+import re
+
 from playwright.sync_api import expect
 from rig import Cluster
 from workflows.scripted import Scripted
@@ -33,3 +36,18 @@ def test_a_machine_warns_of_a_task_that_cannot_run_and_a_state_shows_its_job(bin
         aws.answers["/v1/describejobs"] = [{"jobs": [{"status": "SUCCEEDED"}]}]
         tab.button("S1: failed").click()
         expect(tab.card("State S1")).to_contain_text("Quorate.Unsupported")
+
+
+def test_a_reader_is_warned_about_the_settings_but_not_about_the_readers_own_roles(binary, folder, visit):
+    with Scripted() as aws:
+        cluster = Cluster(binary, folder, 1, settings=f'auth.bcrypt_cost = 4\n[workflows.aws.services.batch]\nendpoint = "{aws.url}"\n').up()
+        cluster.enable_auth()
+        [node] = cluster
+        for command in ("role create readers", "role grant readers see workflow film", "user create ada:secret", "user grant-role ada readers"):
+            node.quorate(*command.split())
+        node.quorate("workflow", "create", "film", "-", input=json.dumps(sequence(RENDER, NOTIFY)))
+        tab = visit(f"{node.url}/console/#/workflows?machine=film")
+        with tab.page.expect_response("**/definitions/validate") as review:
+            tab.log_in("ada", "secret")
+        assert [found["code"] for found in review.value.json()["diagnostics"]] == ["TASK_NOT_PERMITTED", "TASK_NOT_CONFIGURED"]
+        expect(tab.page.locator(".notice.warning p")).to_have_text([re.compile("^S1: sns:publish will fail")])

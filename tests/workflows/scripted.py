@@ -39,7 +39,7 @@ class Script(Handler):
         self.end_headers()
         self.wfile.write(text)
 
-    do_GET = do_POST  # noqa: N815
+    do_GET = do_POST
 
 
 class Scripted(Callee):

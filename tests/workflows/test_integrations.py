@@ -194,6 +194,7 @@ def test_a_task_that_cannot_run_is_refused_or_warned_about(cluster, api, name, r
 def test_warnings_come_with_create_on_request_of_aws_clients_and_as_far_as_possible_without_a_cluster(binary, cluster, api, name):
     text = json.dumps(sequence(task("batch:submitJob"), task("eks:call")))
     assert cluster[0].attempt("workflow", "create", name, "-", input=text).stderr.count("warning at /States/") == 2
+    assert "diagnostics" not in api.call("UpdateStateMachine", stateMachineArn=f"{ARN}:stateMachine:{name}", definition=text)
     assert api.call("ValidateStateMachineDefinition", definition=text)["diagnostics"] == []
     answer = api.call("ValidateStateMachineDefinition", definition=text, severity="WARNING")
     assert (answer["result"], len(answer["diagnostics"])) == ("OK", 2)

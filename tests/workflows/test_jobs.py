@@ -59,13 +59,17 @@ def test_a_job_is_submitted_once_and_outlives_its_node_and_polls_that_fail(clust
 
 
 @pytest.mark.parametrize("end", ["ABORTED", "FAILED"])
-def test_a_stop_or_a_timeout_stops_the_job_and_earlier_steps_are_undone_after_its_end(api, aws, end):
+def test_a_stop_or_the_failure_of_another_branch_stops_the_job_and_earlier_steps_are_undone_after_its_end(api, aws, end):
     aws.play({SUBMIT: [{"jobId": "j-1"}], DESCRIBE: [batch_job("RUNNING")], TERMINATE: [{}], "PutItem": [{}], "SendMessage": [{}]})
     first = task("dynamodb:putItem", Parameters={"TableName": "t", "Item": {}}, Compensate=UNDO)
-    execution = begin(api, first, BATCH if end == "ABORTED" else {**BATCH, "TimeoutSeconds": 2})
+    activity = api.call("CreateActivity", name=end)["activityArn"]
+    branches = [{"StartAt": name, "States": {name: {**state, "End": True}}} for name, state in (("Job", BATCH), ("Other", task(end)))]
+    execution = begin(api, first, {"Type": "Parallel", "Branches": branches})
+    until("the job is polled", lambda: aws.bodies(DESCRIBE))
     if end == "ABORTED":
-        until("the job is polled", lambda: aws.bodies(DESCRIBE))
         api.call("StopExecution", executionArn=execution)
+    else:
+        api.call("SendTaskFailure", taskToken=api.call("GetActivityTask", activityArn=activity)["taskToken"], error="Broken")
     assert until("the job is terminated", lambda: aws.bodies(TERMINATE))[0]["jobId"] == "j-1"
     assert aws.bodies("SendMessage") == []
     aws.answers[DESCRIBE] = [batch_job("FAILED")]

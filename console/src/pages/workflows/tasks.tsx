@@ -13,7 +13,7 @@ const REVIEW_PAUSE_MS = 60_000;
 const SHOWN_MAX = 5;
 
 interface Review {
-  diagnostics: { message: string; location?: string }[];
+  diagnostics: { code: string; message: string; location?: string }[];
 }
 
 /** A definition that an earlier release has accepted may have errors, too. */
@@ -21,7 +21,8 @@ export function Warnings({ definition, type }: { definition?: string; type: stri
   const { value } = usePoll(definition ?? "", REVIEW_PAUSE_MS, (signal) =>
     request<Review>("POST", "v1/definitions/validate", { json: { definition, type }, signal }),
   );
-  const found = value?.diagnostics ?? [];
+  // That warning is about the roles of this page's user, and tasks run with those of the definition's author.
+  const found = value?.diagnostics.filter(({ code }) => code !== "TASK_NOT_PERMITTED") ?? [];
   if (found.length === 0) return null;
   return (
     <Notice tone="warning">

@@ -35,7 +35,7 @@ impl Api {
                 "stateMachineArn": arn,
                 "creationDate": date(at),
                 "stateMachineVersionArn": version_arn,
-                "diagnostics": warnings,
+                "diagnostics": warnings.as_ref().filter(|_| request.is_true("includeDiagnostics")),
             }))
         };
 
@@ -111,7 +111,7 @@ impl Api {
                     "updateDate": date(source.settings.updated),
                     "revisionId": source.settings.revision_id,
                     "stateMachineVersionArn": version.map(|number| format!("{arn}:{number}")),
-                    "diagnostics": warnings,
+                    "diagnostics": warnings.as_ref().filter(|_| request.is_true("includeDiagnostics")),
                 }));
             }
         }

@@ -96,6 +96,8 @@ const ENCRYPTION: Member = optional(
 
 // Members that AWS's model does not have.
 const ALL_REGIONS: Member = optional("allRegions", Boolean);
+/// Our own: asks for the warnings about a definition, which the answers of AWS do not have.
+const WITH_DIAGNOSTICS: Member = optional("includeDiagnostics", Boolean);
 const ANY_MACHINE: Member = optional("stateMachineArn", ARN);
 const ANY_MAP_RUN: Member = optional("mapRunArn", LONG_ARN);
 const NAME_PART: Member = optional("name", NAME);
@@ -138,7 +140,7 @@ operations! {
         CreateActivity: [required("name", NAME), optional("tags", TAGS), ENCRYPTION],
         CreateStateMachine: [
             required("name", NAME), required("definition", DEFINITION), required("roleArn", ARN), TYPE, LOGGING, optional("tags", TAGS),
-            TRACING, PUBLISH, VERSION_DESCRIPTION, ENCRYPTION,
+            TRACING, PUBLISH, VERSION_DESCRIPTION, ENCRYPTION, WITH_DIAGNOSTICS,
         ],
         CreateStateMachineAlias: [
             optional("description", DESCRIPTION), required("name", ALIAS_NAME), required("routingConfiguration", ROUTING),
@@ -193,7 +195,7 @@ operations! {
         ],
         UpdateStateMachine: [
             MACHINE, optional("definition", DEFINITION), optional("roleArn", ARN), LOGGING, TRACING, PUBLISH, VERSION_DESCRIPTION,
-            ENCRYPTION,
+            ENCRYPTION, WITH_DIAGNOSTICS,
         ],
         UpdateStateMachineAlias: [ALIAS, optional("description", DESCRIPTION), optional("routingConfiguration", ROUTING)],
         ValidateStateMachineDefinition: [

@@ -10,6 +10,7 @@
 
 use quorate_aws::{Unknown, nearest};
 use quorate_states_language::definition::{Kind, Pattern, Resource};
+use quorate_states_language::execution::UNSUPPORTED;
 use quorate_states_language::{Definition, Diagnostic};
 use quorate_stepfunctions::Review;
 
@@ -91,9 +92,13 @@ pub(crate) async fn review_here(definition: &Definition, tasks: &NodeTasks, auth
             break;
         }
         let Ok(need) = need_of(resource) else { continue };
-        if let Some(why) = tasks.obstacle(need, author).await {
-            warn(&mut review, "TASK_NOT_CONFIGURED", format!("{} will fail: {why}", name_of(resource)), Some(location));
-        }
+        let Some(failure) = tasks.obstacle(need, author).await else { continue };
+        let code = match failure.error.as_str() {
+            UNSUPPORTED => "TASK_NOT_CONFIGURED",
+            "States.Permissions" => "TASK_NOT_PERMITTED",
+            _ => break, // the cluster does not say which roles the author has
+        };
+        warn(&mut review, code, format!("{} will fail: {}", name_of(resource), failure.cause), Some(location));
     }
     review
 }

@@ -66,6 +66,21 @@ fn a_parent_undoes_its_own_steps_after_its_child_has_ended() {
 }
 
 #[test]
+fn a_job_that_times_out_is_stopped_before_the_retry_submits_another() {
+    let retry = json!([{"ErrorEquals": ["States.Timeout"]}]);
+    let job = json!({"Type": "Task", "Resource": "arn:aws:states:::glue:startJobRun.sync", "TimeoutSeconds": 5, "Retry": retry});
+    let mut driver = Driver::new(&sequence([state("Job", job)]), &json!({}));
+    driver.answer(Ok(json!({"QuorateJob": "job:1"})));
+    driver.tick();
+    driver.tick();
+    assert!(matches!(&driver.calls()[..], [Call::StopNested { arn: Some(handle), .. }] if handle == "job:1"));
+    driver.answer(Ok(Value::Null));
+    assert!(matches!(driver.answer(Ok(json!({"QuorateJob": "job:2"}))), Call::Invoke { attempt: 1, .. }));
+    assert_eq!(driver.answer(Ok(json!({"Id": 2}))), Call::AwaitExecution("job:2".into()));
+    assert_eq!(driver.output(), json!({"Id": 2}));
+}
+
+#[test]
 fn a_stop_reaches_a_child_that_is_starting_and_a_redrive_starts_another() {
     let mut driver = Driver::new(&sequence([nested(json!({}))]), &json!({}));
     driver.stop(None);

@@ -16,7 +16,7 @@ use quorate_herd::{Error as HerdError, FIRST_SHARD, Herd, Invocation, LockHolder
 use quorate_node::config::WorkflowsConfig;
 use quorate_postgres::Committer;
 use quorate_states_language::definition::Resource;
-use quorate_states_language::execution::CallFailure;
+use quorate_states_language::execution::{CallFailure, UNSUPPORTED};
 use quorate_stepfunctions::Api;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -58,9 +58,12 @@ impl NodeTasks {
         Ok(Self { frontend, api, aws, web: Web::new(config)?, committer, has_lambda_endpoint, has_origins })
     }
 
-    /// Why a task of this author that has this need would fail at this node.
-    pub async fn obstacle(&self, need: Need<'_>, author: Option<&str>) -> Option<String> {
-        let unset = |setting| Some(format!("the node's configuration has no `{setting}` in [workflows]"));
+    /// How a task of this author that has this need would fail at this node.
+    pub async fn obstacle(&self, need: Need<'_>, author: Option<&str>) -> Option<CallFailure> {
+        let unset = |setting| {
+            let cause = format!("the node's configuration has no `{setting}` in [workflows]");
+            Some(CallFailure::new(UNSUPPORTED, cause))
+        };
         let service = match need {
             Need::Origins if !self.has_origins => return unset("http_allowed"),
             Need::Functions if self.has_lambda_endpoint => return None,
@@ -69,7 +72,7 @@ impl NodeTasks {
             Need::Service(service) => service,
             Need::Nothing | Need::Origins => return None,
         };
-        self.aws.permit(service, author).await.err().map(|failure| failure.cause)
+        self.aws.permit(service, author).await.err()
     }
 
     /// Does the background work, until the future is dropped.

@@ -172,6 +172,9 @@ impl Operation {
         if matches!(route, Route::CreateAlias | Route::UpdateAlias) {
             qualify_versions(&mut members, &arn(account, "stateMachine", owner))?;
         }
+        if matches!(route, Route::CreateMachine | Route::UpdateMachine) {
+            members.insert("includeDiagnostics".to_owned(), true.into());
+        }
         if route == Route::ValidateDefinition {
             members.insert("severity".to_owned(), "WARNING".into());
         }
