@@ -181,7 +181,8 @@ impl Herd {
         Ok(Ok(match call {
             Call::Invoke { resource, parameters, operation_id, attempt, role_arn } => {
                 let callee = Callee::of(&resource);
-                let invocation = Invocation { role_arn, ..caller.invocation(resource, parameters, operation_id, attempt) };
+                let invocation =
+                    Invocation { role_arn, ..caller.invocation(resource, parameters, operation_id, attempt) };
                 return Ok(match tasks.invoke(invocation).await {
                     Err(failure) if caller.is_inherited => Err(failure.of_repeated_call(callee)),
                     outcome => outcome,

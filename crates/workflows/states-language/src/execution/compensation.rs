@@ -198,7 +198,8 @@ impl Run<'_, '_> {
         if matches!(resource, Resource::Activity(_)) && timeouts == Timeouts::default() {
             timeouts.seconds = Some(WORKER_SECONDS_MAX);
         }
-        self.make_attempt(id, Attempt::new(task_id, resource.clone(), arguments, timeouts));
+        let role_arn = operation.role_arn.clone();
+        self.make_attempt(id, Attempt { role_arn, ..Attempt::new(task_id, resource.clone(), arguments, timeouts) });
     }
 
     pub fn on_compensator_ended(&mut self, id: BranchId, outcome: Outcome) {

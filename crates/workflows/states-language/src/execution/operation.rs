@@ -45,6 +45,9 @@ pub(super) struct Operation {
     /// From then until it is undone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo: Option<Undo>,
+    /// The role in the state's `Credentials`, with which the compensation makes its calls, too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role_arn: Option<String>,
 }
 
 /// What an operation was sent with.
@@ -94,7 +97,8 @@ impl Operation {
             Undo::Armed { arguments, .. } => stored_bytes(arguments),
             Undo::Flawed(reason) => stored_bytes(reason),
         });
-        ENTRY_BYTES + self.id.len() + self.name.len() + undo + sent.map(|text| stored_bytes(text)).sum::<usize>()
+        let names = self.id.len() + self.name.len() + self.role_arn.as_ref().map_or(0, String::len);
+        ENTRY_BYTES + names + undo + sent.map(|text| stored_bytes(text)).sum::<usize>()
     }
 }
 
@@ -155,11 +159,12 @@ impl Run<'_, '_> {
                 operation.entered = entered;
                 if let Some(earlier) = operation.sent.as_mut().filter(|earlier| earlier.doubt.is_none() || forgets) {
                     *earlier = sent;
+                    operation.role_arn.clone_from(&attempt.role_arn);
                 }
             }
             None => {
-                let (state, sent) = (OperationState::Started, Some(sent));
-                execution.ledger.push(Operation { id: operation_id, name, entered, state, sent, undo: None });
+                let (state, sent, role_arn) = (OperationState::Started, Some(sent), attempt.role_arn.clone());
+                execution.ledger.push(Operation { id: operation_id, name, entered, state, sent, undo: None, role_arn });
             }
         }
         if execution.is_ledger_full() { Err(ledger_full()) } else { Ok(()) }
