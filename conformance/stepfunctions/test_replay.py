@@ -1,4 +1,4 @@
-"""Replays recorded cases of AWS Step Functions against one node, and compares the answers.
+"""Replays recorded cases of AWS Step Functions against one node, with moto as the other services, and compares the answers.
 
 A case has its calls, each with the answer of an engine that agreed with AWS, and beside them AWS's own answers, with placeholders for
 names and times. AWS's answers do not say which call they belong to; that is found by matching them with the engine's. Then:
@@ -300,10 +300,12 @@ def pytest_generate_tests(metafunc):
 
 
 @pytest.fixture(scope="module")
-def replays(request, module_folder):
+def replays(request, moto, module_folder):
     """The future result of each chosen case, by its id. They run at the same time, since many of them wait."""
     config = request.config
-    endpoint = config.getoption("endpoint") or Cluster(request.getfixturevalue("binary"), module_folder, 1).up()[0].url
+    endpoint = config.getoption("endpoint")
+    if not endpoint:
+        endpoint = Cluster(request.getfixturevalue("binary"), module_folder, 1, settings=moto.toml).up()[0].url
     cases = [item.callspec.params["case"] for item in request.session.items if item.path == request.path]
     # The cases that wait go first, so that the others run meanwhile.
     cases.sort(key=lambda case: not re.search("Wait|Retry|Timeout", json.dumps([call["params"] for call in case["calls"]])))

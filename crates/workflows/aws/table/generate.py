@@ -229,7 +229,10 @@ def table_of(service: str) -> Json:
     about, models = model["metadata"], model["shapes"]
     protocol = next(protocol for protocol in PROTOCOLS if protocol in about.get("protocols", [about["protocol"]]))
     shapes = Shapes(models, protocol)
-    operations = [operation for name, operation in model["operations"].items() if service != "sts" or name in STS_ACTIONS]
+    if service == "s3":
+        models["Expires"]["type"] = "timestamp"  # the SDKs have it so, and the model does not
+    # Within CloudFront's operations, the name ends with the version of the API.
+    operations = [{**operation, "name": name} for name, operation in model["operations"].items() if service != "sts" or name in STS_ACTIONS]
     rules = json.loads(read(newest(service, "endpoint-rule-set-1")))
     choice = statistics.mode(host_choice(operation, rules) for operation in operations)
     operations = [operation for operation in operations if host_choice(operation, rules) == choice]
