@@ -41,6 +41,10 @@ def cluster(binary, module_folder):
             backup.s3.access_key_id = "{CANARIES['access key of S3']}"
             backup.s3.secret_access_key = "{CANARIES['secret of S3']}"
             workflows.lambda_endpoint = "http://{address}/{CANARIES['path of a URL']}"
+            workflows.connections.shop.origins = ["http://{address}"]
+            workflows.connections.shop.username = "shop"
+            workflows.connections.shop.password = "{CANARIES['password of a connection']}"
+            workflows.connections.shop.headers.X-Api-Key = "{CANARIES['key of a connection']}"
             workflows.databases.words = "host={HOST} port={server.server_port} user=app password={CANARIES['password of PostgreSQL']}"
             workflows.databases.url = "postgresql://app:{CANARIES['URL of PostgreSQL']}@{address}/app"
         """
