@@ -266,7 +266,12 @@ async fn live(world: Arc<World>) {
     calls::start_workers(&world);
     tokio::spawn(timers::watch(Arc::clone(&world)));
     tokio::spawn(people::attend_to_parked(Arc::clone(&world)));
-    tokio::join!(faults::inflict(&world), people::use_workflows(&world), timers::probe(&world));
+    tokio::join!(
+        faults::inflict(&world),
+        people::use_workflows(&world),
+        timers::probe(&world),
+        workers::keep_busy(&world)
+    );
     let limit = world.elapsed() + ENDING_TIME_MAX;
     // A late request may start an execution after all others have ended.
     for pause in [AFTERMATH, Duration::ZERO] {

@@ -11,17 +11,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_herd::Record;
 use quorate_herd::time::{sleep, timeout};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::faults::{LATE_MS_MAX, Mishap, Way};
-use crate::machines::activity;
+use crate::machines::{activity, machine_arn};
 use crate::node::{Anybody, NODE_COUNT};
 use crate::world::{State, World};
-use crate::{Guarantee, calls, lock};
+use crate::{Guarantee, calls, lock, people};
 
+/// The machine that keeps workers busy, and how many executions it has at once.
+const BUSY: &str = "busy";
+const BUSY_COUNT: usize = 4;
 /// When a task gets its heartbeat.
 const CONFIRM_AFTER: Duration = Duration::from_millis(100);
 /// How long a worker pauses after a request without an answer.
@@ -54,6 +58,22 @@ pub async fn run(world: Arc<World>) {
             sleep(PAUSE).await;
         }
     }
+}
+
+/// Starts executions whose tasks are all for workers. Those of `machines` mostly time out before a claim can expire.
+pub async fn keep_busy(world: &World) {
+    let task = |field: &str, value: Value| {
+        let arguments = json!({"do": "query", "id": "nothing"});
+        json!({"Type": "Task", "Resource": activity(), "Parameters": arguments, "TimeoutSeconds": 20, field: value})
+    };
+    let branch = |first: &str, second: &str| json!({"StartAt": first, "States": {first: task("Next", json!(second)), second: task("End", json!(true))}});
+    let both = json!({"Type": "Parallel", "Branches": [branch("A", "B"), branch("C", "D")], "End": true});
+    people::create_machine(world, BUSY, &json!({"StartAt": "Both", "States": {"Both": both}})).await;
+    sleep(world.millis(0..8_000)).await;
+    let start = async |number: usize| {
+        world.ask("StartExecution", &json!({"stateMachineArn": machine_arn(BUSY), "name": number.to_string()})).await
+    };
+    join_all((0..BUSY_COUNT).map(start)).await;
 }
 
 impl Worker {
