@@ -174,7 +174,7 @@ def quorate_worker(rig: Rig, *command: object) -> Figures:
 
 
 def quorate_library(rig: Rig) -> Figures:
-    return quorate_worker(rig, TEN_STEPS, f"{HOST}:{QUORATE_PORT}")
+    return quorate_worker(rig, TEN_STEPS, f"{HOST}:{QUORATE_PORT}", ARGS.warm_up)
 
 
 def quorate_exchanges(rig: Rig) -> Figures:

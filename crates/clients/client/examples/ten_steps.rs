@@ -1,9 +1,9 @@
-//! The load of `bench/workflows/peers.py`: `ten_steps ENDPOINT` starts executions of the machine `ten`, and is the worker of their ten
+//! The load of `bench/workflows/peers.py`: `ten_steps ENDPOINT WARM_UP_S` starts executions of the machine `ten`, and is the worker of their ten
 //! tasks on the activity `step`. Its standard input and output are those of `bench/workflows/peers/closed_load.py`.
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant};
 
 use http::Method;
 use quorate_client::Client;
@@ -29,21 +29,24 @@ struct Load {
     connections: Connections,
     /// For each client, the signal that the last task of its execution has run.
     last_steps: Vec<Notify>,
-    /// Unix times: to begin counting, to end counting, and to stop.
-    times: [f64; 3],
+    /// When to begin counting, to end counting, and to stop.
+    times: [Instant; 3],
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failed> {
     let endpoint = std::env::args().nth(1).ok_or("name a node")?;
+    let warm_up_s: f64 = std::env::args().nth(2).ok_or("name the seconds of the warm-up")?.parse()?;
     println!("ready");
     let line = std::io::stdin().lines().next().ok_or("there is no input")??;
     let numbers: Vec<f64> = line.split(' ').map(str::parse).collect::<Result<_, _>>()?;
     let [clients, begin, end, stop] = numbers[..] else { return Err("the input has four numbers".into()) };
-    let clients = clients as usize;
+    let (clients, now) = (clients as usize, Instant::now());
+    // The input is sent at the beginning of the warm-up.
+    let times = [begin, end, stop].map(|time| now + Duration::from_secs_f64(warm_up_s + time - begin));
     let worker = Client::new([&endpoint]).worker().concurrency(clients);
     let last_steps = (0..clients).map(|_| Notify::new()).collect();
-    let load = Arc::new(Load { endpoint, connections: Connections::default(), last_steps, times: [begin, end, stop] });
+    let load = Arc::new(Load { endpoint, connections: Connections::default(), last_steps, times });
 
     let shared = Arc::clone(&load);
     let worker = worker.activity("step", move |Counter { client, count }, _| {
@@ -65,8 +68,8 @@ impl Load {
     async fn run_client(self: Arc<Self>, client: usize) -> Result<Vec<f64>, Failed> {
         let [begin, end, stop] = self.times;
         let mut times = Vec::new();
-        while now()? < stop {
-            let sent = now()?;
+        while Instant::now() < stop {
+            let sent = Instant::now();
             let start = json!({"input": Counter { client, count: 0 }}).to_string();
             let started = self.ask(Method::POST, "/v1/workflows/ten/executions", start).await?;
             let arn = started["executionArn"].as_str().ok_or_else(|| started.to_string())?;
@@ -76,9 +79,9 @@ impl Load {
             if serde_json::from_str::<Counter>(output)?.count != STEPS {
                 return Err(described.to_string().into());
             }
-            let ended = now()?;
+            let ended = Instant::now();
             if (begin..end).contains(&ended) {
-                times.push((ended - sent) * 1e3);
+                times.push((ended - sent).as_secs_f64() * 1e3);
             }
         }
         Ok(times)
@@ -88,8 +91,4 @@ impl Load {
         let answer = self.connections.ask(&self.endpoint, &method, path, body.into(), PATIENCE).await?;
         Ok(serde_json::from_slice(answer.body())?)
     }
-}
-
-fn now() -> Result<f64, Failed> {
-    Ok(SystemTime::UNIX_EPOCH.elapsed()?.as_secs_f64())
 }
