@@ -28,6 +28,19 @@
 //! | `unused` | answers reads while the cluster has no workflows |
 //! | `time` | pauses, which are virtual in a simulation |
 //!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! driver exchange
+//! activities expiry runner
+//! (step children)
+//! board search
+//! catalog operations parking pollers program queries record_cache unused
+//! (record callers) host
+//! (store group_commit)
+//! clock layout time
+//! ```
+//!
 //! A seed of the simulation must give one history. So each `select!` is biased, no hash map is iterated where the order matters, and no
 //! `watch` has several receivers, since it wakes them in a random order.
 //!
