@@ -1,4 +1,4 @@
-//! The filters of JSONPath, such as `[?(@.price < 10 && @.size in ['S', 'M'])]`, with Jayway's operators except `=~`.
+//! The filters of JSONPath, such as `[?(@.price < 10 && @.size in ['S', 'M'])]`, with Jayway's operators.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::cursor::Cursor;
 use super::path::{Path, Place};
+use super::pattern::Pattern;
 use super::{Evaluation, Failure, Operand, Relation, VISIT_COST, continues_name, starts_name, weight};
 use crate::{json, number};
 
@@ -18,6 +19,7 @@ pub(super) enum Filter {
     All(Vec<Filter>),
     Not(Box<Filter>),
     Exists(Path),
+    Matches(Box<(Operand, Pattern)>),
     Compare(Box<(Operand, Operator, Operand)>),
 }
 
@@ -78,9 +80,14 @@ impl Filter {
             let inner = cursor.nested(Self::read)?;
             return cursor.require(")").map(|()| inner);
         }
+        if cursor.rest.starts_with('/') {
+            let pattern = Pattern::read(cursor)?;
+            cursor.require("=~")?;
+            return Ok(Self::Matches(Box::new((read_operand(cursor)?, pattern))));
+        }
         let left = read_operand(cursor)?;
         if cursor.token("=~") {
-            return Err("regular expressions in filters are not supported: use JSONata".into());
+            return Ok(Self::Matches(Box::new((left, Pattern::read(cursor)?))));
         }
         match (OPERATORS.iter().find(|(name, _)| cursor.take(name) || cursor.take(&name.to_ascii_uppercase())), left) {
             (Some((_, operator)), left) => Ok(Self::Compare(Box::new((left, *operator, read_operand(cursor)?)))),
@@ -106,12 +113,25 @@ impl Filter {
                 let found = path.find_for(candidate, evaluation)?;
                 Ok(found.is_some_and(|found| path.is_reference() || found.as_array().is_none_or(|all| !all.is_empty())))
             }
+            Self::Matches(test) => {
+                let (operand, pattern) = &**test;
+                let value = value_of(operand, candidate, evaluation)?.unwrap_or_default();
+                // For Jayway, an array matches if an item does, and what has no text of its own counts as empty.
+                for item in value.as_array().map_or(core::slice::from_ref(&value), Vec::as_slice) {
+                    let text = match item {
+                        Value::String(text) => text.clone(),
+                        Value::Number(_) | Value::Bool(_) => json::text(item),
+                        _ => String::new(),
+                    };
+                    if pattern.matches(&text, evaluation)? {
+                        return Ok(true);
+                    }
+                }
+                Ok(false)
+            }
             Self::Compare(comparison) => {
                 let (left, operator, right) = &**comparison;
-                let mut value = |operand: &Operand| match operand {
-                    Operand::Constant(value) => evaluation.copy(value).map(Some),
-                    Operand::Path(path) => path.find_for(candidate, evaluation),
-                };
+                let mut value = |operand| value_of(operand, candidate, evaluation);
                 let (Some(left), Some(right)) = (value(left)?, value(right)?) else {
                     return Ok(matches!(operator, Operator::Differs | Operator::NotIn));
                 };
@@ -130,6 +150,7 @@ impl Filter {
             Self::Any(filters) | Self::All(filters) => filters.iter().for_each(|filter| filter.visit_variables(visit)),
             Self::Not(filter) => filter.visit_variables(visit),
             Self::Exists(path) => path.visit_variables(visit),
+            Self::Matches(test) => test.0.visit_variables(visit),
             Self::Compare(comparison) => {
                 comparison.0.visit_variables(visit);
                 comparison.2.visit_variables(visit);
@@ -162,6 +183,13 @@ impl Operator {
     }
 }
 
+fn value_of(operand: &Operand, candidate: &Value, evaluation: &mut Evaluation) -> Result<Option<Value>, Failure> {
+    match operand {
+        Operand::Constant(value) => evaluation.copy(value).map(Some),
+        Operand::Path(path) => path.find_for(candidate, evaluation),
+    }
+}
+
 /// For Jayway, a number equals its text.
 fn equals(left: &Value, right: &Value) -> bool {
     match (left, right) {
@@ -186,9 +214,9 @@ fn read_constant(cursor: &mut Cursor) -> Result<Value, String> {
     if let Some(text) = cursor.quoted()? {
         return Ok(text.into());
     }
-    if cursor.rest.starts_with(starts_name) {
+    if cursor.rest.starts_with(|first| starts_name(first) || first == '/') {
         // AWS takes a word without quotes as a string.
-        let word = cursor.take_while(|next| continues_name(next) || next == '-');
+        let word = cursor.take_while(|next| continues_name(next) || matches!(next, '-' | '/' | '.' | ':'));
         return Ok(serde_json::from_str(word).unwrap_or_else(|_| word.into()));
     }
     if cursor.rest.trim_start_matches('-').starts_with('.') {

@@ -19,6 +19,7 @@ mod functions;
 mod intrinsic;
 mod jsonata;
 mod path;
+mod pattern;
 mod reference_path;
 mod template;
 
