@@ -1,9 +1,14 @@
 //! What AWS forbids in JSONata. An expression has no input document, so at its top level it must not use `$` or the name of a
 //! field, and it must not use `$$` anywhere. `$eval` is missing, and so are the operators that came after JSONata 2.0.6.
+//! A new definition must also call only functions that exist, and have only regular expressions that JavaScript has.
 //!
 //! Source: "Transforming data with JSONata" in the developer guide of AWS Step Functions.
 
+use std::collections::BTreeSet;
+
 use jsonata_core::ast::{AstNode, BinaryOp, Stage};
+
+use crate::{functions, patterns, standard};
 
 /// What `$` is at a place in an expression.
 #[derive(Clone, Copy, PartialEq)]
@@ -41,6 +46,75 @@ pub(crate) fn check(expression: &mut AstNode) -> Result<(), String> {
         open.extend(inner.into_iter().map(|node| (node, Focus::Item)));
     }
     Ok(())
+}
+
+/// Refuses what could never run on AWS. Only new definitions are checked: in a stored one, it may lie on a way that is never taken.
+pub(crate) fn check_new(expression: &mut AstNode) -> Result<(), String> {
+    let mut survey = Survey::default();
+    visit(expression, &mut |node| survey.note(node));
+    let is_provided = |name: &str| standard::has(name) || functions::is_added(name);
+    // A variable of the workflow holds JSON, so it is never a function. `$` may be one.
+    let is_unknown = |name: &&String| !name.is_empty() && !survey.bound.contains(*name) && !is_provided(name);
+    if let Some(name) = survey.called.iter().find(is_unknown) {
+        return Err(format!("T1006: The function ${name} does not exist"));
+    }
+    // A field can be a function only in an object that the expression has built.
+    if let Some(name) = survey.called_fields.difference(&survey.strings).find(|name| is_provided(name)) {
+        return Err(format!("T1005: '{name}' is not a function. Did you mean ${name}?"));
+    }
+    if survey.range_count > survey.bracketed_range_count {
+        return Err("S0201: A range must stand in brackets, as in [1..5]".into());
+    }
+    survey.flaw.map_or(Ok(()), Err)
+}
+
+/// What [`check_new`] has seen in an expression. It ignores scopes, so it never refuses too much.
+#[derive(Default)]
+struct Survey {
+    called: BTreeSet<String>,
+    bound: BTreeSet<String>,
+    called_fields: BTreeSet<String>,
+    strings: BTreeSet<String>,
+    range_count: usize,
+    bracketed_range_count: usize,
+    flaw: Option<String>,
+}
+
+impl Survey {
+    fn note(&mut self, node: &AstNode) {
+        let is_range = |node: &&AstNode| matches!(node, AstNode::Binary { op: BinaryOp::Range, .. });
+        match node {
+            AstNode::Regex { pattern, flags } if self.flaw.is_none() => {
+                self.flaw = patterns::compile(pattern, flags).err()
+            }
+            AstNode::Function { name, is_builtin: true, .. } => drop(self.called.insert(name.clone())),
+            AstNode::Function { name, .. } => drop(self.called_fields.insert(name.clone())),
+            AstNode::String(text) => drop(self.strings.insert(text.clone())),
+            AstNode::Lambda { params, .. } => self.bound.extend(params.iter().cloned()),
+            AstNode::Path { steps } => self.bound.extend(steps.iter().filter_map(|step| step.focus.clone())),
+            AstNode::Array(items) | AstNode::ArrayGroup(items) => {
+                self.bracketed_range_count += items.iter().filter(is_range).count();
+            }
+            AstNode::Binary { op, lhs, rhs } => match (op, &**lhs, &**rhs) {
+                (BinaryOp::Range, ..) => self.range_count += 1,
+                (BinaryOp::ColonEqual, AstNode::Variable(name), _) => drop(self.bound.insert(name.clone())),
+                (BinaryOp::ColonEqual, ..) => self.flaw = Some("S0212: The left side of := must be a variable".into()),
+                (BinaryOp::ChainPipe, _, AstNode::Variable(name)) => drop(self.called.insert(name.clone())),
+                _ => {} // its operands are seen by themselves
+            },
+            _ => {} // the parser has refused all that can be wrong with it
+        }
+    }
+}
+
+/// Calls `visitor` with each node, and then goes on to the parts that the node has by then.
+pub(crate) fn visit(expression: &mut AstNode, visitor: &mut dyn FnMut(&mut AstNode)) {
+    let mut open = vec![expression];
+    while let Some(node) = open.pop() {
+        visitor(node);
+        let (same, inner) = children(node);
+        open.extend(same.into_iter().chain(inner));
+    }
 }
 
 /// The parts of a node: those in which `$` is what it is around the node, and those in which it is an item.

@@ -7,7 +7,7 @@ use quorate_states_language::json::{DEPTH_MAX, NUMBER_FIELD};
 use serde_json::{Map, Value};
 
 use crate::stand_ins::StandIns;
-use crate::{dialect, exact, functions};
+use crate::{dialect, exact, functions, patterns, standard};
 
 /// Roughly the longest result, as text. It is more than a state's data may be, so that the interpreter can report that limit.
 pub(crate) const RESULT_BYTES_MAX: usize = 1 << 20;
@@ -19,7 +19,7 @@ const ASSERTED: &str = "D3141";
 
 /// Checks an expression in this process, without any limit. The error is the reason.
 pub fn check_here(expression: &str) -> Result<(), String> {
-    parse(expression).map(drop)
+    dialect::check_new(&mut read(expression)?)
 }
 
 /// Evaluates an expression in this process, without limits on time and memory. `Ok(None)` is `undefined`.
@@ -27,44 +27,85 @@ pub fn evaluate_here(expression: &str, bindings: &Map<String, Value>) -> Result<
     evaluate(expression, &parse(expression)?, bindings)
 }
 
-pub(crate) fn parse(expression: &str) -> Result<AstNode, String> {
-    let mut tree = jsonata_core::parser::parse(expression).map_err(|error| error.display_message())?;
+/// An expression that is ready to run.
+pub(crate) struct Parsed {
+    tree: AstNode,
+    replacements: Vec<&'static standard::Replacement>,
+}
+
+/// Accepts more than [`check_here`], because a stored definition has passed only the checks of the release that stored it.
+pub(crate) fn parse(expression: &str) -> Result<Parsed, String> {
+    let mut tree = read(expression)?;
+    patterns::rewrite(&mut tree);
+    let replacements = standard::needed_by(&mut tree);
+    Ok(Parsed { tree, replacements })
+}
+
+fn read(expression: &str) -> Result<AstNode, String> {
+    let expression = patterns::escape_slashes(expression);
+    let mut tree = jsonata_core::parser::parse(&expression).map_err(|error| error.display_message())?;
     dialect::check(&mut tree).map(|()| tree)
 }
 
-/// `tree` is what [`parse`] has made of `expression`.
+/// `parsed` is what [`parse`] has made of `expression`.
 pub(crate) fn evaluate(
     expression: &str,
-    tree: &AstNode,
+    parsed: &Parsed,
     bindings: &Map<String, Value>,
 ) -> Result<Option<Value>, String> {
+    let Parsed { tree, replacements } = parsed;
     let stand_ins = StandIns::default();
     let variables: Vec<_> = bindings.iter().map(|(name, value)| (name.clone(), stand_ins.import(value))).collect();
     if stand_ins.is_empty() && !exact::may_make_long_numbers(expression, bindings) {
-        let result = run(tree, evaluator(&variables, &stand_ins), &stand_ins);
+        let result = run(
+            standard::definitions(replacements, bindings),
+            tree,
+            evaluator(&variables, replacements, &stand_ins),
+            &stand_ins,
+        );
         // Otherwise `$parse` has met a long number.
         if stand_ins.is_empty() {
             return result;
         }
     }
-    let tree = exact::rewrite(expression, tree, bindings, &stand_ins)?;
-    let mut evaluator = evaluator(&variables, &stand_ins);
+    let tree = exact::rewrite(expression, tree, &stand_ins)?;
+    let mut definitions = standard::definitions(replacements, bindings);
+    definitions.extend(exact::definitions(bindings));
+    let mut evaluator = evaluator(&variables, replacements, &stand_ins);
     exact::register(&mut evaluator, &stand_ins);
-    run(&tree, evaluator, &stand_ins)
+    run(definitions, &tree, evaluator, &stand_ins)
 }
 
-fn evaluator(variables: &[(String, JValue)], stand_ins: &StandIns) -> Evaluator {
+fn evaluator(
+    variables: &[(String, JValue)],
+    replacements: &[&standard::Replacement],
+    stand_ins: &StandIns,
+) -> Evaluator {
     let mut context = Context::new();
     for (name, value) in variables {
         context.bind(name.clone(), value.clone());
     }
-    let mut evaluator = Evaluator::with_context(context);
+    let mut evaluator =
+        if replacements.is_empty() { Evaluator::with_context(context) } else { standard::evaluator(context) };
     functions::register(&mut evaluator, stand_ins);
     evaluator
 }
 
-fn run(tree: &AstNode, mut evaluator: Evaluator, stand_ins: &StandIns) -> Result<Option<Value>, String> {
-    match evaluator.evaluate(tree, &JValue::Undefined) {
+fn run(
+    mut definitions: Vec<AstNode>,
+    tree: &AstNode,
+    mut evaluator: Evaluator,
+    stand_ins: &StandIns,
+) -> Result<Option<Value>, String> {
+    let result = if definitions.is_empty() {
+        evaluator.evaluate(tree, &JValue::Undefined)
+    } else {
+        // As the last step of a block, some arrays of one item would turn into that item. Within an object they stay.
+        definitions.push(AstNode::Object(vec![(AstNode::String("result".into()), tree.clone())]));
+        let object = evaluator.evaluate(&AstNode::Block(definitions), &JValue::Undefined);
+        object.map(|object| object.get("result").cloned().unwrap_or(JValue::Undefined))
+    };
+    match result {
         Ok(JValue::Undefined) => Ok(None),
         Ok(value) => to_json(&value, stand_ins, DEPTH_MAX, &mut { RESULT_BYTES_MAX }).map(Some),
         Err(error) if matches!(error.code(), Some(RAISED | ASSERTED)) => Err(stand_ins.spell(error.message())),

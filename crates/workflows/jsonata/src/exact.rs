@@ -76,13 +76,8 @@ pub(crate) fn may_make_long_numbers(expression: &str, bindings: &Map<String, Val
         || expression.contains("$number") && bindings.values().any(has_long_text)
 }
 
-/// The tree to evaluate in the place of `tree`. It needs the functions of [`register`].
-pub(crate) fn rewrite(
-    expression: &str,
-    tree: &AstNode,
-    bindings: &Map<String, Value>,
-    stand_ins: &StandIns,
-) -> Result<AstNode, String> {
+/// The steps that must come before a rewritten tree.
+pub(crate) fn definitions(bindings: &Map<String, Value>) -> Vec<AstNode> {
     let mut steps = Vec::new();
     // A variable of the workflow hides the function of its name.
     for (name, replacement) in REPLACEMENTS.iter().filter(|(name, _)| !bindings.contains_key(*name)) {
@@ -90,10 +85,14 @@ pub(crate) fn rewrite(
             steps.push(jsonata_core::parser::parse(&step).expect("the replacements are JSONata"));
         }
     }
+    steps
+}
+
+/// The tree to evaluate in the place of `tree`. It needs the [`definitions`], and the functions of [`register`].
+pub(crate) fn rewrite(expression: &str, tree: &AstNode, stand_ins: &StandIns) -> Result<AstNode, String> {
     let mut tree = tree.clone();
     Rewriter { numerals: numerals(expression).collect(), stand_ins }.rewrite(&mut tree)?;
-    steps.push(tree);
-    Ok(AstNode::Block(steps))
+    Ok(tree)
 }
 
 struct Rewriter<'s> {

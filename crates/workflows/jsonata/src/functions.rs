@@ -15,6 +15,10 @@ type Function = fn(&[JValue]) -> Result<JValue, String>;
 const FUNCTIONS: [(&str, Function); 5] =
     [("partition", partition), ("range", range), ("hash", hash), ("random", fraction), ("uuid", uuid)];
 
+pub(crate) fn is_added(name: &str) -> bool {
+    name == "parse" || FUNCTIONS.iter().any(|(added, _)| *added == name)
+}
+
 pub(crate) fn register(evaluator: &mut Evaluator, stand_ins: &StandIns) {
     for (name, function) in FUNCTIONS {
         register_one(evaluator, name, function);

@@ -15,8 +15,11 @@ mod dialect;
 mod evaluation;
 mod exact;
 mod functions;
+mod patterns;
 mod sandbox;
 mod stand_ins;
+mod standard;
+mod urls;
 mod worker;
 
 use quorate_states_language::Host;

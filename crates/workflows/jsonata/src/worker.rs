@@ -14,12 +14,11 @@
 use std::collections::HashMap;
 use std::io::{self, BufRead, Write};
 
-use jsonata_core::ast::AstNode;
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Map, Value};
 
-use crate::evaluation;
+use crate::evaluation::{self, Parsed};
 
 /// The processor time that a request may always use. The kernel counts whole seconds, so it may get up to one more.
 pub(crate) const CPU_SECONDS_MAX: u64 = 1;
@@ -70,7 +69,7 @@ fn limit(resource: Resource, value: u64) -> io::Result<()> {
 
 #[derive(Default)]
 struct Cache {
-    trees: HashMap<String, AstNode>,
+    trees: HashMap<String, Parsed>,
     text_bytes: usize,
 }
 
@@ -78,6 +77,7 @@ impl Cache {
     fn answer(&mut self, request: &str) -> Answer {
         let (expression, bindings): (String, Option<Map<String, Value>>) = serde_json::from_str(request)
             .map_err(|error| format!("The data of the expression cannot be read: {error}"))?;
+        let Some(bindings) = bindings else { return evaluation::check_here(&expression).map(|()| Vec::new()) };
         if self.text_bytes > CACHE_BYTES_MAX {
             *self = Self::default();
         }
@@ -85,7 +85,6 @@ impl Cache {
             self.trees.insert(expression.clone(), evaluation::parse(&expression)?);
             self.text_bytes += expression.len();
         }
-        let Some(bindings) = bindings else { return Ok(Vec::new()) };
         Ok(evaluation::evaluate(&expression, &self.trees[&expression], &bindings)?.into_iter().collect())
     }
 }

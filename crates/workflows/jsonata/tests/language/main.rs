@@ -4,6 +4,7 @@ mod definitions;
 mod expressions;
 mod mutations;
 mod numbers;
+mod patterns;
 
 use quorate_jsonata::Unconfined;
 use quorate_states_language::expression::{Failure, Scope};
