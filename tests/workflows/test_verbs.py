@@ -80,6 +80,16 @@ def test_a_state_is_tested_as_the_guide_of_aws_says(workflow):
     assert json.loads(tested(each, "--state", "S1", "--input", "7")["output"]) == {"item": {"Index": 0, "Value": 7}}
 
 
+def test_a_mocked_result_is_checked_against_the_response_of_its_service(workflow):
+    def tested(result: Any, *flags: str) -> str:
+        return workflow("test-state", "-", "--mock-result", json.dumps(result), *flags, definition=task("aws-sdk:kinesis:putRecords", End=True))
+
+    assert "SUCCEEDED" in tested({"Records": [{"ShardId": "s"}]}) and "SUCCEEDED" in tested({}, "--validation", "present")
+    for result, reason in (({}, "'Records' is missing"), ({"Records": [{"ShardId": 1}]}, "'ShardId' must be a string"), ([], "a JSON object")):
+        with pytest.raises(RefusedError, match=reason):
+            tested(result)
+
+
 def test_a_reader_shows_what_its_pointer_selects(api):
     reader = {"Resource": "arn:aws:states:::s3:getObject", "ReaderConfig": {"InputType": "JSON", "ItemsPointer": "/rows"}, "Parameters": {}}
     processor = {"ProcessorConfig": {"Mode": "DISTRIBUTED", "ExecutionType": "STANDARD"}, **sequence({"Type": "Succeed"})}

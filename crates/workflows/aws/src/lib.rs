@@ -9,6 +9,7 @@
 //! | `request`, `body`, `s3`, `token` | the HTTP request for them |
 //! | `client`, `endpoint`, `keys`, `pool` | where it goes, who signs it, and the connection |
 //! | `answer`, `error`, `xml` | the result or the refusal |
+//! | `mocked` | whether a made-up result could be the real one |
 //!
 //! A call is made once. The workflow decides about a repetition, and [`Error`] tells it whether the request may have had an effect.
 //! Only the settings choose the host: no parameter does, and redirects are not followed.
@@ -24,6 +25,7 @@ mod endpoint;
 mod error;
 pub mod fuzz;
 mod keys;
+mod mocked;
 mod pool;
 mod request;
 mod s3;
@@ -38,6 +40,7 @@ pub use answer::{Answer, metadata};
 pub use client::{Aws, Call, Raw, Settings};
 pub use error::{Error, Refusal};
 pub use keys::{Key, KeySource};
+pub use mocked::Required;
 pub use table::{Operation, Unknown, find, nearest, unpack};
 
 /// How a call spells its values. Parameters may have their names in any case.

@@ -125,7 +125,7 @@ pub(crate) struct Member {
     pub is_flat: bool,
     /// A text that a header has in base64.
     pub is_json: bool,
-    is_required: bool,
+    pub is_required: bool,
 }
 
 /// Where a member is in a request or an answer.

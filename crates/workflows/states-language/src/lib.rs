@@ -32,4 +32,4 @@ pub mod time;
 pub use definition::{Definition, Diagnostic};
 pub use graph::{Mark, graph};
 pub use host::Host;
-pub use test_state::test_state;
+pub use test_state::{ResultCheck, test_state};

@@ -80,10 +80,11 @@ impl Api {
         let (mut request, now) = (request.into_value(), self.herd.now());
         request["region"] = json!(caller.region());
         request["account"] = json!(caller.account());
+        let check = caller.result_check();
         let (calls, mut received) = mpsc::channel(1);
         let test = self.herd.with_host(move |host| {
             let _permit = permit;
-            test_state(&request, now, host, &mut |call| {
+            test_state(&request, now, host, check, &mut |call| {
                 let (reply, outcome) = std::sync::mpsc::channel();
                 let outcome = calls.try_send((call, reply)).ok().and_then(|()| outcome.recv().ok());
                 outcome.unwrap_or_else(|| Err(CallFailure::new("States.TaskFailed", "The test was cancelled")))

@@ -43,8 +43,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_herd::time::sleep;
 use quorate_herd::{Herd, Invocation};
-use quorate_states_language::Definition;
 use quorate_states_language::execution::CallFailure;
+use quorate_states_language::{Definition, ResultCheck};
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 
@@ -92,6 +92,10 @@ pub trait Caller: Send + Sync {
     /// What speaks against running this definition here, with the sender's rights.
     fn review<'a>(&'a self, _definition: &'a Definition) -> BoxFuture<'a, Review> {
         Box::pin(async { Review::default() })
+    }
+    /// What checks the mocked results of `aws-sdk:` tasks, for `TestState`.
+    fn result_check(&self) -> ResultCheck {
+        |_, _, _, _| None
     }
     /// Carries out a task without a mock, for `TestState`.
     fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>>;

@@ -1,12 +1,13 @@
 //! The sender of a request, or the author of a task, with the cluster's users and roles.
 
 use futures_util::future::BoxFuture;
+use quorate_aws::Required;
 use quorate_control::auth::{Resource, Verb};
 use quorate_frontend::auth::{Action, Caller};
 use quorate_frontend::{Call, Error};
 use quorate_herd::{Invocation, Tasks as _};
-use quorate_states_language::Definition;
 use quorate_states_language::execution::CallFailure;
+use quorate_states_language::{Definition, ResultCheck};
 use quorate_stepfunctions::{Exception, Need, Review, Right};
 use serde_json::Value;
 
@@ -92,6 +93,13 @@ impl quorate_stepfunctions::Caller for Sender<'_> {
 
     fn review<'a>(&'a self, definition: &'a Definition) -> BoxFuture<'a, Review> {
         Box::pin(review_here(definition, self.tasks, self.user.as_deref()))
+    }
+
+    fn result_check(&self) -> ResultCheck {
+        |service, action, result, mode| {
+            let required = if mode == "STRICT" { Required::Demanded } else { Required::Waived };
+            Some(quorate_aws::find(service, action).ok()?.check_mocked(result, required))
+        }
     }
 
     fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {

@@ -5,7 +5,7 @@ use alloc::string::String;
 
 use serde_json::Value;
 
-use super::{Refusal, invalid, schema};
+use super::{Refusal, ResultCheck, invalid, schema};
 use crate::definition::{Definition, Kind, Pattern, Resource, State};
 use crate::execution::fault::Fault;
 use crate::json;
@@ -19,7 +19,12 @@ pub(super) struct Mock {
 }
 
 impl Mock {
-    pub fn read(request: &Value, definition: &Definition, state: &State) -> Result<Option<Self>, Refusal> {
+    pub fn read(
+        request: &Value,
+        definition: &Definition,
+        state: &State,
+        check: ResultCheck,
+    ) -> Result<Option<Self>, Refusal> {
         let (mock, configuration) = (&request["mock"], &request["stateConfiguration"]);
         if mock.is_null() {
             return check_unmocked(request, state).map(|()| None);
@@ -37,7 +42,7 @@ impl Mock {
         let outcome = match (mock["result"].as_str(), &mock["errorOutput"]) {
             (Some(result), Value::Null) => {
                 let result = json::parse(result).map_err(|_| invalid("Mocked result must be valid JSON"))?;
-                check_result(&result, state, mock["fieldValidationMode"].as_str().unwrap_or("STRICT"))?;
+                check_result(&result, state, mock["fieldValidationMode"].as_str().unwrap_or("STRICT"), check)?;
                 Ok(result)
             }
             (None, error @ Value::Object(_)) => {
@@ -89,10 +94,10 @@ fn check_unmocked(request: &Value, state: &State) -> Result<(), Refusal> {
     }
 }
 
-fn check_result(result: &Value, state: &State, mode: &str) -> Result<(), Refusal> {
+fn check_result(result: &Value, state: &State, mode: &str, check: ResultCheck) -> Result<(), Refusal> {
     match (&state.kind, result) {
         (Kind::Task(_), _) if mode == "NONE" => Ok(()),
-        (Kind::Task(task), _) => schema::check(result, &task.resource, mode).map_err(invalid),
+        (Kind::Task(task), _) => schema::check(result, &task.resource, mode, check).map_err(invalid),
         (Kind::Map(map), _) if map.result_writer.as_ref().is_some_and(|writer| writer.resource.is_some()) => {
             if result.is_object() { Ok(()) } else { Err(invalid("Mocked result must be a JSON object.")) }
         }

@@ -28,6 +28,10 @@ use crate::{Host, json};
 type Refusal = (&'static str, String);
 type Caller<'a> = &'a mut dyn FnMut(Call) -> Result<Value, CallFailure>;
 
+/// Checks the mocked result of `aws-sdk:SERVICE:ACTION`, given the service, the action, the result and the `fieldValidationMode`, which is
+/// `STRICT` or `PRESENT`. The error is the flaw. `None` if the action is not known.
+pub type ResultCheck = fn(&str, &str, &Value, &str) -> Option<Result<(), String>>;
+
 /// What the context calls the state, as in AWS.
 const STATE_NAME: &str = "StateName";
 /// How many flaws of a definition a refusal lists.
@@ -41,6 +45,7 @@ pub fn test_state(
     request: &Value,
     now: Millis,
     host: &mut dyn Host,
+    check: ResultCheck,
     call: &mut dyn FnMut(Call) -> Result<Value, CallFailure>,
 ) -> Result<Value, (&'static str, String)> {
     let source = request["definition"].as_str().unwrap_or_default();
@@ -55,7 +60,7 @@ pub fn test_state(
     })?;
     let name = name.unwrap_or(STATE_NAME);
     let state = definition.states.get(name).ok_or_else(|| invalid("State not found in definition"))?;
-    let mock = Mock::read(request, &definition, state)?;
+    let mock = Mock::read(request, &definition, state, check)?;
     let input_text = request["input"].as_str().unwrap_or("{}");
     let input = json::parse(input_text)
         .map_err(|reason| ("InvalidExecutionInput", format!("Invalid State Machine Execution Input: '{reason}'")))?;

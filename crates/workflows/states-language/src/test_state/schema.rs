@@ -1,5 +1,6 @@
 //! The shapes that a mocked result must have, for AWS's optimized integrations with Lambda, EventBridge, DynamoDB, SQS,
-//! SNS and Step Functions. A result of any other resource is taken as it is, and so is a member that no shape names.
+//! SNS and Step Functions. The engine has the shapes of the other `aws-sdk:` tasks. A result of any further resource is taken as it is,
+//! and so is a member that no shape names.
 //!
 //! Source: the API models in botocore.
 
@@ -9,6 +10,7 @@ use alloc::string::String;
 use serde_json::Value;
 
 use self::Shape::{Any, Boolean, Dictionary, Integer, List, Number, OneOf, Required, Structure, Text};
+use super::ResultCheck;
 use crate::definition::{Pattern, Resource};
 
 enum Shape {
@@ -124,7 +126,7 @@ enum Also {
 }
 
 /// Checks a mocked result in the `fieldValidationMode` `STRICT` or `PRESENT`. The error is the reason.
-pub(super) fn check(result: &Value, resource: &Resource, mode: &str) -> Result<(), String> {
+pub(super) fn check(result: &Value, resource: &Resource, mode: &str, other: ResultCheck) -> Result<(), String> {
     let Resource::Service { service, operation, pattern } = resource else { return Ok(()) };
     let shape = match (service.strip_prefix("aws-sdk:").unwrap_or(service), operation.as_str()) {
         // The result of `.sync` is the response of the operation that AWS polls, and that of a token is whatever its holder sends.
@@ -136,13 +138,20 @@ pub(super) fn check(result: &Value, resource: &Resource, mode: &str) -> Result<(
         ("dynamodb", "getItem" | "putItem" | "updateItem" | "deleteItem") => &ITEM,
         ("states" | "sfn", "startExecution") => &START,
         ("sfn", "describeExecution") => &EXECUTION,
-        _ => return Ok(()),
+        _ => {
+            let checked = service.strip_prefix("aws-sdk:").and_then(|service| other(service, operation, result, mode));
+            return checked.map_or(Ok(()), |checked| worded(result, checked));
+        }
     };
+    let also = if mode == "STRICT" { Also::Missing } else { Also::Nothing };
+    worded(result, shape.check(result, "", also))
+}
+
+fn worded(result: &Value, checked: Result<(), String>) -> Result<(), String> {
     if !result.is_object() {
         return Err("Mocked result must be a JSON object.".into());
     }
-    let also = if mode == "STRICT" { Also::Missing } else { Also::Nothing };
-    shape.check(result, "", also).map_err(|flaw| format!("Mock result schema validation error: {flaw}"))
+    checked.map_err(|flaw| format!("Mock result schema validation error: {flaw}"))
 }
 
 pub(super) fn check_context(context: &Value) -> Result<(), String> {

@@ -180,7 +180,11 @@ fn a_state_is_tested_alone_with_a_real_call_or_a_mock() {
     let retry = json!([{"ErrorEquals": ["Busy"], "MaxAttempts": 2}]);
     let state = json!({"Type": "Task", "Resource": "arn:aws:states:::sns:publish", "Parameters": {}, "Retry": retry, "Next": "N"});
     let request = json!({"definition": state.to_string(), "roleArn": "role", "inspectionLevel": "DEBUG"});
-    let test = |more| test_state(&with(request.clone(), more), 0, &mut Dice(0), &mut |_| Ok(json!({"MessageId": "1"})));
+    let test = |more| {
+        test_state(&with(request.clone(), more), 0, &mut Dice(0), |_, _, _, _| None, &mut |_| {
+            Ok(json!({"MessageId": "1"}))
+        })
+    };
     let answer = test(json!({})).expect("the request is valid");
     assert_eq!([&answer["output"], &answer["nextState"]], [r#"{"MessageId":"1"}"#, "N"]);
     let busy = json!({"mock": {"errorOutput": {"error": "Busy"}}, "stateConfiguration": {"retrierRetryCount": 1}});
