@@ -5,9 +5,9 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow, bail, ensure};
+use quorate_runtime::clock;
 use quorate_states_language::Definition;
 use quorate_states_language::execution::{Description, Start};
 use quorate_states_language::graph::{Replay, graph};
@@ -101,7 +101,7 @@ pub(super) fn run(service: &Service, test: &Test) -> anyhow::Result<()> {
     for (case, expectation) in cases {
         warn_of_unknown_states(&case, &definition);
         let name = case.name.clone();
-        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
+        let now = clock::wall_ms();
         let run = test_run(&definition, start(&machine, kind, case, &expectation), now, &mut host);
         let mut report = report(&name, &run, &expectation.problems(&run));
         lines.extend(describe(&report));
