@@ -9,7 +9,7 @@ import pytest
 from rig import Cluster
 
 from .aws import Sdk, TaskError
-from .states import StepFunctions, sequence, task
+from .states import sequence, task
 
 TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{3})?Z")
 
