@@ -27,6 +27,7 @@ const CALLS = [
   ["substring", "huge arguments", (_, start, length) => Math.abs(start) + Math.abs(length ?? 0) >= 2 ** 63],
   ["fromMillis", "huge arguments", (at) => Math.abs(at) > 8e15],
   ["substring", "fractions of positions", (_, start, length) => start % 1 !== 0 && length !== undefined],
+  ["spread", "nested arrays", (items) => Array.isArray(items) && items.some(Array.isArray)],
   ["power", "last digits", (base, exponent) => Math.abs(base ** exponent) > 2 ** 53],
   ["formatNumber", "last digits", (value) => /\.\d*(4999999|5000000)/.test(value)],
   ["formatBase", "last digits", (value) => Math.abs(value) > 2 ** 53],
