@@ -33,7 +33,8 @@ const HEADERS: [(&str, &str, Option<&str>); 6] = [
 impl Integration<'_> {
     pub(super) async fn invoke_model(&self) -> Result<Value, CallFailure> {
         let parameters = &self.invocation.parameters;
-        let model = parameters["ModelId"].as_str().ok_or_else(|| invalid("ModelId is required"))?;
+        let model = parameters["ModelId"].as_str().filter(|model| !["", ".", ".."].contains(model));
+        let model = model.ok_or_else(|| invalid("ModelId must name a model"))?;
         let place = |name: &str| parameters.get(name).map(|place| Object::at(&place["S3Uri"])).transpose();
         let input = place("Input")?;
         let output = place("Output")?;

@@ -103,7 +103,9 @@ pub(super) fn job_result(service: &str, identity: &Value, description: &mut Valu
 pub(super) fn has_exited_well(task: &Value) -> bool {
     let mut containers = task["Containers"].as_array().into_iter().flatten();
     let has_run_to_its_end = task.get("StopCode").is_none_or(|code| code == "EssentialContainerExited");
-    has_run_to_its_end && containers.all(|container| container.get("ExitCode").is_none_or(|code| code == 0))
+    // A container that could not be started has no exit code, only a reason.
+    let is_well = |container: &Value| container.get("ExitCode").map_or(container["Reason"].is_null(), |code| code == 0);
+    has_run_to_its_end && containers.all(is_well)
 }
 
 fn published(result: Value) -> Result<Value, CallFailure> {

@@ -130,6 +130,9 @@ impl Object {
         if self.bucket.is_empty() || self.key.is_empty() {
             return Err(invalid("an object needs a bucket and a key")); // the request would be about the bucket
         }
+        if self.key.split('/').chain([self.bucket.as_str()]).any(|part| part == "..") || self.bucket == "." {
+            return Err(invalid("Bucket and Key cannot have `..`")); // a server that resolves it would reach another bucket
+        }
         let key: Vec<_> = self.key.split('/').map(|part| encode(part.as_bytes())).collect();
         let query = self.version_id.as_ref().map(|id| format!("?versionId={}", encode(id.as_bytes())));
         Ok(format!("/{}/{}{}", encode(self.bucket.as_bytes()), key.join("/"), query.unwrap_or_default()))
