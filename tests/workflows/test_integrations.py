@@ -210,3 +210,10 @@ def test_only_a_catcher_that_names_it_takes_a_task_that_cannot_run(api):
     assert caught_by("States.ALL").startswith("Quorate.Unsupported: ")
     assert caught_by("States.TaskFailed").startswith("Quorate.Unsupported: ")
     assert caught_by("Quorate.Unsupported") == "caught"
+
+
+def test_a_retrier_for_all_errors_takes_a_task_that_cannot_run(api):
+    failing = task("batch:submitJob", Parameters={}, Retry=[{"ErrorEquals": ["States.ALL"], "MaxAttempts": 1}])
+    execution = api.begin(api.create("retried", sequence(failing)), "run")
+    assert api.ended(execution)["error"] == "Quorate.Unsupported"
+    assert [event["type"] for event in api.history(execution)].count("TaskFailed") == 2

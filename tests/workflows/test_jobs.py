@@ -89,6 +89,32 @@ def test_a_container_that_fails_is_retried_with_another_client_token(api, aws):
     assert aws.bodies("StopTask") == []
 
 
+def test_a_container_that_never_started_fails_its_task(api, aws):
+    stopped = container("STOPPED")
+    stopped["tasks"][0].update(stopCode="EssentialContainerExited", containers=[{"exitCode": 0}, {"reason": "CannotStartContainerError"}])
+    aws.play({"RunTask": [container("PENDING")], "DescribeTasks": [stopped]})
+    assert api.ended(begin(api, ECS))["error"] == "States.TaskFailed"
+
+
+def test_no_job_is_submitted_while_a_node_of_the_previous_release_may_take_over(binary, folder, aws):
+    aws.play({SUBMIT: [{"jobId": "j-1"}], DESCRIBE: [batch_job("SUCCEEDED")], "PutItem": [{}], "SendMessage": [{}]})
+    held = Cluster(binary, folder, 1, settings=f"feature_level_max = 9\n{aws.settings}").up()
+    first = task("dynamodb:putItem", Parameters={"TableName": "t", "Item": {}}, Compensate=UNDO)
+    job = {**BATCH, "Compensate": {**UNDO, "Unknown": "UNDO_ANYWAY"}, "Catch": [{"ErrorEquals": ["States.ALL"], "Next": "S2"}]}
+    with StepFunctions(held) as api:
+        ended = api.ended(begin(api, first, job, {"Type": "Succeed"}))
+    assert ended["error"] == "Quorate.Unsupported"
+    assert "needs feature level 10" in ended["cause"]
+    assert [request.action for request in aws.received] == ["PutItem", "SendMessage"], "only the first step is done and undone"
+
+
+def test_a_name_from_the_input_cannot_leave_its_bucket_or_its_path(api, aws):
+    aws.play({})
+    for wrong in ({"Input": {"S3Uri": "s3://b/../other/k"}}, {"Input": {"S3Uri": "s3://../k"}}, {"ModelId": "..", "Body": {}}):
+        assert api.ended(begin(api, task("bedrock:invokeModel", Parameters={"ModelId": "m", **wrong})))["error"] == "States.Runtime"
+    assert aws.received == []
+
+
 def test_a_build_is_described_as_one_build(api, aws):
     aws.play({"StartBuild": [{"build": {"id": "b:1"}}], "BatchGetBuilds": [{"builds": [{"id": "b:1", "buildStatus": "SUCCEEDED"}]}]})
     ended = api.ended(begin(api, task("codebuild:startBuild.sync", Parameters={"ProjectName": "b"})))

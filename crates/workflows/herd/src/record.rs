@@ -18,7 +18,7 @@ const PAGE_BYTES: usize = 64 << 10;
 /// The feature level from which records have [`Version::SECOND`].
 const SECOND_VERSION_LEVEL: u32 = 7;
 /// The feature level from which records may have [`Version::THIRD`].
-const THIRD_VERSION_LEVEL: u32 = 10;
+pub(crate) const THIRD_VERSION_LEVEL: u32 = 10;
 
 /// An execution as it is stored. A node refuses a record of a later version, since its next step would drop what it does not know.
 #[derive(Clone, Default, Serialize, Deserialize)]

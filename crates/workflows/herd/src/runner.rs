@@ -11,7 +11,9 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use quorate_kv::Revision;
 use quorate_states_language::definition::{Pattern, Resource};
-use quorate_states_language::execution::{Call, CallFailure, Callee, Input, JOB_PREFIX, Start, Step, TaskId};
+use quorate_states_language::execution::{
+    Call, CallFailure, Callee, Input, JOB_PREFIX, Start, Step, TaskId, UNSUPPORTED,
+};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -28,6 +30,8 @@ const BATCH_EVENTS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 128 << 10;
 /// How long a runner pauses after it broke.
 const BROKEN_PAUSE: Duration = Duration::from_secs(30);
+/// The feature level from which every node can tell the handle of a job from the ARN of a child.
+const JOBS_LEVEL: u32 = 10;
 
 type Returned = (TaskId, Result<Value, CallFailure>);
 
@@ -170,6 +174,21 @@ impl Herd {
         Ok(())
     }
 
+    /// Turns a job away before it is submitted, if the next head might not be able to follow it.
+    async fn check_level(&self, resource: &Resource) -> Result<(), CallFailure> {
+        let is_sync = matches!(resource, Resource::Service { pattern: Pattern::Sync, .. });
+        if !is_sync || Callee::of(resource) != Callee::Aws {
+            return Ok(());
+        }
+        let level = self.wait_for_level(JOBS_LEVEL).await;
+        if level >= JOBS_LEVEL {
+            return Ok(());
+        }
+        let cause =
+            format!("a `.sync` job needs feature level {JOBS_LEVEL}, and the cluster is at {level}: upgrade all nodes");
+        Err(CallFailure::new(UNSUPPORTED, cause))
+    }
+
     /// Makes a call once. After an error it is made again.
     async fn call(&self, caller: &Caller, task: TaskId, call: Call) -> Result<Result<Value, CallFailure>, Error> {
         let tasks = self.tasks();
@@ -183,7 +202,11 @@ impl Herd {
                 let callee = Callee::of(&resource);
                 let invocation =
                     Invocation { role_arn, ..caller.invocation(resource, parameters, operation_id, attempt) };
-                return Ok(match tasks.invoke(invocation).await {
+                let outcome = match self.check_level(&invocation.resource).await {
+                    Ok(()) => tasks.invoke(invocation).await,
+                    Err(failure) => Err(failure),
+                };
+                return Ok(match outcome {
                     Err(failure) if caller.is_inherited => Err(failure.of_repeated_call(callee)),
                     outcome => outcome,
                 });

@@ -16,6 +16,7 @@ use crate::host::offload;
 use crate::layout::{self, Id};
 use crate::program::Parsed;
 use crate::record::Agenda;
+use crate::record::THIRD_VERSION_LEVEL;
 use crate::store::{is_at, put, written};
 use crate::time::sleep;
 use crate::{Error, Herd, Program, Record, lock};
@@ -24,7 +25,7 @@ use crate::{Error, Herd, Program, Record, lock};
 const TRIES_MAX: usize = 200;
 /// A step on more data than this runs on another thread, so that it delays no other execution.
 const SHORT_STEP_BYTES: usize = 32 << 10;
-/// How often, and with what pause, a start looks whether the feature level that it needs has come.
+/// How often, and with what pause, a start or a job looks whether the feature level that it needs has come.
 const LEVEL_CHECKS_MAX: usize = 30;
 const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 
@@ -148,15 +149,22 @@ impl Herd {
         Err(unknown.unwrap_or_else(contended))
     }
 
-    /// The version of a new record. A cluster that has just been founded needs a moment to reach the level for mocks.
+    /// The version of a new record.
     async fn version_for(&self, start: &Start) -> Result<Version, Error> {
+        let wanted = if start.mocks.is_some() { THIRD_VERSION_LEVEL } else { 0 };
+        let level = self.wait_for_level(wanted).await;
+        Record::version_for(start, level)
+    }
+
+    /// The feature level, after a short wait if it is below `wanted`: a cluster that has just been founded needs a moment to reach it.
+    pub(crate) async fn wait_for_level(&self, wanted: u32) -> u32 {
         for _ in 0..LEVEL_CHECKS_MAX {
-            if let Ok(version) = Record::version_for(start, self.0.cluster.level()) {
-                return Ok(version);
+            if self.0.cluster.level() >= wanted {
+                break;
             }
             sleep(LEVEL_PAUSE).await;
         }
-        Record::version_for(start, self.0.cluster.level())
+        self.0.cluster.level()
     }
 
     /// Reads an execution.

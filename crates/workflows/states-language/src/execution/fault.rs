@@ -83,17 +83,21 @@ impl Fault {
     }
 
     /// Whether an `ErrorEquals` applies.
-    pub fn matches(&self, errors: &[String]) -> bool {
+    fn matches(&self, errors: &[String]) -> bool {
         !self.is(RUNTIME)
             && errors.iter().any(|error| match error.as_str() {
-                // A handler that was written for the failures of a service must not hide that the service was never called.
-                "States.ALL" | "States.TaskFailed" if self.is(UNSUPPORTED) => false,
                 "States.ALL" => !self.is(DATA_LIMIT_EXCEEDED),
                 "States.TaskFailed" => !self.is(DATA_LIMIT_EXCEEDED) && !self.is(TIMEOUT),
                 "States.HeartbeatTimeout" if self.origin == Origin::Heartbeat => true,
                 WORKER_FAILED if self.is(WORKER_KILLED) => true,
                 error => self.is(error),
             })
+    }
+
+    /// Whether a catcher with this `ErrorEquals` applies. One that was written for the failures of a service must not hide that the
+    /// service was never called. A retrier hides nothing, and outlasts a head that has yet to get its settings.
+    pub fn is_caught_by(&self, errors: &[String]) -> bool {
+        if self.is(UNSUPPORTED) { errors.iter().any(|error| error == UNSUPPORTED) } else { self.matches(errors) }
     }
 
     /// The first retrier that applies. If it has no attempts left, no later one is asked.

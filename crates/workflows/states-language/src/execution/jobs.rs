@@ -6,7 +6,7 @@
 //! 2. The step that writes `TaskSubmitted` stores the handle. From then on every head waits for that job, and submits no other.
 //! 3. An attempt that is given up stops its job, as the module `children` describes.
 //!
-//! A release that knows no jobs takes a handle for an execution that has expired, and fails the task with an unknown outcome.
+//! A release that knows no jobs would take a handle for a child's ARN, so the engine submits none below feature level 10.
 //!
 //! Rejected: one call that submits and waits, because the next head would submit the job again.
 

@@ -43,7 +43,7 @@ impl Run<'_, '_> {
             Kind::Map(_) => drop(self.emit(id, "MapStateFailed", Details::NONE)),
             _ => {} // the task's own event has told of the failure
         }
-        let fault = match state.catchers.iter().find(|catcher| fault.matches(&catcher.errors)) {
+        let fault = match state.catchers.iter().find(|catcher| fault.is_caught_by(&catcher.errors)) {
             Some(catcher) => match self.frame(id, Extra::Nothing, |frame| frame.catch(catcher, &fault)) {
                 Ok(exit) => {
                     self.remove_fork(id);

@@ -21,7 +21,7 @@ use self::Verdict::{NotDone, TurnedAway, Unknown};
 use super::CallFailure;
 use crate::definition::Resource;
 
-/// The error of a task that this cluster cannot run. Only an `ErrorEquals` that names it matches it.
+/// The error of a task that this cluster cannot run. Only a catcher that names it catches it.
 pub const UNSUPPORTED: &str = "Quorate.Unsupported";
 /// The error of `quorate worker` for a command that a signal has ended.
 pub const WORKER_KILLED: &str = "Quorate.Worker.Killed";

@@ -230,7 +230,7 @@ impl Test<'_, '_> {
                 status = "RETRIABLE";
             }
         }
-        let catcher = state.catchers.iter().position(|catcher| fault.matches(&catcher.errors));
+        let catcher = state.catchers.iter().position(|catcher| fault.is_caught_by(&catcher.errors));
         if let Some(index) = catcher.filter(|_| status == "FAILED") {
             details.insert("catchIndex".into(), index.into());
             match self.frame.catch(&state.catchers[index], &fault) {
