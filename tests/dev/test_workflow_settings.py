@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 import tomllib
-from rig import Dev, attempt
+from rig import Dev, Process, attempt
 
 LOOPBACK = ["http://127.0.0.1:*", "http://localhost:*"]
 ACCOUNT = "123456789012"
@@ -65,3 +65,10 @@ def test_names_stand_for_the_account_that_is_set_and_the_earlier_account_stays_r
     assert dev.quorate("workflow", "start", old, "--follow").strip() == '"old"'
     listed = dev[0].do("GET /v1/workflows").json()["stateMachines"]
     assert [machine["stateMachineArn"] for machine in listed] == [old, f"{home}:stateMachine:order"]
+
+
+def test_a_worker_that_waits_for_its_cluster_stops_cleanly(binary, folder):
+    absent = f"127.0.0.1:{Dev(binary, folder, 1)[0].port}"
+    with Process(folder / "worker.log").spawn(binary, "--endpoints", absent, "--timeout", "200ms", "worker", "pack", "--", "true") as worker:
+        worker.says("Trying again")
+        assert worker.stop() == 0

@@ -133,6 +133,9 @@ def test_the_errors_of_lambda_have_their_names_and_causes(api, server):
     assert failure(200, failed, b'{"errorType": "Own"}') == ("Own", '{"errorType": "Own"}')
     error, cause = failure(200, failed, b'{"errorMessage": "late"}')
     assert error == "Lambda.Unknown" and cause.endswith('Returned payload: {"errorMessage": "late"}')
+    server.answers.append((403, {"x-amzn-ErrorType": "AccessDeniedException", "x-amzn-RequestId": "r1"}, b'{"Message": "No"}'))
+    denied = outcome(api, {"Type": "Task", "Resource": f"{FUNCTION}f"})
+    assert denied == ("Lambda.AWSLambdaException", "No (Service: Lambda, Status Code: 403, Request ID: r1) (SDK Attempt Count: 1)")
 
 
 def test_without_a_lambda_endpoint_functions_are_invoked_with_a_signature(binary, folder, server):

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
+use quorate_server::interrupted;
 use quorate_timing::duration::some_seconds;
 use quorate_worker::{Report, WorkerSettings, is_program};
 use serde_json::json;
@@ -53,7 +54,10 @@ pub async fn worker(remote: &Remote, args: WorkerArgs) -> anyhow::Result<()> {
     // Otherwise a mistyped command would fail every task that waits.
     ensure!(is_program(&args.run[0]), "cannot run {}: there is no such program", args.run[0].display());
     let service = Service::new(remote);
-    service.wait_for_account().await?;
+    tokio::select! {
+        learned = service.wait_for_account() => learned?,
+        () = interrupted() => return Ok(()),
+    }
     let output = remote.output;
     let settings = WorkerSettings {
         activity_arn: arn("activity", &args.activity),

@@ -41,11 +41,21 @@ impl Client {
     /// `broken` is the error of a connection that fails. No cause has more of the URL than its host and port.
     pub async fn send(
         &self,
-        mut request: Request<Bytes>,
+        request: Request<Bytes>,
         within: Duration,
         broken: &str,
     ) -> Result<Response<Bytes>, CallFailure> {
         let _permit = self.requests.acquire().await;
+        self.send_at_once(request, within, broken).await
+    }
+
+    /// The same without waiting behind other requests, which may take minutes. The caller must bound its requests itself.
+    pub async fn send_at_once(
+        &self,
+        mut request: Request<Bytes>,
+        within: Duration,
+        broken: &str,
+    ) -> Result<Response<Bytes>, CallFailure> {
         let uri = request.uri().clone();
         let origin = Origin::of(&uri).ok_or_else(|| invalid("the address has no scheme http or https"))?;
         let tls = (origin.scheme == "https").then_some(self.tls.as_ref());
@@ -66,6 +76,30 @@ impl Client {
             Ok(Err(error @ Error::TooLong(_))) => Err(CallFailure::unknown(DATA_LIMIT_EXCEEDED, error)),
             Ok(Err(error)) => Err(cut(&error)),
             Err(elapsed) => Err(cut(&elapsed)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_node::config::ConnectionConfig;
+    use tokio::net::TcpListener;
+
+    use super::super::credentials::Credentials;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_token_is_fetched_while_tasks_use_all_requests() {
+        let server = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let url = format!("http://{}", server.local_addr().expect("it is bound"));
+        let config =
+            ConnectionConfig { origins: vec![url.clone()], token_endpoint: Some(url), ..ConnectionConfig::default() };
+        let credentials = Credentials::new("crm", &config).expect("valid settings");
+        let client = Client::new(&WorkflowsConfig::default()).expect("valid settings");
+        client.requests.forget_permits(REQUESTS_MAX);
+        tokio::select! {
+            _ = credentials.bearer(&client, None) => panic!("the token's server was not asked"),
+            _ = server.accept() => {}
         }
     }
 }

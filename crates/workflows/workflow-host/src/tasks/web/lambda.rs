@@ -22,7 +22,7 @@ use quorate_aws::{Raw, Refusal};
 use quorate_herd::Invocation;
 use quorate_sigv4::encode;
 use quorate_states_language::definition::Resource;
-use quorate_states_language::execution::{CallFailure, Verdict};
+use quorate_states_language::execution::{CallFailure, Callee, Verdict};
 use quorate_states_language::json::{self, DATA_BYTES_MAX};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -198,8 +198,8 @@ impl LambdaTask {
 fn function_failure(report: String) -> CallFailure {
     let parsed = json::parse(&report).unwrap_or_default();
     match parsed["errorType"].as_str().filter(|name| !name.is_empty()) {
-        // The function passes on the failure of another one, so the name does not say that nothing has run.
-        Some(name) if name.starts_with("Lambda.") => CallFailure::unknown(name, report),
+        // The function may pass on an error that would say, from Lambda or from this node, that nothing has run.
+        Some(name) if Callee::Worker.verdict(name) == Verdict::Unknown => CallFailure::unknown(name, report),
         Some(name) => CallFailure::new(name, report),
         None => {
             let cause = "The cause could not be determined because Lambda did not return an error type.";
@@ -225,7 +225,7 @@ fn service_failure(answer: &Response<Bytes>, resource: &Resource) -> CallFailure
     let id = request_id.as_deref().unwrap_or("null");
     // AWS calls the two kinds of resources with different generations of its SDK.
     let cause = if let Resource::Lambda(_) = resource {
-        format!("{message} (Service: Lambda, Status Code: {status}, Request ID: {id})")
+        format!("{message} (Service: Lambda, Status Code: {status}, Request ID: {id}) (SDK Attempt Count: 1)")
     } else {
         let code = if is_exception { &code } else { name };
         format!(
@@ -244,4 +244,20 @@ fn header<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
 
 fn text_of(answer: &Response<Bytes>) -> String {
     String::from_utf8_lossy(answer.body()).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_function_that_passes_on_a_refusal_may_have_had_an_effect() {
+        let is_unknown = |name: &str| function_failure(format!(r#"{{"errorType": "{name}"}}"#)).is_unknown;
+        assert!(
+            ["Lambda.TooManyRequestsException", "States.Permissions", "Quorate.Unavailable"]
+                .into_iter()
+                .all(is_unknown)
+        );
+        assert!(!is_unknown("InsufficientFunds"));
+    }
 }
