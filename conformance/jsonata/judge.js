@@ -80,6 +80,7 @@ function expressible(_name, value) {
 async function answer(expression, bindings) {
   met = new Set();
   if (/#\$\w+(\[.*\])?\[\]/.test(expression)) met.add("arrays after an index"); // the parser forgets it
+  if (/\*\*.*~> \|/.test(expression)) met.add("nested targets");
   try {
     const parsed = jsonata(expression, { RegexEngine: WatchedPattern });
     parsed.assign(Symbol.for("jsonata.__evaluate_exit"), watchValue);

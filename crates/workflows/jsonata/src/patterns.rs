@@ -45,6 +45,7 @@ thread_local! {
 }
 
 /// Escapes each `/` within the brackets or parentheses of a regular expression, where the library would take it for the end.
+/// It also wraps a field that is named like an operator, after which the library would take a division for a regular expression.
 pub(crate) fn escape_slashes(expression: &str) -> String {
     let mut escaped = String::new();
     let (mut rest, mut expects_operand) = (expression, true);
@@ -63,10 +64,12 @@ pub(crate) fn escape_slashes(expression: &str) -> String {
             _ => first.len_utf8(),
         };
         let (token, after) = rest.split_at(length);
+        let is_operator = matches!(token, "and" | "or" | "in");
+        let is_field = is_operator && escaped.ends_with('.') && after.trim_start().starts_with('/');
         if !first.is_whitespace() && !token.starts_with("/*") {
-            expects_operand = "([{,;:=<>+-&?".contains(first) || matches!(token, "and" | "or" | "in");
+            expects_operand = "([{,;:=<>+-&?".contains(first) || is_operator && !is_field;
         }
-        escaped.push_str(token);
+        escaped.extend(if is_field { ["(`", token, "`)"] } else { ["", token, ""] });
         rest = after;
     }
     escaped

@@ -197,7 +197,11 @@ impl Worker {
         let died_of = |signal: Signal| status.signal() == Some(signal.as_raw());
         if died_of(Signal::XCPU) {
             Death::Deserved(format!("The expression used more than {CPU_SECONDS_MAX} second of processor time."))
-        } else if died_of(Signal::ABORT) || died_of(Signal::SEGV) || status.code() == Some(PANIC) {
+        } else if status.code() == Some(PANIC) {
+            Death::Deserved(
+                "The expression cannot be evaluated. A function may have an argument that is out of range.".into(),
+            )
+        } else if died_of(Signal::ABORT) || died_of(Signal::SEGV) {
             let mebibytes = MEMORY_BYTES_MAX >> 20;
             Death::Deserved(format!(
                 "The expression needs more than {mebibytes} MiB of memory, or is nested too deeply."

@@ -22,12 +22,13 @@ const NAMES: &str = "abs append assert average base64decode base64encode boolean
     trim type uppercase zip";
 
 /// The library's functions that replacements call, with `__library_` before their names.
-const ORIGINALS: [&str; 12] = [
+const ORIGINALS: [&str; 13] = [
     "contains",
     "count",
     "exists",
     "filter",
     "formatBase",
+    "formatInteger",
     "fromMillis",
     "match",
     "reduce",
@@ -43,7 +44,7 @@ pub(crate) type Native = fn(&[JValue]) -> Result<JValue, String>;
 /// The name of a function, and its definition.
 pub(crate) struct Replacement(&'static str, &'static str);
 
-static REPLACEMENTS: [Replacement; 12] = [
+static REPLACEMENTS: [Replacement; 13] = [
     Replacement("clone", "function($value)<(oa)-:o> { $value }"),
     Replacement("decodeUrl", "function($text)<s-:s> { $__decode_url($text) }"),
     Replacement("decodeUrlComponent", "function($text)<s-:s> { $__decode_component($text) }"),
@@ -56,6 +57,7 @@ static REPLACEMENTS: [Replacement; 12] = [
             $__library_formatBase($__library_round($value), $__library_exists($radix) ? $__library_round($radix) : 10)
         }",
     ),
+    Replacement("formatInteger", "function($value, $picture)<n-s:s> { $__library_formatInteger($__finite($value), $picture) }"),
     Replacement(
         "fromMillis",
         "function($at, $picture, $zone)<n-s?s?:s> { $__library_fromMillis($at - $at % 1, $picture, $zone) }",
@@ -146,11 +148,21 @@ pub(crate) fn evaluator(mut context: Context) -> Evaluator {
     let instant = Evaluator::new().evaluate(&millis, &JValue::Undefined).expect("$millis takes no arguments");
     context.bind("__instant".into(), instant);
     let mut evaluator = Evaluator::with_context(context);
-    for (name, native) in patterns::NATIVES.into_iter().chain(urls::NATIVES).chain([("__trim", trim as Native)]) {
+    for (name, native) in
+        patterns::NATIVES.into_iter().chain(urls::NATIVES).chain([("__trim", trim as Native), ("__finite", finite)])
+    {
         let call = move |arguments: &[JValue]| native(arguments).map_err(EvaluatorError::EvaluationError);
         evaluator.register_fn(name, call).expect("the library has none of these names");
     }
     evaluator
+}
+
+/// The library would overflow its stack when it spells any other number.
+fn finite(arguments: &[JValue]) -> Result<JValue, String> {
+    match arguments.first() {
+        Some(JValue::Number(number)) if !number.is_finite() => Err(format!("D1001: Number out of range: {number}")),
+        value => Ok(value.cloned().unwrap_or(JValue::Undefined)),
+    }
 }
 
 /// JSONata takes only four characters for white space.

@@ -52,6 +52,19 @@ fn no_changed_expression_or_timestamp_panics() {
 }
 
 #[test]
+fn no_pattern_of_a_filter_panics() {
+    let pieces: Vec<_> = r"a é 😀 . * + ? {2} {0, } | ( ) (?i) (?x) (?m: (?= (?<! (?<n> [ [^ ] - && ^ $ # \ \Q \E \b \Z \w \x \u00e9 \p \p{N}"
+        .split(' ')
+        .collect();
+    let (mut random, data, mut valid_count) = (Random(3), serde_json::json!(["", "aa", "É😀\r\n", 1]), 0);
+    for _ in 0..20_000 {
+        let pattern: String = (0..random.below(8)).map(|_| pieces[random.below(pieces.len())]).collect();
+        valid_count += usize::from(expressions::evaluate(&format!("$[?(@ =~ /{pattern}/iu)]"), &data).is_some());
+    }
+    assert!(valid_count > 1000, "only {valid_count} were evaluated");
+}
+
+#[test]
 fn a_changed_definition_is_refused_with_a_reason_or_has_all_its_states() {
     let values: Vec<Value> = definitions::cases().filter_map(|(_, text)| serde_json::from_str(&text).ok()).collect();
     let mut random = Random(2);

@@ -66,7 +66,8 @@ fn a_filter_matches_other_values_as_jayway_does() {
 fn a_pattern_that_cannot_be_matched_is_refused() {
     let deep = format!("/{}a{}/", "(".repeat(40), ")".repeat(40));
     let refused = r"/(a)\1/ /a*+/ /(?>a)/ /a/U /a/g /\p{IsGreek}/ /\h/ /(a/ /a)/ /[a/ /[b-a]/ /*/ /a{2,1}/ /a{/ /a 'a'";
-    for pattern in refused.split(' ').chain([&*deep]) {
+    let repeated = format!("/a*{}/", r"\Q\E*".repeat(100_000));
+    for pattern in refused.split(' ').chain([&*deep, &*repeated]) {
         assert_eq!(selects(&format!("@.v =~ {pattern}"), &"a".into()), None, "{pattern}");
     }
 }
@@ -75,9 +76,24 @@ fn a_pattern_that_cannot_be_matched_is_refused() {
 fn a_pattern_cannot_take_more_than_the_budget() {
     assert_eq!(selects("@.v =~ /(a+)+b/", &"a".repeat(200).into()), Some(false));
     assert_eq!(selects("@.v =~ /.*b.*/", &"ab".repeat(100_000).into()), Some(true));
-    for pattern in ["/((a?){99999}){99999}/", "/((?=.*b).)*/"] {
+    let nested = format!("/[{}a]*b/", format!("{}x{}", "[".repeat(30), "]".repeat(30)).repeat(10));
+    for pattern in ["/((a?){99999}){99999}/", "/((?=.*b).)*/", &nested] {
         let outcome = evaluate(&format!("$[?(@ =~ {pattern})]"), &json!(["a".repeat(100_000) + "b"]));
         assert_eq!(outcome.expect("it parses").expect_err("it is too much").error, "States.DataLimitExceeded");
+    }
+}
+
+#[test]
+fn a_field_that_is_named_like_an_operator_can_be_divided() {
+    let expression = "{'in': 8}.in / 2 + {'or': 6}.or/2";
+    assert_eq!(check_here(expression), Ok(()));
+    assert_eq!(evaluate_here(expression, &Map::new()), Ok(Some(7.into())));
+}
+
+#[test]
+fn a_number_that_is_not_finite_has_no_words() {
+    for expression in ["$formatInteger(0 / 0, 'w')", "$formatInteger(1 / 0, 'w')"] {
+        assert!(evaluate_here(expression, &Map::new()).is_err_and(|reason| reason.contains("D1001")), "{expression}");
     }
 }
 

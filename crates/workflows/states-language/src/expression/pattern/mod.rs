@@ -100,7 +100,7 @@ impl Node {
         match self {
             Self::One(class, case, cost) => {
                 evaluation.pay(starts.len().saturating_mul(*cost))?;
-                starts.retain(|at| text.get(*at).is_some_and(|character| class.has(*character, *case)));
+                starts.retain(|at| text.get(*at).is_some_and(|character| class.has(case.variants(*character))));
                 Ok(starts.into_iter().map(|at| at + 1).collect())
             }
             Self::Anchor(anchor) => {
@@ -155,23 +155,22 @@ impl Node {
 }
 
 impl Class {
-    fn has(&self, character: char, case: Case) -> bool {
+    fn has(&self, variants: [char; 3]) -> bool {
         match self {
-            Self::Range(first, last) => {
-                case.variants(character).iter().any(|variant| (first..=last).contains(&variant))
-            }
-            Self::Test(test) => case.variants(character).into_iter().any(test),
-            Self::Not(class) => !class.has(character, case),
-            Self::Any(classes) => classes.iter().any(|class| class.has(character, case)),
-            Self::All(classes) => classes.iter().all(|class| class.has(character, case)),
+            Self::Range(first, last) => variants.iter().any(|variant| (first..=last).contains(&variant)),
+            Self::Test(test) => variants.into_iter().any(test),
+            Self::Not(class) => !class.has(variants),
+            Self::Any(classes) => classes.iter().any(|class| class.has(variants)),
+            Self::All(classes) => classes.iter().all(|class| class.has(variants)),
         }
     }
 
     fn cost(&self) -> usize {
         match self {
-            Self::Range(..) | Self::Test(_) => POSITION_COST,
-            Self::Not(class) => class.cost(),
-            Self::Any(classes) | Self::All(classes) => classes.iter().map(Self::cost).sum(),
+            Self::Range(..) => POSITION_COST,
+            Self::Test(_) => VISIT_COST, // it may search Unicode's tables
+            Self::Not(class) => POSITION_COST + class.cost(),
+            Self::Any(classes) | Self::All(classes) => POSITION_COST + classes.iter().map(Self::cost).sum::<usize>(),
         }
     }
 }

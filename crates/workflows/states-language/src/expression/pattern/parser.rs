@@ -113,9 +113,10 @@ fn alternatives(cursor: &mut Cursor, mut flags: Flags) -> Result<Node, String> {
         } else if cursor.take("\\Q") {
             let (quoted, rest) = cursor.rest.split_once("\\E").unwrap_or((cursor.rest, ""));
             cursor.rest = rest;
-            parts.extend(quoted.chars().map(|one| flags.one(Class::Range(one, one))));
-            // A quantifier repeats only the last character.
-            if let Some(last) = parts.pop() {
+            let mut characters = quoted.chars().map(|one| flags.one(Class::Range(one, one)));
+            // A quantifier repeats only the last character, and never an earlier part: repetitions would nest without a limit.
+            if let Some(last) = characters.next_back() {
+                parts.extend(characters);
                 parts.push(quantified(cursor, last, flags)?);
             }
         } else if let Some(atom) = atom(cursor, &mut flags)? {
