@@ -100,6 +100,14 @@ def test_a_start_without_its_case_is_refused(api, cluster, mocked, callee):
     assert api.call("ListExecutions", stateMachineArn=target.removesuffix("#Case"))["executions"] == callee.requests == []
 
 
+@pytest.mark.parametrize("stray", ["s0", "S1", "S0 (undo)", "S0 (reader)"])
+def test_a_case_with_a_name_that_answers_nothing_is_refused(api, cluster, mocked, callee, stray):
+    target = mocked("stray", sequence(FUNCTION, {"Type": "Succeed"}), {stray: returns(1)})
+    with pytest.raises(RefusedError, match="which is no task of the definition"):
+        cluster[0].quorate("workflow", "start", "stray#Case")
+    assert api.call("ListExecutions", stateMachineArn=target.removesuffix("#Case"))["executions"] == callee.requests == []
+
+
 def test_a_mocked_operation_is_neither_recorded_nor_really_undone(api, mocked, callee):
     paid = {**FUNCTION, "OperationId": "pay-1", "Compensate": {"Resource": FUNCTION["Resource"]}}
     execution = start(api, mocked("saga", sequence(paid, {"Type": "Fail"}), {"S0": returns("mock")}))

@@ -30,13 +30,13 @@ def test_an_alias_leads_to_published_versions(cluster, workflow):
         assert workflow("version", "publish", "shop") == f"shop:{number}"
     assert [line.split()[0] for line in workflow("version", "list", "shop").splitlines()[1:]] == ["shop:2", "shop:1"]
     for versions, output in ((["shop:1"], "1"), (["1=0", "2=100"], "2")):
-        workflow("alias", "set", "shop", "live", *versions)
+        workflow("alias", "create", "shop", "live", *versions)
         assert workflow("start", "shop:live", "--follow") == output
-    assert workflow("alias", "set", "shop", "live", "1=90", "2=10") == "shop:live leads to 1=90 2=10"
+    assert workflow("alias", "create", "shop", "live", "1=90", "2=10") == "shop:live leads to 1=90 2=10"
     assert "1=90 2=10" in workflow("alias", "list", "shop")
     for versions, reason in ((["3"], "no such version"), (["1=90"], "add up to 100")):
         with pytest.raises(RefusedError, match=reason):
-            workflow("alias", "set", "shop", "live", *versions)
+            workflow("alias", "create", "shop", "live", *versions)
     foreign = {"routingConfiguration": [{"stateMachineVersionArn": f"{ARN}:stateMachine:shop:1", "weight": 100}]}
     assert cluster[0].request("PUT /v1/workflows/other/aliases/next", foreign).status == 400
     assert workflow("alias", "delete", "shop", "live") == "deleted live"
@@ -96,3 +96,11 @@ def test_a_reader_shows_what_its_pointer_selects(api):
     state = json.dumps({"Type": "Map", "ItemReader": reader, "ItemProcessor": processor, "End": True})
     given = {"mock": {"result": "[]"}, "stateConfiguration": {"mapItemReaderData": '{"rows": [1, 2]}'}, "inspectionLevel": "DEBUG"}
     assert api.call("TestState", definition=state, **given)["inspectionData"]["afterItemsPointer"] == "[1,2]"
+
+
+@pytest.mark.parametrize("name", ["kept.json", "kept.yaml"])
+def test_a_definition_in_json_is_sent_as_it_is_written(cluster, workflow, folder, name):
+    text = '{"StartAt":\t"A",\r\n "States": {"A": {"Type": "Pass", "Result": ["${A} $${B} ${!C} \\ud83d\\ude00", 1.0], "End": true}}}\n'
+    (folder / name).write_bytes(text.encode())
+    workflow("create", "kept", str(folder / name))
+    assert json.loads(workflow("show", "kept", "--output", "json"))["definition"] == text

@@ -18,6 +18,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::definition::{Definition, Kind};
 use crate::json;
 
 /// The size of a mock file.
@@ -64,11 +65,12 @@ pub enum NoTestCase {
 }
 
 impl TestCase {
-    /// Takes the case `name` of the state machine `machine` from a mock file.
+    /// Takes the case `name` of the state machine `machine` from a mock file. Each name in it must answer something in the
+    /// `definition`, since the task that a misspelled name was meant for would make its real call.
     ///
     /// # Errors
     /// See [`NoTestCase`].
-    pub fn read(file: &Value, machine: &str, name: &str) -> Result<Self, NoTestCase> {
+    pub fn read(file: &Value, machine: &str, name: &str, definition: &Definition) -> Result<Self, NoTestCase> {
         let case = &file["StateMachines"][machine]["TestCases"][name];
         if case.is_null() {
             let names = test_case_names(file, machine);
@@ -79,17 +81,15 @@ impl TestCase {
         }
         let flawed = |reason| NoTestCase::Flawed(format!("The test case '{name}' is not valid: {reason}"));
         let states = responses_by_state(case, &file["MockedResponses"]).map_err(flawed)?;
+        if let Some(stray) = states.keys().find(|state| !can_mock(definition, state)) {
+            return Err(flawed(format!("it mocks '{stray}', which is no task of the definition")));
+        }
         Ok(Self { name: name.into(), states })
     }
 
     /// A case that mocks nothing.
     pub fn empty(name: &str) -> Self {
         Self { name: name.into(), states: BTreeMap::new() }
-    }
-
-    /// The states that have responses.
-    pub fn states(&self) -> impl Iterator<Item = &str> {
-        self.states.keys().map(String::as_str)
     }
 
     pub(crate) fn mocks(&self, state: &str) -> bool {
@@ -114,6 +114,14 @@ pub fn test_case_names<'f>(file: &'f Value, machine: &str) -> Vec<&'f str> {
 
 fn names(object: &Value) -> Vec<&str> {
     object.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect()
+}
+
+/// Whether an execution can ever ask its test case for this name.
+fn can_mock(definition: &Definition, name: &str) -> bool {
+    let kind = |suffix: &str| Some(&definition.states.get(name.strip_suffix(suffix)?)?.kind);
+    ["", " (compensation)", " (resolution)"].into_iter().any(|suffix| matches!(kind(suffix), Some(Kind::Task(_))))
+        || matches!(kind(" (reader)"), Some(Kind::Map(map)) if map.item_reader.is_some())
+        || matches!(kind(" (writer)"), Some(Kind::Map(map)) if map.result_writer.is_some())
 }
 
 fn responses_by_state(case: &Value, responses: &Value) -> Result<BTreeMap<String, Vec<Numbered>>, String> {

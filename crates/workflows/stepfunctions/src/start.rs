@@ -113,7 +113,7 @@ impl Api {
             return Err(Exception::wrong_machine_type());
         }
         let mocks = match case {
-            Some(case) => Some(self.test_case(target.name, case).await?),
+            Some(case) => Some(self.test_case(target.name, case, &runnable.program.definition).await?),
             None => None,
         };
         // Only under a name that somebody chose can there be another request's execution.

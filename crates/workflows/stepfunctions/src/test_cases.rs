@@ -22,17 +22,23 @@ impl Api {
         Self { mock_file: mock_file.map(Arc::from), ..self }
     }
 
-    pub(crate) async fn test_case(&self, machine: &str, name: &str) -> Result<Arc<TestCase>, Exception> {
+    pub(crate) async fn test_case(
+        &self,
+        machine: &str,
+        name: &str,
+        definition: &str,
+    ) -> Result<Arc<TestCase>, Exception> {
         let Some(path) = self.mock_file.clone() else {
             let advice = "Set mock_file in [workflows], or SFN_MOCK_CONFIG";
             return Err(missing(&format!("This node has no mock file for the test case '{name}'. {advice}")));
         };
+        let definition = self.valid_definition(definition, false).await?;
         let permit = self.parses.clone().acquire_owned().await.expect("nobody closes the semaphore");
         let (machine, name) = (machine.to_owned(), name.to_owned());
         let read = self.herd.with_host(move |_| {
             let _permit = permit; // the thread goes on if the request is dropped
             let file = read(&path).map_err(|reason| missing(&format!("The mock file cannot be read: {reason}")))?;
-            TestCase::read(&file, &machine, &name).map_err(|reason| match reason {
+            TestCase::read(&file, &machine, &name, &definition).map_err(|reason| match reason {
                 NoTestCase::Missing(message) => missing(&message),
                 NoTestCase::Flawed(message) => Exception::validation(excerpt(&message)),
             })

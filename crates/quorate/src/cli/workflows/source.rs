@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use quorate_states_language::definition::DEFINITION_BYTES_MAX;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::service::note;
@@ -109,11 +110,15 @@ fn data_in(text: &str) -> anyhow::Result<Value> {
     Ok(yaml::parse(text, &mut str::to_owned)?)
 }
 
-/// Whatever is not clearly YAML counts as JSON, and gets that parser's diagnostics.
+/// Whatever is not clearly YAML counts as JSON, and gets that parser's diagnostics. Valid JSON stays as it is written, under any name.
 fn is_yaml(file: &Path, text: &str) -> bool {
     let is_field = |line: &str| ["StartAt:", "States:", "Type:"].iter().any(|key| line.trim_start().starts_with(key));
     let is_named = file.extension().is_some_and(|it| it.eq_ignore_ascii_case("yaml") || it.eq_ignore_ascii_case("yml"));
-    is_named || !text.trim_start().starts_with('{') && text.lines().any(is_field)
+    if text.trim_start().starts_with('{') {
+        is_named && serde_json::from_str::<IgnoredAny>(text).is_err()
+    } else {
+        is_named || text.lines().any(is_field)
+    }
 }
 
 /// With indentation for people, unless that makes it too large.

@@ -18,7 +18,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 
 use super::machines::{invalid, parse, role_arn, sandbox};
-use super::service::{Service, note};
+use super::service::Service;
 use super::source::{DefinitionFile, read_data};
 use super::{Type, arn, history, read_input, unique_name, word};
 use crate::cli::shared::{Line, Output};
@@ -95,11 +95,10 @@ struct Expectation {
 pub(super) fn run(service: &Service, test: &Test) -> anyhow::Result<()> {
     let (source, kind) = (test.definition.read()?, Type::of(test.express));
     let definition = parse(&source.text, kind).map_err(|flaws| invalid(&source.name, &flaws))?;
-    let (machine, cases) = test.cases()?;
+    let (machine, cases) = test.cases(&definition)?;
     ensure!(test.graph.is_none() || cases.len() == 1, "--graph draws one case: choose it with --case");
     let (mut reports, mut lines, mut host) = (Vec::new(), Vec::new(), sandbox());
     for (case, expectation) in cases {
-        warn_of_unknown_states(&case, &definition);
         let name = case.name.clone();
         let now = clock::wall_ms();
         let run = test_run(&definition, start(&machine, kind, case, &expectation), now, &mut host);
@@ -124,7 +123,7 @@ pub(super) fn run(service: &Service, test: &Test) -> anyhow::Result<()> {
 
 impl Test {
     /// The name of the state machine, and the cases to run.
-    fn cases(&self) -> anyhow::Result<(String, Vec<(TestCase, Expectation)>)> {
+    fn cases(&self, definition: &Definition) -> anyhow::Result<(String, Vec<(TestCase, Expectation)>)> {
         let flags = self.expectation()?;
         let Some(path) = &self.mocks else {
             return Ok((self.machine.clone().unwrap_or_else(|| "test".into()), vec![(TestCase::empty("test"), flags)]));
@@ -142,7 +141,7 @@ impl Test {
         let names = if self.cases.is_empty() { all } else { self.cases.iter().map(String::as_str).collect() };
         let mut cases = Vec::new();
         for name in names {
-            let case = TestCase::read(&file, &machine, name)
+            let case = TestCase::read(&file, &machine, name, definition)
                 .map_err(|(NoTestCase::Missing(reason) | NoTestCase::Flawed(reason))| anyhow!(reason))?;
             let written = expectations.as_ref().and_then(|all| all.get(name)).filter(|written| !written.is_null());
             let written = written.map(|written| serde_json::from_str(&written.to_string())).transpose();
@@ -222,15 +221,6 @@ fn read_expectations(path: &Path, cases: &[&str]) -> anyhow::Result<Map<String, 
 /// Tells a member that is null from one that is absent.
 fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(deserializer).map(Some)
-}
-
-fn warn_of_unknown_states(case: &TestCase, definition: &Definition) {
-    for name in case.states() {
-        let state = name.strip_suffix(')').and_then(|rest| rest.rsplit_once(" (")).map_or(name, |(state, _)| state);
-        if !definition.states.contains_key(name) && !definition.states.contains_key(state) {
-            note(&format!("the case {} mocks '{name}', which is no state of the definition", case.name));
-        }
-    }
 }
 
 fn start(machine: &str, kind: Type, case: TestCase, expectation: &Expectation) -> Start {

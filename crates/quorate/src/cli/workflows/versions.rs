@@ -12,8 +12,8 @@ pub(super) const VERSION_EXAMPLES: &str = "Examples:
   quorate workflow start order:3";
 
 pub(super) const ALIAS_EXAMPLES: &str = "Examples:
-  quorate workflow alias set order live 2
-  quorate workflow alias set order live 2=90 3=10     a tenth of the executions runs version 3
+  quorate workflow alias create order live 2
+  quorate workflow alias create order live 2=90 3=10     a tenth of the executions runs version 3
   quorate workflow alias list order
   quorate workflow start order:live
   quorate workflow alias delete order live";
@@ -46,7 +46,7 @@ pub enum VersionCommand {
 pub enum AliasCommand {
     /// Create an alias, or lead it to other versions.
     #[command(after_help = ALIAS_EXAMPLES)]
-    Set {
+    Create {
         /// The state machine.
         machine: String,
         /// The name of the alias.
@@ -92,8 +92,8 @@ pub(super) async fn version(service: &Service, command: VersionCommand) -> anyho
 
 pub(super) async fn alias(service: &Service, command: AliasCommand) -> anyhow::Result<()> {
     match command {
-        AliasCommand::Set { machine, name, versions, description } => {
-            set_alias(service, &arn("stateMachine", &machine), &name, &versions, description).await
+        AliasCommand::Create { machine, name, versions, description } => {
+            create_alias(service, &arn("stateMachine", &machine), &name, &versions, description).await
         }
         AliasCommand::List { machine } => list_aliases(service, &arn("stateMachine", &machine)).await,
         AliasCommand::Delete { machine, name } => {
@@ -110,7 +110,7 @@ pub(super) async fn alias(service: &Service, command: AliasCommand) -> anyhow::R
     }
 }
 
-async fn set_alias(
+async fn create_alias(
     service: &Service,
     machine_arn: &str,
     name: &str,
@@ -158,7 +158,7 @@ async fn list_aliases(service: &Service, machine_arn: &str) -> anyhow::Result<()
     service.print(&answer, table(&["alias", "versions", "updated", "description"], &answer["stateMachineAliases"], row))
 }
 
-/// The routes of an alias as `set` takes them.
+/// The routes of an alias as `create` takes them.
 fn shares(routes: &Value) -> String {
     let share = |route: &Value| {
         let arn = word(&route["stateMachineVersionArn"]);
