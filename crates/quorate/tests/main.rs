@@ -4,6 +4,7 @@ mod client_failures;
 mod client_keys;
 mod client_library;
 mod client_manual;
+mod client_workers;
 mod cluster;
 mod command_line;
 mod etcd_calls;

@@ -2,7 +2,7 @@
 //!
 //! The node may die between that step and its answer. So a claim is at first *unconfirmed*. The node confirms it shortly after it has
 //! answered, unless the worker has finished by then. A claim that stays unconfirmed is released, and the task is offered again with the
-//! same token and operation id.
+//! same token and operation id. Its worker may have begun it, so its operation is in doubt from then on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,7 +168,7 @@ impl Record {
     pub(crate) fn release_unconfirmed(&mut self, step: &mut Step<'_>) {
         let now = step.now;
         for (task, _) in self.unconfirmed.extract_if(.., |(_, at)| *at <= now) {
-            let _ = self.execution.on(Input::Release(task), step); // the task may have timed out
+            let _ = self.execution.on(Input::Lapse(task), step); // the task may have timed out
         }
     }
 }

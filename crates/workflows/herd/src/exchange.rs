@@ -30,8 +30,14 @@ use crate::{BACKOFF, Claimed, Herd, Record};
 
 /// How old a claim may be when it is handed to a worker for the first time.
 const CLAIM_AGE_MAX: Duration = Duration::from_millis(UNCONFIRMED_MS_MAX / 2);
-/// How long an answer that has a task waits for the steps of other executions, whose shard may have no head.
+/// How long an answer that has a task, or all its receipts, waits for the steps of other executions, whose shard may have no head.
 const STRAGGLER_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a step may take. It outlives its request, so the repetitions of a request would otherwise pile up during an outage.
+const STEP_WAIT_MAX: Duration = Duration::from_secs(60);
+/// A step takes no further report or claim once its events have so many bytes. Each of those may write as much as a step of its own.
+const EVENTS_BYTES_MAX: usize = 512 << 10;
+/// About how long an event is without its details.
+const EVENT_BYTES: usize = 128;
 /// An answer takes no further task once it has so many bytes of input.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
@@ -128,6 +134,8 @@ struct Part {
 struct Done {
     /// The places of the reports that count.
     accepted: Vec<usize>,
+    /// The places of the reports for which the step had no room.
+    deferred: Vec<usize>,
     claims: Vec<Claim>,
 }
 
@@ -220,10 +228,11 @@ impl Herd {
             for (place, receipt) in decided {
                 receipts[place] = receipt;
             }
-            if !held.claims.is_empty() {
+            let has_all_receipts = !receipts.is_empty() && !receipts.contains(&Receipt::Unknown);
+            if has_all_receipts || !held.claims.is_empty() {
                 until.get_or_insert_with(|| Instant::now() + STRAGGLER_WAIT_MAX);
-                all_held.push(held);
             }
+            all_held.push(held);
         }
         Exchanged { receipts, assignments: hand_over(all_held) }
     }
@@ -234,19 +243,20 @@ impl Herd {
         let shared = Arc::clone(&part);
         // Heartbeats that change nothing need no write, so their step ends as a refusal.
         let change = move |record: &mut Record, step: &mut Step<'_>| shared.apply(&claimant, record, step);
-        let stepped = self.step(id, Arc::new(change)).await;
+        let stepped = timeout(STEP_WAIT_MAX, self.step(id, Arc::new(change))).await;
         if let Ok(shard) = self.shard_of(id).await {
             for task in &part.queued {
                 self.0.board.end_claim(shard.index, id, *task);
             }
         }
-        let Done { accepted, claims } = match stepped.ok()? {
+        let Done { accepted, deferred, claims } = match stepped?.ok()? {
             Some((_, Ok(done))) => done,
-            Some((record, Err(_))) => Done { accepted: part.open_tasks(&record), claims: Vec::new() },
+            Some((record, Err(_))) => Done { accepted: part.open_tasks(&record), ..Done::default() },
             None => Done::default(),
         };
         let receipt = |place: &usize| if accepted.contains(place) { Receipt::Accepted } else { Receipt::Gone };
-        let decided = part.reports.iter().map(|(place, ..)| (*place, receipt(place))).collect();
+        let places = part.reports.iter().map(|(place, ..)| place).filter(|place| !deferred.contains(place));
+        let decided = places.map(|place| (*place, receipt(place))).collect();
         Some((decided, Held { herd: self, id, claims }))
     }
 
@@ -305,9 +315,19 @@ impl Part {
     fn apply(&self, claimant: &Claimant, record: &mut Record, step: &mut Step<'_>) -> Result<Done, Refusal> {
         let (made, mut done) = (Instant::now(), Done::default());
         let (mut has_changed, mut spare) = (false, 0);
+        let (mut counted, mut bytes) = (0, 0);
+        let mut is_full = |step: &Step<'_>| {
+            bytes += step.events[counted..].iter().map(|event| EVENT_BYTES + event.detail_bytes()).sum::<usize>();
+            counted = step.events.len();
+            bytes >= EVENTS_BYTES_MAX
+        };
         for (place, task, Report { token, progress }) in &self.reports {
             let task = *task;
             if !record.has_token(task, token) {
+                continue;
+            }
+            if is_full(step) {
+                done.deferred.push(*place);
                 continue;
             }
             let input = match progress.clone() {
@@ -338,10 +358,14 @@ impl Part {
                 continue;
             }
             let Some(activity) = claimant.activities.iter().position(|arn| *arn == activity_arn) else { continue };
+            if is_full(step) {
+                break;
+            }
             let events = step.events.len();
             let Ok(claimed) = record.claim(task, claimant.worker.clone(), step) else { continue };
             // Only the first claim of a task is an event.
-            let assignment = Assignment { activity, task: claimed, is_redelivered: step.events.len() == events };
+            let is_redelivered = step.events.get(events).is_none_or(|event| event.kind != "ActivityStarted");
+            let assignment = Assignment { activity, task: claimed, is_redelivered };
             done.claims.push(Claim { task, expires: step.now + UNCONFIRMED_MS_MAX, made, assignment });
             spare -= usize::from(!is_queued);
             has_changed = true;

@@ -134,3 +134,57 @@ async fn a_cached_record_does_not_refuse_what_another_node_has_made_possible() {
     let second = other.exchange(wish(vec![result(&first[0])], 1)).await.assignments;
     assert_eq!(herd.exchange(wish(vec![result(&second[0])], 0)).await.receipts, [Receipt::Accepted]);
 }
+
+#[tokio::test]
+async fn a_receipt_does_not_wait_for_a_claim_in_a_silent_shard() {
+    let (cluster, herd) = started(16, 1).await;
+    let first = take(&herd, 1).await;
+    let is_in_first_shard = layout::Id::of(arn(0)).shard(2) == 0;
+    for (name, store) in &*lock(&cluster.stores) {
+        store.is_silent.store((name == store::FIRST_SHARD) != is_in_first_shard, Ordering::Relaxed);
+    }
+    // Only the tasks of the silent shard stay, since their claims do not end.
+    let queue = [layout::Id::of(ACTIVITY)];
+    for (id, task) in herd.0.board.take_oldest(&queue, 16, 0) {
+        if (id.shard(2) == 0) != is_in_first_shard {
+            herd.0.board.end_claim(id.shard(2), id, task);
+        }
+    }
+    assert!(herd.queue(ACTIVITY).queued > 0);
+    let answer = timeout(PATIENCE / 2, herd.exchange(wish(vec![result(&first[0])], 1))).await.expect("it answers");
+    assert_eq!(answer.receipts, [Receipt::Accepted]);
+}
+
+#[tokio::test]
+async fn many_results_for_one_execution_are_spread_over_steps_of_bounded_size() {
+    let (cluster, herd) = started(0, 1).await;
+    let work = task(json!({"OutputPath": "$.n", "End": true}));
+    let each = json!({"StartAt": "work", "States": {"work": work}});
+    let items = json!({"Type": "Pass", "Result": vec![0; 16]});
+    start(&herd, 0, &sequence(&[items, json!({"Type": "Map", "ItemProcessor": each})])).await;
+    let output = json!({"n": 1, "rest": "x".repeat(200 << 10)}).to_string();
+    let large = |assignment| Report { progress: Progress::Succeeded(output.clone()), ..result(assignment) };
+    let mut reports: Vec<_> = take(&herd, 16).await.iter().map(large).collect();
+    assert_eq!(reports.len(), 16);
+    while !reports.is_empty() {
+        let receipts = herd.exchange(wish(reports.clone(), 0)).await.receipts;
+        assert!(costs(&cluster)[2] < 1 << 20);
+        assert!(receipts[0] == Receipt::Accepted && !receipts.contains(&Receipt::Gone), "{receipts:?}");
+        reports.drain(..receipts.iter().filter(|receipt| **receipt == Receipt::Accepted).count());
+    }
+    assert_eq!(ended(&herd, 0).await.execution.status(), Status::Succeeded);
+}
+
+#[tokio::test]
+async fn a_step_that_is_refused_or_loses_does_not_harm_those_that_share_its_write() {
+    let (_, herd) = started(0, 1).await;
+    let shard = herd.first_shard().await.expect("the store answers");
+    let write = |key: &'static str, revision| {
+        let condition = store::is_at(&key.into(), quorate_kv::Revision(revision));
+        shard.write_step(condition, vec![store::put(key.into(), "")])
+    };
+    let outcomes = join_all([write("a", 0), write("b", 99)]).await;
+    assert!(matches!(outcomes[..], [Ok(Some(_)), Ok(None)]), "{outcomes:?}");
+    let outcomes = join_all([write("c", 0), write("c", 0), write("d", 0)]).await;
+    assert!(matches!(outcomes[..], [Ok(Some(_)), Ok(None), Ok(Some(_))]), "{outcomes:?}");
+}

@@ -2,7 +2,7 @@
 //! The tests of `stepfunctions` include this file, too.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ pub struct MemoryStore {
     revision: watch::Sender<Revision>,
     /// How many reads, writes and bytes of written commands it has had.
     pub costs: Mutex<[usize; 3]>,
+    /// Whether it answers no transaction, like a shard without a head.
+    pub is_silent: AtomicBool,
     write_count: AtomicU64,
     lost_every: Arc<AtomicU64>,
 }
@@ -68,7 +70,14 @@ impl MemoryCluster {
 impl Cluster for MemoryCluster {
     fn open<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, Error>> {
         let (kv, revision, lost_every) = (Mutex::default(), watch::Sender::default(), Arc::clone(&self.lost_every));
-        let new = Arc::new(MemoryStore { kv, revision, costs: Mutex::default(), write_count: 0.into(), lost_every });
+        let new = Arc::new(MemoryStore {
+            kv,
+            revision,
+            costs: Mutex::default(),
+            is_silent: false.into(),
+            write_count: 0.into(),
+            lost_every,
+        });
         let store: Arc<dyn Store> = lock(&self.stores).entry(name.to_owned()).or_insert(new).clone();
         Box::pin(async { Ok(store) })
     }
@@ -116,6 +125,9 @@ impl Store for MemoryStore {
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
         Box::pin(async move {
             tokio::task::yield_now().await;
+            if self.is_silent.load(Ordering::Relaxed) {
+                return std::future::pending().await;
+            }
             self.count(&txn);
             let every = if txn.is_read_only() { 0 } else { self.lost_every.load(Ordering::Relaxed) };
             let count = self.write_count.fetch_add(u64::from(every > 0), Ordering::Relaxed);

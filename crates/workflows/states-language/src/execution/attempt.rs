@@ -135,6 +135,14 @@ impl Run<'_, '_> {
         Ok(())
     }
 
+    /// As after a timeout, a refusal by the next worker says nothing about what this one has done.
+    pub fn on_lapse(&mut self, task: TaskId) -> Result<(), Refusal> {
+        let (id, attempt) = self.find(task, |attempt| attempt.stage == Stage::Claimed)?;
+        let attempt = attempt.clone();
+        self.doubt_operation(id, &attempt);
+        self.on_release(task)
+    }
+
     pub fn on_heartbeat(&mut self, task: TaskId) -> Result<(), Refusal> {
         let now = self.step.now;
         let (_, attempt) = self.find(task, Attempt::has_token_out)?;

@@ -44,6 +44,11 @@ impl Event {
         }
     }
 
+    /// About how long its details are as text.
+    pub fn detail_bytes(&self) -> usize {
+        self.details.bytes()
+    }
+
     /// Appends the event as one line of JSON, as `GetExecutionHistory` has it, without a line break.
     pub fn write(&self, out: &mut String) {
         let Self { id, previous, kind, at, .. } = self;

@@ -156,6 +156,8 @@ pub enum Input {
     },
     /// The answer to a claim never reached its worker, so the task is offered again.
     Release(TaskId),
+    /// A claim was not confirmed in time. The task is offered again, though its worker may have begun it.
+    Lapse(TaskId),
     /// `SendTaskHeartbeat`.
     Heartbeat(TaskId),
     /// `SendTaskSuccess`. May arrive before the call that carries the token has returned.

@@ -167,6 +167,7 @@ impl Execution {
             Input::Tick => run.on_tick(),
             Input::Claim { task, worker } => run.on_claim(task, worker)?,
             Input::Release(task) => run.on_release(task)?,
+            Input::Lapse(task) => run.on_lapse(task)?,
             Input::Heartbeat(task) => run.on_heartbeat(task)?,
             Input::Succeed { task, output } => run.on_succeed(task, output)?,
             Input::Fail { task, error, cause } => run.on_fail(task, error, cause)?,

@@ -98,6 +98,8 @@ const TABLE: &[Row] = &[
         "States.DataLimitExceeded", "States.Permissions", "Quorate.Unknown", "Quorate.Unavailable", "Quorate.Worker.InvalidOutput",
         WORKER_KILLED,
     ], Unknown),
+    // A worker's library has not called the function, which alone knows of earlier requests.
+    (&[Worker], &["Quorate.Worker.InvalidInput"], TurnedAway),
     (&[Function, Worker], &["*"], NotDone),
 
     (&[Commit], &["Quorate.Commit.Invalid", "Quorate.Commit.Rejected", "Quorate.Commit.Conflict", "Quorate.Commit.Unavailable"], NotDone),

@@ -117,6 +117,17 @@ fn a_worker_that_crashed_or_does_not_know_has_not_refused() {
 }
 
 #[test]
+fn a_refusal_says_nothing_about_a_worker_whose_claim_has_lapsed() {
+    for (input, settles) in [(Input::Release as fn(_) -> _, true), (Input::Lapse, false)] {
+        let mut driver = saga(&activity("work"), json!({}));
+        let (task, _) = driver.claim("work");
+        driver.apply(input(task));
+        driver.fail("work", "NoFunds");
+        assert_eq!(is_settled(&driver), settles);
+    }
+}
+
+#[test]
 fn a_retry_for_a_failed_command_also_takes_a_killed_one() {
     let mut driver = saga(&activity("work"), json!({"Retry": [{"ErrorEquals": ["Quorate.Worker.Failed"]}]}));
     driver.fail("work", "Quorate.Worker.Killed");
