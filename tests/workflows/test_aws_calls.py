@@ -39,6 +39,7 @@ def cluster(binary, module_folder, served):
         services.ecs.endpoint = "{served.url}"
         services.sns.endpoint = "http://{HOST}:{free_port()}"
         services.sqs = {{ endpoint = "{served.url}/base/", region = "elasticmq", access_key_id = "OWN", secret_access_key = "s" }}
+        services.kms = {{ endpoint = "{served.url}", access_key_id = "BRIEF", secret_access_key = "s", session_token = "to/ken" }}
     """
     return Cluster(binary, module_folder, 1, settings=settings).up()
 
@@ -97,6 +98,18 @@ def test_a_service_that_misbehaves_fails_the_task_and_is_asked_once(sdk, service
         assert error_of(sdk, "s3:copyObject", Bucket="b", Key="k", CopySource="b/é").startswith(start)
     assert [request.headers["x-amz-copy-source"] for request in service.requests] == ["b/%C3%A9"] * len(replies)
     assert error_of(sdk, "sns:listTopics").startswith("Sns.SdkClientException: Unable to execute HTTP request: cannot connect")
+
+
+def test_a_cause_does_not_have_the_session_token(sdk, service):
+    service.replies.append(Reply(403, b'{"message": "The canonical string has x-amz-security-token:to/ken"}'))
+    assert "x-amz-security-token:(hidden) " in error_of(sdk, "kms:listKeys")
+    assert service.requests[0].headers["x-amz-security-token"] == "to/ken"
+
+
+def test_no_role_is_assumed_while_a_node_could_forget_it(binary, folder, service):
+    cluster = Cluster(binary, folder, 1, settings=f'feature_level_max = 9\n[workflows.aws]\nendpoint = "{service.url}"').up()
+    error = error_of(Sdk(StepFunctions(cluster), Credentials={"RoleArn": ROLE}), "s3:listBuckets")
+    assert error.startswith("Quorate.Unsupported: `Credentials` needs feature level 10") and not service.requests
 
 
 def test_a_throttled_task_is_retried_with_its_operation_id_as_the_token(api, service):

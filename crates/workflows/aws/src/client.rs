@@ -272,7 +272,10 @@ impl Aws {
             Err(elapsed) => return Err(cut(&elapsed)),
         };
         self.0.pool.put(target.origin, connection);
-        Ok(response)
+        Ok(match key {
+            Some(key) if !response.status().is_success() => response.map(|body| key.without_token(body)),
+            _ => response,
+        })
     }
 }
 

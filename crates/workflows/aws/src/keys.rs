@@ -17,6 +17,8 @@ use crate::endpoint::Target;
 
 /// For how long a key from a file is used before the file is read again.
 const REREAD_AFTER: Duration = Duration::from_secs(1);
+/// What stands for a session token in an error.
+const HIDDEN: &str = "(hidden)";
 
 /// An access key.
 #[derive(Clone, PartialEq, Eq)]
@@ -123,6 +125,14 @@ impl Key {
         let signature = Authorization::sign(&covered, &self.id, &self.secret, target.region, target.signing_name)?;
         request.headers_mut().insert(AUTHORIZATION, HeaderValue::try_from(signature.to_string()).ok()?);
         Some(())
+    }
+
+    /// The body of an error without the session token. AWS quotes a request's headers if its signature is wrong, and the text becomes a cause.
+    pub(crate) fn without_token(&self, body: Bytes) -> Bytes {
+        let token = self.session_token.as_deref().filter(|token| !token.is_empty());
+        let (Some(token), Ok(text)) = (token, str::from_utf8(&body)) else { return body };
+        let in_json = token.replace('/', "\\/");
+        text.replace(token, HIDDEN).replace(&in_json, HIDDEN).into()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Connections that wait for the next request to their server.
 //!
 //! A request that meets a connection which the server is just closing has an unknown outcome. So a connection waits for less time than
-//! common servers allow.
+//! common servers allow: gunicorn closes it after 2 s.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::endpoint::Origin;
 
 /// How many connections wait, to all servers together, and for how long.
 const IDLE_MAX: usize = 256;
-const IDLE_FOR: Duration = Duration::from_secs(4);
+const IDLE_FOR: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Pool {

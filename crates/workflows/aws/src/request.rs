@@ -20,6 +20,9 @@ use crate::table::{Member, Operation, Place, Protocol};
 use crate::timestamp::TimeFormat;
 use crate::{Call, Error, s3};
 
+/// How many headers the parameters may give. A map of headers panics when it is full, and the signature adds some.
+const HEADERS_MAX: usize = 1024;
+
 /// A request while it is put together.
 struct Draft {
     operation: Operation,
@@ -122,10 +125,11 @@ impl Draft {
         let is_path = self.operation.service() == "route53" && text.starts_with('/');
         let text = if is_path { text.rsplit('/').next().unwrap_or_default() } else { &text };
         // The path would be that of another action: without its key, `deleteObject` deletes the bucket.
-        if ["", ".", "..", "/"].contains(&text) {
-            return Err(Error::Invalid(format!("{} of {:?} must not be '{text}'", member.sdk_name(), self.operation)));
-        }
         let [segment, segments] = labels(member);
+        if ["", ".", "..", "/"].contains(&text) || self.path.contains(&segments) && !leads_down(text) {
+            let (name, operation) = (member.sdk_name(), self.operation);
+            return Err(Error::Invalid(format!("{name} of {operation:?} must not be '{text:.100}'")));
+        }
         self.path = self.path.replace(&segment, &encode(text.as_bytes())).replace(&segments, &encode_path(text));
         Ok(())
     }
@@ -167,6 +171,9 @@ impl Draft {
     }
 
     fn header(&mut self, name: &str, text: &str) -> Result<(), Error> {
+        if self.headers.len() == HEADERS_MAX {
+            return Err(Error::Invalid(format!("{:?} has more than {HEADERS_MAX} headers", self.operation)));
+        }
         let invalid =
             || Error::Invalid(format!("the header {name:.100} of {:?} must be one line of ASCII", self.operation));
         let name = HeaderName::try_from(name).map_err(|_| invalid())?;
@@ -184,6 +191,16 @@ impl Draft {
 /// How a path names a member: as one segment, and as several.
 fn labels(member: &Member) -> [String; 2] {
     [format!("{{{}}}", member.wire_name()), format!("{{{}+}}", member.wire_name())]
+}
+
+/// Whether a relative path stays below its start, also at a server or proxy that resolves `..` and merges slashes.
+fn leads_down(path: &str) -> bool {
+    let depth = path.split('/').try_fold(0_usize, |depth, segment| match segment {
+        "" | "." => Some(depth),
+        ".." => depth.checked_sub(1),
+        _ => Some(depth + 1),
+    });
+    depth.is_some_and(|depth| depth > 0)
 }
 
 /// An item of a list in a header.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::endpoint::Endpoint;
 use crate::table::{operations, services};
 use crate::xml::Element;
-use crate::{Aws, Call, Error, Names, Settings, Unknown, answer, find, fuzz, keys, request};
+use crate::{Aws, Call, Error, Key, Names, Settings, Unknown, answer, find, fuzz, keys, request};
 
 const LISTING: &str = "<?xml version=\"1.0\"?><ListBucketResult xmlns=\"s3\"><IsTruncated>false</IsTruncated><Contents>\
     <Key>a&amp;&#x1;<![CDATA[<]]></Key><Size>3</Size><LastModified>2027-01-15T08:00:00.000Z</LastModified></Contents></ListBucketResult>";
@@ -86,6 +86,28 @@ fn a_key_comes_from_one_section_of_a_file() {
     let key = keys::parse(file, "a").expect("a whole key");
     assert_eq!((key.id.as_str(), key.secret.as_str(), key.session_token), ("A", "s=", None));
     assert_eq!(keys::parse(file, "b"), None);
+}
+
+#[test]
+fn an_error_does_not_repeat_the_session_token() {
+    let key = Key { id: "A".into(), secret: "s".into(), session_token: Some("to/ken".into()) };
+    assert_eq!(key.without_token(r"token:to/ken, to\/ken".into()), "token:(hidden), (hidden)");
+}
+
+#[test]
+fn a_key_stays_in_its_bucket_and_metadata_is_limited() {
+    let is_valid = |parameters: &Value| {
+        let operation = find("s3", "putObject").expect("an operation");
+        request::build(&Call { operation, parameters, names: Names::Sdk, token: None, role: None }).is_ok()
+    };
+    let takes = |key: &str| is_valid(&json!({"Bucket": "b", "Key": key}));
+    assert!(["a/", "/a", "a//b", "a/../b", "..a"].into_iter().all(takes));
+    assert!(!["//", "./", "a/..", "../other/k", "a/../../other/k"].into_iter().any(takes));
+    // With the last count, a map of headers is just full.
+    for (count, expected) in [(700, true), (24_576, false)] {
+        let metadata: Value = (0..count).map(|number| (format!("{number:x}"), 0)).collect();
+        assert_eq!(is_valid(&json!({"Bucket": "b", "Key": "k", "Metadata": metadata})), expected);
+    }
 }
 
 #[test]

@@ -199,6 +199,11 @@ impl Run<'_, '_> {
             timeouts.seconds = Some(WORKER_SECONDS_MAX);
         }
         let role_arn = operation.role_arn.clone();
+        if role_arn.is_none() && task.credentials.is_some() && Callee::of(resource) == Callee::Aws {
+            let reason =
+                format!("An earlier release has not kept the role in the Credentials of '{}'.", operation.name);
+            return self.park(id, reason);
+        }
         self.make_attempt(id, Attempt { role_arn, ..Attempt::new(task_id, resource.clone(), arguments, timeouts) });
     }
 

@@ -45,7 +45,8 @@ pub(super) struct Operation {
     /// From then until it is undone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo: Option<Undo>,
-    /// The role in the state's `Credentials`, with which the compensation makes its calls, too.
+    /// The role in the state's `Credentials`, with which the compensation makes its calls, too. Below feature level 10 a node may
+    /// drop it. So no call assumes a role below that level, and a compensation that has lost its role calls no service of AWS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role_arn: Option<String>,
 }

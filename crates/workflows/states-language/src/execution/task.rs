@@ -39,7 +39,9 @@ impl Request {
             heartbeat_seconds: frame.seconds(&task.heartbeat_seconds, "HeartbeatSeconds", &data)?,
         };
         let credentials = task.credentials.as_ref().map(|template| frame.evaluate(template, &data)).transpose()?;
-        let role_arn = credentials.and_then(|credentials| credentials["RoleArn"].as_str().map(String::from));
+        // What is no string stays a role, which STS refuses. Without a role, the call would have the node's own key.
+        let role = credentials.as_ref().map(|credentials| &credentials["RoleArn"]);
+        let role_arn = role.map(|role| role.as_str().map_or_else(|| crate::json::text(role), String::from));
         let mut affects = Vec::new();
         for template in &task.affects {
             let resource = checked_name(frame.string(template, "Affects", &data)?, "Affects")?;

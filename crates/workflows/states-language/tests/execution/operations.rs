@@ -49,6 +49,29 @@ fn a_compensation_whose_arguments_fail_parks_until_a_person_skips_it() {
 }
 
 #[test]
+fn no_call_of_a_state_with_credentials_is_made_without_a_role() {
+    let resource = json!({"Resource": "arn:aws:states:::aws-sdk:ssm:putParameter", "Parameters": {}});
+    let fields = json!({"Credentials": {"RoleArn.$": "$.role"}, "Compensate": resource});
+    let machine = sequence([task("a", with(resource, fields)), task("b", json!({}))]);
+    let has_role = |call: &Call, role: &str| matches!(call, Call::Invoke { role_arn: Some(it), .. } if it == role);
+    assert!(has_role(&Driver::new(&machine, &json!({"role": null})).calls()[0], "null"));
+
+    for is_dropped in [false, true] {
+        let mut driver = Driver::new(&machine, &json!({"role": "r"}));
+        driver.answer(Ok(json!({})));
+        if is_dropped {
+            driver.stored = driver.stored.replace(r#","role_arn":"r""#, "");
+        }
+        driver.fail("b", "Broken");
+        assert_eq!(progress(&driver)["status"] == "PARKED", is_dropped);
+        assert_eq!(
+            driver.calls().iter().map(|call| has_role(call, "r")).collect::<Vec<_>>(),
+            [true][usize::from(is_dropped)..]
+        );
+    }
+}
+
+#[test]
 fn keep_confirms_the_steps_and_allows_a_redrive() {
     let machine = sequence([task("a", undo(json!({}))), task("b", json!({}))]);
     let mut driver = Driver::new(&with(machine, json!({"Saga": {"OnFailure": "KEEP"}})), &json!({}));

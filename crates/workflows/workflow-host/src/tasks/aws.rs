@@ -18,6 +18,9 @@ use serde_json::Value;
 use super::insist;
 use crate::caller::call_of;
 
+/// From this feature level on, all nodes keep the role of a task for its compensation.
+const ROLES_LEVEL: u32 = 10;
+
 pub(crate) struct AwsTasks {
     pub client: Aws,
     frontend: Frontend,
@@ -63,6 +66,15 @@ impl AwsTasks {
         let token = if is_new_job { format!("{operation_id}-{attempt}") } else { operation_id.clone() };
         let call = Call { operation, parameters, names, token: Some(&token), role: role_arn.as_deref() };
         Ok(self.client.call(call).await)
+    }
+
+    /// Fails while a node could drop the role of a task, which would then be undone with the node's own key.
+    pub async fn permit_roles(&self) -> Result<(), CallFailure> {
+        if self.frontend.topology.reaches_level(ROLES_LEVEL).await {
+            return Ok(());
+        }
+        let cause = format!("`Credentials` needs feature level {ROLES_LEVEL}: upgrade all nodes");
+        Err(CallFailure::new("Quorate.Unsupported", cause))
     }
 
     /// Fails unless the service is configured, and the author may use its key.

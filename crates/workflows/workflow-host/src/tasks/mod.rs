@@ -16,7 +16,7 @@ use quorate_herd::{Error as HerdError, FIRST_SHARD, Herd, Invocation, LockHolder
 use quorate_node::config::WorkflowsConfig;
 use quorate_postgres::Committer;
 use quorate_states_language::definition::Resource;
-use quorate_states_language::execution::{CallFailure, UNSUPPORTED};
+use quorate_states_language::execution::{CallFailure, Callee, UNSUPPORTED};
 use quorate_stepfunctions::Api;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -75,6 +75,14 @@ impl NodeTasks {
         self.aws.permit(service, author).await.err()
     }
 
+    /// Whether a call of this resource has a key of `[workflows.aws]`.
+    fn is_signed(&self, resource: &Resource) -> bool {
+        match Callee::of(resource) {
+            Callee::Function => !self.has_lambda_endpoint && self.aws.client.is_configured("lambda"),
+            callee => callee == Callee::Aws,
+        }
+    }
+
     /// Does the background work, until the future is dropped.
     pub async fn run(&self) {
         let create_decisions = async {
@@ -90,6 +98,9 @@ impl Tasks for NodeTasks {
         Box::pin(async move {
             if let Some(outcome) = self.api.invoke(&invocation, &Sender::author_of(self, &invocation)).await {
                 return outcome;
+            }
+            if invocation.role_arn.is_some() && self.is_signed(&invocation.resource) {
+                self.aws.permit_roles().await?;
             }
             let (service, operation) = match &invocation.resource {
                 Resource::Lambda(arn) => return self.web.call_function(&self.aws, arn, &invocation).await,
