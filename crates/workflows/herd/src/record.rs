@@ -17,7 +17,7 @@ const PAGE_BYTES: usize = 64 << 10;
 
 /// The feature level from which records have [`Version::SECOND`].
 const SECOND_VERSION_LEVEL: u32 = 7;
-/// The feature level from which records may have [`Version::THIRD`].
+/// The feature level from which records have [`Version::THIRD`].
 pub(crate) const THIRD_VERSION_LEVEL: u32 = 10;
 
 /// An execution as it is stored. A node refuses a record of a later version, since its next step would drop what it does not know.
@@ -162,20 +162,23 @@ impl Record {
         Ok(Self { revision: kv.mod_revision, stored_bytes: kv.value.len(), ..record? })
     }
 
-    /// The version of a record without mocks, which all nodes of a cluster at this feature level can read.
+    /// The newest version that all nodes of a cluster at this feature level can read.
     pub(crate) fn version_at(level: u32) -> Version {
-        if level >= SECOND_VERSION_LEVEL { Version::SECOND } else { Version::FIRST }
+        match level {
+            THIRD_VERSION_LEVEL.. => Version::THIRD,
+            SECOND_VERSION_LEVEL.. => Version::SECOND,
+            _ => Version::FIRST,
+        }
     }
 
     /// The version of a new record. An earlier release refuses a record with mocks, where it would drop them and make real calls.
     pub(crate) fn version_for(start: &Start, level: u32) -> Result<Version, Error> {
-        match start.mocks {
-            None => Ok(Self::version_at(level)),
-            Some(_) if level >= THIRD_VERSION_LEVEL => Ok(Version::THIRD),
-            Some(_) => Err(Error::Unavailable(format!(
+        if start.mocks.is_some() && level < THIRD_VERSION_LEVEL {
+            return Err(Error::Unavailable(format!(
                 "a test case needs feature level {THIRD_VERSION_LEVEL}, and the cluster is at {level}: upgrade all nodes"
-            ))),
+            )));
         }
+        Ok(Self::version_at(level))
     }
 
     pub(crate) fn has_ended(&self) -> bool {
