@@ -76,8 +76,8 @@ impl Herd {
         if indexed.agenda.is_some() || usage.is_some_and(|usage| usage.key != indexed.usage) {
             return Ok(());
         }
-        let mut writes = vec![delete(layout::record(id)), delete_all(layout::pages(id)), delete(indexed.usage)];
-        writes.extend(record.group.map(|group| delete(layout::summary(group, indexed.summary.started, id))));
+        let mut writes = record.summary_deletes(&indexed);
+        writes.extend([delete(layout::record(id)), delete_all(layout::pages(id)), delete(indexed.usage)]);
         writes.extend(indexed.map_runs.iter().map(|arn| delete(layout::map_run(arn))));
         self.shard_of(id).await?.write(vec![is_at(&layout::record(id), record.revision)], writes).await.map(drop)
     }

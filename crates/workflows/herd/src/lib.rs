@@ -11,7 +11,7 @@
 //! |------|------|
 //! | `store`, `layout` | what Herd needs from a cluster; the keys of a shard |
 //! | `catalog` | documents of the API: state machines, activities, schedules |
-//! | `program`, `record` | what an execution runs; what is stored of it |
+//! | `program`, `record`, `summary` | what an execution runs; what is stored of it; what lists show of it |
 //! | `step` | load, apply, commit |
 //! | `record_cache`, `group_commit` | spare a step its read; let steps share a write |
 //! | `queries`, `search` | histories; lists and counts of executions |
@@ -36,7 +36,7 @@
 //! (step children)
 //! board search
 //! catalog operations parking pollers program queries record_cache unused
-//! (record callers) host
+//! (record callers summary) host
 //! (store group_commit)
 //! clock layout time
 //! ```
@@ -70,6 +70,7 @@ mod runner;
 mod search;
 mod step;
 mod store;
+mod summary;
 #[cfg(test)]
 mod tests;
 pub mod time;
@@ -95,10 +96,11 @@ pub use exchange::{Assignment, Exchange, Exchanged, Progress, Receipt, Report};
 pub use parking::Parked;
 pub use pollers::Queue;
 pub use program::Program;
-pub use record::{Record, Summary};
+pub use record::Record;
 pub use search::{Filter, Tally};
 pub use step::Launch;
 pub use store::{Changes, Cluster, FIRST_SHARD, SHARD_COUNT_MAX, Store};
+pub use summary::Summary;
 
 /// How many steps of timers and calls a node takes at once.
 const BACKGROUND_STEPS_MAX: usize = 256;

@@ -7,10 +7,10 @@ use quorate_states_language::execution::{Description, Event, Execution, Start, S
 use quorate_states_language::time::Millis;
 use serde::{Deserialize, Serialize};
 
-use crate::Error;
 use crate::callers::Term;
 use crate::layout::{self, AgeClass, Id};
 use crate::store::{decode, delete, encode, put};
+use crate::{Error, Summary};
 
 /// A page of events ends after so many bytes.
 const PAGE_BYTES: usize = 64 << 10;
@@ -66,34 +66,6 @@ pub struct Record {
     pub(crate) stored_bytes: usize,
 }
 
-/// An execution in a list.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Summary {
-    /// Its ARN.
-    pub arn: String,
-    /// Its name.
-    pub name: String,
-    /// Its state machine.
-    pub machine_arn: String,
-    /// The version that it runs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version_arn: Option<String>,
-    /// The alias through which it was started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub alias_arn: Option<String>,
-    /// Whether and how it has ended.
-    pub status: Status,
-    /// When it started.
-    pub started: Millis,
-    /// When it ended.
-    pub stopped: Option<Millis>,
-    /// How often it was redriven.
-    pub redrive_count: u64,
-    /// When it was last redriven.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub redriven: Option<Millis>,
-}
-
 /// What an unfinished execution waits for. Every node keeps all of these in memory, so they are small.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Agenda {
@@ -134,6 +106,8 @@ impl Wire for Agenda {
 
 /// The parts of a record that have keys of their own.
 pub(crate) struct Indexed {
+    /// The version of the record, which decides under which keys it is listed.
+    pub version: Version,
     pub summary: Summary,
     /// `None` once the execution has ended and has no calls left.
     pub agenda: Option<Agenda>,
@@ -224,7 +198,8 @@ impl Record {
         };
         let map_runs = self.execution.map_runs();
         let map_runs = map_runs.iter().filter_map(|run| Some(run["mapRunArn"].as_str()?.to_owned())).collect();
-        Indexed { summary, agenda, usage: layout::usage(self.program, class, ended, self.id), map_runs }
+        let usage = layout::usage(self.program, class, ended, self.id);
+        Indexed { version: self.version, summary, agenda, usage, map_runs }
     }
 
     /// The writes of a step that led from `before` to this record, which has the parts `now`.
@@ -249,9 +224,7 @@ impl Record {
             writes.extend(before.map(|before| delete(before.usage.clone())));
             writes.push(put(now.usage.clone(), ""));
         }
-        if let Some(group) = self.group.filter(|_| before.is_none_or(|before| before.summary != now.summary)) {
-            writes.push(put(layout::summary(group, now.summary.started, id), encode(&now.summary)));
-        }
+        writes.extend(self.summary_writes(before, now));
         let known = before.map_or(&[][..], |before| &before.map_runs);
         let (new, gone) = (
             now.map_runs.iter().filter(|arn| !known.contains(arn)),
