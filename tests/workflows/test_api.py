@@ -275,6 +275,8 @@ def test_tasks_call_the_api(user):
     assert json.loads(user.ended(user.start(user.machine(waiter, "waiter")))["output"]) == {"b": 2}
     tested = user.sfn.test_state(definition=json.dumps(task("aws-sdk:sfn:describeStateMachine", StateMachineArn=child)), roleArn=ROLE)
     assert json.loads(tested["output"])["Name"] == "child"
+    tested = user.sfn.test_state(definition=json.dumps(task("states:startExecution.sync:2", StateMachineArn=child)), roleArn=ROLE)
+    assert tested["status"] == "SUCCEEDED"
 
 
 def test_a_redriven_task_starts_a_new_child(user):

@@ -84,8 +84,10 @@ fn check_unmocked(request: &Value, state: &State) -> Result<(), Refusal> {
         Kind::Task(_) if request["roleArn"].is_null() => {
             Err(invalid("RoleArn must be specified when testing a Task state"))
         }
-        Kind::Task(task) => match task.resource {
+        Kind::Task(task) => match &task.resource {
             Resource::Lambda(_) | Resource::Service { pattern: Pattern::RequestResponse, .. } => Ok(()),
+            // AWS refuses this one too. Programs rely on it here.
+            Resource::Service { service, pattern: Pattern::Sync | Pattern::Sync2, .. } if service == "states" => Ok(()),
             _ => Err(invalid(
                 "TestState does not support activities, .sync or .waitForTaskToken when a mock is not specified.",
             )),
