@@ -43,11 +43,14 @@ pub struct Deliveries {
     open: BTreeMap<String, Vec<String>>,
 }
 
+/// A report, and where its answer goes.
+type Report = (Value, oneshot::Sender<Value>);
+
 #[derive(Clone)]
 struct Worker {
     world: Arc<World>,
     /// The reports for the next request.
-    outbox: Arc<Mutex<Vec<(Value, oneshot::Sender<Value>)>>>,
+    outbox: Arc<Mutex<Vec<Report>>>,
 }
 
 /// Runs a worker, which does any number of tasks at once.

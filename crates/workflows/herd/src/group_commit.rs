@@ -20,10 +20,12 @@ const STEP_BYTES_MAX: usize = 16 << 10;
 
 /// The revision of a step, or `None` if its condition did not hold.
 type Written = Result<Option<Revision>, Error>;
+/// A step, and where its answer goes.
+type Waiting = (Txn, oneshot::Sender<Written>);
 
 /// The steps of a shard that are about to be written. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Group(Arc<Mutex<Vec<(Txn, oneshot::Sender<Written>)>>>);
+pub(crate) struct Group(Arc<Mutex<Vec<Waiting>>>);
 
 impl Shard {
     /// Like [`Shard::write`], for the step of one execution. If the future is dropped, the step may still be written.

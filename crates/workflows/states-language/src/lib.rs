@@ -8,7 +8,8 @@
 //! ```text
 //! test_run test_state
 //! execution graph
-//! definition mock_file
+//! mock_file
+//! definition
 //! expression
 //! json
 //! host number time
