@@ -90,9 +90,7 @@ impl Herd {
     async fn claim(self, id: Id, task: TaskId, worker: Option<String>, answer: oneshot::Sender<Handover>) {
         let claim = move |record: &mut Record, step: &mut Step<'_>| record.claim(task, worker.clone(), step);
         let claimed = self.step(id, Arc::new(claim)).await.map(|stepped| stepped.and_then(|(_, claimed)| claimed.ok()));
-        if let Ok(shard) = self.shard_of(id).await {
-            self.0.board.end_claim(shard.index, id, task);
-        }
+        self.0.board.end_claim(self.shard_on_board(id), id, task);
         let is_claimed = matches!(claimed, Ok(Some(_)));
         let (receipt, received) = oneshot::channel();
         // A poll that has left drops the receipt.

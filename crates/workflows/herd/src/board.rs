@@ -224,10 +224,10 @@ impl Board {
     }
 
     /// Ends a claim. If the task still waits for a worker, it returns to its queue.
-    pub fn end_claim(&self, shard: usize, id: Id, task: TaskId) {
+    pub fn end_claim(&self, shard: Option<usize>, id: Id, task: TaskId) {
         let mut state = lock(&self.0);
         state.claiming.remove(&(id, task));
-        let entry = state.shard(shard).entries.get(&id);
+        let entry = shard.and_then(|shard| state.shard(shard).entries.get(&id));
         if let Some(&(_, activity, place)) =
             entry.and_then(|entry| entry.tasks.iter().find(|(known, ..)| *known == task))
         {
@@ -242,6 +242,11 @@ impl Board {
 
     pub fn parking<T>(&self, access: impl FnOnce(&mut Parking) -> T) -> T {
         access(&mut lock(&self.0).parking)
+    }
+
+    /// How many executions of a shard are unfinished.
+    pub fn running(&self, shard: usize) -> u64 {
+        lock(&self.0).shard(shard).entries.len() as u64
     }
 
     pub fn counts(&self) -> Counts {

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use quorate_kv::{EventKind, KeyValue, Range, Revision};
 use quorate_model::Wire as _;
 use tokio::sync::watch;
@@ -40,14 +42,25 @@ impl Herd {
     async fn drive(&self) {
         self.0.cluster.until_exists(FIRST_SHARD).await;
         let mut backoff = BACKOFF;
-        let shards = loop {
-            match self.shards().await {
-                Ok(shards) => break shards,
-                Err(_) => sleep(backoff.next_pause()).await,
+        while self.shards().await.is_err() {
+            sleep(backoff.next_pause()).await;
+        }
+        tokio::join!(self.drive_shards(), self.watch_clock(), self.watch_parking());
+    }
+
+    async fn drive_shards(&self) {
+        let mut drivers = FuturesUnordered::new();
+        loop {
+            for shard in &self.0.shards.known()[drivers.len()..] {
+                drivers.push(async { tokio::join!(self.follow(shard), self.lead_when_head(shard)) });
             }
-        };
-        let drivers = shards.iter().map(async |shard| tokio::join!(self.follow(shard), self.lead_when_head(shard)));
-        tokio::join!(join_all(drivers), self.watch_clock(), self.watch_parking());
+            let count = drivers.len();
+            tokio::select! {
+                biased;
+                _ = drivers.next() => unreachable!("there is a shard, and its driver never ends"),
+                () = self.until_more_shards(count) => {}
+            }
+        }
     }
 
     /// The clock must see each jump begin and end, also at a node that has nothing to do.
@@ -118,6 +131,7 @@ impl Herd {
                 () = self.start_runners(shard, &mut runners) => {}
                 () = self.expire_regularly(shard) => {}
                 () = compact_regularly(shard) => {}
+                () = self.clear_regularly(shard) => {}
             }
             runners.into_keys().for_each(|id| self.0.board.give_back(shard.index, id));
         }

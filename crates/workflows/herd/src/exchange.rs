@@ -244,10 +244,8 @@ impl Herd {
         // Heartbeats that change nothing need no write, so their step ends as a refusal.
         let change = move |record: &mut Record, step: &mut Step<'_>| shared.apply(&claimant, record, step);
         let stepped = timeout(STEP_WAIT_MAX, self.step(id, Arc::new(change))).await;
-        if let Ok(shard) = self.shard_of(id).await {
-            for task in &part.queued {
-                self.0.board.end_claim(shard.index, id, *task);
-            }
+        for task in &part.queued {
+            self.0.board.end_claim(self.shard_on_board(id), id, *task);
         }
         let Done { accepted, deferred, claims } = match stepped?.ok()? {
             Some((_, Ok(done))) => done,

@@ -79,6 +79,6 @@ impl Herd {
         let mut writes = record.summary_deletes(&indexed);
         writes.extend([delete(layout::record(id)), delete_all(layout::pages(id)), delete(indexed.usage)]);
         writes.extend(indexed.map_runs.iter().map(|arn| delete(layout::map_run(arn))));
-        self.shard_of(id).await?.write(vec![is_at(&layout::record(id), record.revision)], writes).await.map(drop)
+        self.shard_with(&record).write(vec![is_at(&layout::record(id), record.revision)], writes).await.map(drop)
     }
 }

@@ -10,11 +10,13 @@
 //! | `m` map run | the id of its execution |
 //! | `p` program | the program, while a key `u` names it |
 //! | `u` program, age class, time of the end, execution | nothing |
+//! | `g` number of shards | nothing: the fence, see `placement` |
+//! | `w` number of shards | nothing: the mark *cleared* |
 //! | `c` name | a document of the catalog; this and the following only in the first shard |
 //! | `o` operation | its state and result |
 //! | `r` resource, operation | an unfinished operation that affects the resource |
 //! | `x` time of the end, operation | nothing |
-//! | `s` | the number of shards |
+//! | `s` | the number of shards at the first use |
 
 use std::fmt;
 
@@ -86,6 +88,13 @@ pub(crate) enum AgeClass {
     Unfinished = 2,
 }
 
+/// What a shard says of the ids whose home is a later shard. See `placement`.
+#[derive(Clone, Copy)]
+pub(crate) enum Mark {
+    Fence,
+    Cleared,
+}
+
 fn key(first: u8, parts: &[&[u8]]) -> Bytes {
     let mut key = Vec::with_capacity(48);
     key.push(first);
@@ -101,6 +110,10 @@ pub(crate) fn after(key: &[u8], span: &Span) -> Span {
 
 pub(crate) fn record(execution: Id) -> Bytes {
     key(b'e', &[&execution.bytes()])
+}
+
+pub(crate) fn records() -> Span {
+    Span::prefix(key(b'e', &[]))
 }
 
 pub(crate) fn agenda(execution: Id) -> Bytes {
@@ -198,6 +211,22 @@ pub(crate) fn finished(ended: Millis, operation: Id) -> Bytes {
 
 pub(crate) fn finished_before(ended: Millis) -> Span {
     Span::Range(finished(0, Id(0)), finished(ended, Id(0)))
+}
+
+pub(crate) fn mark(mark: Mark, shard_count: usize) -> Bytes {
+    let first = match mark {
+        Mark::Fence => b'g',
+        Mark::Cleared => b'w',
+    };
+    key(first, &[&[shard_count as u8]])
+}
+
+pub(crate) fn marks_above(kind: Mark, shard_count: usize) -> Span {
+    Span::Range(mark(kind, shard_count + 1), mark(kind, u8::MAX.into()))
+}
+
+pub(crate) fn count_in(mark: &[u8]) -> usize {
+    mark.last().copied().unwrap_or_default().into()
 }
 
 pub(crate) fn shard_count() -> Bytes {

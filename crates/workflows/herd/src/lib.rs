@@ -10,6 +10,7 @@
 //! | file | what |
 //! |------|------|
 //! | `store`, `layout` | what Herd needs from a cluster; the keys of a shard |
+//! | `placement` | which shard has an execution; adds shards |
 //! | `catalog` | documents of the API: state machines, activities, schedules |
 //! | `program`, `record`, `summary` | what an execution runs; what is stored of it; what lists show of it |
 //! | `step` | load, apply, commit |
@@ -35,7 +36,7 @@
 //! activities expiry runner
 //! (step children)
 //! board search
-//! catalog operations parking pollers program queries record_cache unused
+//! catalog operations parking placement pollers program queries record_cache unused
 //! (record callers summary) host
 //! (store group_commit)
 //! clock layout time
@@ -61,6 +62,7 @@ mod host;
 mod layout;
 mod operations;
 mod parking;
+mod placement;
 mod pollers;
 mod program;
 mod queries;
@@ -87,7 +89,7 @@ use quorate_states_language::execution::{CallFailure, UNSUPPORTED};
 use quorate_states_language::time::Millis;
 use quorate_timing::Backoff;
 use serde_json::Value;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::Semaphore;
 
 pub use activities::{Claimed, TokenError};
 pub use board::Counts;
@@ -99,7 +101,7 @@ pub use program::Program;
 pub use record::Record;
 pub use search::{Filter, Tally};
 pub use step::Launch;
-pub use store::{Changes, Cluster, FIRST_SHARD, SHARD_COUNT_MAX, Store};
+pub use store::{Changes, Cluster, FIRST_SHARD, SHARD_COUNT_MAX, Store, shard_name};
 pub use summary::Summary;
 
 /// How many steps of timers and calls a node takes at once.
@@ -191,7 +193,7 @@ struct Shared {
     /// How long an execution is kept after its end, unless the cluster says otherwise.
     retention: Duration,
     tasks: OnceLock<Arc<dyn Tasks>>,
-    shards: OnceCell<Vec<store::Shard>>,
+    shards: store::Shards,
     programs: Mutex<program::Cache>,
     records: Mutex<record_cache::RecordCache>,
     turns: step::Turns,
@@ -211,7 +213,7 @@ impl Herd {
             sandbox,
             retention,
             tasks: OnceLock::new(),
-            shards: OnceCell::new(),
+            shards: store::Shards::default(),
             programs: Mutex::default(),
             records: Mutex::default(),
             turns: step::Turns::default(),

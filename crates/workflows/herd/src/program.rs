@@ -88,7 +88,7 @@ impl Herd {
         if let Some(parsed) = self.cached(record.program) {
             return Ok(parsed);
         }
-        let stored = self.shard_of(record.id).await?.get(&layout::program(record.program)).await?;
+        let stored = self.shard_with(record).get(&layout::program(record.program)).await?;
         let bytes = stored.ok_or_else(|| Error::Unavailable("the execution has just expired".to_owned()))?.value;
         self.parsed(decode::<Program>(&bytes)?.stored_as(bytes)).await
     }

@@ -60,6 +60,9 @@ pub struct Record {
     /// Several heads may make the calls up to this one. From the second version on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) repeated: TaskId,
+    /// The index of the shard that has it.
+    #[serde(skip)]
+    pub(crate) shard: usize,
     #[serde(skip)]
     pub(crate) revision: Revision,
     #[serde(skip)]

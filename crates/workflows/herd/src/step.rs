@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use quorate_kv::{Comparison, Revision, Span};
+use quorate_kv::{Compare, Comparison, Op, Revision, Span};
 use quorate_states_language::execution::{Execution, Input, Refusal, SKIP, Start, Status, Step, Version};
 use quorate_states_language::mock_file::TEST_CASE_BYTES_MAX;
 use quorate_states_language::time::Millis;
@@ -14,10 +14,11 @@ use tokio::sync::OwnedMutexGuard;
 use crate::children::Iteration;
 use crate::host::offload;
 use crate::layout::{self, Id};
+use crate::placement::Place;
 use crate::program::Parsed;
 use crate::record::Agenda;
 use crate::record::THIRD_VERSION_LEVEL;
-use crate::store::{is_at, put, written};
+use crate::store::{Shard, is_at, put, written};
 use crate::time::sleep;
 use crate::{Error, Herd, Program, Record, lock};
 
@@ -96,7 +97,7 @@ impl Herd {
             None => (None, program.is_express, 0),
         };
         let (id, (program_id, program_bytes)) = (Id::of(&start.arn), program.stored().clone());
-        let shard = self.shard_of(id).await?;
+        self.known_shards().await?;
         let parsed = self.parsed(program).await?;
         let version = self.version_for(&start).await?;
         let now = self.now();
@@ -126,9 +127,9 @@ impl Herd {
         let has_program = written(Span::Key(layout::program(program_id)), Comparison::Greater, Revision(0));
         let (mut conditions, mut unknown) = (vec![is_at(&layout::record(id), Revision(0)), has_program], None);
         for _ in 0..TRIES_MAX {
-            match shard.write(conditions.clone(), writes.clone()).await {
-                Ok(Some(revision)) => {
-                    record.revision = revision;
+            match self.create(id, &conditions, &writes).await {
+                Ok(Some((shard, revision))) => {
+                    (record.shard, record.revision) = (shard.index, revision);
                     self.0.board.count_step();
                     self.note_step(shard.index, &record, agenda);
                     return Ok((record, true));
@@ -147,6 +148,13 @@ impl Herd {
             }
         }
         Err(unknown.unwrap_or_else(contended))
+    }
+
+    /// Writes the first step of an execution, unless a condition fails, an earlier shard has the execution, or shards were added.
+    async fn create(&self, id: Id, conditions: &[Compare], writes: &[Op]) -> Result<Option<(&Shard, Revision)>, Error> {
+        let Some(Place { shard, fence }) = self.place(id).await? else { return Ok(None) };
+        let revision = shard.write([conditions, &[fence]].concat(), writes.to_vec()).await?;
+        Ok(revision.map(|revision| (shard, revision)))
     }
 
     /// The version of a new record.
@@ -176,7 +184,7 @@ impl Herd {
     }
 
     pub(crate) async fn load_by_id(&self, id: Id) -> Result<Option<Record>, Error> {
-        self.shard_of(id).await?.get(&layout::record(id)).await?.as_ref().map(Record::of).transpose()
+        self.find(id, |shard| load_from(shard, id)).await
     }
 
     /// Applies an input. Returns `None` if there is no such execution.
@@ -254,13 +262,13 @@ impl Herd {
 
     /// Loads an execution, changes it and commits it. Repeats that while other nodes are faster.
     pub(crate) async fn step<T: Send + 'static>(&self, id: Id, change: Change<T>) -> Result<Stepped<T>, Error> {
-        let shard = self.shard_of(id).await?;
         let _turn = self.0.turns.take(id).await;
         for _ in 0..TRIES_MAX {
-            let cached = self.cached_record(shard.index, id);
+            let cached = self.cached_record(id);
             let is_cached = cached.is_some();
             let loaded = if is_cached { cached } else { self.load_by_id(id).await? };
             let Some(mut record) = loaded else { return Ok(None) };
+            let shard = self.shard_with(&record);
             record.execution = self.0.cluster.before_step(record.execution);
             let parsed = self.parsed_for(&record).await?;
             let version = record.version.max(Record::version_at(self.0.cluster.level()));
@@ -304,15 +312,15 @@ impl Herd {
     }
 
     /// Takes a record from the cache, unless the board has heard of another step.
-    fn cached_record(&self, shard: usize, id: Id) -> Option<Record> {
+    fn cached_record(&self, id: Id) -> Option<Record> {
         let record = lock(&self.0.records).take(id)?;
-        (self.0.board.revision(shard, id) == Some(record.revision)).then_some(record)
+        (self.0.board.revision(record.shard, id) == Some(record.revision)).then_some(record)
     }
 
     /// The time of an execution, which never goes back. It is ahead of this node's if a node with a faster clock has taken a step.
     pub(crate) fn time_of(&self, record: &Record) -> Millis {
         let now = self.now();
-        let lead = self.0.shards.get().map_or(0, |shards| self.0.board.lead(record.id.shard(shards.len()), record.id));
+        let lead = self.0.board.lead(record.shard, record.id);
         now.saturating_add(lead).max(record.stepped)
     }
 
@@ -344,6 +352,11 @@ impl Record {
         }
         Ok(())
     }
+}
+
+async fn load_from(shard: &Shard, id: Id) -> Result<Option<Record>, Error> {
+    let Some(stored) = shard.get(&layout::record(id)).await? else { return Ok(None) };
+    Ok(Some(Record { shard: shard.index, ..Record::of(&stored)? }))
 }
 
 fn contended() -> Error {

@@ -1,6 +1,7 @@
 //! What Herd needs from a cluster: a few stores with transactions. Each is a *shard*, and the first one also has the catalog.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
@@ -11,9 +12,10 @@ use quorate_states_language::execution::Execution;
 use quorate_states_language::time::Millis;
 use ring::rand::{SystemRandom, generate};
 use serde::de::DeserializeOwned;
+use tokio::sync::Mutex;
 
 use crate::group_commit::Group;
-use crate::layout::{self, Id};
+use crate::layout;
 use crate::{Error, Herd};
 
 /// The most shards.
@@ -29,10 +31,15 @@ pub trait Cluster: Send + Sync {
     /// The store with this name, which is created if need be.
     fn open<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, Error>>;
 
+    /// Like [`Cluster::open`], for a shard that is added later. Its head should be a node that has little to do.
+    fn add<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, Error>> {
+        self.open(name)
+    }
+
     /// Waits until some node has created the store with this name.
     fn until_exists<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()>;
 
-    /// How many shards there should be. Only the answer of the node that first uses workflows counts.
+    /// How many shards there should be at first. Only the answer of the node that first uses workflows counts.
     fn shard_count(&self) -> u32;
 
     /// How long an execution is kept after its end, if the cluster has decided that.
@@ -83,42 +90,105 @@ pub(crate) struct Shard {
     pub index: usize,
     pub store: Arc<dyn Store>,
     pub group: Group,
+    /// What this node has seen of each [`layout::Mark`].
+    pub marks: Arc<[AtomicUsize; 2]>,
+}
+
+/// The shards that this node has opened.
+pub(crate) struct Shards {
+    /// How many there were at the first use.
+    first_count: AtomicUsize,
+    count: AtomicUsize,
+    /// A list for each count that this node has known, so that a borrowed one stays valid.
+    lists: Vec<OnceLock<Vec<Shard>>>,
+    opening: Mutex<()>,
+}
+
+/// The name of the store of the shard with this index.
+#[must_use]
+pub fn shard_name(index: usize) -> String {
+    if index == 0 { FIRST_SHARD.to_owned() } else { format!("{FIRST_SHARD}-{index}") }
 }
 
 impl Herd {
-    /// All shards, which the first call in the life of a cluster creates.
-    pub(crate) async fn shards(&self) -> Result<&[Shard], Error> {
-        let cluster = &self.0.cluster;
-        let open = async || {
-            let first = Shard::new(0, cluster.open(FIRST_SHARD).await?);
-            let (key, wanted) = (layout::shard_count(), cluster.shard_count().clamp(1, SHARD_COUNT_MAX));
-            if first.get(&key).await?.is_none() {
-                first
-                    .write(vec![is_at(&key, Revision(0))], vec![put(key.clone(), wanted.to_string())])
-                    .await
-                    .map_err(unsent)?;
-            }
-            let count: usize = decode(&first.get(&key).await?.unwrap_or_default().value)?;
-            let others = (1..count)
-                .map(async |index| Ok(Shard::new(index, cluster.open(&format!("{FIRST_SHARD}-{index}")).await?)));
-            Ok([vec![first], try_join_all(others).await?].concat())
-        };
-        Ok(self.0.shards.get_or_try_init(open).await?)
+    /// The shards that this node has heard of. The first call in the life of a cluster creates them.
+    pub(crate) async fn known_shards(&self) -> Result<&[Shard], Error> {
+        if self.0.shards.known().is_empty() {
+            Box::pin(self.open_first_shards()).await?;
+        }
+        Ok(self.0.shards.known())
     }
 
     pub(crate) async fn first_shard(&self) -> Result<&Shard, Error> {
-        Ok(&self.shards().await?[0])
+        Ok(&self.known_shards().await?[0])
     }
 
-    pub(crate) async fn shard_of(&self, id: Id) -> Result<&Shard, Error> {
-        let shards = self.shards().await?;
-        Ok(&shards[id.shard(shards.len())])
+    async fn open_first_shards(&self) -> Result<(), Error> {
+        let (cluster, shards) = (&self.0.cluster, &self.0.shards);
+        let _opening = shards.opening.lock().await;
+        if !shards.known().is_empty() {
+            return Ok(());
+        }
+        let first = Shard::new(0, cluster.open(FIRST_SHARD).await?);
+        let (key, wanted) = (layout::shard_count(), cluster.shard_count().clamp(1, SHARD_COUNT_MAX));
+        if first.get(&key).await?.is_none() {
+            let decide = put(key.clone(), wanted.to_string());
+            first.write(vec![is_at(&key, Revision(0))], vec![decide]).await.map_err(unsent)?;
+        }
+        let count = decode(&first.get(&key).await?.unwrap_or_default().value)?;
+        shards.set(self.extended(&[first], count).await?);
+        Ok(())
+    }
+
+    /// Opens the shards that were added, if this node knows of fewer than `count`.
+    pub(crate) async fn open_up_to(&self, count: usize) -> Result<(), Error> {
+        let shards = &self.0.shards;
+        if shards.known().len() >= count {
+            return Ok(());
+        }
+        let _opening = shards.opening.lock().await;
+        shards.set(self.extended(shards.known(), count).await?);
+        Ok(())
+    }
+
+    async fn extended(&self, known: &[Shard], count: usize) -> Result<Vec<Shard>, Error> {
+        let open = async |index| Ok(Shard::new(index, self.0.cluster.open(&shard_name(index)).await?));
+        let added = try_join_all((known.len()..count).map(open)).await?;
+        Ok([known, &added].concat())
+    }
+}
+
+impl Default for Shards {
+    fn default() -> Self {
+        let lists = (0..=SHARD_COUNT_MAX).map(|_| OnceLock::new()).collect();
+        Self { first_count: 0.into(), count: 0.into(), lists, opening: Mutex::default() }
+    }
+}
+
+impl Shards {
+    /// Empty until the first shards are open.
+    pub fn known(&self) -> &[Shard] {
+        self.lists[self.count.load(Ordering::Acquire)].get().map_or(&[], Vec::as_slice)
+    }
+
+    pub fn first_count(&self) -> usize {
+        self.first_count.load(Ordering::Relaxed)
+    }
+
+    /// Takes the shards of the first use, or a list that begins with the known ones.
+    pub fn set(&self, list: Vec<Shard>) {
+        let count = list.len();
+        if self.known().is_empty() {
+            self.first_count.store(count, Ordering::Relaxed);
+        }
+        self.lists[count].get_or_init(|| list);
+        self.count.store(count, Ordering::Release);
     }
 }
 
 impl Shard {
     pub fn new(index: usize, store: Arc<dyn Store>) -> Self {
-        Self { index, store, group: Group::default() }
+        Self { index, store, group: Group::default(), marks: Arc::default() }
     }
 
     pub async fn get(&self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
@@ -158,7 +228,7 @@ impl Shard {
 }
 
 /// For a request whose outcome does not matter to the caller's own.
-fn unsent(error: Error) -> Error {
+pub(crate) fn unsent(error: Error) -> Error {
     if let Error::Unknown(text) = error { Error::Unavailable(text) } else { error }
 }
 

@@ -1,6 +1,7 @@
 //! Several engines on one store in memory. Each takes itself for the head, as two nodes may for a moment.
 
 mod exchanges;
+mod growth;
 mod memory;
 
 use std::collections::BTreeMap;
@@ -339,7 +340,7 @@ async fn nothing_is_left_of_an_execution_that_has_expired() {
 /// The record of an execution as the store has it.
 async fn stored(herd: &Herd, name: &str) -> quorate_kv::KeyValue {
     let id = layout::Id::of(arn(name));
-    let shard = herd.shard_of(id).await.expect("the store answers");
+    let shard = &herd.shards().await.expect("the store answers")[id.shard(2)];
     shard.get(&layout::record(id)).await.expect("the store answers").expect("it exists")
 }
 

@@ -1,4 +1,4 @@
-//! The engine of a cluster that has never had a workflow. The first use of shards creates them, which fixes their number and cannot be undone.
+//! The engine of a cluster that has never had a workflow. The first use of shards creates them, which cannot be undone.
 //! So until then, requests that only read are answered from one empty shard, by the same code and with the same errors as later.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ impl Herd {
     #[must_use]
     pub fn unused(&self) -> Self {
         let unused = Self::new(Arc::clone(&self.0.cluster), None, Duration::ZERO);
-        let _ = unused.0.shards.set(vec![Shard::new(0, Arc::new(EmptyStore))]); // a new engine has none
+        unused.0.shards.set(vec![Shard::new(0, Arc::new(EmptyStore))]);
         unused
     }
 }

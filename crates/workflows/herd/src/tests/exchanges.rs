@@ -31,7 +31,7 @@ async fn started(count: usize, tasks: usize) -> (Arc<MemoryCluster>, Herd) {
 }
 
 /// The reads, writes and written bytes since the last call.
-fn costs(cluster: &MemoryCluster) -> [usize; 3] {
+pub(super) fn costs(cluster: &MemoryCluster) -> [usize; 3] {
     let all: Vec<_> = lock(&cluster.stores).values().map(|store| std::mem::take(&mut *lock(&store.costs))).collect();
     [0, 1, 2].map(|kind| all.iter().map(|costs| costs[kind]).sum())
 }
@@ -147,7 +147,7 @@ async fn a_receipt_does_not_wait_for_a_claim_in_a_silent_shard() {
     let queue = [layout::Id::of(ACTIVITY)];
     for (id, task) in herd.0.board.take_oldest(&queue, 16, 0) {
         if (id.shard(2) == 0) != is_in_first_shard {
-            herd.0.board.end_claim(id.shard(2), id, task);
+            herd.0.board.end_claim(Some(id.shard(2)), id, task);
         }
     }
     assert!(herd.queue(ACTIVITY).queued > 0);

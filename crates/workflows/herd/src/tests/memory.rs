@@ -82,8 +82,12 @@ impl Cluster for MemoryCluster {
         Box::pin(async { Ok(store) })
     }
 
-    fn until_exists<'a>(&'a self, _: &'a str) -> BoxFuture<'a, ()> {
-        Box::pin(async {})
+    fn until_exists<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            while name.contains('-') && !lock(&self.stores).contains_key(name) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        })
     }
 
     fn shard_count(&self) -> u32 {
