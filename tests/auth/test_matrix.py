@@ -160,6 +160,7 @@ OTHER_ROUTES: list[Row] = [
     ("GET /v1/settings", None, ROOT), ("PUT /v1/settings/quota_bytes", {}, ROOT, "400"), ("DELETE /v1/settings/quota_bytes", None, ROOT),
     ("GET /v1/log-level", None, ROOT), ("PUT /v1/log-level", {"level": "info"}, ROOT), ("DELETE /v1/log-level", None, ROOT),
     *WORKFLOW_ROUTES,
+    ("GET /v1/workflow-shards", None, ROOT), ("POST /v1/workflow-shards", {"shards": 0}, ROOT, "409"),
     ("GET /v1/commits", None, ROOT), ("GET /v1/commits/x:0", None, ROOT, "404"), ("POST /v1/commits/x:0/resolve", {"as": "abort"}, ROOT, "404"),
     ("GET /v1/keyspaces", None, ROOT), ("GET /v1/keyspaces/far", None, ROOT), ("DELETE /v1/keyspaces/x", None, ROOT, "404"),
     ("POST /v1/keyspaces", {"name": "x", "prefix": "q/x", "replication": "x"}, ROOT, "400"),

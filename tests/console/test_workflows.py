@@ -133,6 +133,10 @@ def test_a_user_sees_one_machine_and_is_told_what_is_missing(binary, folder, vis
     tab.shows("quorate role grant ROLE see activity '*'")
     tab.link("Commits in doubt").click()
     tab.shows("You need the role root")
+    tab.link("Shards").click()
+    tab.shows("quorate role grant ROLE see keyspace '*'")
+    node.quorate("role", "grant", "shop", "see", "keyspace", "*")
+    expect(tab.button("Add shards")).to_be_disabled()
     tab.page.get_by_label("State machine").fill("nap")
     expect(tab.button("Start")).to_be_disabled()
     tab.link("first").click()
@@ -142,6 +146,17 @@ def test_a_user_sees_one_machine_and_is_told_what_is_missing(binary, folder, vis
     expect(tab.button("Stop")).to_be_enabled()
     tab.do("Stop")
     assert statuses(node) == {"first": "ABORTED"}
+
+
+def test_shards_are_shown_with_their_heads_and_added(node, visit):
+    tab = visit(f"{node.url}/console/#/workflows?view=shards")
+    tab.shows("There are no shards")
+    assert "@" not in node.quorate("keyspace", "list")
+    node.do("PUT /v1/workflows/nap", {"definition": NAP})
+    with tab.asked("Add shards") as dialog:
+        dialog.get_by_label("Shards in all").fill("3")
+    expect(tab.row("@workflows-2")).to_contain_text("Node 1")
+    tab.audit()
 
 
 def test_names_are_those_of_the_account_that_is_set(binary, folder, visit):

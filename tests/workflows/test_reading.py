@@ -44,6 +44,8 @@ def test_reading_creates_no_keyspace_and_is_answered_as_later(node):
     deep = {"Type": "Succeed", "Output": "{% " + "(" * 400_000 + "1" + ")" * 400_000 + " %}"}
     drawn = node.request("POST /v1/definitions/graph", {"definition": {"QueryLanguage": "JSONata", "StartAt": "A", "States": {"A": deep}}})
     assert "INVALID_JSONATA_EXPRESSION" in drawn.text, "also without workflows, expressions are parsed in another process"
+    assert node.do("GET /v1/workflow-shards").json() == {"shards": [], "spare_nodes": []}
+    assert "no workflows yet" in node.attempt("workflow", "reshard").stderr
     assert node.request("GET /v1/commits/x:0").status == 404
     assert "@" not in node.quorate("keyspace", "list")
 

@@ -15,6 +15,7 @@ import { OneExecution } from "./execution";
 import { Executions } from "./executions";
 import { Machines, OneMachine, Queues } from "./machines";
 import { here } from "./parts";
+import { Shards } from "./shards";
 
 const VIEWS = {
   "": "Executions",
@@ -22,6 +23,7 @@ const VIEWS = {
   queues: "Queues",
   parked: "Parked",
   commits: "Commits in doubt",
+  shards: "Shards",
 };
 
 export function WorkflowsPage({ user }: { user: User }) {
@@ -60,6 +62,8 @@ export function WorkflowsPage({ user }: { user: User }) {
     if (view === "commits" && !name) {
       return isRoot ? <Commits from={commits} /> : <Empty title="You need the role root to see commits in doubt" />;
     }
+    if (view === "shards" && !name)
+      return user.mayList("keyspace") ? <Shards user={user} /> : <Denied what="shards" grant="see keyspace '*'" />;
     if (!seesAll && !name) return <Denied what="all state machines" grant="see workflow '*'" />;
     if (name && user.lacksGrant("workflow", name, "see")) return <Denied what={name} grant={`see workflow ${name}`} />;
     if (execution) return <OneExecution key={execution} user={user} name={execution} query={query} />;

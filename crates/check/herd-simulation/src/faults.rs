@@ -10,7 +10,6 @@ use quorate_checker::simulate::Draw;
 use quorate_herd::time::sleep;
 
 use crate::node::NODE_COUNT;
-use crate::store::SHARD_COUNT;
 use crate::world::{State, World};
 
 /// For how long new faults begin.
@@ -220,7 +219,10 @@ async fn repeat(world: Arc<World>, event: Event) {
         match event {
             Event::Crash => crash(&world, node).await,
             Event::CutOff => cut_off(&world, node).await,
-            Event::NewHead => world.move_head(world.below(SHARD_COUNT), node),
+            Event::NewHead => {
+                let count = world.state().store_count;
+                world.move_head(world.below(count), node);
+            }
             Event::ClockJump => jump(&world, node).await,
         }
     }

@@ -7,6 +7,7 @@
 //! | `services`, `calls` | what tasks call, with its effects; the way there, and the workers |
 //! | `workers` | workers of our own protocol; the claims about workers |
 //! | `people` | starts, stops, parks, skips and redrives executions |
+//! | `growth` | adds shards; the claims about names |
 //! | `faults` | what goes wrong, and when |
 //! | `judge`, `timers` | the claims |
 //! | `world`, `scheduler` | what all of these share; the one thread on which they take turns |
@@ -16,6 +17,7 @@
 
 mod calls;
 mod faults;
+mod growth;
 mod judge;
 mod machines;
 mod node;
@@ -47,7 +49,7 @@ const AFTERMATH: Duration = Duration::from_secs(8);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What must happen in some history, since the claims would otherwise hold for no good reason.
-const SOMETIMES: [&str; 15] = [
+const SOMETIMES: [&str; 16] = [
     "succeeded",
     "failed",
     "aborted",
@@ -60,6 +62,7 @@ const SOMETIMES: [&str; 15] = [
     "skipped",
     "redriven",
     "scheduled",
+    "a step in an added shard",
     "claimed with a report",
     "redelivered",
     "steps share a write",
@@ -80,6 +83,8 @@ pub enum Guarantee {
     Timers,
     /// No task is lost on its way to a worker, and none goes to a second worker after the first has confirmed it.
     Workers,
+    /// While shards are added, each name is started once, and every node finds it.
+    Names,
     /// No assertion of the engine fails.
     Assertions,
 }
@@ -102,6 +107,7 @@ impl fmt::Display for Flaw {
             Guarantee::Ending => "when faults cease, everything ends",
             Guarantee::Timers => "a jump of a clock costs no more than its length",
             Guarantee::Workers => "each task reaches a worker, and stays with the one that confirms it",
+            Guarantee::Names => "each name is started once, and every node finds it",
             Guarantee::Assertions => "no assertion fails",
         };
         write!(formatter, "{claim}: {}", self.reason)
@@ -117,6 +123,8 @@ pub enum Mutant {
     LeavesChildren,
     /// The engine takes the wall clock for a steady one, and waits for whatever time it has stored, as at feature level 6.
     TrustsWallClock,
+    /// A start does not look at the fence of its shard.
+    IgnoresFences,
 }
 
 /// How to run a seed.
@@ -270,6 +278,7 @@ async fn live(world: Arc<World>) {
         faults::inflict(&world),
         people::use_workflows(&world),
         timers::probe(&world),
+        growth::add_shards(&world),
         workers::keep_busy(&world)
     );
     let limit = world.elapsed() + ENDING_TIME_MAX;

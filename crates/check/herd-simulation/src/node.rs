@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::Mutant;
 use crate::faults::{LATE_MS_MAX, Mishap, Way};
-use crate::store::{Connection, SHARD_COUNT};
+use crate::store::{Connection, FIRST_SHARD_COUNT, SHARD_COUNT};
 use crate::world::World;
 
 pub const NODE_COUNT: usize = 3;
@@ -29,6 +29,8 @@ const SKEW_MS_MAX: u64 = 50;
 /// The last feature level at which records have their first version.
 const OLD_LEVEL: u32 = 6;
 const RETENTION: Duration = Duration::from_secs(90 * 86_400);
+/// How late a node hears of a new store, in milliseconds.
+const NEWS_MS_MAX: u64 = 800;
 /// How often a client sends a request that gets no answer, or an error of the server.
 const SENDS_MAX: usize = 5;
 
@@ -46,6 +48,7 @@ pub struct Node {
 
 pub struct Process {
     pub api: Api,
+    herd: Herd,
     tasks: JoinSet<()>,
 }
 
@@ -78,11 +81,12 @@ impl World {
         let api = Api::new(herd.clone());
         let background = api.clone();
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move { herd.run().await });
+        let engine = herd.clone();
+        tasks.spawn(async move { engine.run().await });
         tasks.spawn(async move { background.run().await });
         {
             let mut state = self.state();
-            state.nodes[node].process = Some(Process { api, tasks });
+            state.nodes[node].process = Some(Process { api, herd, tasks });
             state.log.note(format_args!("node {node} starts"));
             if state.nodes[node].jump_ms != 0 {
                 state.timers.on_start_within_jump();
@@ -100,6 +104,21 @@ impl World {
         node.process = None;
     }
 
+    /// Asks a node for so many shards, and waits until it answers or crashes.
+    pub async fn grow(&self, node: usize, count: usize) {
+        let (answer, answered) = oneshot::channel();
+        {
+            let mut state = self.state();
+            let Some(Process { herd, tasks, .. }) = state.nodes[node].process.as_mut() else { return };
+            let herd = herd.clone();
+            tasks.spawn(async move {
+                let _ = answer.send(herd.grow(count as u32).await); // the history may be over
+            });
+        }
+        let outcome = answered.await;
+        self.note(format_args!("node {node} was asked for {count} shards: {outcome:?}"));
+    }
+
     /// Sends a request to one node. `None` says that the node is down, or crashed before it answered.
     pub async fn ask_node(
         &self,
@@ -114,7 +133,7 @@ impl World {
         let (answer, answered) = oneshot::channel();
         {
             let mut state = self.state();
-            let Process { api, tasks } = state.nodes[node].process.as_mut()?;
+            let Process { api, tasks, .. } = state.nodes[node].process.as_mut()?;
             let api = api.clone();
             tasks.spawn(async move {
                 let _ = answer.send(api.call(target, body.as_bytes(), &caller).await); // the client may be gone
@@ -158,19 +177,35 @@ impl Life {
     }
 }
 
+fn index_of(store: &str) -> usize {
+    store.strip_prefix(FIRST_SHARD).and_then(|rest| rest.strip_prefix('-')?.parse().ok()).unwrap_or(0)
+}
+
 impl Cluster for Life {
     fn open<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, Error>> {
-        let number = name.strip_prefix(FIRST_SHARD).and_then(|rest| rest.strip_prefix('-')?.parse().ok());
-        let store: Arc<dyn Store> = Arc::new(Connection::new(self.clone(), number.unwrap_or(0)));
-        Box::pin(async { Ok(store) })
+        Box::pin(async move {
+            self.go_on().await;
+            let index = index_of(name);
+            let store_count = &mut self.world.state().store_count;
+            if index >= *store_count {
+                *store_count = index + 1;
+                self.world.created.notify_waiters();
+            }
+            Ok(Arc::new(Connection::new(self.clone(), index)) as Arc<dyn Store>)
+        })
     }
 
-    fn until_exists<'a>(&'a self, _: &'a str) -> BoxFuture<'a, ()> {
-        Box::pin(async {})
+    fn until_exists<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            while self.world.state().store_count <= index_of(name) {
+                self.world.created.notified().await;
+                sleep(self.world.millis(0..NEWS_MS_MAX)).await;
+            }
+        })
     }
 
     fn shard_count(&self) -> u32 {
-        SHARD_COUNT as u32
+        FIRST_SHARD_COUNT as u32
     }
 
     fn now(&self) -> Millis {

@@ -13,17 +13,21 @@ use quorate_kv::{Command, Done, Kv, MemoryTable, Op, OpDone, Reply, Revision, Sp
 use quorate_model::Machine as _;
 use tokio::sync::Notify;
 
+use crate::Mutant;
 use crate::faults::{Mishap, Way};
 use crate::node::{Life, NODE_COUNT};
 use crate::world::{State, World};
 
-pub const SHARD_COUNT: usize = 2;
+/// How many shards there are at first, and at most.
+pub const FIRST_SHARD_COUNT: usize = 2;
+pub const SHARD_COUNT: usize = 5;
 /// How late a node learns that it has become a head, and that it no longer is one, in milliseconds.
 const PROMOTION_MS_MAX: u64 = 300;
 const DEMOTION_MS_MAX: u64 = 900;
 /// How long a node waits for news before it is told that there are none.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(5);
-/// The first bytes of the keys of records and of events, in `herd/layout`.
+/// The first bytes of the keys of fences, of records and of events, in `herd/layout`.
+const FENCE: u8 = b'g';
 const RECORD: u8 = b'e';
 const EVENTS: u8 = b'h';
 
@@ -58,7 +62,8 @@ impl World {
 
     /// Gives the shards that this node leads to the next one.
     pub fn replace_as_head(self: &Arc<Self>, node: usize) {
-        for shard in 0..SHARD_COUNT {
+        let count = self.state().store_count;
+        for shard in 0..count {
             let head = self.state().shards[shard].head;
             if head == node {
                 self.move_head(shard, (node + 1) % NODE_COUNT);
@@ -92,30 +97,31 @@ impl World {
 
 impl State {
     /// Applies a command, and shows the judge the step that it commits.
-    fn apply(&mut self, node: usize, shard: usize, command: &Command) -> Result<(Revision, Done), Error> {
-        let shard = &mut self.shards[shard];
+    fn apply(&mut self, node: usize, index: usize, command: &Command) -> Result<(Revision, Done), Error> {
+        let shard = &mut self.shards[index];
         let Reply::Done(answer) = shard.kv.apply(0, command) else { unreachable!("only a query gets a view") };
         let done = answer.outcome.map_err(|refused| Error::Refused(format!("{refused:?}")))?;
         if let (Command::Txn(txn), Done::Txn(done @ TxnDone { succeeded: true, .. })) = (command, &done)
             && !txn.is_read_only()
         {
             shard.changed.notify_waiters();
-            self.on_written(node, txn, done);
+            self.on_written(node, index, txn, done);
         }
         Ok((answer.revision, done))
     }
 
-    fn on_written(&mut self, node: usize, txn: &Txn, done: &TxnDone) {
+    fn on_written(&mut self, node: usize, shard: usize, txn: &Txn, done: &TxnDone) {
         let pages: Vec<_> = written(txn, EVENTS).map(String::from_utf8_lossy).collect();
         for bytes in written(txn, RECORD) {
             let record = serde_json::from_slice(bytes).expect("the engine stores records that it can read");
+            self.judge_home(shard, &record);
             self.on_step(node, &record, &pages.concat());
             self.judge_claims(&record, &serde_json::from_slice(bytes).expect("a record is JSON"));
         }
         for inner in txn.success.iter().zip(&done.answers) {
             if let (Op::Txn(txn), OpDone::Txn(done @ TxnDone { succeeded: true, .. })) = inner {
                 self.log.reach("steps share a write");
-                self.on_written(node, txn, done);
+                self.on_written(node, shard, txn, done);
             }
         }
     }
@@ -168,7 +174,10 @@ impl Connection {
 }
 
 impl Store for Connection {
-    fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
+    fn txn(&self, mut txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
+        if matches!(self.life.world.settings.mutant, Some(Mutant::IgnoresFences)) {
+            txn.compare.retain(|compare| compare.span.start().first() != Some(&FENCE));
+        }
         Box::pin(async move {
             let request = if txn.is_read_only() { "a read" } else { "a write" };
             match self.command(request, Command::Txn(txn)).await? {

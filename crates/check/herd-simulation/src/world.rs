@@ -10,10 +10,11 @@ use quorate_herd::time::Instant;
 use tokio::sync::Notify;
 
 use crate::faults::Faults;
+use crate::growth::Homes;
 use crate::judge::Judge;
 use crate::node::{NODE_COUNT, Node};
 use crate::services::Services;
-use crate::store::{SHARD_COUNT, Shard};
+use crate::store::{FIRST_SHARD_COUNT, SHARD_COUNT, Shard};
 use crate::timers::Timers;
 use crate::workers::Deliveries;
 use crate::{Flaw, Guarantee, History, Settings, Totals, lock};
@@ -24,6 +25,8 @@ pub struct World {
     state: Mutex<State>,
     /// Told when a node has learned who the head of a shard is.
     pub heads: Notify,
+    /// Told when a store is created.
+    pub created: Notify,
     /// Told when a lock is released.
     pub unlocked: Notify,
 }
@@ -37,6 +40,9 @@ pub struct State {
     pub judge: Judge,
     pub deliveries: Deliveries,
     pub timers: Timers,
+    pub homes: Homes,
+    /// How many shards have a store.
+    pub store_count: usize,
     pub log: Log,
 }
 
@@ -62,10 +68,19 @@ impl World {
             judge: Judge::default(),
             deliveries: Deliveries::default(),
             timers: Timers::default(),
+            homes: Homes::default(),
+            store_count: FIRST_SHARD_COUNT,
             log: Log { begun, lines, claim: settings.claim, totals: Totals::default(), flaw: None },
             draw,
         };
-        Self { settings, begun, state: Mutex::new(state), heads: Notify::new(), unlocked: Notify::new() }
+        Self {
+            settings,
+            begun,
+            state: Mutex::new(state),
+            heads: Notify::new(),
+            created: Notify::new(),
+            unlocked: Notify::new(),
+        }
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {

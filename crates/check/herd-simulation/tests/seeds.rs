@@ -45,6 +45,11 @@ fn a_repeated_stop_that_parks_is_refuted() {
 }
 
 #[test]
+fn a_start_that_ignores_the_fence_is_refuted() {
+    assert_refuted(Guarantee::Names, Mutant::IgnoresFences);
+}
+
+#[test]
 fn trust_in_the_wall_clock_is_refuted() {
     assert_refuted(Guarantee::Timers, Mutant::TrustsWallClock);
 }

@@ -3,6 +3,7 @@
 //! | file | what |
 //! |------|------|
 //! | `stores` | internal keyspaces as the engine's shards |
+//! | `shards` | lists and adds shards, and chooses their nodes |
 //! | `caller` | the permissions of a request or a task |
 //! | `review` | the tasks of a definition that cannot run |
 //! | `tasks` | what tasks call: `web` (HTTP and Lambda), `aws` and `integrations` (AWS's services), `keys` (transactions), `locks`, `commit` (two-phase commit) |
@@ -12,6 +13,7 @@
 
 mod caller;
 mod review;
+mod shards;
 mod stores;
 mod tasks;
 
@@ -37,6 +39,7 @@ use tokio::task::JoinSet;
 use caller::Sender;
 pub use caller::exception;
 pub use review::{needs_settings, review};
+pub use shards::{ShardList, ShardRow};
 use tasks::NodeTasks;
 
 /// Every `X-Amz-Target` that is known.

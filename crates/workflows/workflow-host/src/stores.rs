@@ -31,6 +31,14 @@ impl Cluster for NodeCluster {
         })
     }
 
+    fn add<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, HerdError>> {
+        Box::pin(async move {
+            let founded = crate::shards::found(&self.frontend, name).await;
+            founded.map_err(|error| HerdError::Unavailable(error.to_string()))?;
+            self.open(name).await
+        })
+    }
+
     fn until_exists<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(until_exists(&self.frontend, name))
     }

@@ -119,6 +119,7 @@ pub use traces::{Awaited, PATH as TRACES_PATH, RequestList, TraceList, TraceRow,
 pub use trust::{AcceptedTicket, CaStatus, NewTicket};
 pub use versions::PATH as VERSIONS_PATH;
 pub(super) use workflows::REGION;
+pub use workflows::shards::{PATH as WORKFLOW_SHARDS_PATH, ShardWish};
 
 /// Answers a request of `/v1`.
 pub(crate) async fn respond(services: &Services, request: Request<Incoming>) -> Response<Body> {
@@ -281,6 +282,8 @@ async fn answer(
         Route::SetLogLevel => log_level::set(admin::read(body).await?)?,
         Route::UnsetLogLevel => log_level::unset(),
         workflows::routes!() => return Box::pin(workflows::answer(services, route, parameter, head, body)).await,
+        Route::ListWorkflowShards => Box::pin(workflows::shards::list(services)).await?,
+        Route::AddWorkflowShards => Box::pin(workflows::shards::add(services, admin::read(body).await?)).await?,
         Route::ListCommits => commits::list(frontend).await?,
         Route::ShowCommit => commits::show(frontend, parameter).await?,
         Route::ResolveCommit => commits::resolve(frontend, parameter, admin::read(body).await?).await?,

@@ -103,6 +103,8 @@ pub(super) async fn check(
         Route::ShowLogLevel => Action::List(Resource::Node),
         Route::SetLogLevel | Route::UnsetLogLevel => Action::Administer("change the log level"),
         super::workflows::routes!() => Action::Use, // the operation behind each checks its grant
+        Route::ListWorkflowShards => Action::List(Resource::Keyspace),
+        Route::AddWorkflowShards => Action::Administer("add shards for workflows"),
         Route::ListCommits | Route::ShowCommit => Action::Administer("see branches in doubt"), // they show keys and values
         Route::ResolveCommit => Action::Administer("resolve a branch in doubt"),
         Route::LogIn => as_for(Rpc::Authenticate),

@@ -137,6 +137,8 @@ routes! {
     DeleteActivity: DELETE "/v1/activities/{activity}";
     ShowQueue: GET "/v1/activities/{activity}/queue";
     ExchangeTasks: POST "/v1/tasks/exchange";
+    ListWorkflowShards: GET "/v1/workflow-shards";
+    AddWorkflowShards: POST "/v1/workflow-shards";
     ListCommits: GET "/v1/commits";
     ShowCommit: GET "/v1/commits/{branch}";
     ResolveCommit: POST "/v1/commits/{branch}/resolve";

@@ -13,6 +13,7 @@ mod routes;
 mod schedules;
 mod search;
 mod service;
+mod shards;
 mod source;
 mod task_tokens;
 mod test;
@@ -168,6 +169,18 @@ pub enum WorkflowCommand {
     #[command(after_help = "Example:
   quorate workflow queues")]
     Queues,
+    /// Show the shards over which executions are spread, and the node that heads each.
+    #[command(after_help = "Examples:
+  quorate workflow shards
+  quorate workflow shards --output json")]
+    Shards,
+    /// Add shards, so that more nodes take executions.
+    #[command(after_help = shards::RESHARD_EXAMPLES)]
+    Reshard {
+        /// How many there should be, at most 64. By default one for each node.
+        #[arg(long, value_name = "N")]
+        shards: Option<u32>,
+    },
     /// Delete a state machine with its versions, aliases and schedules.
     #[command(after_help = "Examples:
   quorate workflow delete order          asks first, on a terminal
@@ -267,6 +280,8 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         WorkflowCommand::List { search, status, limit } => search::list(service, search, status, limit).await,
         WorkflowCommand::Count(search) => search::count(service, search).await,
         WorkflowCommand::Queues => search::queues(service).await,
+        WorkflowCommand::Shards => shards::list(remote).await,
+        WorkflowCommand::Reshard { shards } => shards::reshard(remote, shards).await,
         WorkflowCommand::Delete { machine, consent } => machines::delete(service, &machine, consent).await,
         WorkflowCommand::Graph { source, substitutions } => machines::graph(service, &source, &substitutions).await,
         WorkflowCommand::MapRun { name } => map_runs::show(service, &name).await,

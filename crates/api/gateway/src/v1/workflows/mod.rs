@@ -9,9 +9,11 @@
 //! | a status of HTTP, and `exception` beside `error` | an exception |
 //!
 //! `translation` makes the operation, `batches` makes many of one request, and `queues` adds what all nodes know of workers.
+//! `shards` has the routes that are no operation.
 
 mod batches;
 mod queues;
+pub(super) mod shards;
 mod translation;
 
 use bytes::Bytes;
