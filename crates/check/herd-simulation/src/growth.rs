@@ -26,6 +26,15 @@ const NAMES_AT_ONCE: usize = 3;
 /// The longest pause before such a request, in milliseconds.
 const PAUSE_MS_MAX: u64 = 5_000;
 
+const REQUESTS: [Request; 3] = [Request::Start, Request::Describe, Request::List];
+
+#[derive(Clone, Copy)]
+enum Request {
+    Start,
+    Describe,
+    List,
+}
+
 /// The shard of each execution and the prefix of its tokens, by its ARN.
 #[derive(Default)]
 pub struct Homes(BTreeMap<String, (usize, String)>);
@@ -55,24 +64,32 @@ pub async fn add_shards(world: &Arc<World>) {
     while count < SHARD_COUNT {
         sleep(world.millis(0..PAUSE_MS_MAX)).await;
         count += 1 + world.below(SHARD_COUNT - count);
-        let rivals = join_all((names..names + NAMES_AT_ONCE).map(|name| compete(world, name)));
-        tokio::join!(world.grow(world.below(NODE_COUNT), count), rivals);
+        // Any list tells a node of the new shards, so some rounds have only starts, or no lists.
+        let requests = &REQUESTS[..=world.below(REQUESTS.len())];
+        let rivals = join_all((names..names + NAMES_AT_ONCE).map(|name| compete(world, name, requests)));
+        let growth = world.grow(world.below(NODE_COUNT), count);
+        if world.one_in(2) {
+            growth.await;
+            rivals.await;
+        } else {
+            tokio::join!(growth, rivals);
+        }
         names += NAMES_AT_ONCE;
     }
 }
 
-/// Each node starts the name, reads it and lists it, in an order of its own.
-async fn compete(world: &World, name: usize) {
+/// Each node gets some of these requests about one name.
+async fn compete(world: &World, name: usize, requests: &[Request]) {
     let at_node = async |node| {
-        for _ in 0..3 {
+        for _ in 0..2 {
             sleep(world.millis(0..120)).await;
-            match world.below(5) {
-                0..2 => {
+            match requests[world.below(requests.len())] {
+                Request::Start => {
                     let start = json!({"stateMachineArn": machine_arn(MACHINE), "name": name.to_string()});
                     world.ask_node(node, "StartExecution", &start, Anybody::default()).await;
                 }
-                2..4 => describe(world, node, name).await,
-                _ => list(world, node).await,
+                Request::Describe => describe(world, node, name).await,
+                Request::List => list(world, node).await,
             }
         }
     };

@@ -29,6 +29,7 @@ use std::num::NonZeroU32;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use quorate_kv::{Compare, Comparison, KeyValue, Range, Revision, Span};
 
 use crate::layout::{self, Id, Mark};
@@ -73,11 +74,13 @@ impl Herd {
                 "more shards need feature level {GROWTH_LEVEL}, and the cluster is at {level}: upgrade all nodes"
             )));
         }
-        // One after the other, which is the order that snapshots rely on. A shard that does not answer must not become a home.
+        // One after the other, which is the order that snapshots rely on.
         for index in present..count {
-            let store = self.0.cluster.add(&shard_name(index)).await?;
-            Shard::new(index, store).revision().await?;
+            self.0.cluster.add(&shard_name(index)).await?;
         }
+        // A shard that does not answer must not become a home.
+        let extended = self.extended(shards, count).await?;
+        try_join_all(extended[present..].iter().map(Shard::revision)).await?;
         shards[0].raise(Mark::Fence, count).await?; // step 1
         let _ = self.open_up_to(count).await; // the driver tries again
         Ok(())

@@ -31,9 +31,9 @@ pub trait Cluster: Send + Sync {
     /// The store with this name, which is created if need be.
     fn open<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, Error>>;
 
-    /// Like [`Cluster::open`], for a shard that is added later. Its head should be a node that has little to do.
-    fn add<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, Error>> {
-        self.open(name)
+    /// Creates the store of a further shard, unless it exists, and need not wait until it answers. Its head should have little else to do.
+    fn add<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { self.open(name).await.map(drop) })
     }
 
     /// Waits until some node has created the store with this name.
@@ -151,7 +151,7 @@ impl Herd {
         Ok(())
     }
 
-    async fn extended(&self, known: &[Shard], count: usize) -> Result<Vec<Shard>, Error> {
+    pub(crate) async fn extended(&self, known: &[Shard], count: usize) -> Result<Vec<Shard>, Error> {
         let open = async |index| Ok(Shard::new(index, self.0.cluster.open(&shard_name(index)).await?));
         let added = try_join_all((known.len()..count).map(open)).await?;
         Ok([known, &added].concat())

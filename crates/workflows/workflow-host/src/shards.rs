@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_control::swami::{Command, NewKeyspace, Replication, State};
+use quorate_control::swami::{Answer, Command, NewKeyspace, Refusal, Replication, State};
 use quorate_frontend::{Error, Frontend};
 use quorate_herd::{Error as HerdError, FIRST_SHARD, Herd, SHARD_COUNT_MAX, shard_name};
 use quorate_model::NodeId;
@@ -98,11 +98,15 @@ impl Workflows {
 
 /// Asks for the keyspace of a further shard, unless it exists. Its head is a node that heads the fewest shards, and its other members are
 /// in the fewest.
-pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), Error> {
-    let state = frontend.topology.newest_state().await?;
+pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), HerdError> {
+    let unavailable = |error: Error| HerdError::Unavailable(error.to_string());
+    let state = frontend.topology.newest_state().await.map_err(unavailable)?;
     let mut nodes: Vec<_> = in_service(&state).collect();
-    if nodes.is_empty() || state.keyspaces.values().any(|keyspace| keyspace.name == name) {
+    if state.keyspaces.values().any(|keyspace| keyspace.name == name) {
         return Ok(());
+    }
+    if nodes.is_empty() {
+        return Err(HerdError::Refused("no node is in service".to_owned()));
     }
     let chains: Vec<_> = chains(&state).map(|(_, _, members)| members).collect();
     let headed = |node: &NodeId| chains.iter().filter(|members| members.first() == Some(node)).count();
@@ -115,9 +119,12 @@ pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), Error> 
     let turn = earlier.count() % nodes.len();
     nodes.rotate_right(turn);
     let wish = NewKeyspace { nodes, ..NewKeyspace::new(name, "", Replication::Chain, NODE_COUNT as u32) };
-    // After a refusal, opening the keyspace finds the one that another node has created, or tells why there is none.
-    frontend.topology.decide(Command::Create(wish)).await?;
-    Ok(())
+    let answer = frontend.topology.decide(Command::Create(wish)).await;
+    match answer.map_err(|refusal| unavailable(refusal.into()))? {
+        Answer::Refused(Refusal::Mounted(_)) => Ok(()), // another node was faster
+        Answer::Refused(refusal) => Err(HerdError::Refused(format!("the shard {name} cannot be created: {refusal}"))),
+        _ => Ok(()),
+    }
 }
 
 /// The keyspaces of the shards in their order, each with its name, its number and its members.

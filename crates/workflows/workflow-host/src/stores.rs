@@ -31,12 +31,8 @@ impl Cluster for NodeCluster {
         })
     }
 
-    fn add<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, HerdError>> {
-        Box::pin(async move {
-            let founded = crate::shards::found(&self.frontend, name).await;
-            founded.map_err(|error| HerdError::Unavailable(error.to_string()))?;
-            self.open(name).await
-        })
+    fn add<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), HerdError>> {
+        Box::pin(crate::shards::found(&self.frontend, name))
     }
 
     fn until_exists<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {

@@ -1,10 +1,15 @@
 //! `quorate workflow shards` and `quorate workflow reshard`.
 
+use std::time::Duration;
+
 use http::Method;
 use quorate_gateway::v1::{ShardWish, WORKFLOW_SHARDS_PATH};
 use quorate_workflow_host::ShardList;
 
 use crate::cli::shared::{Line, Remote, Table, left, right};
+
+/// How much longer than `--timeout` the nodes may take to start the new shards.
+const FOUNDING_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub(super) const RESHARD_EXAMPLES: &str =
     "Executions go on meanwhile, and stay where they are. New ones are spread over all shards. The new shards are
@@ -20,6 +25,9 @@ pub(super) async fn list(remote: &Remote) -> anyhow::Result<()> {
 }
 
 pub(super) async fn reshard(remote: &Remote, shards: Option<u32>) -> anyhow::Result<()> {
+    // A cluster that does not answer at all is reported after the usual time.
+    remote.http_get::<ShardList>(WORKFLOW_SHARDS_PATH).await?;
+    let remote = Remote { timeout: remote.timeout + FOUNDING_TIME_MAX, ..remote.clone() };
     let list: ShardList = remote.http(Method::POST, WORKFLOW_SHARDS_PATH, Some(&ShardWish { shards })).await?;
     remote.output.print(&list, || lines(&list))
 }

@@ -90,11 +90,16 @@ macro_rules! workflow_routes {
 }
 pub(super) use workflow_routes as routes;
 
-/// Whether the client of this route wants to wait for an execution or a task, also without the parameter `wait`.
+/// Whether the client of this route wants to wait for an execution, a task or new shards, also without the parameter `wait`.
 pub(super) fn waits(route: Route) -> bool {
     matches!(
         route,
-        Route::RunExecution | Route::StopExecution | Route::StopExecutions | Route::TestState | Route::ExchangeTasks
+        Route::RunExecution
+            | Route::StopExecution
+            | Route::StopExecutions
+            | Route::TestState
+            | Route::ExchangeTasks
+            | Route::AddWorkflowShards
     )
 }
 
