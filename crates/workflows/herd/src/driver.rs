@@ -130,6 +130,7 @@ impl Herd {
                 () = until(false) => {}
                 () = self.start_runners(shard, &mut runners) => {}
                 () = self.expire_regularly(shard) => {}
+                () = self.backfill_regularly(shard) => {}
                 () = compact_regularly(shard) => {}
                 () = self.clear_regularly(shard) => {}
             }

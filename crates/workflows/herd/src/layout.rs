@@ -6,7 +6,10 @@
 //! | `e` execution | its record |
 //! | `a` execution | its agenda, until it has ended and has no calls left |
 //! | `h` execution, id of the last event | events of one step, one line each |
-//! | `l` group, start time (descending), execution | its summary |
+//! | `l` group, start time (descending), execution | its summary, while its record has a version before the third |
+//! | `t` group, start time (descending), execution | its summary, from the third version on |
+//! | `v` group, status, whether redriven, start time (descending), execution | nothing; one for each key `t` |
+//! | `n` group, name in lower case, 0, start time (descending), execution | nothing; one for each key `t` |
 //! | `m` map run | the id of its execution |
 //! | `p` program | the program, while a key `u` names it |
 //! | `u` program, age class, time of the end, execution | nothing |
@@ -18,10 +21,12 @@
 //! | `x` time of the end, operation | nothing |
 //! | `s` | the number of shards at the first use |
 
+use std::cmp::Reverse;
 use std::fmt;
 
 use bytes::Bytes;
 use quorate_kv::Span;
+use quorate_states_language::execution::Status;
 use quorate_states_language::time::Millis;
 use ring::digest;
 use serde::{Deserialize, Serialize};
@@ -95,6 +100,88 @@ pub(crate) enum Mark {
     Cleared,
 }
 
+/// Where an execution stands in every list: the newest come first. Each key of a list ends with it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Place {
+    started: Reverse<Millis>,
+    execution: Id,
+}
+
+impl Place {
+    pub const FIRST: Self = Self::new(Millis::MAX, Id(0));
+    pub const LAST: Self = Self::new(0, Id(u128::MAX));
+
+    pub const fn new(started: Millis, execution: Id) -> Self {
+        Self { started: Reverse(started), execution }
+    }
+
+    pub fn at_end(key: &[u8]) -> Self {
+        let before_id = &key[..key.len().saturating_sub(size_of::<Id>())];
+        Self::new(!Millis::from_be_bytes(before_id.last_chunk().copied().unwrap_or_default()), Id::at_end(key))
+    }
+
+    /// Reads what [`fmt::Display`] has written, which is a part of page tokens.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (started, execution) = text.split_once('-')?;
+        Some(Self::new(started.parse().ok()?, Id::parse(execution)?))
+    }
+
+    pub fn started(self) -> Millis {
+        self.started.0
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.started(), self.execution)
+    }
+}
+
+/// Keys that differ only in their [`Place`].
+pub(crate) struct List(Bytes);
+
+impl List {
+    /// The summaries of a group that no index knows.
+    pub fn unindexed(group: Id) -> Self {
+        Self(key(b'l', &[&group.bytes()]))
+    }
+
+    /// The other summaries of a group.
+    pub fn indexed(group: Id) -> Self {
+        Self(key(b't', &[&group.bytes()]))
+    }
+
+    pub fn with_status(group: Id, status: Status, redrive_count: u64) -> Self {
+        let status = match status {
+            Status::Running => b'r',
+            Status::Succeeded => b's',
+            Status::Failed => b'f',
+            Status::TimedOut => b't',
+            Status::Aborted => b'a',
+        };
+        Self(key(b'v', &[&group.bytes(), &[status, u8::from(redrive_count > 0)]]))
+    }
+
+    pub fn with_name(group: Id, name: &str) -> Self {
+        Self(key(b'n', &[&group.bytes(), name.to_ascii_lowercase().as_bytes(), b"\0"]))
+    }
+
+    pub fn key(&self, place: Place) -> Bytes {
+        [&self.0[..], &(!place.started()).to_be_bytes(), &place.execution.bytes()].concat().into()
+    }
+
+    pub fn all(&self) -> Span {
+        Span::prefix(self.0.clone())
+    }
+
+    /// The keys of the executions that started at these times or between them.
+    pub fn between(&self, since: Option<Millis>, until: Option<Millis>) -> Span {
+        let first = self.key(Place::new(until.unwrap_or(Millis::MAX), Id(0)));
+        let last = self.key(Place::new(since.unwrap_or(0), Id(u128::MAX)));
+        Span::Range(first, [&last[..], b"\0"].concat().into())
+    }
+}
+
 fn key(first: u8, parts: &[&[u8]]) -> Bytes {
     let mut key = Vec::with_capacity(48);
     key.push(first);
@@ -137,32 +224,21 @@ pub(crate) fn pages(execution: Id) -> Span {
     Span::prefix(key(b'h', &[&execution.bytes()]))
 }
 
-pub(crate) fn summary(group: Id, started: Millis, execution: Id) -> Bytes {
-    key(b'l', &[&group.bytes(), &(!started).to_be_bytes(), &execution.bytes()])
-}
-
-/// The summaries of a group's executions that started at these times or between them.
-pub(crate) fn summaries_between(group: Id, since: Option<Millis>, until: Option<Millis>) -> Span {
-    let first = summary(group, until.unwrap_or(Millis::MAX), Id(0));
-    let last = summary(group, since.unwrap_or(0), Id(u128::MAX));
-    Span::Range(first, [&last[..], b"\0"].concat().into())
-}
-
-pub(crate) fn all_summaries() -> Span {
+pub(crate) fn unindexed_summaries() -> Span {
     Span::prefix(key(b'l', &[]))
 }
 
-pub(crate) fn group_in(summary: &[u8]) -> Id {
-    Id::at_end(&summary[..summary.len() - place_in(summary).len()])
+pub(crate) fn indexed_summaries() -> Span {
+    Span::prefix(key(b't', &[]))
 }
 
-/// The part of a summary's key that orders it, also among those of other groups.
-pub(crate) fn place_in(summary: &[u8]) -> &[u8] {
-    summary.get(1 + size_of::<Id>()..).unwrap_or_default()
+pub(crate) fn names_beginning(group: Id, beginning: &str) -> Span {
+    Span::prefix(key(b'n', &[&group.bytes(), beginning.to_ascii_lowercase().as_bytes()]))
 }
 
-pub(crate) fn start_in(summary: &[u8]) -> Millis {
-    !Millis::from_be_bytes(place_in(summary).first_chunk().copied().unwrap_or_default())
+/// The group of a key of a [`List`].
+pub(crate) fn group_in(key: &[u8]) -> Id {
+    Id::at_end(key.get(..=size_of::<Id>()).unwrap_or_default())
 }
 
 pub(crate) fn map_run(arn: &str) -> Bytes {

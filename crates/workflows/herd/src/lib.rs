@@ -15,7 +15,9 @@
 //! | `program`, `record`, `summary` | what an execution runs; what is stored of it; what lists show of it |
 //! | `step` | load, apply, commit |
 //! | `record_cache`, `group_commit` | spare a step its read; let steps share a write |
-//! | `queries`, `search` | histories; lists and counts of executions |
+//! | `queries`, `search`, `count` | histories; lists of executions; their numbers |
+//! | `filter`, `stream` | which executions are wanted; which keys of a shard are read to find them |
+//! | `backfill` | gives indexes to the executions of earlier releases |
 //! | `board`, `driver` | the agendas in memory; the task that keeps them current |
 //! | `activities`, `runner` | tasks for workers; timers and calls |
 //! | `exchange` | our own protocol for workers: many results and claims in one request |
@@ -33,10 +35,11 @@
 //!
 //! ```text
 //! driver exchange
-//! activities expiry runner
+//! activities backfill expiry runner
 //! (step children)
-//! board search
-//! catalog operations parking placement pollers program queries record_cache unused
+//! board count search
+//! stream
+//! catalog filter operations parking placement pollers program queries record_cache unused
 //! (record callers summary) host
 //! (store group_commit)
 //! clock layout time
@@ -49,14 +52,17 @@
 //! limits do, and an expression that kills a node would kill all of them, again at each restart.
 
 mod activities;
+mod backfill;
 mod board;
 mod callers;
 mod catalog;
 mod children;
 mod clock;
+mod count;
 mod driver;
 mod exchange;
 mod expiry;
+mod filter;
 mod group_commit;
 mod host;
 mod layout;
@@ -72,6 +78,7 @@ mod runner;
 mod search;
 mod step;
 mod store;
+mod stream;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -94,12 +101,13 @@ use tokio::sync::Semaphore;
 pub use activities::{Claimed, TokenError};
 pub use board::Counts;
 pub use catalog::Document;
+pub use count::Tally;
 pub use exchange::{Assignment, Exchange, Exchanged, Progress, Receipt, Report};
+pub use filter::Filter;
 pub use parking::Parked;
 pub use pollers::Queue;
 pub use program::Program;
 pub use record::Record;
-pub use search::{Filter, Tally};
 pub use step::Launch;
 pub use store::{Changes, Cluster, FIRST_SHARD, SHARD_COUNT_MAX, Store, shard_name};
 pub use summary::Summary;
@@ -119,6 +127,12 @@ pub enum Error {
     /// Nothing happened, and trying again does not help.
     #[error("{0}")]
     Refused(String),
+}
+
+impl Error {
+    fn invalid_cursor() -> Self {
+        Self::Refused("Invalid Token: 'Invalid token'".to_owned())
+    }
 }
 
 /// Carries out what tasks ask of the world. Each method may be called twice with the same arguments, and dropped at any moment.

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
 use quorate_kv::{
-    Compare, Comparison, Delete, Event, KeyValue, Op, OpDone, Operand, Put, Range, Revision, Span, Txn, TxnDone,
+    Compare, Comparison, Delete, Event, Found, KeyValue, Op, OpDone, Operand, Put, Range, Revision, Span, Txn, TxnDone,
 };
 use quorate_states_language::execution::Execution;
 use quorate_states_language::time::Millis;
@@ -211,12 +211,18 @@ impl Shard {
 
     /// Reads several ranges at one revision.
     pub async fn ranges(&self, ranges: Vec<Range>) -> Result<(Revision, Vec<Vec<KeyValue>>), Error> {
+        let (revision, found) = self.counted_ranges(ranges).await?;
+        Ok((revision, found.into_iter().map(|found| found.kvs).collect()))
+    }
+
+    /// The same, and tells how many keys each span has. The store counts them without looking at each.
+    pub async fn counted_ranges(&self, ranges: Vec<Range>) -> Result<(Revision, Vec<Found>), Error> {
         let txn = Txn { success: ranges.into_iter().map(Op::Range).collect(), ..Txn::default() };
         let (revision, done) = self.store.txn(txn).await.map_err(unsent)?;
         let found = done
             .answers
             .into_iter()
-            .map(|answer| if let OpDone::Range(found) = answer { found.kvs } else { Vec::new() });
+            .map(|answer| if let OpDone::Range(found) = answer { found } else { Found::default() });
         Ok((revision, found.collect()))
     }
 

@@ -2,6 +2,7 @@
 
 mod exchanges;
 mod growth;
+mod lists;
 mod memory;
 
 use std::collections::BTreeMap;
@@ -223,7 +224,7 @@ async fn one_answer_searches_many_machines_that_were_busy_by_turns() {
             let (started, status) =
                 ((100 * burst + at) as u64, if burst + at == 0 { Status::Failed } else { model.status });
             let value = store::encode(&Summary { started, status, ..model.clone() });
-            store::put(layout::summary(group, started, layout::Id::default()), value)
+            store::put(layout::List::unindexed(group).key(layout::Place::new(started, layout::Id::default())), value)
         };
         let writes = (0..100).map(summary).collect();
         shards[burst % shards.len()].write(Vec::new(), writes).await.expect("the store answers");

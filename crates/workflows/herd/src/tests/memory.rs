@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use quorate_kv::{Command, Done, Event, Kv, MemoryTable, Reply, Revision, Span, Txn, TxnDone};
+use quorate_kv::{Command, Done, Event, Kv, MemoryTable, OpDone, Reply, Revision, Span, Txn, TxnDone};
 use quorate_model::{Machine as _, Wire as _};
 use quorate_states_language::time::Millis;
 use tokio::sync::watch;
@@ -36,6 +36,8 @@ pub struct MemoryStore {
     revision: watch::Sender<Revision>,
     /// How many reads, writes and bytes of written commands it has had.
     pub costs: Mutex<[usize; 3]>,
+    /// How many keys its reads have returned.
+    pub keys_read: AtomicU64,
     /// Whether it answers no transaction, like a shard without a head.
     pub is_silent: AtomicBool,
     write_count: AtomicU64,
@@ -74,6 +76,7 @@ impl Cluster for MemoryCluster {
             kv,
             revision,
             costs: Mutex::default(),
+            keys_read: 0.into(),
             is_silent: false.into(),
             write_count: 0.into(),
             lost_every,
@@ -140,7 +143,14 @@ impl Store for MemoryStore {
                 (!is_lost || count.is_multiple_of(2 * every)).then(|| self.apply(&Command::Txn(txn))).transpose()?;
             tokio::task::yield_now().await;
             match done {
-                Some((revision, Done::Txn(done))) if !is_lost => Ok((revision, done)),
+                Some((revision, Done::Txn(done))) if !is_lost => {
+                    for answer in &done.answers {
+                        if let OpDone::Range(found) = answer {
+                            self.keys_read.fetch_add(found.kvs.len() as u64, Ordering::Relaxed);
+                        }
+                    }
+                    Ok((revision, done))
+                }
                 _ => Err(Error::Unknown("the answer was lost".to_owned())),
             }
         })
