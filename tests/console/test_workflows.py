@@ -98,7 +98,15 @@ def test_many_executions_are_started_found_stopped_and_redriven(node, visit):
 
     tab.link("Executions").click()
     expect(tab.row("job-2").get_by_role("link", name="nap")).to_be_visible()
+    tab.page.get_by_label("Name").fill("ob-1")
+    tab.shows("No execution matches")
+    tab.page.get_by_label("Match").select_option("Name contains")
+    expect(tab.card("Executions").get_by_role("checkbox")).to_have_count(4)
+    tab.page.get_by_label("Match").select_option("Name is")
+    tab.shows("No execution matches")
     tab.page.get_by_label("Name").fill("job-1")
+    expect(tab.card("Executions").get_by_role("checkbox")).to_have_count(1)
+    tab.page.get_by_label("Match").select_option("Name begins with")
     expect(tab.card("Executions").get_by_role("checkbox")).to_have_count(4)
     tab.button("Select page").click()
     tab.do("Stop")
@@ -256,6 +264,8 @@ def test_with_100000_executions_each_view_is_usable_within_a_second(cluster, vis
         ("view=machines", "tbody >> text=m19"),
         ("execution=m0:job-0-0", "[aria-label='S0: succeeded']"),
         ("status=failed", "tbody >> text=oldest"),
+        ("name_prefix=old", "tbody >> text=oldest"),
+        ("name_exact=job-1-1", "tbody >> text=job-1-1"),
         ("name=oldest", "tbody >> text=oldest"),
         ("counts", f"text='{count + 1:,}'"),
     ):
@@ -265,6 +275,6 @@ def test_with_100000_executions_each_view_is_usable_within_a_second(cluster, vis
         until(f"{query} is shown", tab.page.locator(is_there).first.is_visible)
         seconds[query or "all"] = round(time.monotonic() - begun, 2)
     print(seconds)
-    # The page is usable before it has counted, or has searched everything for the oldest execution.
-    scans = [seconds.pop(query) for query in ("status=failed", "name=oldest", "counts")]
-    assert max(seconds.values()) < 1 and max(scans) < 3, (seconds, scans)
+    # Only a text anywhere in a name has no index.
+    scan = seconds.pop("name=oldest")
+    assert max(seconds.values()) < 1 and scan < 3, (seconds, scan)

@@ -62,6 +62,11 @@ def test_the_executions_of_all_machines_are_found_in_order_and_counted(cluster):
     assert found("name=job&status=failed&limit=2") == [one for one in everything if one["status"] == "FAILED"]
     assert found("machine=calm&limit=3") == [one for one in everything if one["stateMachineArn"].endswith(":calm")]
     assert [one["name"] for one in found("name=OB-59")] == ["Job-59"]
+    assert found("name_prefix=job-5&limit=4") == [one for one in everything if one["name"].startswith("Job-5")]
+    assert found("name_prefix=ob") == found("name_exact=job-5") == []
+    for flag, text, count in (("--name-exact", "Job-5", 2), ("--name-prefix", "job-5", 12)):
+        assert len(json.loads(cluster.quorate("workflow", "list", flag, text, "--output", "json"))["executions"]) == count
+    assert cluster.quorate("workflow", "count", "busy", "--name-prefix", "job-5").splitlines()[1].split() == ["busy", "0", "8", "3", "0", "0"]
     since, until_ = (datetime.fromtimestamp(dates[at], timezone.utc).isoformat(timespec="milliseconds").replace("+00:00", "Z") for at in (50, 10))
     assert found(f"name=job&since={since}&until={until_}&limit=9") == [one for one in everything if dates[50] <= one["startDate"] <= dates[10]]
     assert found("name=job&until=1h") == []

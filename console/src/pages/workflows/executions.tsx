@@ -22,12 +22,18 @@ const AGES: [string, string][] = [
   ["24h", "Last 24 hours"],
   ["7d", "Last 7 days"],
 ];
+/** The parameters that match a name. The last one has no index. */
+const MATCHES = { name_prefix: "Name begins with", name_exact: "Name is", name: "Name contains" };
 
 export function Executions({ user, query }: { user: User; query: Query }) {
-  const { view, machine, map_run, name, since, status } = query;
+  const { view, machine, map_run, since, status } = query;
+  const match =
+    Object.keys(MATCHES).find((its) => query[its]) ??
+    (query.match && query.match in MATCHES ? query.match : "name_prefix");
+  const name = query[match];
   // The field holds a local time.
   const until = query.until && new Date(query.until).toJSON();
-  const filter = { machine, map_run, name, since, until };
+  const filter = { machine, map_run, [match]: name, since, until };
   const pages = usePages(path(["executions"], { ...filter, status, limit: `${PAGE_ROWS}` }));
   const polled = usePoll(
     pages.path,
@@ -94,7 +100,18 @@ export function Executions({ user, query }: { user: User; query: Query }) {
         <>
           <Counts of={path(["executions", "count"], filter)} status={status} />
           <div class="toolbar">
-            <TextFilter name="name" label="Name" hint="Names that contain" />
+            <select
+              aria-label="Match"
+              value={match}
+              onChange={({ currentTarget: { value } }) => refine({ [match]: "", [value]: name, match: value })}
+            >
+              {Object.entries(MATCHES).map(([its, text]) => (
+                <option key={its} value={its}>
+                  {text}
+                </option>
+              ))}
+            </select>
+            <TextFilter name={match} label="Name" />
             <ChoiceFilter name="since" label="Started" options={AGES} />
             <label class="until quiet">
               until

@@ -9,7 +9,7 @@
 //! | `people` | starts, stops, parks, skips and redrives executions |
 //! | `growth` | adds shards; the claims about names |
 //! | `faults` | what goes wrong, and when |
-//! | `judge`, `timers` | the claims |
+//! | `judge`, `timers`, `lists` | the claims |
 //! | `world`, `scheduler` | what all of these share; the one thread on which they take turns |
 //!
 //! Rejected: hosting Herd in `check/simulate`, which runs processes. Herd is asynchronous code, and its races between tasks are what is
@@ -19,6 +19,7 @@ mod calls;
 mod faults;
 mod growth;
 mod judge;
+mod lists;
 mod machines;
 mod node;
 mod people;
@@ -85,6 +86,8 @@ pub enum Guarantee {
     Workers,
     /// While shards are added, each name is started once, and every node finds it.
     Names,
+    /// Summaries and their indexes agree with the records, and a list has each execution once.
+    Lists,
     /// No assertion of the engine fails.
     Assertions,
 }
@@ -108,6 +111,7 @@ impl fmt::Display for Flaw {
             Guarantee::Timers => "a jump of a clock costs no more than its length",
             Guarantee::Workers => "each task reaches a worker, and stays with the one that confirms it",
             Guarantee::Names => "each name is started once, and every node finds it",
+            Guarantee::Lists => "lists agree with the executions",
             Guarantee::Assertions => "no assertion fails",
         };
         write!(formatter, "{claim}: {}", self.reason)
@@ -279,6 +283,7 @@ async fn live(world: Arc<World>) {
         people::use_workflows(&world),
         timers::probe(&world),
         growth::add_shards(&world),
+        lists::browse(&world),
         workers::keep_busy(&world)
     );
     let limit = world.elapsed() + ENDING_TIME_MAX;

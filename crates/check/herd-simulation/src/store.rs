@@ -32,7 +32,7 @@ const RECORD: u8 = b'e';
 const EVENTS: u8 = b'h';
 
 pub struct Shard {
-    kv: Kv<MemoryTable>,
+    pub kv: Kv<MemoryTable>,
     head: usize,
     changed: Arc<Notify>,
 }
@@ -116,7 +116,9 @@ impl State {
             let record = serde_json::from_slice(bytes).expect("the engine stores records that it can read");
             self.judge_home(shard, &record);
             self.on_step(node, &record, &pages.concat());
-            self.judge_claims(&record, &serde_json::from_slice(bytes).expect("a record is JSON"));
+            let stored = serde_json::from_slice(bytes).expect("a record is JSON");
+            self.judge_claims(&record, &stored);
+            self.judge_lists(&record, &stored);
         }
         for inner in txn.success.iter().zip(&done.answers) {
             if let (Op::Txn(txn), OpDone::Txn(done @ TxnDone { succeeded: true, .. })) = inner {

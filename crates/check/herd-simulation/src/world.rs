@@ -1,5 +1,6 @@
 //! All that a history consists of, under one lock. Only one task runs at a time, so nobody ever waits for that lock.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
@@ -43,6 +44,8 @@ pub struct State {
     pub homes: Homes,
     /// How many shards have a store.
     pub store_count: usize,
+    /// The executions that have a summary, by ARN, with their machines.
+    pub listed: BTreeMap<String, String>,
     pub log: Log,
 }
 
@@ -70,6 +73,7 @@ impl World {
             timers: Timers::default(),
             homes: Homes::default(),
             store_count: FIRST_SHARD_COUNT,
+            listed: BTreeMap::new(),
             log: Log { begun, lines, claim: settings.claim, totals: Totals::default(), flaw: None },
             draw,
         };

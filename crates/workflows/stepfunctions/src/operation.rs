@@ -101,6 +101,8 @@ const WITH_DIAGNOSTICS: Member = optional("includeDiagnostics", Boolean);
 const ANY_MACHINE: Member = optional("stateMachineArn", ARN);
 const ANY_MAP_RUN: Member = optional("mapRunArn", LONG_ARN);
 const NAME_PART: Member = optional("name", NAME);
+const NAME_PREFIX: Member = optional("namePrefix", NAME);
+const NAME_EXACT: Member = optional("nameExact", NAME);
 const SINCE: Member = optional("sinceMillis", Integer(0, i64::MAX));
 const UNTIL: Member = optional("untilMillis", Integer(0, i64::MAX));
 const FORMAT: Member = optional("format", Enum(&["json", "svg"]));
@@ -204,7 +206,7 @@ operations! {
         ],
     }
     "Quorate" {
-        CountExecutions: [ANY_MACHINE, ANY_MAP_RUN, NAME_PART, SINCE, UNTIL, PAGE_TOKEN],
+        CountExecutions: [ANY_MACHINE, ANY_MAP_RUN, NAME_PART, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, PAGE_TOKEN],
         DeleteSchedule: [required("name", SCHEDULE_NAME), MACHINE],
         DescribeGraph: [optional("executionArn", ARN), ANY_MACHINE, MAP, ITERATION, FORMAT],
         DrawDefinition: [required("definition", DEFINITION), FORMAT],
@@ -214,7 +216,7 @@ operations! {
             optional("workerName", NAME),
         ],
         FindExecutions: [
-            ANY_MACHINE, ANY_MAP_RUN, NAME_PART, SINCE, UNTIL, PAGE_SIZE, PAGE_TOKEN,
+            ANY_MACHINE, ANY_MAP_RUN, NAME_PART, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, PAGE_SIZE, PAGE_TOKEN,
             optional("statusFilter", Enum(&["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABORTED", "PARKED"])),
         ],
         ListOperations: [required("resource", Text(1, 1024))],

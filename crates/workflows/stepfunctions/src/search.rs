@@ -1,5 +1,5 @@
 //! Lists and counts executions: `ListExecutions`, and our own `FindExecutions` and `CountExecutions`, which also take all state machines
-//! at once, a part of a name, and times.
+//! at once, a name or a part of one, and times.
 
 use quorate_herd::Filter;
 use quorate_states_language::execution::Status;
@@ -86,6 +86,8 @@ pub fn filter(request: &Request) -> Filter {
     Filter {
         status: STATUSES.into_iter().find(|status| Some(status.name()) == request.optional("statusFilter")),
         name: request.owned("name"),
+        name_prefix: request.owned("namePrefix"),
+        name_exact: request.owned("nameExact"),
         since: request.number("sinceMillis"),
         until: request.number("untilMillis"),
         target: target.filter(|arn| arn.qualifier.is_some()).map(|arn| arn.text.to_owned()),

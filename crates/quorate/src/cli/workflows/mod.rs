@@ -148,6 +148,7 @@ pub enum WorkflowCommand {
   quorate workflow list
   quorate workflow list order --status failed
   quorate workflow list --since 1h --name 4711     of all machines
+  quorate workflow list order --name-prefix 2026-12
   quorate workflow list --status parked")]
     List {
         #[command(flatten)]

@@ -10,10 +10,12 @@ use serde_json::{Map, Value};
 pub(super) const DESCRIBE_CALLER: &str = "Quorate.DescribeCaller";
 
 /// The members of a call that become parameters of its path.
-const PARAMETERS: [(&str, &str); 11] = [
+const PARAMETERS: [(&str, &str); 13] = [
     ("stateMachineArn", "machine"),
     ("statusFilter", "status"),
     ("name", "name"),
+    ("namePrefix", "name_prefix"),
+    ("nameExact", "name_exact"),
     ("since", "since"),
     ("until", "until"),
     ("maxResults", "limit"),

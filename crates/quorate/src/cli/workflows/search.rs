@@ -17,9 +17,15 @@ const STATUSES: [&str; 5] = ["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABO
 pub struct Search {
     /// The state machine.
     machine: Option<String>,
-    /// Only executions whose name has this text.
+    /// Only executions whose name has this text. Among many executions, the next two are faster.
     #[arg(long, value_name = "TEXT")]
     name: Option<String>,
+    /// Only executions whose name begins with this text.
+    #[arg(long, value_name = "TEXT")]
+    name_prefix: Option<String>,
+    /// Only executions with exactly this name.
+    #[arg(long, value_name = "NAME")]
+    name_exact: Option<String>,
     /// Only executions that started at this time or later: an age such as 15m, or a time such as 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
@@ -35,12 +41,19 @@ impl Search {
     }
 
     fn is_narrowed(&self) -> bool {
-        self.name.is_some() || self.since.is_some() || self.until.is_some()
+        [&self.name, &self.name_prefix, &self.name_exact, &self.since, &self.until].into_iter().any(Option::is_some)
     }
 
     fn request(&self) -> Value {
         let machine = self.machine.as_ref().map(|machine| arn("stateMachine", machine));
-        json!({"stateMachineArn": machine, "name": self.name, "since": self.since, "until": self.until})
+        json!({
+            "stateMachineArn": machine,
+            "name": self.name,
+            "namePrefix": self.name_prefix,
+            "nameExact": self.name_exact,
+            "since": self.since,
+            "until": self.until,
+        })
     }
 }
 

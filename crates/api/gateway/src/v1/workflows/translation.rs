@@ -110,8 +110,12 @@ pub(super) fn parameters(route: Route) -> &'static [&'static str] {
     match route {
         Route::ListMachines | Route::ListActivities => &["region", "limit", "after"],
         Route::DrawMachine | Route::DrawDefinition => &["format"],
-        Route::ListExecutions => &["machine", "map_run", "status", "name", "since", "until", "limit", "after"],
-        Route::CountExecutions => &["machine", "map_run", "name", "since", "until", "after"],
+        Route::ListExecutions => {
+            &["machine", "map_run", "status", "name", "name_prefix", "name_exact", "since", "until", "limit", "after"]
+        }
+        Route::CountExecutions => {
+            &["machine", "map_run", "name", "name_prefix", "name_exact", "since", "until", "after"]
+        }
         Route::ShowExecution => &["wait"],
         Route::ListExecutionEvents => &["reverse", "data", "limit", "after"],
         Route::DrawExecution => &["map", "iteration", "format"],
@@ -141,6 +145,8 @@ pub(super) fn with_parameters(
             "machine" => ("stateMachineArn", arn(account, "stateMachine", &value).into()),
             "map_run" => ("mapRunArn", value.into()),
             "status" => ("statusFilter", value.to_uppercase().into()),
+            "name_prefix" => ("namePrefix", value.into()),
+            "name_exact" => ("nameExact", value.into()),
             "since" => ("sinceMillis", moment(parameter, &value)?.into()),
             "until" => ("untilMillis", moment(parameter, &value)?.into()),
             "wait" => ("waitMillis", millis(parameter, &value)?.into()),
