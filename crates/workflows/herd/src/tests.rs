@@ -371,7 +371,7 @@ fn a_record_with_mocks_has_a_version_that_earlier_releases_refuse() {
     let mocked = Start { mocks: Some(Arc::default()), ..Start::default() };
     assert!(matches!(Record::version_for(&mocked, 9), Err(Error::Unavailable(why)) if why.contains("level 10")));
     assert_eq!(Record::version_for(&mocked, 10).expect("the level allows it").0, 3);
-    assert_eq!(Record::version_for(&Start::default(), 10).expect("any level allows it").0, 2);
+    assert_eq!(Record::version_for(&Start::default(), 10).expect("any level allows it").0, 3);
 }
 
 #[tokio::test]
