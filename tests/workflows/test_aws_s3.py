@@ -1,4 +1,4 @@
-"""`aws-sdk:s3` tasks on SeaweedFS, an S3 server that checks signatures and checksums, over TLS."""
+"""`aws-sdk:s3` tasks and map runs on SeaweedFS, an S3 server that checks signatures and checksums, over TLS."""
 
 import boto3
 import pytest
@@ -6,6 +6,7 @@ from backup.test_s3 import SECRET, Bucket
 from rig import HOST, Cluster, is_listening, until
 
 from .aws import Sdk, TaskError
+from .datasets import Maps, check_streams
 from .states import StepFunctions
 from .test_aws import check_objects
 
@@ -27,6 +28,7 @@ def test_objects_are_stored_listed_and_deleted_and_the_server_checks_each_reques
 
     sdk = sdk_with("right", SECRET)
     check_objects(sdk, s3, "vault")
+    check_streams(Maps(sdk.api, s3, "vault"))
     with pytest.raises(TaskError, match="^S3.S3Exception: .*Status Code: 400"):
         sdk("s3:putObject", Bucket="vault", Key="k", Body="b", ContentMD5="1B2M2Y8AsgTpgAmY7PhCfg==")
     with pytest.raises(TaskError, match="^S3.S3Exception: .*signature.*Status Code: 403"):

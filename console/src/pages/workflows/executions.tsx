@@ -9,6 +9,7 @@ import { ChoiceFilter, TextFilter } from "../../parts/filter";
 import { Pager, usePages } from "../../parts/pager";
 import { usePoll } from "../../poll";
 import { refine } from "../../route";
+import { MapRun } from "./map-run";
 import { Actions, here, Status, statusOf, time, tone, took } from "./parts";
 
 export type Query = Record<string, string | undefined>;
@@ -98,6 +99,7 @@ export function Executions({ user, query }: { user: User; query: Query }) {
         </p>
       ) : (
         <>
+          {map_run && <MapRun arn={map_run} />}
           <Counts of={path(["executions", "count"], filter)} status={status} />
           <div class="toolbar">
             <select

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_herd::time::sleep;
-use quorate_herd::{Error, Invocation, LockHolder, Tasks};
-use quorate_states_language::execution::CallFailure;
+use quorate_herd::{Error, Invocation, LockHolder, Spool, Tasks};
+use quorate_states_language::execution::{CallFailure, Export, Reading};
 use quorate_stepfunctions::Api;
 use serde_json::{Value, json};
 
@@ -43,6 +43,14 @@ impl Tasks for Life {
         arn: Option<String>,
     ) -> BoxFuture<'_, Result<Option<String>, Error>> {
         Box::pin(async move { self.api().await.cancel_start(&invocation, arn, &Anybody::default()).await })
+    }
+
+    fn read(&self, _: Invocation, reading: Reading) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move { self.read_dataset(&reading).await })
+    }
+
+    fn export(&self, _: Invocation, export: Export, spool: Spool) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move { self.write_results(&export, &spool).await })
     }
 
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {

@@ -193,6 +193,7 @@ impl State {
         if machine == TICK {
             self.log.reach("scheduled");
         }
+        self.judge_item(&described.start, &execution.input);
         self.log.totals.executions += 1;
         self.timers.on_started(&described.start, &execution.name, self.log.elapsed());
         self.judge.executions.insert(described.start.arn.clone(), execution);

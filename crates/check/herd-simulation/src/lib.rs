@@ -5,6 +5,7 @@
 //! | `machines` | draws the definitions, with parents and children |
 //! | `node`, `store` | the cluster under the engine: shards, heads, clocks |
 //! | `services`, `calls` | what tasks call, with its effects; the way there, and the workers |
+//! | `datasets` | what map runs read and write, and whether each item is there once |
 //! | `workers` | workers of our own protocol; the claims about workers |
 //! | `people` | starts, stops, parks, skips and redrives executions |
 //! | `growth` | adds shards; the claims about names |
@@ -16,6 +17,7 @@
 //! to be checked.
 
 mod calls;
+mod datasets;
 mod faults;
 mod growth;
 mod judge;
@@ -62,6 +64,7 @@ const SOMETIMES: [&str; 16] = [
     "parked after a failed undo",
     "skipped",
     "redriven",
+    "results written",
     "scheduled",
     "a step in an added shard",
     "claimed with a report",

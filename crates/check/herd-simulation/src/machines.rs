@@ -137,6 +137,9 @@ impl Generator<'_> {
         if let Some(child_type) = child_type {
             processor["ProcessorConfig"] = json!({"Mode": "DISTRIBUTED", "ExecutionType": child_type});
             map["ToleratedFailureCount"] = json!(self.draw.below(2));
+            if self.one_in(2) {
+                crate::datasets::stream(&mut map);
+            }
         }
         map["ItemProcessor"] = processor;
         map

@@ -6,6 +6,7 @@
 //! | `e` execution | its record |
 //! | `a` execution | its agenda, until it has ended and has no calls left |
 //! | `h` execution, id of the last event | events of one step, one line each |
+//! | `i` execution, map run, shelf, child | an entry of the spool: the result of a child, or a child that failed |
 //! | `l` group, start time (descending), execution | its summary, while its record has a version before the third |
 //! | `t` group, start time (descending), execution | its summary, from the third version on |
 //! | `v` group, status, whether redriven, start time (descending), execution | nothing; one for each key `t` |
@@ -239,6 +240,18 @@ pub(crate) fn names_beginning(group: Id, beginning: &str) -> Span {
 /// The group of a key of a [`List`].
 pub(crate) fn group_in(key: &[u8]) -> Id {
     Id::at_end(key.get(..=size_of::<Id>()).unwrap_or_default())
+}
+
+pub(crate) fn spool(execution: Id) -> Span {
+    Span::prefix(key(b'i', &[&execution.bytes()]))
+}
+
+pub(crate) fn spool_of_run(execution: Id, run: u64) -> Span {
+    Span::prefix(key(b'i', &[&execution.bytes(), &run.to_be_bytes()]))
+}
+
+pub(crate) fn spool_entry(execution: Id, run: u64, shelf: u8, child: u64) -> Bytes {
+    key(b'i', &[&execution.bytes(), &run.to_be_bytes(), &[shelf], &child.to_be_bytes()])
 }
 
 pub(crate) fn map_run(arn: &str) -> Bytes {

@@ -24,6 +24,7 @@
 //! | `pollers` | when workers last polled at this node |
 //! | `callers` | which head makes the calls, and which calls two heads may have made |
 //! | `children` | starts, stops and awaits the children of an execution |
+//! | `spool` | the results and the failed children of a map run, beside its record |
 //! | `clock` | the wall clock without its short jumps |
 //! | `operations` | operations with an id or resources, across executions |
 //! | `parking` | finds the compensations that wait for a person |
@@ -40,7 +41,7 @@
 //! board count search
 //! stream
 //! catalog filter operations parking placement pollers program queries record_cache unused
-//! (record callers summary) host
+//! (record spool callers summary) host
 //! (store group_commit)
 //! clock layout time
 //! ```
@@ -76,6 +77,7 @@ mod record;
 mod record_cache;
 mod runner;
 mod search;
+mod spool;
 mod step;
 mod store;
 mod stream;
@@ -92,7 +94,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_jsonata::Sandbox;
 use quorate_states_language::definition::Resource;
-use quorate_states_language::execution::{CallFailure, UNSUPPORTED};
+use quorate_states_language::execution::{CallFailure, Export, Reading, UNSUPPORTED};
 use quorate_states_language::time::Millis;
 use quorate_timing::Backoff;
 use serde_json::Value;
@@ -153,6 +155,21 @@ pub trait Tasks: Send + Sync {
     /// Stops that job as far as it can, and waits a while for its end. Returns `{"Status": "SUCCEEDED"}` if the stop came too late.
     fn stop_job(&self, _handle: String, _author: Option<String>) -> BoxFuture<'_, Value> {
         Box::pin(async { Value::Null })
+    }
+
+    /// Counts the dataset of a map run, or reads its next window. The invocation has the reader's resource and arguments.
+    fn read(&self, _invocation: Invocation, _reading: Reading) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async { Err(CallFailure::new(UNSUPPORTED, "this node has no ItemReader")) })
+    }
+
+    /// Writes the results of a map run. The invocation has the writer's resource and arguments.
+    fn export(
+        &self,
+        _invocation: Invocation,
+        _export: Export,
+        _spool: Spool,
+    ) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async { Err(CallFailure::new(UNSUPPORTED, "this node has no ResultWriter")) })
     }
 
     /// Waits until the holder has the lock, and returns its fence.

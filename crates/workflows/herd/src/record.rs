@@ -210,6 +210,7 @@ impl Record {
         let (id, bytes) = (self.id, encode(self));
         self.stored_bytes = bytes.len();
         let mut writes = vec![put(layout::record(id), bytes)];
+        writes.extend(self.spool_writes());
         let mut page = String::new();
         for (at, event) in events.iter().enumerate() {
             event.write(&mut page);

@@ -22,6 +22,8 @@ use crate::callers::Term;
 use crate::children::Iteration;
 use crate::layout::Id;
 use crate::operations::Owner;
+use crate::spool::Spool;
+use crate::store::Shard;
 use crate::time::{sleep, timeout};
 use crate::{BACKOFF, Error, Herd, Invocation, LockHolder, Program, Record};
 
@@ -53,6 +55,7 @@ struct Caller {
     start: Start,
     program: Arc<Program>,
     is_inherited: bool,
+    shard: Shard,
 }
 
 impl Herd {
@@ -155,8 +158,9 @@ impl Herd {
         }
         let start = Start { input: String::new(), ..record.execution.describe().start };
         let program = self.program(record).await?;
-        let caller =
-            Arc::new(Caller { id: record.id, start, program, is_inherited: std::mem::take(&mut runner.inherits) });
+        let is_inherited = std::mem::take(&mut runner.inherits);
+        let shard = self.shard_with(record).clone();
+        let caller = Arc::new(Caller { id: record.id, start, program, is_inherited, shard });
         for (task, call) in wanted.into_iter().filter_map(|task| Some((task, record.execution.call(task)?))) {
             let (herd, caller) = (self.clone(), Arc::clone(&caller));
             let calling = async move {
@@ -240,6 +244,28 @@ impl Herd {
                 let program = Arc::clone(&caller.program);
                 self.stop_iteration(Iteration { start, program, map_run_arn, is_express, call: task }).await?
             }
+            Call::Read(reading) => {
+                let parameters = serde_json::from_str(&reading.arguments).unwrap_or_default();
+                let invocation = caller.invocation(reading.resource.clone(), parameters, format!("read-{task}"), 0);
+                return Ok(tasks.read(invocation, reading).await);
+            }
+            Call::ReadFailures { run, from } => caller.spool(run).failures(from).await?,
+            Call::Export(export) => {
+                let spool = Spool { counts: export.counts, ..caller.spool(export.run) };
+                let (resource, parameters) = (export.resource.clone(), export.arguments.clone());
+                let invocation = caller.invocation(resource, parameters, format!("export-{task}"), 0);
+                let is_optional = export.is_optional;
+                match tasks.export(invocation, *export, spool).await {
+                    Err(CallFailure { error, cause, .. }) if is_optional => {
+                        tracing::warn!(
+                            "the results of a map run of {} are not written: {error}: {cause}",
+                            caller.start.arn
+                        );
+                        Value::Null
+                    }
+                    outcome => return Ok(outcome),
+                }
+            }
             Call::Begin { operation_id, arguments, affects } => {
                 return self.begin_operation(owner(), operation_id, arguments, affects).await;
             }
@@ -259,6 +285,10 @@ impl Caller {
         let (execution_arn, author) = (self.start.arn.clone(), self.program.author.clone());
         let run = Id::of(&self.start.token_prefix).to_string();
         Invocation { resource, parameters, operation_id, attempt, execution_arn, run, author, role_arn: None }
+    }
+
+    fn spool(&self, run: u64) -> Spool {
+        Spool { shard: self.shard.clone(), execution: self.id, run, counts: [0; 2] }
     }
 
     fn holder(&self, name: String, owner: u64) -> LockHolder {

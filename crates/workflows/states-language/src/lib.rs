@@ -10,7 +10,7 @@
 //! execution graph
 //! mock_file
 //! definition
-//! expression
+//! dataset expression
 //! json
 //! host number time
 //! ```
@@ -18,6 +18,7 @@
 
 extern crate alloc;
 
+pub mod dataset;
 pub mod definition;
 pub mod execution;
 pub mod expression;

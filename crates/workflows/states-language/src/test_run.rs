@@ -109,7 +109,8 @@ impl World<'_> {
 
     fn call(&mut self, execution: &Execution, task: TaskId, now: Millis) -> Result<Value, Obstacle> {
         match execution.call(task) {
-            Some(Call::Invoke { .. } | Call::AwaitExecution(_)) => Err(unmocked(execution, task)),
+            Some(Call::Invoke { .. } | Call::AwaitExecution(_) | Call::Read(_)) => Err(unmocked(execution, task)),
+            Some(Call::Export(export)) if !export.is_optional => Err(unmocked(execution, task)),
             Some(Call::Lock { .. }) => Ok(json!({"Fence": task})),
             Some(Call::RunChild { map_run_arn, name, start_at, input, .. }) => {
                 let child = execution.describe().start.of_child(&map_run_arn, name);

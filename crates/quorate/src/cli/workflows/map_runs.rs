@@ -36,6 +36,8 @@ pub(super) async fn show(service: &Service, name: &str) -> anyhow::Result<()> {
     for run in &runs {
         lines.extend((!lines.is_empty()).then(|| Line::from(String::new())));
         lines.extend(describe(run));
+        let warnings = run["readerWarnings"].as_array().into_iter().flatten();
+        lines.extend(warnings.map(|warning| Line::from(format!("warning: {}", word(warning)))));
     }
     service.print(&json!({"mapRuns": runs}), lines)
 }
@@ -49,6 +51,7 @@ fn describe(run: &Value) -> Vec<Line> {
         ("map run", word(&run["mapRunArn"])),
         ("execution", short(&run["executionArn"])),
         ("status", word(&run["status"])),
+        ("progress", progress(&run["itemCounts"])),
         ("items", counts(&run["itemCounts"])),
         ("children", counts(&run["executionCounts"])),
         ("at once", unless_zero("maxConcurrency", "")),
@@ -58,6 +61,13 @@ fn describe(run: &Value) -> Vec<Line> {
         ("redriven", date(&run["redriveDate"])),
         ("stopped", date(&run["stopDate"])),
     ])
+}
+
+/// The share of the items that have ended.
+fn progress(items: &Value) -> String {
+    let ended: u64 = ["succeeded", "failed", "timedOut"].iter().filter_map(|member| items[member].as_u64()).sum();
+    let percent = (ended * 100).checked_div(items["total"].as_u64().unwrap_or(0));
+    percent.map(|percent| format!("{percent} %")).unwrap_or_default()
 }
 
 fn counts(counts: &Value) -> String {

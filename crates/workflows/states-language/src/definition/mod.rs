@@ -309,9 +309,7 @@ pub struct ItemReader {
 impl ItemReader {
     /// The part of `ReaderConfig` that is valid on AWS, but that the interpreter cannot carry out.
     pub fn unsupported_setting(&self) -> Option<&str> {
-        let known = [("InputType", "MANIFEST"), ("InputType", "PARQUET"), ("Transformation", "LOAD_AND_FLATTEN")];
-        let found = known.into_iter().find(|(field, setting)| self.config[*field] == *setting);
-        found.map(|(_, setting)| setting).or_else(|| self.config["ManifestType"].as_str())
+        self.config["InputType"].as_str().filter(|kind| *kind == "PARQUET")
     }
 }
 

@@ -64,6 +64,7 @@ impl Execution {
                 Errand::StopChild { map_run_arn, index, start_at } => {
                     self.stop_child_call(map_run_arn, index, start_at)
                 }
+                Errand::Export { branch, transfer } => self.export_call(self.branches.get(&branch)?, &transfer)?,
                 Errand::Record { operation_id, state, result } => {
                     Call::Record { operation_id, state, result: result.as_deref().map(value) }
                 }
@@ -71,6 +72,9 @@ impl Execution {
             });
         }
         let branch = self.branches.values().find(|branch| branch.call() == Some(task))?;
+        if let Some(call) = self.stream_call(branch) {
+            return Some(call);
+        }
         let operation_id = branch.operation_id.clone().unwrap_or_default();
         let (resource, arguments) = match &branch.phase {
             Phase::Locking => return Some(Call::Lock { name: branch.lock.as_ref()?.name.clone(), owner: task }),

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::stream::Stream;
 use super::{OperationState, Rule, TaskId};
 use crate::definition::Resource;
 use crate::time::Millis;
@@ -210,6 +211,9 @@ pub(super) struct Fork {
     /// The `ItemReader` has yet to deliver.
     #[serde(skip_serializing_if = "is_default")]
     pub is_unread: bool,
+    /// For a map run, from the third version on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream: Option<Box<Stream>>,
 }
 
 /// The evaluated limits of a `Map` state.
@@ -268,6 +272,10 @@ pub(super) enum Errand {
         #[serde(default, skip_serializing_if = "is_default")]
         start_at: Option<String>,
     },
+    Export {
+        branch: BranchId,
+        transfer: Transfer,
+    },
     Record {
         operation_id: String,
         state: OperationState,
@@ -292,9 +300,8 @@ impl Branch {
                 Stage::Awaiting { call, .. } => Some(call),
                 Stage::Offered | Stage::Claimed | Stage::Released | Stage::Submitted => None,
             },
-            Phase::Ready | Phase::Waiting(_) | Phase::Pausing(_) | Phase::Forking | Phase::Joining | Phase::Halted => {
-                None
-            }
+            Phase::Forking | Phase::Joining => self.fork.as_ref()?.stream_call(),
+            Phase::Ready | Phase::Waiting(_) | Phase::Pausing(_) | Phase::Halted => None,
         }
     }
 

@@ -152,9 +152,10 @@ impl Run<'_, '_> {
                 _ => unreachable!("only Parallel and Map states fork"),
             }
         }
+        let has_more = self.feed(id);
         let branch = self.execution.branch_mut(id);
         branch.phase = Phase::Joining;
-        if branch.fork_mut().running.is_empty() { self.join(id) } else { Ok(()) }
+        if branch.fork_mut().running.is_empty() && !has_more { self.join(id) } else { Ok(()) }
     }
 
     fn may_start_child(&self, id: BranchId, state: &State) -> bool {
@@ -163,7 +164,7 @@ impl Run<'_, '_> {
             return !fork.resuming.is_empty() || (fork.results.len() as u64) < fork.total;
         };
         let is_filling = fork.batcher.as_ref().is_some_and(|batcher| !batcher.items.is_empty());
-        if fork.resuming.is_empty() && fork.items.is_empty() && !is_filling {
+        if fork.resuming.is_empty() && fork.items.is_empty() && !is_filling || fork.is_starved() {
             return false;
         }
         let Some(latest) = fork.running.last() else { return true };
@@ -180,7 +181,7 @@ impl Run<'_, '_> {
     /// Takes the next item. Returns the input of a child and the number of its items, unless a batch has room for more.
     fn next_input(&mut self, id: BranchId, map: &Map, input: &mut Option<Value>) -> Result<Option<(Text, u64)>, Fault> {
         let fork = self.execution.branch_mut(id).fork_mut();
-        let index = fork.total - fork.items.len() as u64;
+        let index = fork.total - fork.unread() - fork.items.len() as u64;
         let Some(mut item) = fork.items.front().cloned() else {
             return Ok(fork.batcher.as_mut().map(|batcher| batcher.take()));
         };
@@ -214,7 +215,10 @@ impl Run<'_, '_> {
         let child = self.execution.next_id();
         let fork = self.execution.branch_mut(id).fork_mut();
         let (index, previous, is_distributed) = (fork.results.len(), fork.after, fork.map_run.is_some());
-        fork.results.push(None);
+        let index = fork.count_streamed_child().unwrap_or(index);
+        if fork.keeps_results() {
+            fork.results.push(None);
+        }
         fork.running.insert(child);
         let branch = Branch { parent: Some(id), index, more_items: items - 1, previous, ..Branch::default() };
         if is_distributed {
@@ -276,7 +280,7 @@ impl Run<'_, '_> {
         }
         let fork = branch.fork_mut();
         fork.running.remove(&child);
-        if is_needed {
+        if is_needed && fork.keeps_results() {
             fork.result_bytes += output.len() + 1;
             fork.result_bytes -= fork.results[index].replace(output).map_or(0, |earlier| earlier.len() + 1);
         }
@@ -315,7 +319,7 @@ impl Run<'_, '_> {
 }
 
 /// Whether anything looks at the results. If not, they may be of any size.
-fn needs_results(state: &State) -> bool {
+pub(super) fn needs_results(state: &State) -> bool {
     state.language == Language::Jsonata
         || state.result_path.is_some()
         || state.result_selector.is_some()

@@ -1,5 +1,6 @@
 //! What passes between an execution and the engine that stores it and carries out its effects.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::branch::is_default;
-use super::{Event, Version};
+use super::{Event, Export, Reading, Version};
 use crate::definition::{Definition, Resource};
 use crate::host::Host;
 use crate::mock_file::TestCase;
@@ -319,6 +320,17 @@ pub enum Call {
         /// The child is an express execution.
         is_express: bool,
     },
+    /// Counts the dataset of a map run, or reads its next window.
+    Read(Reading),
+    /// Returns the next entries of [`Shelf::Failed`](super::Shelf::Failed) as an array of strings, which is empty only at the end.
+    ReadFailures {
+        /// The map run's number in the spool.
+        run: u64,
+        /// The least number of a child.
+        from: u64,
+    },
+    /// Writes the results of a map run to S3.
+    Export(Box<Export>),
     /// Registers an operation that has `OperationId` or `Affects` in the cluster's table. Waits while a serial resource
     /// is in use or another execution runs the same id. Returns `{"Others": [...]}` with the arguments of unfinished
     /// operations to merge with, or `{"Result": ...}` if the id has a recorded result. Fails with `Quorate.Conflict`

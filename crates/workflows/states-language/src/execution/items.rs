@@ -11,12 +11,16 @@ use serde_json::Value;
 use super::branch::{Batcher, Text, text, value};
 use super::fault::Fault;
 use super::flow::Frame;
-use super::{EXECUTION_BYTES_MAX, UNSUPPORTED};
-use crate::definition::Map;
+use super::{CallFailure, EXECUTION_BYTES_MAX, UNSUPPORTED};
+use crate::dataset::{NOT_ITERABLE, Parser};
+use crate::definition::{ItemReader, Map};
 use crate::json::{self, DATA_BYTES_MAX};
 
-pub(super) const READER_FAILED: &str = "States.ItemReaderFailed";
-/// How much an `ItemReader` may deliver. The items are part of the execution until their children start.
+/// The error of an `ItemReader`.
+pub const READER_FAILED: &str = "States.ItemReaderFailed";
+/// `Map.Item.Source` of items that no `ItemReader` has read from S3.
+pub(crate) const STATE_DATA: &str = "STATE_DATA";
+/// How much an `ItemReader` may deliver at once, as a mock does. The items are part of the execution until their children start.
 pub const READ_BYTES_MAX: usize = EXECUTION_BYTES_MAX / 2;
 
 /// What a `Map` makes of its children.
@@ -33,14 +37,16 @@ pub(super) enum Transformation {
 /// The items in a reader's response: an array, or an object with `Items`, `Contents`, or a file as `Body`.
 pub(crate) fn read(frame: &mut Frame, map: &Map, mut response: Value) -> Result<Vec<Value>, Fault> {
     let Some(reader) = &map.item_reader else { return Ok(Vec::new()) };
-    if let Some(setting) = reader.unsupported_setting() {
-        return Err(Fault::new(UNSUPPORTED, format!("An ItemReader with {setting} is not supported.")));
+    if reader.config["Transformation"] == "LOAD_AND_FLATTEN" && response["Items"][0]["Etag"].is_string() {
+        return Err(Fault::new(UNSUPPORTED, "LOAD_AND_FLATTEN needs a distributed Map, and feature level 10."));
     }
-    let items_max = frame.count(&reader.items_max, "MaxItems", &*frame.data()?)?.filter(|count| *count > 0);
-    let items_max = items_max.map_or(usize::MAX, |count| count as usize);
+    let items_max = items_max(frame, reader)?.map_or(usize::MAX, |count| count as usize);
     let member = ["Items", "Contents", "Body"].into_iter().find(|name| response.get(name).is_some());
     let content = match member.map(|name| response[name].take()).unwrap_or(response) {
-        Value::String(file) => parse_file(&file, &reader.config, items_max),
+        Value::String(file) => {
+            check_supported(reader)?;
+            parse_file(&file, &reader.config, items_max)
+        }
         content => Ok(content),
     };
     let mut content = content.map_err(|reason| Fault::new(READER_FAILED, reason))?;
@@ -49,7 +55,7 @@ pub(crate) fn read(frame: &mut Frame, map: &Map, mut response: Value) -> Result<
         frame.inspect("afterItemsPointer", selected);
     }
     let Some(Value::Array(mut items)) = content.pointer_mut(pointer).map(Value::take) else {
-        return Err(Fault::new(READER_FAILED, "Attempting to map over non-iterable node."));
+        return Err(Fault::new(READER_FAILED, NOT_ITERABLE));
     };
     items.truncate(items_max);
     let bytes: usize = items.iter().map(|item| json::text(item).len() + 1).sum();
@@ -59,55 +65,34 @@ pub(crate) fn read(frame: &mut Frame, map: &Map, mut response: Value) -> Result<
     Ok(items)
 }
 
-fn parse_file(file: &str, config: &Value, items_max: usize) -> Result<Value, String> {
-    match config["InputType"].as_str().unwrap_or("JSON") {
-        "JSON" => json::parse(file),
-        "JSONL" => file.lines().filter(|line| !line.trim().is_empty()).take(items_max).map(json::parse).collect(),
-        "CSV" => parse_csv(file, config, items_max),
-        other => Err(format!("The InputType {other} is not supported. Use JSON, JSONL or CSV.")),
+pub(super) fn check_supported(reader: &ItemReader) -> Result<(), Fault> {
+    let Some(setting) = reader.unsupported_setting() else { return Ok(()) };
+    Err(Fault::new(UNSUPPORTED, format!("An ItemReader with {setting} is not supported. Use CSV, JSON or JSONL.")))
+}
+
+pub(super) fn items_max(frame: &mut Frame, reader: &ItemReader) -> Result<Option<u64>, Fault> {
+    Ok(frame.count(&reader.items_max, "MaxItems", &*frame.data()?)?.filter(|count| *count > 0))
+}
+
+pub(super) fn reader_fault(failure: CallFailure) -> Fault {
+    match failure.error.as_str() {
+        UNSUPPORTED | READER_FAILED => failure.into(),
+        error => Fault::new(READER_FAILED, format!("{error}: {}", failure.cause)),
     }
 }
 
-/// Each row becomes an object of strings. A row that is too short is filled with empty ones.
-fn parse_csv(file: &str, config: &Value, items_max: usize) -> Result<Value, String> {
-    let delimiter = match config["CSVDelimiter"].as_str() {
-        Some("PIPE") => '|',
-        Some("SEMICOLON") => ';',
-        Some("SPACE") => ' ',
-        Some("TAB") => '\t',
-        _ => ',',
-    };
-    let mut characters = file.chars().peekable();
-    let mut rows = core::iter::from_fn(|| {
-        while characters.next_if(|character| matches!(character, '\r' | '\n')).is_some() {}
-        characters.peek()?;
-        let (mut row, mut field, mut is_quoted) = (Vec::new(), String::new(), false);
-        while let Some(character) = characters.next() {
-            match character {
-                '"' if is_quoted && characters.next_if_eq(&'"').is_some() => field.push('"'),
-                '"' if is_quoted || field.is_empty() => is_quoted = !is_quoted,
-                '\r' | '\n' if !is_quoted => break,
-                _ if character == delimiter && !is_quoted => row.push(mem::take(&mut field)),
-                _ => field.push(character),
-            }
-        }
-        row.push(field);
-        Some(row)
-    });
-    let headers = match config["CSVHeaders"].as_array() {
-        Some(headers) => headers.iter().filter_map(Value::as_str).map(String::from).collect(),
-        None => rows.next().unwrap_or_default(),
-    };
-    let header_bytes: usize = headers.iter().map(|header| header.len() + 6).sum();
-    let mut items = Vec::new();
-    for row in rows.take(items_max) {
-        if items.len() * header_bytes > READ_BYTES_MAX {
-            return Err(too_much());
-        }
-        let fields = row.into_iter().chain(core::iter::repeat(String::new())).map(Value::String);
-        items.push(Value::Object(headers.iter().cloned().zip(fields).collect()));
+fn parse_file(file: &str, config: &Value, items_max: usize) -> Result<Value, String> {
+    if config["ManifestType"].is_string() || config["InputType"] == "MANIFEST" {
+        return Err(
+            "A manifest is read only by a distributed Map at feature level 10. A mock gives its items as a list."
+                .into(),
+        );
     }
-    Ok(Value::Array(items))
+    if config["InputType"].as_str().is_none_or(|kind| kind == "JSON") {
+        return json::parse(file);
+    }
+    let items = Parser::new(config)?.all(file.as_bytes(), items_max, READ_BYTES_MAX)?;
+    Ok(items.iter().map(|item| value(item)).collect())
 }
 
 fn too_much() -> String {

@@ -15,7 +15,7 @@ use super::items::{self, Transformation};
 use super::run::{Extra, Run};
 use super::{CallFailure, EXECUTION_BYTES_MAX, Execution, Refusal, Status, UNSUPPORTED};
 use crate::definition::{Kind, Map, Mode, Resource};
-use crate::expression::uuid;
+use crate::expression::{Template, uuid};
 use crate::json;
 use crate::time::Millis;
 
@@ -37,9 +37,12 @@ pub(super) struct MapRun {
     items: Counts,
     executions: Counts,
     #[serde(default, skip_serializing_if = "is_default")]
-    redrives: u64,
+    pub redrives: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     redriven: Option<Millis>,
+    /// What the `ItemReader` has found that the author of a file may not have meant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -63,6 +66,12 @@ struct Counts {
 }
 
 impl MapRun {
+    fn count_written(&mut self) {
+        for counts in [&mut self.items, &mut self.executions] {
+            counts.results_written = counts.total;
+        }
+    }
+
     pub fn describe(&self, execution_arn: &str) -> Value {
         let date = |at: Millis| at as f64 / 1000.0;
         json::without_nulls(json!({
@@ -78,6 +87,7 @@ impl MapRun {
             "redriveCount": self.redrives,
             "stopDate": self.stopped.map(date),
             "redriveDate": self.redriven.map(date),
+            "readerWarnings": (!self.warnings.is_empty()).then_some(&self.warnings),
         }))
     }
 }
@@ -118,7 +128,7 @@ impl Counts {
 
     fn redrive(&mut self) {
         self.pending_redrive += self.failed + self.timed_out + self.aborted;
-        (self.failed, self.timed_out, self.aborted) = (0, 0, 0);
+        (self.failed, self.timed_out, self.aborted, self.results_written) = (0, 0, 0, 0);
     }
 }
 
@@ -127,7 +137,7 @@ impl Execution {
         self.map_runs.get(self.map_run_index(id)?)
     }
 
-    fn map_run_mut(&mut self, id: BranchId) -> Option<&mut MapRun> {
+    pub(super) fn map_run_mut(&mut self, id: BranchId) -> Option<&mut MapRun> {
         self.map_run_index(id).map(|index| &mut self.map_runs[index])
     }
 
@@ -173,16 +183,19 @@ impl Run<'_, '_> {
             executions: Counts::default(),
             redrives: 0,
             redriven: None,
+            warnings: Vec::new(),
         };
         self.execution.map_runs.push(map_run);
+        self.start_stream(id, map);
         self.count_items(id);
     }
 
-    fn count_items(&mut self, id: BranchId) {
+    pub fn count_items(&mut self, id: BranchId) {
         let fork = self.execution.branch_mut(id).fork_mut();
         let (total, batch) = (fork.total, fork.batcher.as_ref().map_or(1, |batcher| batcher.items_max));
         if let Some(map_run) = self.execution.map_run_mut(id) {
-            (map_run.items.total, map_run.executions.total) = (total, total.div_ceil(batch));
+            map_run.items.total = total;
+            map_run.executions.total = total.div_ceil(batch).max(map_run.executions.begun());
         }
     }
 
@@ -192,10 +205,10 @@ impl Run<'_, '_> {
             return false;
         };
         (map_run.status, map_run.stopped) = (status, Some(self.step.now));
-        if status == Status::Succeeded {
-            for counts in [&mut map_run.items, &mut map_run.executions] {
-                counts.results_written = counts.total;
-            }
+        match status {
+            Status::Succeeded => map_run.count_written(),
+            Status::Aborted => self.export_aborted(id),
+            _ => {} // a map run that fails has written its results before
         }
         if let Some(fault) = fault {
             self.emit(id, "MapRunFailed", Details::new().failure(&fault.error, &fault.cause));
@@ -211,6 +224,7 @@ impl Run<'_, '_> {
         map_run.executions.redrive();
         let details = Details::new().text("mapRunArn", map_run.arn.as_str()).number("redriveCount", map_run.redrives);
         self.emit(id, "MapRunRedriven", details);
+        self.redrive_stream(id);
     }
 
     pub fn on_update_map_run(
@@ -238,7 +252,7 @@ impl Run<'_, '_> {
         fork.limits = limits;
         match (is_joining, limits.tolerates(fork.failed_items, fork.total)) {
             (true, true) => self.schedule(id, Phase::Forking),
-            (true, false) => self.fail(id, Fault::too_many_failures()),
+            (true, false) => self.exceed_tolerance(id),
             (false, _) => {} // it reads, writes, or has halted
         }
         Ok(())
@@ -286,9 +300,15 @@ impl Run<'_, '_> {
         if status == Status::Succeeded {
             let output =
                 if keeps_descriptions { json::text(&description) } else { member("Output").unwrap_or("null".into()) };
+            self.spool_success(id, child, &description);
             return self.on_child_succeeded(id, child, output.into());
         }
-        self.on_child_failed(id, child, Fault::reported(member("Error"), member("Cause")));
+        let fault = Fault::reported(member("Error"), member("Cause"));
+        if self.execution.branch_mut(id).fork_mut().stream.is_some() {
+            let result = if keeps_descriptions { description.clone() } else { fault.output() };
+            return self.spool_failure(id, child, description, &result);
+        }
+        self.on_child_failed(id, child, fault);
         let is_open = |branch: &super::Branch| matches!(branch.phase, Phase::Forking);
         if keeps_descriptions && self.execution.branches.contains_key(&child) && is_open(self.execution.branch(id)) {
             self.collect(id, child, text(&description));
@@ -306,26 +326,32 @@ impl Run<'_, '_> {
             self.schedule(id, Phase::Forking);
             return Ok(());
         };
-        let arguments = self.frame(id, Extra::Nothing, |frame| match &reader.arguments {
-            Some(template) => frame.evaluate(template, &*frame.data()?),
-            None => Ok(json!({})),
-        })?;
+        let arguments = self.arguments(id, reader.arguments.as_ref())?;
         if let Some(outcome) = self.execution.mocked_transfer(id, "reader") {
             self.on_read(id, outcome);
             return Ok(());
         }
+        self.open_dataset(id, reader, &arguments)?;
         let transfer = self.transfer(id, &reader.resource, &arguments);
         self.suspend(id, Phase::Reading(transfer));
         Ok(())
     }
 
     pub fn on_read(&mut self, id: BranchId, outcome: Result<Value, CallFailure>) {
+        if self.reads_dataset(id) {
+            return self.on_fed(id, outcome);
+        }
         self.execution.branch_mut(id).phase = Phase::Ready;
         let Kind::Map(map) = &self.state(id).kind else { return };
+        if self.becomes_stream(id, map) {
+            if let Err(fault) = self.read_or_fork(id) {
+                self.fail(id, fault);
+            }
+            return;
+        }
         let items = match outcome {
             Ok(response) => self.frame(id, Extra::Nothing, |frame| items::read(frame, map, response)),
-            Err(failure) if failure.error == UNSUPPORTED => Err(failure.into()),
-            Err(failure) => Err(Fault::new(items::READER_FAILED, format!("{}: {}", failure.error, failure.cause))),
+            Err(failure) => Err(items::reader_fault(failure)),
         };
         match items {
             Ok(items) => {
@@ -345,10 +371,7 @@ impl Run<'_, '_> {
             self.finish_fork(id, results);
             return Ok(());
         };
-        let mut arguments = self.frame(id, Extra::Nothing, |frame| match &writer.arguments {
-            Some(template) => frame.evaluate(template, &*frame.data()?),
-            None => Ok(json!({})),
-        })?;
+        let mut arguments = self.arguments(id, writer.arguments.as_ref())?;
         if !arguments.is_object() || !json::fits(&results, EXECUTION_BYTES_MAX / 4) {
             let cause = format!(
                 "ResultWriter needs an object as arguments, and at most {} bytes of results.",
@@ -370,9 +393,17 @@ impl Run<'_, '_> {
     }
 
     pub fn on_written(&mut self, id: BranchId, outcome: Result<Value, CallFailure>) {
+        let is_failing = self.is_failing(id);
         let branch = self.execution.branch_mut(id);
         branch.phase = Phase::Ready;
         match outcome {
+            _ if is_failing => {
+                let is_written = outcome.is_ok_and(|manifest| !manifest.is_null());
+                if let Some(map_run) = self.execution.map_run_mut(id).filter(|_| is_written) {
+                    map_run.count_written();
+                }
+                self.fail(id, Fault::too_many_failures());
+            }
             Ok(response) => {
                 let result = json!({"MapRunArn": branch.fork_mut().map_run, "ResultWriterDetails": response});
                 self.finish_fork(id, result);
@@ -384,7 +415,15 @@ impl Run<'_, '_> {
         }
     }
 
-    fn transfer(&mut self, id: BranchId, resource: &Resource, arguments: &Value) -> Transfer {
+    /// Evaluates the arguments of a reader or a writer.
+    pub fn arguments(&mut self, id: BranchId, template: Option<&Template>) -> Result<Value, Fault> {
+        self.frame(id, Extra::Nothing, |frame| match template {
+            Some(template) => frame.evaluate(template, &*frame.data()?),
+            None => Ok(json!({})),
+        })
+    }
+
+    pub fn transfer(&mut self, id: BranchId, resource: &Resource, arguments: &Value) -> Transfer {
         let call = self.execution.next_id();
         let operation_id = format!("{}:{call}", self.default_operation_id(id));
         self.execution.branch_mut(id).operation_id = Some(operation_id);

@@ -14,6 +14,7 @@
 //! | `mocked` | the attempts that a test case answers |
 //! | `verdict` | whether a failed attempt may have had an effect |
 //! | `fork`, `map_run`, `items` | `Parallel` and `Map` |
+//! | `stream` | a map run that keeps its items, failures and results outside the record |
 //! | `fault`, `recovery` | `Retry`, `Catch`, the end of an execution, and redrive |
 //! | `operation`, `compensation` | the ledger of operations, and how it is undone |
 //! | `children` | stops the executions that this one no longer waits for |
@@ -40,6 +41,7 @@ mod mocked;
 mod operation;
 mod recovery;
 mod run;
+mod stream;
 pub(crate) mod task;
 mod verdict;
 mod version;
@@ -59,11 +61,12 @@ pub use self::interface::{
     ActivityTask, Agenda, Call, CallFailure, Description, Input, Mutant, OperationState, Refusal, Rule, Start, Status,
     Step, TaskId,
 };
-pub use self::items::READ_BYTES_MAX;
+pub use self::items::{READ_BYTES_MAX, READER_FAILED};
 pub use self::jobs::{JOB_MEMBER, JOB_PREFIX};
 use self::map_run::MapRun;
 use self::operation::Operation;
 use self::run::Run;
+pub use self::stream::{Export, Reading, Shelf, Spooled};
 pub use self::verdict::{Callee, UNSUPPORTED, Verdict, WORKER_FAILED, WORKER_KILLED};
 pub use self::version::Version;
 use crate::time::Millis;
@@ -113,6 +116,9 @@ pub struct Execution {
     /// How often each name of the test case was invoked. From the third version on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     mocked_invocations: BTreeMap<String, u64>,
+    /// The changes of the spool that the engine has yet to take.
+    #[serde(skip)]
+    spooled: Vec<Spooled>,
     #[serde(skip)]
     mutant: Option<Mutant>,
 }

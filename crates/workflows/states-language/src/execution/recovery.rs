@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::branch::{BranchId, Phase, ROOT, Text};
+use super::branch::{BranchId, Errand, Phase, ROOT, Text};
 use super::event::Details;
 use super::fault::{self, Fault, Origin, QUERY_EVALUATION_ERROR, RUNTIME};
 use super::run::{Extra, Run, events};
@@ -126,7 +126,7 @@ impl Run<'_, '_> {
         }
     }
 
-    fn halt_children(&mut self, id: BranchId, aborts: Aborts) {
+    pub fn halt_children(&mut self, id: BranchId, aborts: Aborts) {
         let Some(fork) = &mut self.execution.branch_mut(id).fork else { return };
         let running = mem::take(&mut fork.running);
         fork.halted.extend(running.iter().copied().chain(mem::take(&mut fork.resuming)));
@@ -141,6 +141,7 @@ impl Run<'_, '_> {
 
     /// Removes a fork whose children have all ended or halted.
     pub fn remove_fork(&mut self, id: BranchId) {
+        self.close_stream(id);
         for child in self.execution.branch_mut(id).fork.take().into_iter().flat_map(|fork| fork.halted) {
             self.remove_fork(child);
             self.execution.branches.remove(&child);
@@ -150,6 +151,7 @@ impl Run<'_, '_> {
     /// Gives up the chance of a redrive.
     pub fn forget_branches(&mut self) {
         let compensator = self.execution.compensation.as_ref().map(|compensation| compensation.branch);
+        self.execution.chores.retain(|_, chore| !matches!(chore.errand, Errand::Export { .. }));
         self.execution.branches.retain(|id, _| Some(*id) == compensator);
     }
 

@@ -133,6 +133,7 @@ impl<'r, 's> Run<'r, 's> {
             Phase::Locking => self.on_locked(id, outcome),
             Phase::Beginning { .. } => self.on_begun(id, outcome),
             Phase::Reading(_) => self.on_read(id, outcome),
+            Phase::Forking | Phase::Joining => self.on_fed(id, outcome),
             Phase::Writing(_) => self.on_written(id, outcome),
             Phase::Delegating { .. } => self.on_child_ended(id, outcome),
             _ => self.on_called(id, outcome),
@@ -423,7 +424,10 @@ impl Execution {
         match extra {
             Extra::Nothing => {}
             Extra::Token(task) => context["Task"] = json!({"Token": self.token(task)}),
-            Extra::Item(index, item) => context["Map"] = json!({"Item": {"Index": index, "Value": item}}),
+            Extra::Item(index, item) => {
+                let source = branch.fork.as_ref().and_then(|fork| fork.source()).unwrap_or(super::items::STATE_DATA);
+                context["Map"] = json!({"Item": {"Index": index, "Value": item, "Source": source}});
+            }
         }
         if let (Kind::Task(_), Some(operation_id)) = (&state.kind, &branch.operation_id) {
             context["Task"]["OperationId"] = operation_id.as_str().into();

@@ -196,7 +196,7 @@ impl Test<'_, '_> {
             // The input counts too, since the context of each item has a copy of it.
             let (mut bytes, input_bytes) = (0, json::text(frame.input).len());
             for (index, item) in items.iter_mut().enumerate() {
-                self.item.set(Some(json!({"Index": index, "Value": item.take()})));
+                self.item.set(Some(json!({"Index": index, "Value": item.take(), "Source": items::STATE_DATA})));
                 let selected = frame.evaluate(selector, &data);
                 self.item.set(None);
                 *item = frame.bounded(selected?)?;

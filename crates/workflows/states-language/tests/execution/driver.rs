@@ -1,7 +1,10 @@
 //! Runs one execution as the engine would: it is stored as JSON between any two inputs.
 
+use std::collections::BTreeMap;
+
 use quorate_states_language::execution::{
-    Call, CallFailure, Description, EXECUTION_BYTES_MAX, Event, Execution, Input, Refusal, Start, Step, TaskId, Version,
+    Call, CallFailure, Description, EXECUTION_BYTES_MAX, Event, Execution, Input, Refusal, Shelf, Spooled, Start, Step,
+    TaskId, Version,
 };
 use quorate_states_language::{Definition, Host};
 use serde_json::{Map, Value, json};
@@ -97,6 +100,8 @@ pub struct Driver {
     pub version: Version,
     /// The events that the test has not taken yet.
     pub events: Vec<Event>,
+    /// The spool of its one map run.
+    pub spool: BTreeMap<(Shelf, u64), String>,
 }
 
 impl Driver {
@@ -115,7 +120,7 @@ impl Driver {
         };
         let stored = serde_json::to_string(&Execution::start(start, &mut step)).expect("an execution is JSON");
         let events = step.events;
-        Self { definition, stored, now: STARTED, version: Version::NEWEST, events }
+        Self { definition, stored, now: STARTED, version: Version::NEWEST, events, spool: BTreeMap::new() }
     }
 
     pub fn load(&self) -> Execution {
@@ -137,6 +142,15 @@ impl Driver {
         };
         execution.on(input, &mut step)?;
         self.events.append(&mut step.events);
+        for change in execution.take_spooled() {
+            match change {
+                Spooled::Entry { shelf, index, entry: Some(entry), .. } => {
+                    drop(self.spool.insert((shelf, index), entry))
+                }
+                Spooled::Entry { shelf, index, entry: None, .. } => drop(self.spool.remove(&(shelf, index))),
+                Spooled::Clear(_) => self.spool.clear(),
+            }
+        }
         self.stored = serde_json::to_string(&execution).expect("an execution is JSON");
         assert!(self.stored.len() <= EXECUTION_BYTES_MAX, "the execution has {} bytes", self.stored.len());
         Ok(())
@@ -189,6 +203,11 @@ impl Driver {
         let (task, call) = (self.load().agenda().calls[0], self.calls().remove(0));
         self.apply(Input::Returned { task, outcome });
         call
+    }
+
+    /// The answer to `Call::ReadFailures`.
+    pub fn failures(&self, from: u64) -> Value {
+        self.spool.range((Shelf::Failed, from)..).take(20).map(|(_, entry)| entry.as_str()).collect()
     }
 
     /// Takes the types of the new events.

@@ -142,6 +142,9 @@ fn a_map_run_fails_beyond_its_tolerance_and_redrives_the_children_that_did_not_s
     let counts = &driver.load().map_runs()[0]["itemCounts"];
     assert!(["succeeded", "failed", "timedOut", "aborted", "pending"].iter().all(|name| counts[name] == 1), "{counts}");
     driver.apply(Input::Redrive);
+    let (task, failures) = (driver.load().agenda().calls[0], driver.failures(0));
+    assert!(matches!(driver.calls()[..], [Call::ReadFailures { .. }, Call::RunChild { redrives: true, .. }]));
+    driver.apply(Input::Returned { task, outcome: Ok(failures) });
     assert!(matches!(driver.calls()[..], [Call::RunChild { redrives: true, .. }, _]));
     driver.apply(Input::UpdateMapRun {
         arn,
@@ -166,13 +169,71 @@ fn a_map_run_reads_batches_and_writes() {
         "ResultWriter": {"Resource": "arn:aws:states:::s3:putObject", "Parameters": {"Bucket": "b", "Prefix": "p"}},
     }));
     let mut driver = Driver::new(&machine, &json!({}));
-    driver.answer(Ok(json!({"Body": "a,b\r\n1,\"x,\"\"y\"\r\n2\n3,z\n4,w\n"})));
+    let count = driver.answer(Ok(json!({"Total": 3, "Cursor": "0"})));
+    assert!(
+        matches!(count, Call::Read(reading) if reading.cursor.is_none() && reading.config.contains(r#""MaxItems":3"#))
+    );
+    driver.answer(Ok(json!({"Items": [r#"{"b":"x,\"y"}"#], "Cursor": "1"})));
+    driver.answer(Ok(json!({"Items": [r#"{"b":""}"#, r#"{"b":"z"}"#], "Cursor": "3"})));
+    driver.answer(Ok(json!({})));
     assert_eq!(echo(&mut driver), r#"{"BatchInput":{"all":true},"Items":[{"n":0,"v":"x,\"y"},{"n":1,"v":""}]}"#);
     assert_eq!(echo(&mut driver), r#"{"BatchInput":{"all":true},"Items":[{"n":2,"v":"z"}]}"#);
     let call = driver.answer(Ok(json!({"Key": "p/1"})));
-    assert!(matches!(call, Call::Invoke { parameters, .. } if parameters["Results"][1]["Status"] == "SUCCEEDED"));
+    assert!(matches!(call, Call::Export(export) if export.counts == [2, 0]));
     assert_eq!(driver.output()["ResultWriterDetails"]["Key"], "p/1");
     assert_eq!(driver.describe().status, Status::Succeeded);
+}
+
+/// Runs a map over so many items, of which every second fails, and redrives it. Returns the size of its largest record.
+fn largest_record(total: u64) -> usize {
+    let mut driver = Driver::new(
+        &distributed(json!({
+            "ItemReader": {"Resource": "arn:aws:states:::s3:getObject"},
+            "ResultWriter": {"Resource": "arn:aws:states:::s3:putObject"},
+            "MaxConcurrency": 3, "ToleratedFailureCount": total / 2 - 5,
+        })),
+        &json!({}),
+    );
+    let (mut largest, mut runs) = (0, vec![0; total as usize]);
+    while driver.describe().status != Status::Succeeded {
+        largest = largest.max(driver.stored.len());
+        let has_failed = driver.describe().redrive_count > 0;
+        let answer = match driver.calls().into_iter().next() {
+            Some(Call::Read(reading)) => match reading.cursor.map(|cursor| cursor.parse().expect("a number")) {
+                None => json!({"Total": total, "Cursor": "0"}),
+                Some(from) if from == total => json!({}),
+                Some(from) => {
+                    let items: Value = (from..from + 10).map(|item: u64| item.to_string()).collect();
+                    json!({"Items": items, "Cursor": (from + 10).to_string()})
+                }
+            },
+            Some(Call::RunChild { input, .. }) => {
+                let item: usize = input.parse().expect("an item is a number");
+                let succeeds = has_failed || item.is_multiple_of(2);
+                runs[item] += u64::from(succeeds);
+                json!({"Status": if succeeds { "SUCCEEDED" } else { "FAILED" }, "Output": input})
+            }
+            Some(Call::ReadFailures { from, .. }) => driver.failures(from),
+            Some(Call::Export(export)) => {
+                assert!(export.is_optional || export.counts == [total, 0] && driver.spool.len() as u64 == total);
+                json!({})
+            }
+            Some(_) => Value::Null,
+            None => {
+                driver.apply(Input::Redrive);
+                continue;
+            }
+        };
+        driver.answer(Ok(answer));
+    }
+    assert!(runs.iter().all(|count| *count == 1) && driver.spool.is_empty() && driver.describe().redrive_count == 1);
+    largest
+}
+
+#[test]
+fn the_record_of_a_map_run_grows_neither_with_its_items_nor_with_its_failures() {
+    let (small, large) = (largest_record(100), largest_record(1000));
+    assert!(large < small * 11 / 10, "{small} and {large} bytes");
 }
 
 #[test]

@@ -16,13 +16,17 @@ use quorate_tls::ClientOptions;
 use serde_json::Value;
 
 use super::insist;
+use super::integrations::OpenDatasets;
 use crate::caller::call_of;
 
 /// From this feature level on, all nodes keep the role of a task for its compensation.
 const ROLES_LEVEL: u32 = 10;
+/// From this feature level on, a map run reads its dataset window by window.
+const STREAMS_LEVEL: u32 = 10;
 
 pub(crate) struct AwsTasks {
     pub client: Aws,
+    pub datasets: OpenDatasets,
     frontend: Frontend,
     config: AwsConfig,
 }
@@ -30,7 +34,7 @@ pub(crate) struct AwsTasks {
 impl AwsTasks {
     pub fn new(frontend: Frontend, config: &WorkflowsConfig) -> Result<Self, String> {
         let client = client(config)?;
-        Ok(Self { client, frontend, config: config.aws.clone().unwrap_or_default() })
+        Ok(Self { client, datasets: OpenDatasets::default(), frontend, config: config.aws.clone().unwrap_or_default() })
     }
 
     /// Carries out `aws-sdk:SERVICE:ACTION`.
@@ -75,6 +79,11 @@ impl AwsTasks {
         }
         let cause = format!("`Credentials` needs feature level {ROLES_LEVEL}: upgrade all nodes");
         Err(CallFailure::new("Quorate.Unsupported", cause))
+    }
+
+    /// Gives a cluster that has just been founded a moment to reach the feature level from which map runs stream.
+    pub async fn wait_for_streams(&self) {
+        self.frontend.topology.reaches_level(STREAMS_LEVEL).await;
     }
 
     /// Fails unless the service is configured, and the author may use its key.

@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use quorate_frontend::{Error, Frontend};
-use quorate_herd::{Error as HerdError, FIRST_SHARD, Herd, Invocation, LockHolder, Tasks};
+use quorate_herd::{Error as HerdError, FIRST_SHARD, Herd, Invocation, LockHolder, Spool, Tasks};
 use quorate_node::config::WorkflowsConfig;
 use quorate_postgres::Committer;
 use quorate_states_language::definition::Resource;
-use quorate_states_language::execution::{CallFailure, Callee, UNSUPPORTED};
+use quorate_states_language::execution::{CallFailure, Callee, Export, Reading, UNSUPPORTED};
 use quorate_stepfunctions::Api;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -145,6 +145,19 @@ impl Tasks for NodeTasks {
 
     fn stop_job(&self, handle: String, author: Option<String>) -> BoxFuture<'_, Value> {
         Box::pin(async move { integrations::stop_job(&self.aws, &handle, author.as_deref()).await })
+    }
+
+    fn read(&self, invocation: Invocation, reading: Reading) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move { integrations::read(&self.aws, &invocation, &reading).await })
+    }
+
+    fn export(
+        &self,
+        invocation: Invocation,
+        export: Export,
+        spool: Spool,
+    ) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move { integrations::export(&self.aws, &invocation, &export, &spool).await })
     }
 
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {

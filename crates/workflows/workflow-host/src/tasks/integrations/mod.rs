@@ -6,7 +6,8 @@
 //! | `dialect` | where an integration differs from the API that it calls |
 //! | `jobs` | `.sync`: waits for a job, or stops it |
 //! | `bedrock`, `api_gateway` | the two integrations that pass a body through |
-//! | `s3` | objects, for Bedrock and for the reader and the writer of a `Map` |
+//! | `s3` | objects, for Bedrock and for map runs |
+//! | `reader`, `file`, `writer` | the `ItemReader` of a map run, each object that it reads, and the `ResultWriter` |
 //!
 //! On AWS most of these go through the first SDK for Java, and definitions depend on what that does: members begin with a capital, times
 //! are milliseconds, results have `SdkHttpMetadata`, and errors are named after Java's classes.
@@ -14,22 +15,26 @@
 mod api_gateway;
 mod bedrock;
 mod dialect;
+mod file;
 mod jobs;
+mod reader;
 mod s3;
 pub(crate) mod table;
+mod writer;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
 use quorate_aws::{Answer, Error, Names, Raw, Refusal};
-use quorate_herd::Invocation;
+use quorate_herd::{Invocation, Spool};
 use quorate_states_language::definition::Pattern;
-use quorate_states_language::execution::{CallFailure, JOB_MEMBER, UNSUPPORTED};
+use quorate_states_language::execution::{CallFailure, Export, JOB_MEMBER, Reading, UNSUPPORTED};
 use serde_json::Value;
 
 use super::aws::{self, AwsTasks};
 pub(super) use jobs::{await_job, stop_job};
+pub(super) use reader::OpenDatasets;
 use table::Service;
 
 /// One call of an integration.
@@ -76,7 +81,32 @@ pub(super) async fn invoke(
     Ok(result)
 }
 
-impl Integration<'_> {
+/// Counts the dataset of a map run, or reads its next window.
+pub(super) async fn read(aws: &AwsTasks, invocation: &Invocation, reading: &Reading) -> Result<Value, CallFailure> {
+    let s3 = Integration::of_s3(aws, invocation).await?;
+    s3.read(reading).await
+}
+
+/// Writes the results of a map run.
+pub(super) async fn export(
+    aws: &AwsTasks,
+    invocation: &Invocation,
+    export: &Export,
+    spool: &Spool,
+) -> Result<Value, CallFailure> {
+    let s3 = Integration::of_s3(aws, invocation).await?;
+    s3.export(export, spool).await
+}
+
+impl<'a> Integration<'a> {
+    async fn of_s3(aws: &'a AwsTasks, invocation: &'a Invocation) -> Result<Self, CallFailure> {
+        aws.permit("s3", invocation.author.as_deref()).await?;
+        if !invocation.parameters.is_object() {
+            return Err(invalid("they must be an object"));
+        }
+        Ok(Self { aws, service: Service::named("s3").expect("the table has S3"), invocation })
+    }
+
     async fn call(&self, action: &str, parameters: &Value) -> Result<Answer, CallFailure> {
         let answer = self.aws.call(self.service.sdk, action, parameters, Names::Pascal, self.invocation).await?;
         answer.map_err(|error| failure(self.service, error))
