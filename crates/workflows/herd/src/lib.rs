@@ -110,6 +110,7 @@ pub use parking::Parked;
 pub use pollers::Queue;
 pub use program::Program;
 pub use record::Record;
+pub use spool::Spool;
 pub use step::Launch;
 pub use store::{Changes, Cluster, FIRST_SHARD, SHARD_COUNT_MAX, Store, shard_name};
 pub use summary::Summary;
