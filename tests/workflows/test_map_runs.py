@@ -152,7 +152,7 @@ def test_a_reader_outlasts_throttling_and_fetches_a_packed_object_twice_in_all(b
         packed = Reply(body=gzip.compress(numbers(3500).encode()), headers={"ETag": '"1"'})
         service.replies += [Reply(503, b"<Error><Code>SlowDown</Code></Error>"), packed, Reply(0), packed]
         cluster = Cluster(binary, folder, 1, settings=f'[workflows.aws]\nendpoint = "{service.url}"').up()
-        until("the cluster streams", lambda: cluster[0].do("GET /v1/cluster").json()["level"] >= 10)
+        until("the cluster streams", lambda: (cluster[0].metric("quorate_feature_level") or 0) >= 10)
         maps = Maps(StepFunctions(cluster), None, "b")
         execution = maps.begin("n.gz", {"InputType": "JSONL"}, ItemBatcher=BATCHES, ResultPath=None)
         assert maps.api.ended(execution)["status"] == "SUCCEEDED"
