@@ -52,7 +52,7 @@ const AFTERMATH: Duration = Duration::from_secs(8);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What must happen in some history, since the claims would otherwise hold for no good reason.
-const SOMETIMES: [&str; 16] = [
+const SOMETIMES: [&str; 17] = [
     "succeeded",
     "failed",
     "aborted",
