@@ -72,9 +72,10 @@ def test_a_state_is_tested_as_the_guide_of_aws_says(workflow):
     nested = task("states:startExecution.sync:2", End=True)
     described = {"ExecutionArn": "e", "StateMachineArn": "m", "StartDate": "2026-01-01T00:00:00Z", "Status": "SUCCEEDED"}
     assert json.loads(tested(nested, "--mock-result", json.dumps(described))["output"]) == described
-    for flags, reason in (([], "when a mock is not specified"), (["--mock-result", '{"ExecutionArn": "e"}'], "'StateMachineArn' is missing")):
-        with pytest.raises(RefusedError, match=reason):
-            tested(nested, *flags)
+    with pytest.raises(RefusedError, match="'StateMachineArn' is missing"):
+        tested(nested, "--mock-result", '{"ExecutionArn": "e"}')
+    with pytest.raises(RefusedError, match="when a mock is not specified"):
+        tested(task("work", End=True))
     inner = sequence({"Type": "Pass"}, {"Type": "Pass", "Parameters": {"item.$": "$$.Map.Item"}})
     each = {"StartAt": "Each", "States": {"Each": {"Type": "Map", "ItemProcessor": inner, "End": True}}}
     assert json.loads(tested(each, "--state", "S1", "--input", "7")["output"]) == {"item": {"Index": 0, "Value": 7}}
