@@ -15,6 +15,7 @@ mod dialect;
 mod evaluation;
 mod exact;
 mod functions;
+mod outline;
 mod patterns;
 mod sandbox;
 mod stand_ins;

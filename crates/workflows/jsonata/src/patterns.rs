@@ -4,7 +4,8 @@
 //! which matches with `regress`. The [replacements](crate::standard) of `$contains`, `$match`, `$replace` and `$split` recognize these
 //! functions, and find all matches in one call. As in JavaScript, a text consists of the units of UTF-16.
 //!
-//! `regress` backtracks, so a pattern can take exponential time. The limits of the worker end it.
+//! `regress` backtracks, so a pattern can take exponential time, which the limits of the worker end. Where it can, the text's
+//! [outline] is searched first, so that `regress` runs only at a position that has a match.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -18,6 +19,7 @@ use jsonata_core::value::JValue;
 use regress::{Match, Regex};
 
 use crate::dialect::children;
+use crate::outline;
 use crate::standard::Native;
 
 /// The function that a rewritten literal calls.
@@ -35,13 +37,21 @@ pub(crate) const NATIVES: [(&str, Native); 7] = [
     ("__split", split),
 ];
 
-/// A text, and its units.
-type Encoded = (Rc<str>, Rc<[u16]>);
+struct Encoded {
+    text: Rc<str>,
+    units: Vec<u16>,
+    outline: Option<Vec<u8>>,
+}
+
+pub(crate) struct Compiled {
+    for_units: Regex,
+    for_outline: Option<regex::bytes::Regex>,
+}
 
 thread_local! {
-    static COMPILED: RefCell<HashMap<(String, String), Rc<Regex>>> = RefCell::default();
+    static COMPILED: RefCell<HashMap<(String, String), Rc<Compiled>>> = RefCell::default();
     /// Each call of a match's `next` searches the same text, and must not encode all of it again.
-    static LAST_TEXT: RefCell<Option<Encoded>> = const { RefCell::new(None) };
+    static LAST_TEXT: RefCell<Option<Rc<Encoded>>> = const { RefCell::new(None) };
 }
 
 /// Escapes each `/` within the brackets or parentheses of a regular expression, where the library would take it for the end.
@@ -141,7 +151,7 @@ fn literal(function: &JValue) -> Option<(&str, &str)> {
 }
 
 /// The error is the reason.
-pub(crate) fn compile(pattern: &str, flags: &str) -> Result<Rc<Regex>, String> {
+pub(crate) fn compile(pattern: &str, flags: &str) -> Result<Rc<Compiled>, String> {
     let key = (pattern.to_owned(), flags.to_owned());
     if let Some(known) = COMPILED.with_borrow(|compiled| compiled.get(&key).cloned()) {
         return Ok(known);
@@ -153,8 +163,8 @@ pub(crate) fn compile(pattern: &str, flags: &str) -> Result<Rc<Regex>, String> {
     if !matches!(flags, "" | "i" | "m" | "im" | "mi") {
         return Err(invalid("JSONata has only the flags i and m"));
     }
-    let regex = Regex::from_unicode(pattern.encode_utf16().map(u32::from), flags);
-    let regex = Rc::new(regex.map_err(|error| invalid(&error.text))?);
+    let for_units = backtracking(pattern, flags).map_err(|error| invalid(&error.text))?;
+    let regex = Rc::new(Compiled { for_units, for_outline: outline::compile(pattern, flags) });
     COMPILED.with_borrow_mut(|compiled| {
         if compiled.len() == COMPILED_MAX {
             compiled.clear();
@@ -164,20 +174,40 @@ pub(crate) fn compile(pattern: &str, flags: &str) -> Result<Rc<Regex>, String> {
     Ok(regex)
 }
 
+/// With the flag `i`, `regress` takes `ſ` for an `s` and the Kelvin sign for a `k`, so its `[\W]` would match these letters.
+pub(crate) fn backtracking(pattern: &str, flags: &str) -> Result<Regex, regress::Error> {
+    // `\s` at both ends keeps a neighbouring `-` from making a range.
+    const NOT_WORD: &str = r"s\x00-\x2f\x3a-\x40\x5b-\x5e\x60\x7b-\u017e\u0180-\u2129\u212b-\uffff\s";
+    let (mut spelled, mut is_in_class, mut is_escaped) = (String::new(), false, false);
+    for character in pattern.chars() {
+        match character {
+            'W' if is_escaped && is_in_class && flags.contains('i') => spelled.push_str(NOT_WORD),
+            _ => spelled.push(character),
+        }
+        if !is_escaped && matches!(character, '[' | ']') {
+            is_in_class = character == '[';
+        }
+        is_escaped = !is_escaped && character == '\\';
+    }
+    Regex::from_unicode(spelled.encode_utf16().map(u32::from), flags)
+}
+
 /// A regular expression, and the text in which it searches.
 struct Search {
-    regex: Rc<Regex>,
-    units: Rc<[u16]>,
+    regex: Rc<Compiled>,
+    within: Rc<Encoded>,
 }
 
 impl Search {
     fn new(text: &Rc<str>, pattern: &str, flags: &str) -> Result<Self, String> {
-        let units = LAST_TEXT.with_borrow_mut(|last| {
-            last.take_if(|(known, _)| !Rc::ptr_eq(known, text));
-            let (_, units) = last.get_or_insert_with(|| (Rc::clone(text), text.encode_utf16().collect()));
-            Rc::clone(units)
+        let within = LAST_TEXT.with_borrow_mut(|last| {
+            last.take_if(|known| !Rc::ptr_eq(&known.text, text));
+            Rc::clone(last.get_or_insert_with(|| {
+                let units: Vec<u16> = text.encode_utf16().collect();
+                Rc::new(Encoded { text: Rc::clone(text), outline: outline::of(&units), units })
+            }))
         });
-        Ok(Self { regex: compile(pattern, flags)?, units })
+        Ok(Self { regex: compile(pattern, flags)?, within })
     }
 
     /// From the arguments of a standard function. `None` if the text is `undefined`.
@@ -189,13 +219,22 @@ impl Search {
     }
 
     fn first(&self, from: usize) -> Option<Match> {
-        if from > self.units.len() { None } else { self.regex.find_from_ucs2(&self.units, from).next() }
+        let start = match (&self.regex.for_outline, &self.within.outline) {
+            _ if from > self.units().len() => return None,
+            (Some(linear), Some(outline)) => linear.find_at(outline, from)?.start(),
+            _ => from,
+        };
+        self.regex.for_units.find_from_ucs2(self.units(), start).next()
+    }
+
+    fn units(&self) -> &[u16] {
+        &self.within.units
     }
 
     /// The match after one that ended at `end`.
     fn next(&self, end: usize) -> Result<Option<Match>, String> {
         match self.first(end) {
-            _ if end >= self.units.len() => Ok(None),
+            _ if end >= self.units().len() => Ok(None),
             Some(found) if found.range.is_empty() => Err("D1004: Regular expression matches zero length string".into()),
             found => Ok(found),
         }
@@ -213,7 +252,7 @@ impl Search {
     }
 
     fn text(&self, range: Range<usize>) -> String {
-        String::from_utf16_lossy(&self.units[range])
+        String::from_utf16_lossy(&self.units()[range])
     }
 
     /// A match as an object, with these positions.
@@ -296,12 +335,12 @@ fn replace(arguments: &[JValue]) -> Result<JValue, String> {
         let group = |index: usize| Ok::<_, String>(found.group(index + 1).map(|range| Cow::Owned(search.text(range))));
         let mut new = String::new();
         substitute_capture_groups(&mut new, template, &search.text(found.range()), found.captures.len(), group)?;
-        units.extend_from_slice(&search.units[position..found.start()]);
+        units.extend_from_slice(&search.units()[position..found.start()]);
         units.extend(new.encode_utf16());
         position = found.end();
         Ok(())
     })?;
-    units.extend_from_slice(&search.units[position..]);
+    units.extend_from_slice(&search.units()[position..]);
     Ok(String::from_utf16_lossy(&units).into())
 }
 
@@ -315,7 +354,7 @@ fn split(arguments: &[JValue]) -> Result<JValue, String> {
         Ok(())
     })?;
     if (parts.len() as f64) < limit {
-        parts.push(search.text(position..search.units.len()).into());
+        parts.push(search.text(position..search.units().len()).into());
     }
     Ok(JValue::array(parts))
 }
