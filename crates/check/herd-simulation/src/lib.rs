@@ -24,6 +24,7 @@ mod judge;
 mod lists;
 mod machines;
 mod node;
+mod parts;
 mod people;
 mod scheduler;
 mod services;
@@ -52,7 +53,7 @@ const AFTERMATH: Duration = Duration::from_secs(8);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What must happen in some history, since the claims would otherwise hold for no good reason.
-const SOMETIMES: [&str; 17] = [
+const SOMETIMES: [&str; 18] = [
     "succeeded",
     "failed",
     "aborted",
@@ -65,6 +66,7 @@ const SOMETIMES: [&str; 17] = [
     "skipped",
     "redriven",
     "results written",
+    "stored in parts",
     "scheduled",
     "a step in an added shard",
     "claimed with a report",
@@ -91,6 +93,8 @@ pub enum Guarantee {
     Names,
     /// Summaries and their indexes agree with the records, and a list has each execution once.
     Lists,
+    /// After each step, the store has exactly the parts that the record names.
+    Parts,
     /// No assertion of the engine fails.
     Assertions,
 }
@@ -115,6 +119,7 @@ impl fmt::Display for Flaw {
             Guarantee::Workers => "each task reaches a worker, and stays with the one that confirms it",
             Guarantee::Names => "each name is started once, and every node finds it",
             Guarantee::Lists => "lists agree with the executions",
+            Guarantee::Parts => "no part of an execution is missing or left over",
             Guarantee::Assertions => "no assertion fails",
         };
         write!(formatter, "{claim}: {}", self.reason)

@@ -20,6 +20,8 @@ pub const RESOURCE: &str = "account";
 
 /// How deep the states of each machine may nest, the outermost machine first.
 const DEPTHS: [u32; 3] = [2, 1, 1];
+/// A long list in the input of the outermost machine.
+const MANY: &str = "$.many";
 const HTTP: &str = "arn:aws:states:::http:invoke";
 
 pub fn activity() -> String {
@@ -112,7 +114,7 @@ impl Generator<'_> {
             }
             _ => self.map(place),
         };
-        state["ResultPath"] = Value::Null;
+        state["ResultPath"] = if state["ItemsPath"] == MANY { json!("$.results") } else { Value::Null };
         if self.one_in(4) {
             state["Retry"] = retry_once();
         }
@@ -132,8 +134,12 @@ impl Generator<'_> {
         let mut processor = sequence(self.states(Place { depth, child_type: child_type.or(place.child_type) }));
         let mut map = json!({
             "Type": "Map", "ItemsPath": "$.items", "MaxConcurrency": self.draw.pick(&[0, 0, 1]),
-            "ItemSelector": {"items.$": "$.items", "by.$": "$$.Execution.Id"},
+            "ItemSelector": {"items.$": "$.items", "index.$": "$$.Map.Item.Index", "by.$": "$$.Execution.Id"},
         });
+        if place.depth == DEPTHS[0] && depth == 0 && self.one_in(6) {
+            map["ItemsPath"] = json!(MANY);
+            map["MaxConcurrency"] = json!(6);
+        }
         if let Some(child_type) = child_type {
             processor["ProcessorConfig"] = json!({"Mode": "DISTRIBUTED", "ExecutionType": child_type});
             map["ToleratedFailureCount"] = json!(self.draw.below(2));

@@ -13,6 +13,10 @@ use crate::world::World;
 
 /// How many executions users start, and how many requests each of them then gets.
 const STARTS_MAX: usize = 4;
+/// Two such items are too long to stay in a record.
+const LONG_ITEM_BYTES: usize = 2_500;
+/// A map over so many items packs them and its results.
+const MANY_ITEMS: usize = 17;
 const REQUESTS_MAX: usize = 6;
 /// The longest pause before a request, in milliseconds. A short one meets children that are still starting.
 const PAUSES_MS_MAX: [u64; 4] = [60, 400, 2_000, 5_000];
@@ -58,7 +62,10 @@ pub async fn use_workflows(world: &World) {
 async fn use_execution(world: &World, number: usize) {
     sleep(world.millis(0..8_000)).await;
     let machine = world.state().judge.outermost.clone();
-    let input = json!({"items": vec![0; 2 + world.below(2)]}).to_string();
+    // Long items make the execution, its iterations and their children store parts.
+    let item = "x".repeat(if world.below(4) == 0 { LONG_ITEM_BYTES } else { 1 });
+    let many: Vec<_> = (0..MANY_ITEMS).collect();
+    let input = json!({"items": vec![item; 2 + world.below(2)], "many": many}).to_string();
     let start = json!({"stateMachineArn": machine_arn(&machine), "name": number.to_string(), "input": input});
     world.ask("StartExecution", &start).await;
     let root = format!("{HOME}:execution:{machine}:{number}");

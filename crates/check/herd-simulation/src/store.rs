@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use quorate_checker::simulate::Draw;
 use quorate_herd::time::{sleep, timeout};
 use quorate_herd::{Changes, Error, Store};
-use quorate_kv::{Command, Done, Kv, MemoryTable, Op, OpDone, Reply, Revision, Span, Txn, TxnDone};
+use quorate_kv::{Command, Done, Kv, MemoryTable, Op, OpDone, Put, Reply, Revision, Span, Txn, TxnDone};
 use quorate_model::Machine as _;
 use tokio::sync::Notify;
 
@@ -111,9 +111,12 @@ impl State {
     }
 
     fn on_written(&mut self, node: usize, shard: usize, txn: &Txn, done: &TxnDone) {
-        let pages: Vec<_> = written(txn, EVENTS).map(String::from_utf8_lossy).collect();
-        for bytes in written(txn, RECORD) {
-            let record = serde_json::from_slice(bytes).expect("the engine stores records that it can read");
+        let pages: Vec<_> = written(txn, EVENTS).map(|put| String::from_utf8_lossy(&put.value)).collect();
+        for Put { key, value: bytes, .. } in written(txn, RECORD) {
+            let mut record = serde_json::from_slice(bytes).expect("the engine stores records that it can read");
+            if !self.attach_parts(shard, key, &mut record) {
+                continue;
+            }
             self.judge_home(shard, &record);
             self.on_step(node, &record, &pages.concat());
             let stored = serde_json::from_slice(bytes).expect("a record is JSON");
@@ -129,9 +132,9 @@ impl State {
     }
 }
 
-fn written(txn: &Txn, kind: u8) -> impl Iterator<Item = &[u8]> {
+fn written(txn: &Txn, kind: u8) -> impl Iterator<Item = &Put> {
     txn.success.iter().filter_map(move |op| match op {
-        Op::Put(put) if put.key.first() == Some(&kind) => Some(&put.value[..]),
+        Op::Put(put) if put.key.first() == Some(&kind) => Some(put),
         _ => None,
     })
 }

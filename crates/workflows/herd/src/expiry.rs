@@ -79,6 +79,7 @@ impl Herd {
         let mut writes = record.summary_deletes(&indexed);
         writes.extend([delete(layout::record(id)), delete_all(layout::pages(id)), delete(indexed.usage)]);
         writes.extend((!indexed.map_runs.is_empty()).then(|| delete_all(layout::spool(id))));
+        writes.push(delete_all(layout::parts(id)));
         writes.extend(indexed.map_runs.iter().map(|arn| delete(layout::map_run(arn))));
         self.shard_with(&record).write(vec![is_at(&layout::record(id), record.revision)], writes).await.map(drop)
     }

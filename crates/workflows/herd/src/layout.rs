@@ -4,6 +4,7 @@
 //! | key | value |
 //! |-----|-------|
 //! | `e` execution | its record |
+//! | `b` execution, hash | a part: a large text that its record names |
 //! | `a` execution | its agenda, until it has ended and has no calls left |
 //! | `h` execution, id of the last event | events of one step, one line each |
 //! | `i` execution, map run, shelf, child | an entry of the spool: the result of a child, or a child that failed |
@@ -27,7 +28,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use quorate_kv::Span;
-use quorate_states_language::execution::Status;
+use quorate_states_language::execution::{PartId, Status};
 use quorate_states_language::time::Millis;
 use ring::digest;
 use serde::{Deserialize, Serialize};
@@ -202,6 +203,14 @@ pub(crate) fn record(execution: Id) -> Bytes {
 
 pub(crate) fn records() -> Span {
     Span::prefix(key(b'e', &[]))
+}
+
+pub(crate) fn part(execution: Id, hash: PartId) -> Bytes {
+    key(b'b', &[&execution.bytes(), &hash.to_be_bytes()])
+}
+
+pub(crate) fn parts(execution: Id) -> Span {
+    Span::prefix(key(b'b', &[&execution.bytes()]))
 }
 
 pub(crate) fn agenda(execution: Id) -> Bytes {

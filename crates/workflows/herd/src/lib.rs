@@ -13,6 +13,7 @@
 //! | `placement` | which shard has an execution; adds shards |
 //! | `catalog` | documents of the API: state machines, activities, schedules |
 //! | `program`, `record`, `summary` | what an execution runs; what is stored of it; what lists show of it |
+//! | `parts` | reads a record with the large texts that are stored beside it |
 //! | `step` | load, apply, commit |
 //! | `record_cache`, `group_commit` | spare a step its read; let steps share a write |
 //! | `queries`, `search`, `count` | histories; lists of executions; their numbers |
@@ -38,7 +39,7 @@
 //! driver exchange
 //! activities backfill expiry runner
 //! (step children)
-//! board count search
+//! board count parts search
 //! stream
 //! catalog filter operations parking placement pollers program queries record_cache unused
 //! (record spool callers summary) host
@@ -69,6 +70,7 @@ mod host;
 mod layout;
 mod operations;
 mod parking;
+mod parts;
 mod placement;
 mod pollers;
 mod program;

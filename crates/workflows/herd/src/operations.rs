@@ -189,7 +189,8 @@ impl Herd {
     /// Whether an execution will never record anything again, unless it is redriven.
     async fn is_over(&self, owner: &Owner) -> Result<bool, Error> {
         let Some(record) = self.load(&owner.execution_arn).await? else { return Ok(true) };
-        Ok(Id::of(record.execution.describe().start.token_prefix) != owner.run || record.indexed().agenda.is_none())
+        Ok(Id::of(record.execution.describe_briefly().start.token_prefix) != owner.run
+            || record.indexed().agenda.is_none())
     }
 }
 

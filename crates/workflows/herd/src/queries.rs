@@ -17,7 +17,7 @@ impl Herd {
     /// # Errors
     /// See [`Error`].
     pub async fn history(&self, record: &Record, from: u64, reverse: bool, limit: usize) -> Result<Vec<String>, Error> {
-        let (shard, count) = (self.shard_with(record), record.execution.describe().event_count);
+        let (shard, count) = (self.shard_with(record), record.execution.describe_briefly().event_count);
         let (mut next, mut events, mut bytes) = (if reverse { from.min(count) } else { from.max(1) }, Vec::new(), 0);
         while (1..=count).contains(&next) && events.len() < limit && bytes < HISTORY_BYTES {
             // Each page has at least one event, so these pages reach `next` also downwards.

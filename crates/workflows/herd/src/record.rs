@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use quorate_kv::{KeyValue, Op, Revision};
 use quorate_model::{DecodeError, Reader, Wire};
-use quorate_states_language::execution::{Description, Event, Execution, Start, Status, TaskId, Version};
+use quorate_states_language::execution::{
+    Description, Event, Execution, PartId, Parts, Start, Status, TaskId, Version,
+};
 use quorate_states_language::time::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +69,9 @@ pub struct Record {
     pub(crate) revision: Revision,
     #[serde(skip)]
     pub(crate) stored_bytes: usize,
+    /// The stored parts that are attached. A record that takes a step has all of them.
+    #[serde(skip)]
+    pub(crate) parts: Parts,
 }
 
 /// What an unfinished execution waits for. Every node keeps all of these in memory, so they are small.
@@ -107,7 +112,7 @@ impl Wire for Agenda {
     }
 }
 
-/// The parts of a record that have keys of their own.
+/// The facts about a record that have keys of their own.
 pub(crate) struct Indexed {
     /// The version of the record, which decides under which keys it is listed.
     pub version: Version,
@@ -168,7 +173,8 @@ impl Record {
     }
 
     pub(crate) fn indexed(&self) -> Indexed {
-        let Description { start, status, started, stopped, redrive_count, redriven, .. } = self.execution.describe();
+        let Description { start, status, started, stopped, redrive_count, redriven, .. } =
+            self.execution.describe_briefly();
         let (next, has_ended) = (self.execution.agenda(), status != Status::Running);
         let due = self.unconfirmed.iter().map(|(_, at)| *at).chain(next.due).min();
         let stepped = (self.version >= Version::SECOND).then_some(self.stepped);
@@ -205,11 +211,37 @@ impl Record {
         Indexed { version: self.version, summary, agenda, usage, map_runs }
     }
 
-    /// The writes of a step that led from `before` to this record, which has the parts `now`.
-    pub(crate) fn writes(&mut self, before: Option<&Indexed>, now: &Indexed, events: &[Event]) -> Vec<Op> {
-        let (id, bytes) = (self.id, encode(self));
+    pub(crate) fn part_bytes(&self) -> usize {
+        self.parts.values().map(|text| text.len()).sum()
+    }
+
+    /// Writes the record and its new parts, and deletes the parts that it has dropped.
+    fn own_writes(&mut self) -> Vec<Op> {
+        let hash = |text: &str| PartId::from_be_bytes(Id::of(text).bytes());
+        let split = if self.version >= Version::THIRD { self.execution.split(hash) } else { None };
+        let (bytes, parts) = match split {
+            Some((stored, parts)) => {
+                let whole = std::mem::replace(&mut self.execution, stored);
+                let bytes = encode(self);
+                self.execution = whole;
+                (bytes, parts)
+            }
+            None => (encode(self), Parts::new()),
+        };
         self.stored_bytes = bytes.len();
-        let mut writes = vec![put(layout::record(id), bytes)];
+        let before = std::mem::replace(&mut self.parts, parts);
+        let new = self.parts.iter().filter(|(name, _)| !before.contains_key(name));
+        let dropped = before.keys().filter(|name| !self.parts.contains_key(name));
+        let mut writes = vec![put(layout::record(self.id), bytes)];
+        writes.extend(new.map(|(name, text)| put(layout::part(self.id, *name), text.as_bytes().to_vec())));
+        writes.extend(dropped.map(|name| delete(layout::part(self.id, *name))));
+        writes
+    }
+
+    /// The writes of a step that led from `before` to this record, which is indexed as `now`.
+    pub(crate) fn writes(&mut self, before: Option<&Indexed>, now: &Indexed, events: &[Event]) -> Vec<Op> {
+        let id = self.id;
+        let mut writes = self.own_writes();
         writes.extend(self.spool_writes());
         let mut page = String::new();
         for (at, event) in events.iter().enumerate() {

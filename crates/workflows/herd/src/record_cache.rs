@@ -1,9 +1,12 @@
-//! The records that this node has just written for workers, so that their next steps need not read and parse them.
+//! What this node has just read or written of executions, so that their next steps need not read and parse it: the records for which
+//! workers will soon come, and the parts of all that have some.
 //!
 //! A cached record may be old. That is safe, since a step counts only through its compare-and-set. A step that refuses has no such
-//! write, so it is repeated on the stored record.
+//! write, so it is repeated on the stored record. A cached part is never wrong, since its name is its hash.
 
 use std::collections::HashMap;
+
+use quorate_states_language::execution::{Needs, PARTS_BYTES_MAX, PartId, Parts};
 
 use crate::Record;
 use crate::layout::Id;
@@ -12,13 +15,22 @@ use crate::layout::Id;
 const BYTES_MAX: usize = 8 << 20;
 /// A larger record is not cached.
 const RECORD_BYTES_MAX: usize = 256 << 10;
+/// How many bytes the cached parts have, at most.
+const CACHED_PARTS_BYTES_MAX: usize = 2 * PARTS_BYTES_MAX;
 
-/// Two generations. When the young one has half of the bytes, it replaces the old one.
 #[derive(Default)]
 pub(crate) struct RecordCache {
-    young: HashMap<Id, Record>,
+    /// Their parts are detached, so that each byte counts once.
+    records: Generations<Record, BYTES_MAX>,
+    parts: Generations<Parts, CACHED_PARTS_BYTES_MAX>,
+}
+
+/// Two generations of values with their sizes. When the young one has half of the bytes, it replaces the old one.
+#[derive(Default)]
+struct Generations<T, const BYTES_MAX: usize> {
+    young: HashMap<Id, (T, usize)>,
     young_bytes: usize,
-    old: HashMap<Id, Record>,
+    old: HashMap<Id, (T, usize)>,
 }
 
 impl RecordCache {
@@ -26,18 +38,54 @@ impl RecordCache {
         if record.stored_bytes > RECORD_BYTES_MAX {
             return;
         }
-        self.take(record.id);
-        if self.young_bytes + record.stored_bytes > BYTES_MAX / 2 {
+        let mut kept = Record { parts: Parts::new(), ..record.clone() };
+        kept.execution.detach();
+        self.records.insert(record.id, kept, record.stored_bytes);
+    }
+
+    /// Returns a record with all of its parts.
+    pub fn take(&mut self, id: Id) -> Option<Record> {
+        let mut record = self.records.take(id)?;
+        let names = record.execution.detached(Needs::Everything);
+        record.parts = self.parts(id, names.iter().copied());
+        record.execution.attach(&record.parts);
+        (record.parts.len() == names.len()).then_some(record)
+    }
+
+    /// Replaces the cached parts of an execution. One that has ended needs none.
+    pub fn keep_parts(&mut self, record: &Record) {
+        if record.parts.is_empty() || record.has_ended() {
+            self.parts.take(record.id);
+        } else {
+            self.parts.insert(record.id, record.parts.clone(), record.part_bytes());
+        }
+    }
+
+    /// Those of the parts with these names that are cached.
+    pub fn parts(&self, id: Id, names: impl Iterator<Item = PartId>) -> Parts {
+        let Some(cached) = self.parts.get(id) else { return Parts::new() };
+        names.filter_map(|name| Some((name, cached.get(&name)?.clone()))).collect()
+    }
+}
+
+impl<T, const BYTES_MAX: usize> Generations<T, BYTES_MAX> {
+    fn insert(&mut self, id: Id, value: T, bytes: usize) {
+        self.take(id);
+        if self.young_bytes + bytes > BYTES_MAX / 2 {
             self.old = std::mem::take(&mut self.young);
             self.young_bytes = 0;
         }
-        self.young_bytes += record.stored_bytes;
-        self.young.insert(record.id, record.clone());
+        self.young_bytes += bytes;
+        self.young.insert(id, (value, bytes));
     }
 
-    pub fn take(&mut self, id: Id) -> Option<Record> {
-        let Some(record) = self.young.remove(&id) else { return self.old.remove(&id) };
-        self.young_bytes -= record.stored_bytes;
-        Some(record)
+    fn get(&self, id: Id) -> Option<&T> {
+        self.young.get(&id).or_else(|| self.old.get(&id)).map(|(value, _)| value)
+    }
+
+    fn take(&mut self, id: Id) -> Option<T> {
+        let Some((value, bytes)) = self.young.remove(&id) else { return self.old.remove(&id).map(|(value, _)| value) };
+        self.young_bytes -= bytes;
+        Some(value)
     }
 }

@@ -12,7 +12,7 @@ use futures_util::FutureExt as _;
 use quorate_kv::Revision;
 use quorate_states_language::definition::{Pattern, Resource};
 use quorate_states_language::execution::{
-    Call, CallFailure, Callee, Input, JOB_PREFIX, Start, Step, TaskId, UNSUPPORTED,
+    Call, CallFailure, Callee, Event, Input, JOB_PREFIX, Start, Step, TaskId, UNSUPPORTED,
 };
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -27,8 +27,9 @@ use crate::store::Shard;
 use crate::time::{sleep, timeout};
 use crate::{BACKOFF, Error, Herd, Invocation, LockHolder, Program, Record};
 
-/// A step takes no further results once it has so many events, or results of so many bytes.
+/// A step takes no further results once it has so many events, so many bytes in them, or results of so many bytes.
 const BATCH_EVENTS_MAX: usize = 500;
+const BATCH_EVENT_BYTES_MAX: usize = 512 << 10;
 const BATCH_BYTES_MAX: usize = 128 << 10;
 /// How long a runner pauses after it broke.
 const BROKEN_PAUSE: Duration = Duration::from_secs(30);
@@ -132,7 +133,8 @@ impl Herd {
             }
             let mut count = 0;
             for (task, outcome) in batch.iter().map(|returned| &**returned) {
-                if count > 0 && step.events.len() >= BATCH_EVENTS_MAX {
+                let event_bytes: usize = step.events.iter().map(Event::detail_bytes).sum();
+                if count > 0 && (step.events.len() >= BATCH_EVENTS_MAX || event_bytes >= BATCH_EVENT_BYTES_MAX) {
                     break;
                 }
                 let outcome = outcome.clone().map_err(|failure| record.weigh(*task, failure));
@@ -156,7 +158,7 @@ impl Herd {
         if wanted.is_empty() {
             return Ok(());
         }
-        let start = Start { input: String::new(), ..record.execution.describe().start };
+        let start = record.execution.describe_briefly().start;
         let program = self.program(record).await?;
         let is_inherited = std::mem::take(&mut runner.inherits);
         let shard = self.shard_with(record).clone();

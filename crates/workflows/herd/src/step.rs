@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_kv::{Compare, Comparison, Op, Revision, Span};
-use quorate_states_language::execution::{Execution, Input, Refusal, SKIP, Start, Status, Step, Version};
+use quorate_states_language::execution::{Execution, Input, Needs, Refusal, SKIP, Start, Status, Step, Version};
 use quorate_states_language::mock_file::TEST_CASE_BYTES_MAX;
 use quorate_states_language::time::Millis;
 use tokio::sync::OwnedMutexGuard;
@@ -139,7 +139,7 @@ impl Herd {
                 Err(error) => return Err(unknown.unwrap_or(error)),
             }
             if let Some(found) = self.load_by_id(id).await.map_err(|error| unknown.clone().unwrap_or(error))? {
-                let is_this = found.execution.describe().start.token_prefix == token_prefix;
+                let is_this = found.execution.describe_briefly().start.token_prefix == token_prefix;
                 return Ok((found, is_this));
             }
             if conditions.len() > 1 {
@@ -175,7 +175,7 @@ impl Herd {
         self.0.cluster.level()
     }
 
-    /// Reads an execution.
+    /// Reads an execution to describe it. Of its large texts, the record has only the input and the output.
     ///
     /// # Errors
     /// See [`Error`].
@@ -184,7 +184,11 @@ impl Herd {
     }
 
     pub(crate) async fn load_by_id(&self, id: Id) -> Result<Option<Record>, Error> {
-        self.find(id, |shard| load_from(shard, id)).await
+        self.load_with(id, Needs::Description).await
+    }
+
+    async fn load_with(&self, id: Id, needs: Needs) -> Result<Option<Record>, Error> {
+        self.find(id, |shard| self.load_from(shard, id, needs)).await
     }
 
     /// Applies an input. Returns `None` if there is no such execution.
@@ -234,7 +238,7 @@ impl Herd {
     /// See [`Error`].
     pub async fn may_call(&self, arn: &str, run: &str) -> Result<bool, Error> {
         let Some(record) = self.load(arn).await? else { return Ok(false) };
-        let described = record.execution.describe();
+        let described = record.execution.describe_briefly();
         // After any other end than a success, a redrive may follow.
         Ok(Id::of(described.start.token_prefix).to_string() == run && described.status != Status::Succeeded)
     }
@@ -266,14 +270,14 @@ impl Herd {
         for _ in 0..TRIES_MAX {
             let cached = self.cached_record(id);
             let is_cached = cached.is_some();
-            let loaded = if is_cached { cached } else { self.load_by_id(id).await? };
+            let loaded = if is_cached { cached } else { self.load_with(id, Needs::Everything).await? };
             let Some(mut record) = loaded else { return Ok(None) };
             let shard = self.shard_with(&record);
             record.execution = self.0.cluster.before_step(record.execution);
             let parsed = self.parsed_for(&record).await?;
             let version = record.version.max(Record::version_at(self.0.cluster.level()));
             let now = self.time_of(&record);
-            let (change, bytes) = (Arc::clone(&change), record.stored_bytes);
+            let (change, bytes) = (Arc::clone(&change), record.stored_bytes + record.part_bytes());
             let work = move |step: &mut Step<'_>| {
                 let before = record.indexed();
                 let outcome = change(&mut record, step);
@@ -303,8 +307,9 @@ impl Herd {
         Err(contended())
     }
 
-    /// Tells the board of a record, and keeps the record if a worker is likely to take its next step soon.
+    /// Tells the board of a record, and keeps its parts. Keeps the record, too, if a worker is likely to take its next step soon.
     fn note_step(&self, shard: usize, record: &Record, agenda: Option<Agenda>) {
+        lock(&self.0.records).keep_parts(record);
         if agenda.as_ref().is_some_and(|agenda| !agenda.activities.is_empty() || !record.unconfirmed.is_empty()) {
             lock(&self.0.records).keep(record);
         }
@@ -352,11 +357,6 @@ impl Record {
         }
         Ok(())
     }
-}
-
-async fn load_from(shard: &Shard, id: Id) -> Result<Option<Record>, Error> {
-    let Some(stored) = shard.get(&layout::record(id)).await? else { return Ok(None) };
-    Ok(Some(Record { shard: shard.index, ..Record::of(&stored)? }))
 }
 
 fn contended() -> Error {

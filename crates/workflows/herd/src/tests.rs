@@ -4,6 +4,7 @@ mod exchanges;
 mod growth;
 mod lists;
 mod memory;
+mod sizes;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -87,7 +88,11 @@ fn arn(name: impl std::fmt::Display) -> String {
 }
 
 async fn start(herd: &Herd, name: impl std::fmt::Display, program: &Arc<Program>) {
-    let start = Start { arn: arn(&name), name: name.to_string(), input: "{}".into(), ..Start::default() };
+    start_with(herd, name, program, &json!({})).await;
+}
+
+async fn start_with(herd: &Herd, name: impl std::fmt::Display, program: &Arc<Program>, input: &Value) {
+    let start = Start { arn: arn(&name), name: name.to_string(), input: input.to_string(), ..Start::default() };
     let launch = || Launch {
         start: start.clone(),
         program: program.clone(),

@@ -38,6 +38,8 @@ pub struct MemoryStore {
     pub costs: Mutex<[usize; 3]>,
     /// How many keys its reads have returned.
     pub keys_read: AtomicU64,
+    /// How many bytes of values its reads have found.
+    pub read_bytes: AtomicU64,
     /// Whether it answers no transaction, like a shard without a head.
     pub is_silent: AtomicBool,
     write_count: AtomicU64,
@@ -77,6 +79,7 @@ impl Cluster for MemoryCluster {
             revision,
             costs: Mutex::default(),
             keys_read: 0.into(),
+            read_bytes: 0.into(),
             is_silent: false.into(),
             write_count: 0.into(),
             lost_every,
@@ -147,6 +150,8 @@ impl Store for MemoryStore {
                     for answer in &done.answers {
                         if let OpDone::Range(found) = answer {
                             self.keys_read.fetch_add(found.kvs.len() as u64, Ordering::Relaxed);
+                            let bytes = found.kvs.iter().map(|kv| kv.value.len() as u64).sum();
+                            self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
                         }
                     }
                     Ok((revision, done))

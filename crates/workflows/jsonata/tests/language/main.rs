@@ -17,7 +17,7 @@ fn parse(text: &str) -> Result<Definition, Vec<Diagnostic>> {
 
 /// Calls `evaluate` with this data, a small context, and the variable `$v`.
 fn within<T>(data: &Value, evaluate: impl FnOnce(&Scope) -> Result<T, Failure>) -> Result<T, Failure> {
-    let context = || json!({"State": {"Name": "A"}});
+    let context = |_| json!({"State": {"Name": "A"}});
     let variable = |name: &str| (name == "v").then(|| json!({"n": 2}));
     let (context, variable, paid) = (&context, &variable, &std::cell::Cell::new(0));
     evaluate(&Scope { data, input: data, result: None, error_output: None, context, variable, paid })

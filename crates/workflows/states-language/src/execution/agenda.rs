@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::branch::{Branch, Errand, Phase, ROOT, Stage, value};
 use super::map_run::child_name;
-use super::{ActivityTask, Agenda, Call, Description, Execution, Mutant, OperationState, Status, TaskId};
+use super::{ActivityTask, Agenda, Call, Description, Execution, Mutant, OperationState, Start, Status, TaskId};
 use crate::definition::Resource;
 use crate::json;
 
@@ -115,15 +115,23 @@ impl Execution {
 
     /// What users can learn about the execution.
     pub fn describe(&self) -> Description {
+        let mut description = self.describe_briefly();
+        self.input().clone_into(&mut description.start.input);
+        description.output = self.end.as_ref().and_then(|end| end.output.as_deref()).map(ToOwned::to_owned);
+        description
+    }
+
+    /// The same without the input and the output, which may be large.
+    pub fn describe_briefly(&self) -> Description {
         let end = self.end.as_ref();
         let active = self.branches.values().filter(|branch| !matches!(branch.phase, Phase::Halted));
         let active_states: BTreeSet<&str> = active.map(|branch| branch.state.as_str()).collect();
         Description {
-            start: self.start.clone(),
+            start: Start { input: String::new(), ..self.start.clone() },
             status: self.status(),
             started: self.started,
             stopped: end.map(|end| end.at),
-            output: end.and_then(|end| end.output.as_deref()).map(ToOwned::to_owned),
+            output: None,
             error: end.and_then(|end| end.error.clone()),
             cause: end.and_then(|end| end.cause.clone()),
             redrive_count: self.redrives,

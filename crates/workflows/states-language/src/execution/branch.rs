@@ -7,20 +7,19 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::packed::Packed;
 use super::stream::Stream;
+pub(super) use super::text::Text;
 use super::{OperationState, Rule, TaskId};
 use crate::definition::Resource;
 use crate::time::Millis;
 
 pub(super) type BranchId = u64;
-/// JSON, which branches and events share.
-pub(super) type Text = Arc<str>;
 
 /// The branch that an execution starts with.
 pub(super) const ROOT: BranchId = 0;
@@ -197,6 +196,12 @@ pub(super) struct Fork {
     /// One for each child that was started.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub results: Vec<Option<Text>>,
+    /// The items and the results of a wide fork. From the third version on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub packed: Option<Packed>,
+    /// What the `ItemSelector` can read of a long input. From the third version on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub selector_input: Option<Text>,
     #[serde(skip_serializing_if = "is_default")]
     pub result_bytes: usize,
     #[serde(skip_serializing_if = "is_default")]

@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 
 use super::fault::{DATA_LIMIT_EXCEEDED, Fault, Origin};
 use crate::definition::{Catcher, Kind, Language, State};
-use crate::expression::{Condition, Path, ReferencePath, Scope, Template};
+use crate::expression::{Condition, Context, Path, ReferencePath, Scope, Template};
 use crate::host::Host;
 use crate::json::{self, DATA_BYTES_MAX};
 use crate::time::{self, Millis};
@@ -29,7 +29,7 @@ pub(crate) struct Frame<'a, 'h> {
     pub name: &'a str,
     pub state: &'a State,
     pub input: &'a Value,
-    pub context: &'a dyn Fn() -> Value,
+    pub context: &'a dyn Fn(Context) -> Value,
     pub variable: &'a dyn Fn(&str) -> Option<Value>,
     pub paid: &'a core::cell::Cell<usize>,
     pub host: &'h mut dyn Host,

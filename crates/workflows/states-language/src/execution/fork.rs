@@ -14,8 +14,11 @@ use super::branch::{Branch, BranchId, Fork, Limits, Phase, Text, text, value};
 use super::event::Details;
 use super::fault::{Fault, Origin, QUERY_EVALUATION_ERROR};
 use super::flow::{Frame, unexpected};
+use super::parts::PART_BYTES_MIN;
 use super::run::{Extra, Run};
+use super::{PARTS_BYTES_MAX, Version};
 use crate::definition::{Kind, Language, Map, Mode, State};
+use crate::expression::Template;
 use crate::json::{self, DATA_BYTES_MAX};
 
 /// How many iterations of an inline `Map` without `MaxConcurrency` run at once, as in AWS.
@@ -24,6 +27,12 @@ const INLINE_CONCURRENCY: u64 = 40;
 const BRANCHES_MAX: usize = 1000;
 /// The same, for the input that the iterations of one `Map` hold together.
 const INPUT_BYTES_MAX: usize = 256 << 10;
+/// The same, for the inputs of all branches, where the iterations' inputs are parts. It leaves room for arguments and variables.
+const ALL_INPUT_BYTES_MAX: usize = PARTS_BYTES_MAX / 4;
+/// The longest history in AWS. Up to it, an iteration that has ended counts as at most so many bytes of an endless loop, so that no
+/// `Map` that AWS allows is taken for one.
+const AWS_EVENTS_MAX: u64 = 25_000;
+const ITERATION_IDLE_BYTES_MAX: u64 = 16 << 10;
 
 /// The items of a `Map` state without an `ItemReader`.
 pub(crate) fn items(frame: &mut Frame, map: &Map, data: &Value) -> Result<Vec<Value>, Fault> {
@@ -139,9 +148,10 @@ impl Run<'_, '_> {
             }
             match &state.kind {
                 Kind::Parallel(branches) => {
-                    let (first, arguments) =
-                        (&branches[fork.results.len()], fork.arguments.clone().unwrap_or_default());
-                    fork.arguments.take_if(|_| fork.results.len() + 1 == branches.len());
+                    let (first, arguments) = (&branches[fork.started()], fork.arguments.clone().unwrap_or_default());
+                    if fork.started() + 1 == branches.len() {
+                        fork.arguments = None;
+                    }
                     self.start_child(id, first, arguments, 1);
                 }
                 Kind::Map(map) => {
@@ -161,10 +171,10 @@ impl Run<'_, '_> {
     fn may_start_child(&self, id: BranchId, state: &State) -> bool {
         let Some(fork) = &self.execution.branch(id).fork else { return false };
         let Kind::Map(map) = &state.kind else {
-            return !fork.resuming.is_empty() || (fork.results.len() as u64) < fork.total;
+            return !fork.resuming.is_empty() || (fork.started() as u64) < fork.total;
         };
         let is_filling = fork.batcher.as_ref().is_some_and(|batcher| !batcher.items.is_empty());
-        if fork.resuming.is_empty() && fork.items.is_empty() && !is_filling || fork.is_starved() {
+        if fork.resuming.is_empty() && fork.items_left() == 0 && !is_filling || fork.is_starved() {
             return false;
         }
         let Some(latest) = fork.running.last() else { return true };
@@ -175,24 +185,25 @@ impl Run<'_, '_> {
         };
         (fork.running.len() as u64) < concurrency_max
             && branches <= BRANCHES_MAX
-            && fork.running.len() * self.execution.branch(*latest).input.len() < INPUT_BYTES_MAX
+            && self.has_room_for_input(fork.running.len(), self.execution.branch(*latest).input.len())
+    }
+
+    /// Whether a `Map` with so many iterations, whose inputs are about so long, may start another.
+    fn has_room_for_input(&self, running: usize, input_bytes: usize) -> bool {
+        let are_parts = self.step.version >= Version::THIRD && input_bytes >= PART_BYTES_MIN;
+        let inputs = self.execution.branches.values().map(|branch| branch.input.len());
+        running * input_bytes < INPUT_BYTES_MAX || are_parts && inputs.sum::<usize>() < ALL_INPUT_BYTES_MAX
     }
 
     /// Takes the next item. Returns the input of a child and the number of its items, unless a batch has room for more.
     fn next_input(&mut self, id: BranchId, map: &Map, input: &mut Option<Value>) -> Result<Option<(Text, u64)>, Fault> {
         let fork = self.execution.branch_mut(id).fork_mut();
-        let index = fork.total - fork.unread() - fork.items.len() as u64;
-        let Some(mut item) = fork.items.front().cloned() else {
+        let index = fork.total - fork.unread() - fork.items_left() as u64;
+        let Some(mut item) = fork.next_item() else {
             return Ok(fork.batcher.as_mut().map(|batcher| batcher.take()));
         };
         if let Some(selector) = &map.item_selector {
-            let stored = self.execution.branch(id).input.clone();
-            self.spend(if input.is_none() { stored.len() / 8 } else { stored.len() / 64 });
-            let input = input.get_or_insert_with(|| value(&stored));
-            item = self.frame_on(id, input, Extra::Item(index, &value(&item)), |frame| {
-                let selected = frame.evaluate(selector, &*frame.data()?)?;
-                frame.bounded(selected).map(|selected| text(&selected))
-            })?;
+            item = self.select_item(id, selector, Extra::Item(index, &value(&item)), input)?;
         }
         self.spend(item.len() + 16);
         let branch = self.execution.branch_mut(id);
@@ -207,17 +218,53 @@ impl Run<'_, '_> {
             None if item.len() <= DATA_BYTES_MAX => Some((item, 1)),
             _ => return Err(Fault::too_large(&branch.state)),
         };
-        fork.items.pop_front();
+        fork.pop_item();
         Ok(next)
+    }
+
+    /// Evaluates an `ItemSelector`. `parsed` keeps what it sees for the further items of this turn.
+    fn select_item(
+        &mut self,
+        id: BranchId,
+        selector: &Template,
+        item: Extra,
+        parsed: &mut Option<Value>,
+    ) -> Result<Text, Fault> {
+        let readable = self.selector_input(id, selector)?;
+        let stored = readable.as_ref().unwrap_or(&self.execution.branch(id).input).clone();
+        self.spend(if parsed.is_none() { stored.len() / 8 } else { stored.len() / 64 });
+        let input = parsed.get_or_insert_with(|| value(&stored));
+        let select = |frame: &mut Frame, data: &Value| {
+            let selected = frame.evaluate(selector, data)?;
+            frame.bounded(selected).map(|selected| text(&selected))
+        };
+        let select_in_whole = |frame: &mut Frame| select(frame, &*frame.data()?);
+        if readable.is_none() {
+            return self.frame_on(id, input, item, select_in_whole);
+        }
+        let selected = self.frame_on(id, input, item, |frame| select(frame, input));
+        // The cause of a failure quotes the whole input.
+        selected.or_else(|_| self.frame(id, item, select_in_whole))
+    }
+
+    /// What an `ItemSelector` can read of the data after `InputPath`, if the input is long. It is computed for the first item.
+    fn selector_input(&mut self, id: BranchId, selector: &Template) -> Result<Option<Text>, Fault> {
+        let branch = self.execution.branch_mut(id);
+        let is_worthwhile = self.step.version >= Version::THIRD && branch.input.len() >= PART_BYTES_MIN;
+        if is_worthwhile && branch.fork_mut().selector_input.is_none() {
+            let readable = self.frame(id, Extra::Nothing, |frame| frame.data().map(|data| selector.readable(&data)))?;
+            self.execution.branch_mut(id).fork_mut().selector_input = Some(text(&readable));
+        }
+        Ok(self.execution.branch_mut(id).fork_mut().selector_input.clone())
     }
 
     fn start_child(&mut self, id: BranchId, first: &str, input: Text, items: u64) {
         let child = self.execution.next_id();
         let fork = self.execution.branch_mut(id).fork_mut();
-        let (index, previous, is_distributed) = (fork.results.len(), fork.after, fork.map_run.is_some());
+        let (index, previous, is_distributed) = (fork.started(), fork.after, fork.map_run.is_some());
         let index = fork.count_streamed_child().unwrap_or(index);
         if fork.keeps_results() {
-            fork.results.push(None);
+            fork.add_child();
         }
         fork.running.insert(child);
         let branch = Branch { parent: Some(id), index, more_items: items - 1, previous, ..Branch::default() };
@@ -270,26 +317,26 @@ impl Run<'_, '_> {
     /// Stores the result of a child, and lets its parent's history follow the child's.
     pub fn collect(&mut self, id: BranchId, child: BranchId, output: Text) {
         let is_needed = needs_results(self.state(id));
+        let is_like_aws = matches!(self.state(id).kind, Kind::Map(_)) && self.execution.events <= AWS_EVENTS_MAX;
         let child_branch = self.execution.branch_mut(child);
         let (index, previous, idle_bytes) =
             (child_branch.index, child_branch.previous, mem::take(&mut child_branch.idle_bytes));
         let branch = self.execution.branch_mut(id);
-        branch.idle_bytes += idle_bytes;
+        branch.idle_bytes += if is_like_aws { idle_bytes.min(ITERATION_IDLE_BYTES_MAX) } else { idle_bytes };
         if branch.fork_mut().map_run.is_none() {
             (branch.previous, branch.fork_mut().after) = (previous, previous);
         }
         let fork = branch.fork_mut();
         fork.running.remove(&child);
         if is_needed && fork.keeps_results() {
-            fork.result_bytes += output.len() + 1;
-            fork.result_bytes -= fork.results[index].replace(output).map_or(0, |earlier| earlier.len() + 1);
+            fork.set_result(index, output);
         }
     }
 
     pub fn continue_fork(&mut self, id: BranchId) {
         let has_writer = matches!(&self.state(id).kind, Kind::Map(map) if map.result_writer.is_some());
         let branch = self.execution.branch_mut(id);
-        if branch.fork_mut().result_bytes > DATA_BYTES_MAX && !has_writer {
+        if !has_writer && branch.fork_mut().results_exceed(DATA_BYTES_MAX) {
             let fault = Fault::too_large(&branch.state);
             return self.fail(id, fault);
         }
@@ -298,8 +345,8 @@ impl Run<'_, '_> {
     }
 
     fn join(&mut self, id: BranchId) -> Result<(), Fault> {
-        let results = &self.execution.branch_mut(id).fork_mut().results;
-        let results = results.iter().map(|result| result.as_deref().map(value).unwrap_or_default()).collect();
+        let results = self.execution.branch_mut(id).fork_mut().all_results();
+        let results = results.into_iter().map(|result| result.map(value).unwrap_or_default()).collect();
         match &self.state(id).kind {
             Kind::Map(map) if map.result_writer.is_some() => self.write_results(id, map, results)?,
             _ => self.finish_fork(id, Value::Array(results)),

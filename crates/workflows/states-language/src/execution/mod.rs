@@ -8,6 +8,7 @@
 //! |------|-----|
 //! | `interface`, `agenda`, `event` | what the engine sees |
 //! | `branch` | the stored form of a thread of control |
+//! | `text`, `parts`, `packed` | large data, which is stored beside the execution |
 //! | `run` | one step: enters and leaves states until all branches wait |
 //! | `flow` | how data flows through one state |
 //! | `task`, `attempt` | a `Task` state, and each attempt to carry it out |
@@ -39,10 +40,13 @@ pub(crate) mod jobs;
 mod map_run;
 mod mocked;
 mod operation;
+mod packed;
+mod parts;
 mod recovery;
 mod run;
 mod stream;
 pub(crate) mod task;
+mod text;
 mod verdict;
 mod version;
 
@@ -65,14 +69,18 @@ pub use self::items::{READ_BYTES_MAX, READER_FAILED};
 pub use self::jobs::{JOB_MEMBER, JOB_PREFIX};
 use self::map_run::MapRun;
 use self::operation::Operation;
+pub use self::parts::{Needs, Parts};
 use self::run::Run;
 pub use self::stream::{Export, Reading, Shelf, Spooled};
+pub use self::text::PartId;
 pub use self::verdict::{Callee, UNSUPPORTED, Verdict, WORKER_FAILED, WORKER_KILLED};
 pub use self::version::Version;
 use crate::time::Millis;
 
-/// The largest that an execution can be as JSON. One that would grow beyond fails with `States.DataLimitExceeded`.
+/// The largest that an execution can be as JSON, without its parts. One that would grow beyond fails with `States.DataLimitExceeded`.
 pub const EXECUTION_BYTES_MAX: usize = 2 << 20;
+/// The same for all of its parts together.
+pub const PARTS_BYTES_MAX: usize = 64 << 20;
 /// How much history a branch may write without a task or a wait, where each event counts as at least 256 bytes. That
 /// is about two million events. A branch that writes more is taken for an endless loop, and fails the execution.
 pub const IDLE_BYTES_MAX: u64 = 512 << 20;
@@ -83,6 +91,9 @@ pub const LEDGER_BYTES_MAX: usize = 512 << 10;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Execution {
     start: Start,
+    /// In place of a long input in `start`, so that it can be a part. From the third version on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    long_input: Option<Text>,
     started: Millis,
     /// When the execution times out.
     #[serde(default, skip_serializing_if = "is_default")]

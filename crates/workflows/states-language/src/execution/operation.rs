@@ -91,6 +91,15 @@ impl Operation {
         self.sent.as_ref().is_some_and(|sent| sent.doubt.is_some())
     }
 
+    pub fn visit_texts(&mut self, visit: &mut dyn FnMut(&mut Text)) {
+        if let Some(sent) = &mut self.sent {
+            sent.variables.values_mut().chain(&mut sent.input).chain([&mut sent.arguments]).for_each(&mut *visit);
+        }
+        if let Some(Undo::Armed { arguments, .. }) = &mut self.undo {
+            visit(arguments);
+        }
+    }
+
     fn bytes(&self) -> usize {
         let sent =
             self.sent.iter().flat_map(|sent| sent.variables.values().chain(&sent.input).chain([&sent.arguments]));
@@ -247,8 +256,8 @@ impl Run<'_, '_> {
         let operation = json!({"id": operation_id, "arguments": value(&sent.arguments), "result": result});
         let arguments = match &compensate.arguments {
             Some(template) => {
-                let context = || {
-                    let mut context = execution.context(id, state, token.map_or(Extra::Nothing, Extra::Token));
+                let context = |needed| {
+                    let mut context = execution.context(id, state, token.map_or(Extra::Nothing, Extra::Token), needed);
                     context["State"]["Name"] = name.as_str().into();
                     context["Task"]["OperationId"] = format!("{operation_id}:undo").into();
                     context

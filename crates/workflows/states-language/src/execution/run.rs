@@ -15,8 +15,12 @@ use super::branch::{Branch, BranchId, Chore, Errand, Lock, Phase, ROOT, Text, te
 use super::event::{Details, Event};
 use super::fault::{DATA_LIMIT_EXCEEDED, Fault, RUNTIME};
 use super::flow::{Exit, Frame};
-use super::{CallFailure, EXECUTION_BYTES_MAX, Execution, IDLE_BYTES_MAX, Refusal, Status, Step, TaskId};
+use super::{
+    CallFailure, EXECUTION_BYTES_MAX, Execution, IDLE_BYTES_MAX, PARTS_BYTES_MAX, Refusal, Status, Step, TaskId,
+    Version,
+};
 use crate::definition::{Kind, Language, State};
+use crate::expression::Context;
 use crate::json;
 use crate::time::{self, Millis};
 
@@ -144,14 +148,15 @@ impl<'r, 's> Run<'r, 's> {
     /// Gives turns until all branches wait or the budget is spent.
     pub fn proceed(&mut self) {
         self.take_turns();
-        let is_too_large = |execution: &Execution| {
-            // The rest is for the end, for the chores that it causes, and for what the engine adds.
-            serde_json::to_vec(execution).is_ok_and(|stored| stored.len() > EXECUTION_BYTES_MAX / 8 * 7)
-        };
-        if self.execution.branches.contains_key(&ROOT) && is_too_large(self.execution) {
+        if self.step.version >= Version::THIRD {
+            self.execution.pack();
+        }
+        if self.execution.branches.contains_key(&ROOT) && self.execution.is_too_large(self.step.version) {
             if self.execution.end.is_none() && self.execution.compensation.is_none() {
+                let parts = format!(", or {PARTS_BYTES_MAX} bytes in large values");
+                let parts = if self.step.version >= Version::THIRD { &parts } else { "" };
                 let cause = format!(
-                    "The data of the execution's branches, variables and operations exceeds {EXECUTION_BYTES_MAX} bytes. \
+                    "The data of the execution's branches, variables and operations exceeds {EXECUTION_BYTES_MAX} bytes{parts}. \
                      Pass less data, or lower MaxConcurrency."
                 );
                 self.end(Status::Failed, Fault::new(DATA_LIMIT_EXCEEDED, cause), self.execution.events);
@@ -373,7 +378,7 @@ impl<'r, 's> Run<'r, 's> {
         let state = self.state(id);
         self.spend(if state.language == Language::Jsonata { JSONATA_BYTES } else { 0 });
         let execution = &*self.execution;
-        let context = || execution.context(id, state, extra);
+        let context = |needed| execution.context(id, state, extra, needed);
         let variable = |name: &str| execution.variable(id, name).map(|text| value(text));
         let (name, host) = (execution.branch(id).state.as_str(), &mut *self.step.host);
         let (context, variable, paid) = (&context, &variable, &Cell::new(0));
@@ -399,12 +404,12 @@ impl Execution {
         format!("{}{}{task}", prefix.get(..prefix.len() / 2).unwrap_or_default(), &proof[..32])
     }
 
-    pub(super) fn context(&self, id: BranchId, state: &State, extra: Extra) -> Value {
+    pub(super) fn context(&self, id: BranchId, state: &State, extra: Extra, needed: Context) -> Value {
         let (start, branch) = (&self.start, self.branch(id));
         let mut context = json!({
             "Execution": {
                 "Id": start.arn,
-                "Input": json::parse(&start.input).unwrap_or_default(),
+                "Input": null,
                 "Name": start.name,
                 "RoleArn": start.role_arn,
                 "StartTime": time::text(self.started),
@@ -412,6 +417,9 @@ impl Execution {
             "StateMachine": {"Id": start.machine_arn, "Name": start.machine_name},
             "State": {"Name": branch.state, "EnteredTime": time::text(branch.entered_at)},
         });
+        if needed == Context::Whole {
+            context["Execution"]["Input"] = json::parse(self.input()).unwrap_or_default();
+        }
         if !self.is_express() {
             context["Execution"]["RedriveCount"] = self.redrives.into();
         }

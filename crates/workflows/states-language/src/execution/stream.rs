@@ -2,7 +2,7 @@
 //!
 //! | what | is kept | until |
 //! |------|---------|-------|
-//! | items to come | in S3, behind a cursor | the *window*, `Fork::items`, is empty |
+//! | items to come | in S3, behind a cursor | the *window*, which is the items of the fork, is empty |
 //! | children that failed | in the *spool*, which the engine stores beside the record | a redrive takes them back |
 //! | results for a `ResultWriter` | in the spool | the fork is removed |
 //!
@@ -15,7 +15,7 @@
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -110,7 +110,7 @@ pub(super) struct Stream {
     run: u64,
     /// How many children it has started.
     started: usize,
-    /// Whether `Fork::results` has a place for each child.
+    /// Whether the results of the fork have a place for each child.
     keeps_results: bool,
     /// `WriterConfig` as JSON, if the results go to S3.
     #[serde(skip_serializing_if = "is_default")]
@@ -153,7 +153,7 @@ impl Fork {
     /// Whether no new child may start before a call has returned: failures come first, and a batch waits for the next window.
     pub fn is_starved(&self) -> bool {
         let waits =
-            |stream: &Stream| stream.redrive_from.is_some() || stream.reading.is_some() && self.items.is_empty();
+            |stream: &Stream| stream.redrive_from.is_some() || stream.reading.is_some() && self.items_left() == 0;
         self.resuming.is_empty() && self.stream.as_deref().is_some_and(waits)
     }
 
@@ -206,7 +206,7 @@ impl Execution {
                 "StateMachineArn": start.machine_arn, "Status": "ABORTED",
             }))
         };
-        let batch = fork.batcher.iter().flat_map(|batcher| &batcher.items);
+        let batch = fork.batcher.iter().flat_map(|batcher| &batcher.items).map(|item| &**item);
         Some(Call::Export(Box::new(Export {
             resource: transfer.resource.clone(),
             arguments: value(&transfer.arguments),
@@ -216,7 +216,7 @@ impl Execution {
             run: stream.run,
             counts: [stream.successes, stream.failures],
             aborted: fork.halted.iter().map(describe).collect(),
-            pending: batch.chain(fork.items.iter()).map(ToString::to_string).collect(),
+            pending: batch.chain(fork.all_items()).map(String::from).collect(),
             unread: stream.reading.clone(),
             is_optional: stream.is_failing || !matches!(branch.phase, Phase::Writing(_)),
         })))

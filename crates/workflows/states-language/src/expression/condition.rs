@@ -142,9 +142,9 @@ impl Relation {
 }
 
 impl Operand {
-    pub(super) fn visit_variables(&self, visit: &mut dyn FnMut(&str)) {
+    pub(super) fn visit_paths(&self, visit: &mut dyn FnMut(&Path)) {
         if let Self::Path(path) = self {
-            path.visit_variables(visit);
+            path.visit_paths(visit);
         }
     }
 }

@@ -145,15 +145,15 @@ impl Filter {
         }
     }
 
-    pub fn visit_variables(&self, visit: &mut dyn FnMut(&str)) {
+    pub fn visit_paths(&self, visit: &mut dyn FnMut(&Path)) {
         match self {
-            Self::Any(filters) | Self::All(filters) => filters.iter().for_each(|filter| filter.visit_variables(visit)),
-            Self::Not(filter) => filter.visit_variables(visit),
-            Self::Exists(path) => path.visit_variables(visit),
-            Self::Matches(test) => test.0.visit_variables(visit),
+            Self::Any(filters) | Self::All(filters) => filters.iter().for_each(|filter| filter.visit_paths(visit)),
+            Self::Not(filter) => filter.visit_paths(visit),
+            Self::Exists(path) => path.visit_paths(visit),
+            Self::Matches(test) => test.0.visit_paths(visit),
             Self::Compare(comparison) => {
-                comparison.0.visit_variables(visit);
-                comparison.2.visit_variables(visit);
+                comparison.0.visit_paths(visit);
+                comparison.2.visit_paths(visit);
             }
         }
     }

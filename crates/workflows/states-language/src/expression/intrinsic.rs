@@ -118,12 +118,12 @@ impl Call {
         Ok(value)
     }
 
-    pub(super) fn visit_variables(&self, visit: &mut dyn FnMut(&str)) {
+    pub(super) fn visit_paths(&self, visit: &mut dyn FnMut(&Path)) {
         for argument in &self.arguments {
             match argument {
                 Argument::Constant(_) => {}
-                Argument::Path(path) => path.visit_variables(visit),
-                Argument::Call(call) => call.visit_variables(visit),
+                Argument::Path(path) => path.visit_paths(visit),
+                Argument::Call(call) => call.visit_paths(visit),
             }
         }
     }

@@ -4,10 +4,12 @@
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use serde_json::{Map, Value};
 
 use super::cursor::Cursor;
+use super::reach::{self, Reach};
 use super::{Evaluation, Failure, WORK_MAX, continues_name, weight};
 use crate::{Host, json};
 
@@ -27,6 +29,8 @@ pub(crate) struct Jsonata {
     pub names: BTreeSet<String>,
     /// Which of [`PARTS`] it may use.
     parts: [bool; 4],
+    /// What it may read of `$states`.
+    pub(super) reaches: Vec<Reach>,
 }
 
 /// What a `$name` outside of strings and comments is.
@@ -60,7 +64,7 @@ impl Jsonata {
                 names.insert(name.into());
             }
         }
-        Self { text: text.into(), location, names, parts }
+        Self { text: text.into(), location, names, parts, reaches: reach::of_jsonata(text) }
     }
 
     /// Whether it reads this field of `$states` by name.
@@ -113,7 +117,8 @@ impl Jsonata {
 
     pub(super) fn evaluate(&self, evaluation: &mut Evaluation, host: &mut dyn Host) -> Result<Value, Failure> {
         let scope = evaluation.scope;
-        let context = self.parts[3].then(|| evaluation.context());
+        let needed = reach::inside(&self.reaches, "context").map(reach::context).max();
+        let context = needed.map(|needed| evaluation.context(needed));
         let values = [Some(scope.input), scope.result, scope.error_output, context.as_deref()];
         let used = PARTS.iter().zip(values).zip(self.parts).filter(|(_, is_used)| *is_used);
         let states: Value = used.filter_map(|((name, value), _)| Some((*name, value?.clone()))).collect();

@@ -20,6 +20,7 @@ mod intrinsic;
 mod jsonata;
 mod path;
 mod pattern;
+mod reach;
 mod reference_path;
 mod template;
 
@@ -60,11 +61,20 @@ pub struct Scope<'a> {
     /// `$states.errorOutput`.
     pub error_output: Option<&'a Value>,
     /// Builds the context object, which happens only if an expression needs it.
-    pub context: &'a dyn Fn() -> Value,
+    pub context: &'a dyn Fn(Context) -> Value,
     /// Returns the variable of this name, which is without `$`.
     pub variable: &'a dyn Fn(&str) -> Option<Value>,
     /// Sums up what all evaluations have paid, so that the caller can bound many of them together.
     pub paid: &'a Cell<usize>,
+}
+
+/// How much of the context object an expression needs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Context {
+    /// It does not read `Execution.Input`, which may be large.
+    WithoutInput,
+    /// It may read all of it.
+    Whole,
 }
 
 /// Why an expression has no value.
@@ -88,7 +98,7 @@ impl Failure {
 struct Evaluation<'a> {
     scope: &'a Scope<'a>,
     work_left: usize,
-    context: Option<Rc<Value>>,
+    context: Option<(Context, Rc<Value>)>,
     variables: BTreeMap<String, Option<Rc<Value>>>,
 }
 
@@ -112,8 +122,9 @@ impl<'a> Evaluation<'a> {
         Ok(value.clone())
     }
 
-    fn context(&mut self) -> Rc<Value> {
-        self.context.get_or_insert_with(|| Rc::new((self.scope.context)())).clone()
+    fn context(&mut self, needed: Context) -> Rc<Value> {
+        self.context.take_if(|(built, _)| *built < needed);
+        self.context.get_or_insert_with(|| (needed, Rc::new((self.scope.context)(needed)))).1.clone()
     }
 
     fn variable(&mut self, name: &str) -> Result<Option<Rc<Value>>, Failure> {

@@ -14,7 +14,8 @@ use serde_json::{Map, Value};
 
 use super::cursor::Cursor;
 use super::filter::Filter;
-use super::{Evaluation, Failure, Scope, VISIT_COST, continues_name, starts_name};
+use super::reach::{self, Reach};
+use super::{Context, Evaluation, Failure, Scope, VISIT_COST, continues_name, starts_name};
 use crate::json::{self, DEPTH_MAX};
 
 /// A path into the data, the context or a variable.
@@ -88,14 +89,29 @@ impl Path {
     }
 
     pub(crate) fn visit_variables(&self, visit: &mut dyn FnMut(&str)) {
-        if let Root::Variable(name) = &self.root {
-            visit(name);
-        }
+        self.visit_paths(&mut |path| {
+            if let Root::Variable(name) = &path.root {
+                visit(name);
+            }
+        });
+    }
+
+    /// Visits this path, and those in its filters.
+    pub(super) fn visit_paths(&self, visit: &mut dyn FnMut(&Self)) {
+        visit(self);
         for step in &self.steps {
             if let Step::Filter(filter) = step {
-                filter.visit_variables(visit);
+                filter.visit_paths(visit);
             }
         }
+    }
+
+    /// The names with which it begins.
+    pub(super) fn reach(&self) -> Reach {
+        self.steps
+            .iter()
+            .map_while(|step| if let Step::Name(name) = step { Some(name.clone()) } else { None })
+            .collect()
     }
 
     pub(super) fn read(cursor: &mut Cursor, place: Place) -> Result<Self, String> {
@@ -148,7 +164,7 @@ impl Path {
             Root::Data => evaluation.scope.data,
             Root::Candidate => candidate,
             Root::Context => {
-                fetched = evaluation.context();
+                fetched = evaluation.context(reach::context(&self.reach()));
                 &fetched
             }
             Root::Variable(name) => {
@@ -222,7 +238,7 @@ impl Path {
     pub(super) fn not_found(&self, subject: &str, evaluation: &mut Evaluation) -> Failure {
         self.undefined_variable(evaluation).unwrap_or_else(|| {
             let input = match &self.root {
-                Root::Context => json::text(&evaluation.context()),
+                Root::Context => json::text(&evaluation.context(Context::Whole)),
                 Root::Variable(name) => {
                     evaluation.variable(name).ok().flatten().as_deref().map(json::text).unwrap_or_default()
                 }

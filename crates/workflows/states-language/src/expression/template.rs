@@ -8,6 +8,8 @@ use alloc::vec::Vec;
 
 use serde_json::{Map, Value};
 
+use super::path::Root;
+use super::reach::{self, Reach};
 use super::{Call, Evaluation, Failure, Jsonata, Path, Scope, VALUE_COST};
 use crate::Host;
 
@@ -62,6 +64,23 @@ impl Template {
         names.into_iter().collect()
     }
 
+    /// The data without the members that it cannot read. If it has a value for that, it has the same for all of the data.
+    pub(crate) fn readable(&self, data: &Value) -> Value {
+        let (mut reaches, mut nodes) = (Vec::<Reach>::new(), alloc::vec![&self.0]);
+        while let Some(node) = nodes.pop() {
+            let mut note = |path: &Path| reaches.extend((path.root == Root::Data).then(|| path.reach()));
+            match node {
+                Node::Array(items) => nodes.extend(items),
+                Node::Object(fields) => nodes.extend(fields.iter().map(|(_, field)| field)),
+                Node::Path { path, .. } => path.visit_paths(&mut note),
+                Node::Call { call, .. } => call.visit_paths(&mut note),
+                Node::Jsonata(jsonata) => reaches.extend(reach::inside(&jsonata.reaches, "input").map(Vec::from)),
+                Node::Constant(_) => {}
+            }
+        }
+        reach::within(data, &reaches.iter().map(Vec::as_slice).collect::<Vec<_>>())
+    }
+
     /// For a lone JSONata expression, the failure that says that `value` does not have the `expected` type.
     pub fn unexpected(&self, expected: &str, value: &Value) -> Option<Failure> {
         let Node::Jsonata(jsonata) = &self.0 else { return None };
@@ -100,7 +119,7 @@ impl Node {
     pub(crate) fn visit_variables(&self, visit: &mut dyn FnMut(&str)) {
         match self {
             Self::Path { path, .. } => path.visit_variables(visit),
-            Self::Call { call, .. } => call.visit_variables(visit),
+            Self::Call { call, .. } => call.visit_paths(&mut |path| path.visit_variables(visit)),
             Self::Jsonata(jsonata) => jsonata.visit_variables(visit),
             Self::Constant(_) | Self::Array(_) | Self::Object(_) => {}
         }

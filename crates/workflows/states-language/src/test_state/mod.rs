@@ -90,7 +90,7 @@ pub fn test_state(
     });
 
     let item = Cell::new(None);
-    let context = || {
+    let context = |_| {
         let mut context = context.clone();
         let current: Option<Value> = item.take();
         if let Some(current) = &current {
