@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_states_language::execution::{
-    Call, CallFailure, Description, EXECUTION_BYTES_MAX, Event, Execution, Input, Refusal, Shelf, Spooled, Start, Step,
-    TaskId, Version,
+    Call, CallFailure, Description, EXECUTION_BYTES_MAX, Event, Execution, Input, PARTS_BYTES_MAX, Refusal, Shelf,
+    Spooled, Start, Step, TaskId, Version,
 };
 use quorate_states_language::{Definition, Host};
 use serde_json::{Map, Value, json};
@@ -152,7 +152,9 @@ impl Driver {
             }
         }
         self.stored = serde_json::to_string(&execution).expect("an execution is JSON");
-        assert!(self.stored.len() <= EXECUTION_BYTES_MAX, "the execution has {} bytes", self.stored.len());
+        // The parts stay in the JSON here.
+        let bytes_max = EXECUTION_BYTES_MAX + if self.version >= Version::THIRD { PARTS_BYTES_MAX } else { 0 };
+        assert!(self.stored.len() <= bytes_max, "the execution has {} bytes", self.stored.len());
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! Definitions that loop or grow without end are stopped with a reason, and each step stays small meanwhile.
 
-use quorate_states_language::execution::{Input, Status};
+use quorate_states_language::execution::{Input, Status, Version};
 use serde_json::{Value, json};
 
 use crate::driver::{Driver, activity, sequence, state, task};
@@ -61,12 +61,51 @@ fn branches_that_hold_too_much_fail_the_execution_and_it_still_compensates() {
     let wide = json!({"Type": "Parallel", "Branches": (0..50).map(branch).collect::<Vec<_>>()});
     let undo = json!({"Compensate": {"Resource": activity("undo"), "Parameters": {}}});
     let mut driver = Driver::new(&sequence([task("a", undo), state("Wide", wide)]), &json!({}));
+    driver.version = Version::SECOND;
     driver.succeed("a", json!("x".repeat(200_000)));
     run_out(&mut driver);
     driver.succeed("undo", json!({}));
     let description = driver.describe();
     assert_eq!(description.error.as_deref(), Some("States.DataLimitExceeded"));
     assert!(driver.stored.len() < 1000);
+}
+
+#[test]
+fn an_execution_fails_when_its_parts_are_too_large_together() {
+    let mut driver = Driver::new(&sequence([("Wait", json!({"Type": "Wait", "Seconds": 1}))]), &json!(0));
+    let mut stored: Value = driver.stored.parse().expect("an execution is JSON");
+    for index in 0..65 {
+        stored["branches"]["0"]["variables"][format!("w{index}")] = "1".repeat(1 << 20).into();
+    }
+    driver.stored = stored.to_string();
+    driver.apply(Input::Tick);
+    assert_eq!(driver.describe().error.as_deref(), Some("States.DataLimitExceeded"));
+    assert!(driver.stored.len() < 1000);
+}
+
+#[test]
+fn a_selector_that_fails_quotes_the_whole_of_a_long_input() {
+    let processor = sequence([("Pass", json!({"Type": "Pass"}))]);
+    let map =
+        json!({"Type": "Map", "ItemsPath": "$.items", "ItemSelector": {"by.$": "$.by"}, "ItemProcessor": processor});
+    let driver = Driver::new(&sequence([("Map", map)]), &json!({"items": vec![0; 1000]}));
+    assert!(driver.describe().cause.is_some_and(|cause| cause.contains(r#"in the input '{"items":[0,0,"#)));
+}
+
+#[test]
+fn a_map_without_tasks_that_aws_allows_is_not_taken_for_an_endless_loop() {
+    let processor = sequence([("Pass", json!({"Type": "Pass"}))]);
+    let map = json!({
+        "Type": "Map", "ItemsPath": "$.items", "ItemSelector": {"text.$": "$.text"}, "ItemProcessor": processor, "ResultPath": null,
+    });
+    let mut driver =
+        Driver::new(&sequence([("Map", map)]), &json!({"items": vec![0; 20], "text": "x".repeat(200_000)}));
+    // Begins near the limit, which the 8 MB of these iterations would exceed.
+    let mut stored: Value = driver.stored.parse().expect("an execution is JSON");
+    stored["branches"]["0"]["idle_bytes"] = (510 << 20).into();
+    driver.stored = stored.to_string();
+    run_out(&mut driver);
+    assert_eq!(driver.describe().status, Status::Succeeded);
 }
 
 #[test]
