@@ -10,7 +10,7 @@
 //! | `people` | starts, stops, parks, skips and redrives executions |
 //! | `growth` | adds shards; the claims about names |
 //! | `faults` | what goes wrong, and when |
-//! | `judge`, `timers`, `lists` | the claims |
+//! | `judge`, `timers`, `lists`, `parts` | the claims |
 //! | `world`, `scheduler` | what all of these share; the one thread on which they take turns |
 //!
 //! Rejected: hosting Herd in `check/simulate`, which runs processes. Herd is asynchronous code, and its races between tasks are what is

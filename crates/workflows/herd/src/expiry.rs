@@ -71,7 +71,7 @@ impl Herd {
 
     /// Removes a finished execution at one revision. With `usage`, only if it has not been redriven since that key was read.
     async fn remove(&self, id: Id, usage: Option<&KeyValue>) -> Result<(), Error> {
-        let Some(record) = self.load_by_id(id).await? else { return Ok(()) };
+        let Some(record) = self.load_briefly(id).await? else { return Ok(()) };
         let indexed = record.indexed();
         if indexed.agenda.is_some() || usage.is_some_and(|usage| usage.key != indexed.usage) {
             return Ok(());

@@ -95,7 +95,7 @@ impl Herd {
                 }
                 OperationState::Started | OperationState::Unknown
                     if known.owner == owner || self.is_over(&known.owner).await? => {}
-                _ if self.load(&known.owner.execution_arn).await?.is_none() => {
+                _ if self.load_briefly(Id::of(&known.owner.execution_arn)).await?.is_none() => {
                     let cause =
                         format!("the operation {name} was left {} by an execution that is gone", known.state.name());
                     return Ok(Err(CallFailure::new("Quorate.Conflict", cause)));
@@ -188,7 +188,7 @@ impl Herd {
 
     /// Whether an execution will never record anything again, unless it is redriven.
     async fn is_over(&self, owner: &Owner) -> Result<bool, Error> {
-        let Some(record) = self.load(&owner.execution_arn).await? else { return Ok(true) };
+        let Some(record) = self.load_briefly(Id::of(&owner.execution_arn)).await? else { return Ok(true) };
         Ok(Id::of(record.execution.describe_briefly().start.token_prefix) != owner.run
             || record.indexed().agenda.is_none())
     }

@@ -133,7 +133,7 @@ impl Herd {
     }
 
     async fn read_parking(&self, id: Id, revision: Revision) -> Result<(), Error> {
-        let parked = self.load_by_id(id).await?.as_ref().and_then(Record::parked);
+        let parked = self.load_briefly(id).await?.as_ref().and_then(Record::parked);
         if let Some(Parked { summary, reason }) = self.0.board.parking(|parking| parking.on_read(id, revision, parked))
         {
             let arn = summary.arn;

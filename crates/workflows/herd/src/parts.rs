@@ -2,20 +2,26 @@
 //!
 //! 1. The transaction that writes a record also writes the parts that it newly names, and deletes those that it has dropped. So at each
 //!    revision, the store has exactly the parts that the record names.
-//! 2. A reader asks for the parts at the revision at which it read the record, so later steps do not disturb it.
-//! 3. The name of a part is its hash, so a node reads only those parts that it has not seen, whichever node took the last step.
+//! 2. The name of a part is its hash, so a text that is found under the name is right, in the cache or at any revision.
+//! 3. A part that is gone was dropped by a later step or by expiry. The reader asks for it at the revision at which it read the record.
+//!
+//! Rejected: reading all parts at that revision. A shard is compacted every few seconds, so a slow reader would never get to the end.
 
 use std::sync::Arc;
 
-use quorate_kv::{KeyValue, Range, Span};
-use quorate_states_language::execution::{Needs, PartId};
+use futures_util::future::try_join_all;
+use quorate_kv::{KeyValue, Range, Revision, Span};
+use quorate_states_language::execution::{Needs, PartId, Parts};
 
 use crate::layout::{self, Id};
 use crate::store::Shard;
 use crate::{Error, Herd, Record, lock};
 
-/// How many parts one read asks for.
+/// How many parts one read asks for, and how many reads of one record are under way.
 const PARTS_AT_ONCE: usize = 32;
+const READS_AT_ONCE: usize = 8;
+/// Stands for the newest revision in a read.
+const PRESENT: Revision = Revision(0);
 
 impl Herd {
     pub(crate) async fn load_from(&self, shard: &Shard, id: Id, needs: Needs) -> Result<Option<Record>, Error> {
@@ -27,15 +33,16 @@ impl Herd {
             return Ok(Some(record));
         }
         record.parts = lock(&self.0.records).parts(id, names.iter().copied());
-        let missing: Vec<_> = names.into_iter().filter(|name| !record.parts.contains_key(name)).collect();
-        for names in missing.chunks(PARTS_AT_ONCE) {
-            let range = |name: &PartId| Range { revision, ..Range::of(Span::Key(layout::part(id, *name))) };
-            let read = shard.ranges(names.iter().map(range).collect()).await;
-            // The revision may have been compacted meanwhile, and then another try helps.
-            let (_, found) = read.map_err(|error| Error::Unavailable(error.to_string()))?;
-            for (name, found) in names.iter().zip(found) {
-                record.parts.insert(*name, text_of(id, found.first())?);
+        for revision in [PRESENT, revision] {
+            let missing: Vec<_> = names.iter().copied().filter(|name| !record.parts.contains_key(name)).collect();
+            for some in missing.chunks(PARTS_AT_ONCE * READS_AT_ONCE) {
+                let reads: Vec<_> = some.chunks(PARTS_AT_ONCE).map(|names| shard.parts(id, names, revision)).collect();
+                let found = try_join_all(reads).await?;
+                record.parts.extend(found.into_iter().flatten());
             }
+        }
+        if record.parts.len() < names.len() {
+            return Err(Error::Unavailable(format!("a stored part of the execution {id} is missing or damaged")));
         }
         record.execution.attach(&record.parts);
         if needs == Needs::Everything {
@@ -45,8 +52,17 @@ impl Herd {
     }
 }
 
-fn text_of(id: Id, part: Option<&KeyValue>) -> Result<Arc<str>, Error> {
-    let text = part.and_then(|part| std::str::from_utf8(&part.value).ok());
-    text.map(Arc::from)
-        .ok_or_else(|| Error::Unavailable(format!("a stored part of the execution {id} is missing or damaged")))
+impl Shard {
+    /// Those of the parts with these names that exist at a revision.
+    async fn parts(&self, id: Id, names: &[PartId], revision: Revision) -> Result<Parts, Error> {
+        let range = |name: &PartId| Range { revision, ..Range::of(Span::Key(layout::part(id, *name))) };
+        let read = self.ranges(names.iter().map(range).collect()).await;
+        // The revision may have been compacted meanwhile, and then another try helps.
+        let (_, found) = read.map_err(|error| Error::Unavailable(error.to_string()))?;
+        Ok(names.iter().zip(found).filter_map(|(name, found)| Some((*name, text_of(found.first()?)?))).collect())
+    }
+}
+
+fn text_of(part: &KeyValue) -> Option<Arc<str>> {
+    std::str::from_utf8(&part.value).ok().map(Arc::from)
 }

@@ -187,6 +187,11 @@ impl Herd {
         self.load_with(id, Needs::Description).await
     }
 
+    /// Reads a record without any of its parts.
+    pub(crate) async fn load_briefly(&self, id: Id) -> Result<Option<Record>, Error> {
+        self.load_with(id, Needs::Nothing).await
+    }
+
     async fn load_with(&self, id: Id, needs: Needs) -> Result<Option<Record>, Error> {
         self.find(id, |shard| self.load_from(shard, id, needs)).await
     }
@@ -237,7 +242,7 @@ impl Herd {
     /// # Errors
     /// See [`Error`].
     pub async fn may_call(&self, arn: &str, run: &str) -> Result<bool, Error> {
-        let Some(record) = self.load(arn).await? else { return Ok(false) };
+        let Some(record) = self.load_briefly(Id::of(arn)).await? else { return Ok(false) };
         let described = record.execution.describe_briefly();
         // After any other end than a success, a redrive may follow.
         Ok(Id::of(described.start.token_prefix).to_string() == run && described.status != Status::Succeeded)

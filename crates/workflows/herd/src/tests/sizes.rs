@@ -1,5 +1,8 @@
 //! What a step costs in bytes, and what becomes of the parts of an execution.
 
+use std::pin::pin;
+
+use futures_util::FutureExt as _;
 use quorate_kv::Span;
 
 use super::*;
@@ -152,4 +155,76 @@ async fn a_map_that_was_stored_in_the_second_version_goes_on_in_the_third() {
     assert!(stored(&one, "map").await.value.len() < 4_000);
     assert_eq!(succeed(&other, &slow, &parsed(&slow.input)["n"].to_string()).await, Ok(()));
     assert_eq!(output(&ended(&one, "map").await), json!(items));
+}
+
+/// Describes an execution at a node that knows nothing of it. `meanwhile` happens after the read of the record, before that of its parts.
+async fn described_slowly(cluster: &Arc<MemoryCluster>, name: &str, meanwhile: impl Future<Output = ()>) -> Record {
+    let (cold, arn) = (Herd::new(cluster.clone(), None, PATIENCE), arn(name));
+    cold.shards().await.expect("the store answers");
+    let (before, mut loading) = (cluster.traffic(), pin!(cold.load(&arn)));
+    while cluster.traffic() == before {
+        assert!(loading.as_mut().now_or_never().is_none(), "the parts take a second read");
+    }
+    meanwhile.await;
+    loading.await.expect("the store answers").expect("it existed when the read began")
+}
+
+#[tokio::test]
+async fn a_slow_reader_gets_the_input_despite_a_compaction_or_expiry() {
+    let (cluster, [herd]) = engines::<1>(PATIENCE).await;
+    let input = json!("x".repeat(20_000));
+    start_with(&herd, "long", &sequence(&[task(json!({}))]), &input).await;
+    let end_and_compact = async {
+        let claimed = claim(&herd).await;
+        assert_eq!(succeed(&herd, &claimed, "0").await, Ok(()));
+        for shard in herd.shards().await.expect("the store answers").iter() {
+            let revision = shard.revision().await.expect("the store answers");
+            shard.store.compact(revision).await.expect("the store answers");
+        }
+    };
+    let described = described_slowly(&cluster, "long", end_and_compact).await.execution.describe();
+    assert_eq!((described.start.input, described.output), (input.to_string(), None));
+    let forget = async { herd.forget(&arn("long")).await.expect("the store answers") };
+    let described = described_slowly(&cluster, "long", forget).await.execution.describe();
+    assert_eq!(described.start.input, input.to_string());
+    assert_eq!(part_count(&herd).await, 0);
+}
+
+#[tokio::test]
+async fn the_backfill_gives_parts_to_an_ended_execution_which_is_then_redriven() {
+    for level in [6, 9] {
+        let (cluster, [one, other]) = engines::<2>(PATIENCE).await;
+        cluster.set_level(level);
+        let items: Vec<_> = (0..20).map(|n| format!("{n:02000}")).collect();
+        let program = sequence(&[map(task(json!({})), 1, json!({"n.$": "$$.Map.Item.Value"}))]);
+        start_with(&one, "map", &program, &json!({"items": items})).await;
+        do_item(&one, &other).await;
+        one.stop(&arn("map")).await.expect("the store answers");
+        assert_eq!(part_count(&one).await, 0);
+        cluster.set_level(10);
+        for shard in one.shards().await.expect("the store answers").iter() {
+            one.backfill(shard).await.expect("the store answers");
+        }
+        assert!(part_count(&one).await > 16);
+        assert!(matches!(other.redrive(&arn("map"), None).await, Ok(Some(Ok(_)))));
+        for _ in 1..20 {
+            do_item(&one, &other).await;
+        }
+        assert_eq!(output(&ended(&one, "map").await), json!(items));
+        assert_eq!(part_count(&one).await, 2, "only the input and the output are left");
+    }
+}
+
+#[tokio::test]
+async fn a_map_run_over_a_long_list_keeps_its_items_and_results_out_of_its_record() {
+    let (_, [one, other]) = engines::<2>(PATIENCE).await;
+    let mut state = map(task(json!({})), 2, json!({"n.$": "$$.Map.Item.Value"}));
+    state["ItemProcessor"]["ProcessorConfig"] = json!({"Mode": "DISTRIBUTED", "ExecutionType": "STANDARD"});
+    let items: Vec<_> = (0..60).map(|n| format!("{n:0500}")).collect();
+    start_with(&one, "map", &sequence(&[state]), &json!({"items": items})).await;
+    for _ in &items {
+        assert!(stored(&one, "map").await.value.len() < 6_000);
+        do_item(&one, &other).await;
+    }
+    assert_eq!(output(&ended(&other, "map").await), json!(items));
 }

@@ -327,6 +327,12 @@ impl Branch {
         }
     }
 
+    /// How long the `BatchInput` is, of which each child gets a copy.
+    pub fn batch_input_bytes(&self) -> usize {
+        let batcher = self.fork.as_ref().and_then(|fork| fork.batcher.as_ref());
+        batcher.and_then(|batcher| batcher.input.as_deref()).map_or(0, str::len)
+    }
+
     pub fn fork_mut(&mut self) -> &mut Fork {
         self.fork.as_mut().expect("a branch has a fork for as long as it has children or a map run")
     }

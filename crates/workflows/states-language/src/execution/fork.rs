@@ -16,7 +16,7 @@ use super::fault::{Fault, Origin, QUERY_EVALUATION_ERROR};
 use super::flow::{Frame, unexpected};
 use super::parts::PART_BYTES_MIN;
 use super::run::{Extra, Run};
-use super::{PARTS_BYTES_MAX, Version};
+use super::{EXECUTION_BYTES_MAX, PARTS_BYTES_MAX, Version};
 use crate::definition::{Kind, Language, Map, Mode, State};
 use crate::expression::Template;
 use crate::json::{self, DATA_BYTES_MAX};
@@ -29,6 +29,8 @@ const BRANCHES_MAX: usize = 1000;
 const INPUT_BYTES_MAX: usize = 256 << 10;
 /// The same, for the inputs of all branches, where the iterations' inputs are parts. It leaves room for arguments and variables.
 const ALL_INPUT_BYTES_MAX: usize = PARTS_BYTES_MAX / 4;
+/// The results that a `Map` keeps for a `ResultWriter` without a spool. The step that joins parses all of them.
+const UNWRITTEN_BYTES_MAX: usize = EXECUTION_BYTES_MAX;
 /// The longest history in AWS. Up to it, an iteration that has ended counts as at most so many bytes of an endless loop, so that no
 /// `Map` that AWS allows is taken for one.
 const AWS_EVENTS_MAX: u64 = 25_000;
@@ -156,6 +158,7 @@ impl Run<'_, '_> {
                 }
                 Kind::Map(map) => {
                     if let Some((arguments, items)) = self.next_input(id, map, &mut input)? {
+                        self.spend(self.execution.branch(id).batch_input_bytes());
                         self.start_child(id, &map.start_at, arguments, items);
                     }
                 }
@@ -336,7 +339,8 @@ impl Run<'_, '_> {
     pub fn continue_fork(&mut self, id: BranchId) {
         let has_writer = matches!(&self.state(id).kind, Kind::Map(map) if map.result_writer.is_some());
         let branch = self.execution.branch_mut(id);
-        if !has_writer && branch.fork_mut().results_exceed(DATA_BYTES_MAX) {
+        let bytes_max = if has_writer { UNWRITTEN_BYTES_MAX } else { DATA_BYTES_MAX };
+        if branch.fork_mut().results_exceed(bytes_max) {
             let fault = Fault::too_large(&branch.state);
             return self.fail(id, fault);
         }

@@ -27,6 +27,8 @@ pub type Parts = BTreeMap<PartId, Arc<str>>;
 /// Which parts somebody needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Needs {
+    /// None, for [`Execution::describe_briefly`] and [`Execution::agenda`].
+    Nothing,
     /// The input and the output, for [`Execution::describe`].
     Description,
     /// All of them, for a step, a call or an activity's task.
@@ -132,6 +134,9 @@ impl Execution {
 
     /// Visits each text that may be a part. This list is a stored format: it may only get longer, and only with a new version.
     fn visit_texts(&mut self, needs: Needs, visit: &mut dyn FnMut(&mut Text)) {
+        if needs == Needs::Nothing {
+            return;
+        }
         let output = self.end.as_mut().and_then(|end| end.output.as_mut());
         self.long_input.iter_mut().chain(output).for_each(&mut *visit);
         if needs == Needs::Description {

@@ -1,9 +1,9 @@
 //! Definitions that loop or grow without end are stopped with a reason, and each step stays small meanwhile.
 
-use quorate_states_language::execution::{Input, Status, Version};
+use quorate_states_language::execution::{Call, Input, Status, Version};
 use serde_json::{Value, json};
 
-use crate::driver::{Driver, activity, sequence, state, task};
+use crate::driver::{Driver, activity, sequence, state, task, with};
 
 /// Ticks until the execution waits or ends. Returns the error and its cause.
 fn run_out(driver: &mut Driver) -> (String, String) {
@@ -81,6 +81,43 @@ fn an_execution_fails_when_its_parts_are_too_large_together() {
     driver.apply(Input::Tick);
     assert_eq!(driver.describe().error.as_deref(), Some("States.DataLimitExceeded"));
     assert!(driver.stored.len() < 1000);
+}
+
+/// A distributed `Map` over its input, with further fields.
+fn map_run(more: Value) -> Value {
+    let processor = sequence([("Pass", json!({"Type": "Pass"}))]);
+    let processor = with(processor, json!({"ProcessorConfig": {"Mode": "DISTRIBUTED", "ExecutionType": "STANDARD"}}));
+    sequence([("Map", with(json!({"Type": "Map", "ItemProcessor": processor}), more))])
+}
+
+#[test]
+fn a_step_makes_few_copies_of_a_long_batch_input() {
+    let batcher = json!({"MaxItemsPerBatch": 1, "BatchInput": {"text": "x".repeat(100_000)}});
+    let mut driver = Driver::new(&map_run(json!({"ItemBatcher": batcher})), &json!(vec![0; 12]));
+    assert!(driver.stored.len() < 600_000, "the first step stores {} bytes", driver.stored.len());
+    run_out(&mut driver);
+    assert_eq!(driver.calls().len(), 12);
+}
+
+#[test]
+fn results_for_a_writer_without_a_spool_do_not_pile_up() {
+    let writer = json!({"WriterConfig": {"Transformation": "COMPACT", "OutputType": "JSON"}});
+    let mut driver = Driver::new(&map_run(json!({"ResultWriter": writer, "MaxConcurrency": 1})), &json!(vec![0; 40]));
+    for _ in 0..11 {
+        driver.answer(Ok(json!({"Status": "SUCCEEDED", "Output": json!("x".repeat(200_000)).to_string()})));
+    }
+    assert_eq!(driver.describe().error.as_deref(), Some("States.DataLimitExceeded"));
+}
+
+#[test]
+fn a_wide_map_run_that_fails_exports_its_packed_items_as_pending() {
+    let writer = json!({"Resource": "arn:aws:states:::s3:putObject"});
+    let items: Vec<_> = (0..40).collect();
+    let mut driver = Driver::new(&map_run(json!({"ResultWriter": writer, "MaxConcurrency": 1})), &json!(items));
+    driver.answer(Ok(json!({"Status": "SUCCEEDED", "Output": "0"})));
+    driver.answer(Ok(json!({"Status": "FAILED"})));
+    let pending: Vec<_> = items[2..].iter().map(i32::to_string).collect();
+    assert!(matches!(&driver.calls()[..], [Call::Export(export)] if export.pending == pending));
 }
 
 #[test]
