@@ -78,6 +78,8 @@ async fn late_item_bytes(count: u64) -> [u64; 2] {
 async fn a_late_item_costs_the_same_in_a_map_of_ten_times_the_size() {
     let small = late_item_bytes(1_000).await;
     let large = late_item_bytes(10_000).await;
+    let smallest = late_item_bytes(400).await;
+    assert!(smallest[0] < small[0] * 3 / 2, "{smallest:?} at 400 items, {small:?} at 1,000");
     println!("written and read: {small:?} at 1,000 items, {large:?} at 10,000");
     for (small, large) in small.into_iter().zip(large) {
         assert!(large < small * 3 / 2 && large < 12_000, "{small} and {large} bytes");

@@ -129,7 +129,9 @@ impl Execution {
                 bytes += text.len();
             }
         });
-        has_named || bytes > UNSPLIT_BYTES_MAX
+        // A wide fork takes many steps, and each would write these texts again.
+        let mut forks = self.branches.values().filter_map(|branch| branch.fork.as_ref());
+        has_named || bytes > UNSPLIT_BYTES_MAX || bytes > 0 && forks.any(|fork| fork.packed.is_some())
     }
 
     /// Visits each text that may be a part. This list is a stored format: it may only get longer, and only with a new version.
