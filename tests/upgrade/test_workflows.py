@@ -1,15 +1,16 @@
-"""The commands of workflows at a node of the previous release, which has no workflows in `/v1`."""
+"""The commands of workflows at a node of an earlier release, which has no workflows in `/v1`; the lists of executions that it has stored."""
 
 import json
 import socket
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
 import pytest
 from rig import HOST, Cluster, attempt, until
 from rig.programs import release
-from workflows.states import sequence, task
+from workflows.states import StepFunctions, sequence, task
 
 pytestmark = pytest.mark.long
 
@@ -71,3 +72,47 @@ def test_the_commands_work_at_a_node_of_the_previous_release(binary, folder):
     with slow_way_to(node.address) as slow:
         for _ in range(5):
             workflow("start", "quick", "-", address=slow, input=json.dumps("x" * 250_000))
+
+
+def test_old_executions_are_listed_and_counted_before_while_and_after_they_get_indexes(binary, folder):
+    cluster = Cluster(release("ac2646b"), folder).up()
+    api = StepFunctions(cluster)
+    states = {"FAILED": {"Type": "Fail"}, "RUNNING": task("pack"), "SUCCEEDED": {"Type": "Succeed"}}
+    choices = [{"Variable": "$.end", "StringEquals": status, "Next": status} for status in states]
+    ends = {**states, "RUNNING": {**states["RUNNING"], "End": True}}
+    machine = api.create("order", {"StartAt": "Ask", "States": {"Ask": {"Type": "Choice", "Choices": choices}, **ends}}, "pack")
+    statuses = {f"job-{at}": ["RUNNING", "FAILED", "FAILED", *["SUCCEEDED"] * 47][at % 50] for at in range(1500)}
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda name: api.begin(machine, name, {"end": statuses[name]}), statuses))
+    token = api.call("GetActivityTask", activityArn=states["RUNNING"]["Resource"])["taskToken"]
+
+    def listed(operation="ListExecutions", **filters):
+        found, more = [], {}
+        while True:
+            page = api.call(operation, stateMachineArn=machine, maxResults=400, **filters, **more)
+            found += [(one["name"], one["status"]) for one in page["executions"]]
+            if not page.get("nextToken"):
+                return sorted(found)
+            more = {"nextToken": page["nextToken"]}
+
+    def counted():
+        [only] = api.call("Quorate.CountExecutions")["stateMachines"]
+        return only["counts"]
+
+    def look():
+        """Returns whether each shard had its indexes before."""
+        said = "".join(node.said() for node in cluster)
+        assert listed() == sorted(statuses.items())
+        assert listed(statusFilter="FAILED") == sorted(one for one in statuses.items() if one[1] == "FAILED")
+        assert listed("Quorate.FindExecutions", namePrefix="job-14") == sorted(one for one in statuses.items() if one[0].startswith("job-14"))
+        assert counted() == {status: list(statuses.values()).count(status) for status in states}
+        return all(f"executions of shard {index} of the workflows" in said for index in range(3))
+
+    for node in cluster:
+        assert listed() == sorted(statuses.items())
+        node.stop()
+        node.binary = binary
+        node.restart()
+    until("each shard has its indexes", look)
+    api.call("SendTaskSuccess", taskToken=token, output="1")
+    assert len(listed(statusFilter="RUNNING")) == counted()["RUNNING"] == 29

@@ -15,6 +15,15 @@ from rig import PATIENCE_S, UNREACHABLE, Cluster, RefusedError, until
 
 ROLE = "arn:aws:iam::000000000000:role/test"
 ARN = "arn:aws:states:us-east-1:000000000000"
+#: Fails for the input `true`.
+FICKLE = {
+    "StartAt": "Ask",
+    "States": {
+        "Ask": {"Type": "Choice", "Choices": [{"Variable": "$", "BooleanEquals": True, "Next": "No"}], "Default": "Yes"},
+        "No": {"Type": "Fail"},
+        "Yes": {"Type": "Succeed"},
+    },
+}
 
 
 def sequence(*states: dict[str, Any], **fields: Any) -> dict[str, Any]:

@@ -11,18 +11,9 @@ import boto3
 import pytest
 from rig import Cluster, Node, until
 
-from .states import ARN, ROLE, sequence, task
+from .states import ARN, FICKLE, ROLE, sequence, task
 
 NAP = sequence({"Type": "Wait", "Seconds": 600})
-#: Fails for the input `true`.
-FICKLE = {
-    "StartAt": "Ask",
-    "States": {
-        "Ask": {"Type": "Choice", "Choices": [{"Variable": "$", "BooleanEquals": True, "Next": "No"}], "Default": "Yes"},
-        "No": {"Type": "Fail"},
-        "Yes": {"Type": "Succeed"},
-    },
-}
 
 
 @pytest.fixture(scope="module")

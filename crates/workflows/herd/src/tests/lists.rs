@@ -146,6 +146,41 @@ async fn a_search_reads_about_as_many_keys_as_it_returns() {
 }
 
 #[tokio::test]
+async fn searches_and_counts_cost_the_same_among_ten_times_the_executions() {
+    const MIDDLE: u64 = 10_000;
+    let any = Filter::default;
+    let filters = [
+        any(),
+        with(Status::Failed),
+        with(Status::Succeeded),
+        with(Status::Running),
+        Filter { since: Some(MIDDLE), until: Some(MIDDLE + 5), ..any() },
+        Filter { until: Some(MIDDLE), ..with(Status::Succeeded) },
+        Filter { name_exact: Some("rare-3".to_owned()), ..any() },
+        named("rare"),
+    ];
+    // For each filter, the reads and the keys of a search and of a count.
+    let costs_among = async |count: u64| {
+        let (cluster, herd) = idle_engine(THIRD_VERSION_LEVEL);
+        let times = MIDDLE - count / 2..MIDDLE + count / 2;
+        let mut all = Vec::from_iter((0..10).map(|at| summary(format!("rare-{at}"), at, Status::Failed)));
+        all.extend(times.map(|at| summary(format!("job-{at}"), at, Status::Succeeded)));
+        store_summaries(&herd, THIRD_VERSION_LEVEL, &all).await;
+        let spent = || (super::exchanges::costs(&cluster)[0], keys_read(&cluster));
+        let mut costs = Vec::new();
+        for filter in &filters {
+            spent();
+            herd.executions(&["machine"], filter, None, 20).await.expect("the store answers");
+            let search = spent();
+            counted(&herd, Some("machine"), filter).await;
+            costs.push([search, spent()]);
+        }
+        costs
+    };
+    assert_eq!(costs_among(500).await, costs_among(5_000).await);
+}
+
+#[tokio::test]
 async fn indexes_give_the_same_answers_as_a_scan_whatever_share_is_indexed() {
     let statuses = [Status::Succeeded, Status::Failed, Status::Succeeded, Status::Running, Status::Aborted];
     let groups = ["a", "b", "c"];
