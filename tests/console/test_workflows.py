@@ -160,6 +160,7 @@ def test_shards_are_shown_with_their_heads_and_added(node, visit):
     tab = visit(f"{node.url}/console/#/workflows?view=shards")
     tab.shows("There are no shards")
     assert "@" not in node.quorate("keyspace", "list")
+    tab.excuse("status of 503")  # the page keeps reading while shards begin
     node.do("PUT /v1/workflows/nap", {"definition": NAP})
     with tab.asked("Add shards") as dialog:
         dialog.get_by_label("Shards in all").fill("3")

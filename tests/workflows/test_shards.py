@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import threading
@@ -11,20 +12,27 @@ from typing import Any
 import pytest
 from rig import Cluster, until
 
-from .states import ARN, StepFunctions, sequence, task
+from .states import ARN, StepFunctions, sequence, task, told
 
 #: The head of the shard takes the step after the wait.
 JOB = sequence(task("work"), {"Type": "Wait", "Seconds": 1})
 HELD = sequence(task("hold"))
+#: The nodes of a new shard are chosen by the present heads, which a busy machine should not change.
+STEADY = "bounds.failover_min_ms = 2000"
 
 
 @pytest.fixture
 def cluster(binary: str, folder: Any) -> Cluster:
-    return Cluster(binary, folder, 4, founders=3).up()
+    return Cluster(binary, folder, 4, founders=3, settings=STEADY).up()
 
 
 def shards(cluster: Cluster, *words: object) -> dict[str, Any]:
-    return json.loads(cluster[0].quorate("workflow", *(words or ["shards"]), "--output", "json"))
+    return json.loads(cluster[0].insist("workflow", *(words or ["shards"]), "--output", "json"))
+
+
+def founders(cluster: Cluster, shard: str) -> list[str]:
+    """The nodes with which a shard began, its head first. Its present ones depend on how busy the machine is."""
+    return told(cluster, "keyspace", f"keyspace {shard} was created")[0]["message"].split("on nodes ")[1].split(", ")
 
 
 def names(api: StepFunctions, machine: str, **more: str) -> list[str]:
@@ -75,10 +83,10 @@ def test_a_new_node_takes_executions_and_none_is_lost_or_started_twice(cluster, 
             new.join()
             new.start()
             until("the new node is in service", lambda: 4 in shards(cluster)["spare_nodes"])
-            heads = {shard["nodes"][0] for shard in shards(cluster)["shards"]}
             added = shards(cluster, "reshard")["shards"][3:]
-            assert [(shard["name"], len(shard["nodes"])) for shard in added] == [("@workflows-3", 3)]
-            assert added[0]["nodes"][0] == 4, heads
+            assert [shard["name"] for shard in added] == ["@workflows-3"]
+            members = founders(cluster, "@workflows-3")
+            assert (members[0], len(members)) == ("4", 3)
             until("the new shard has executions", lambda: shards(cluster)["shards"][3]["running"] > 0)
             goes_on(10)
             assert len(shards(cluster, "reshard", "--shards", 6)["shards"]) == 6
@@ -104,6 +112,31 @@ def test_a_new_node_takes_executions_and_none_is_lost_or_started_twice(cluster, 
     for count, reason in ((5, "none can be removed"), (65, "at most 64")):
         refused = cluster.attempt("workflow", "reshard", "--shards", count)
         assert refused.returncode != 0 and reason in refused.stderr, refused.stderr
+
+
+def test_each_node_heads_one_of_the_first_shards(binary, folder):
+    cluster = Cluster(binary, folder, 4, settings=STEADY).up()
+    StepFunctions(cluster).create("held", HELD)
+    assert sorted(founders(cluster, f"@workflows{suffix}")[0] for suffix in ("", "-1", "-2", "-3")) == ["1", "2", "3", "4"]
+
+
+def test_another_node_completes_the_change_after_the_death_of_the_one_that_began_it(binary, folder):
+    cluster = Cluster(binary, folder, 3).up()
+    api = StepFunctions(cluster)
+    held, all_names = api.create("held", HELD, "hold"), [str(number) for number in range(24)]
+    for name in all_names[:12]:
+        api.begin(held, name)
+    with contextlib.closing(cluster[2].connect()) as connection:
+        connection.request("POST", "/v1/workflow-shards", json.dumps({"shards": 5}))
+        until("the change has begun", lambda: "@workflows-3" in cluster[0].request("GET /v1/keyspaces").text)
+        cluster[2].kill()
+
+    # The dead node is still in service, so it is among the founders of the further shard.
+    assert len(shards(cluster, "reshard", "--shards", 6)["shards"]) == 6
+    for name in all_names:
+        api.begin(held, name)
+    assert sorted(names(api, held)) == sorted(all_names)
+    until("the new shards have executions", lambda: sum(shard["running"] for shard in shards(cluster)["shards"][3:]) > 0)
 
 
 def test_a_snapshot_has_the_executions_of_old_and_new_shards(binary, folder):

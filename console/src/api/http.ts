@@ -51,6 +51,8 @@ export interface Options {
   signal?: AbortSignal;
   /** A status of failure whose body is an answer nevertheless. */
   despite?: number;
+  /** For a request that a node may take longer to answer than others. */
+  timeoutMs?: number;
 }
 
 /** Sends a request, and returns when its answer begins. `path` has no leading slash. */
@@ -72,7 +74,7 @@ export async function open(method: string, path: string, { json, signal, despite
 }
 
 export async function text(method: string, path: string, options: Options = {}): Promise<string> {
-  const timeout = AbortSignal.timeout(TIMEOUT_MS);
+  const timeout = AbortSignal.timeout(options.timeoutMs ?? TIMEOUT_MS);
   const signal = options.signal ? AbortSignal.any([options.signal, timeout]) : timeout;
   return (await open(method, path, { ...options, signal })).text();
 }

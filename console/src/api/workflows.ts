@@ -143,9 +143,9 @@ export function path(parts: string[], parameters: Record<string, string | undefi
 
 export const load = <T>(path: string, signal: AbortSignal) => get<T>(path.slice(1), signal);
 
-export async function change<T>(method: string, parts: string[], json?: object): Promise<T> {
+export async function change<T>(method: string, parts: string[], json?: object, timeoutMs?: number): Promise<T> {
   try {
-    return await request<T>(method, path(parts).slice(1, -1), { json });
+    return await request<T>(method, path(parts).slice(1, -1), { json, timeoutMs });
   } finally {
     changedAt = Date.now();
   }

@@ -28,9 +28,8 @@ const MATCHES = { name_prefix: "Name begins with", name_exact: "Name is", name: 
 
 export function Executions({ user, query }: { user: User; query: Query }) {
   const { view, machine, map_run, since, status } = query;
-  const match =
-    Object.keys(MATCHES).find((its) => query[its]) ??
-    (query.match && query.match in MATCHES ? query.match : "name_prefix");
+  const matches = Object.keys(MATCHES);
+  const match = matches.find((its) => query[its]) ?? matches.find((its) => its === query.match) ?? "name_prefix";
   const name = query[match];
   // The field holds a local time.
   const until = query.until && new Date(query.until).toJSON();

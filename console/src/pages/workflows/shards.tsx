@@ -8,6 +8,8 @@ import { Card, Empty, Loaded, Notice, Table } from "../../parts/basics";
 import { usePoll } from "../../poll";
 
 const SHARDS_MAX = 64;
+/** Longer than a node waits for new shards to answer. */
+const ADDING_TIMEOUT_MS = 80_000;
 
 interface ShardList {
   shards: { name: string; nodes: number[]; running: number }[];
@@ -30,7 +32,8 @@ function List({ user, shards, spare_nodes: spare }: ShardList & { user: User }) 
     );
   }
   const add = async (fields: FormData) => {
-    const grown = await change<ShardList>("POST", ["workflow-shards"], { shards: Number(fields.get("shards")) });
+    const wish = { shards: Number(fields.get("shards")) };
+    const grown = await change<ShardList>("POST", ["workflow-shards"], wish, ADDING_TIMEOUT_MS);
     return `Workflows have ${grown.shards.length} shards.`;
   };
   const suggested = Math.min(shards.length + Math.max(spare.length, 1), SHARDS_MAX);

@@ -34,11 +34,13 @@ use quorate_kv::{Compare, Comparison, KeyValue, Range, Revision, Span};
 
 use crate::layout::{self, Id, Mark};
 use crate::store::{Shard, put, shard_name, unsent, written};
-use crate::time::sleep;
+use crate::time::{Instant, sleep};
 use crate::{BACKOFF, Error, Herd, Record, SHARD_COUNT_MAX};
 
 /// The feature level from which every node heeds fences.
 const GROWTH_LEVEL: u32 = 10;
+/// How long new shards are asked until they answer. The command line and the console wait longer.
+const FOUNDING_TIME_MAX: Duration = Duration::from_secs(45);
 /// How often the head of a shard with strays looks whether they have expired.
 const CLEARING_INTERVAL: Duration = Duration::from_secs(5);
 /// How many keys it reads at once.
@@ -79,11 +81,32 @@ impl Herd {
             self.0.cluster.add(&shard_name(index)).await?;
         }
         // A shard that does not answer must not become a home.
-        let extended = self.extended(shards, count).await?;
-        try_join_all(extended[present..].iter().map(Shard::revision)).await?;
+        let deadline = Instant::now() + FOUNDING_TIME_MAX;
+        try_join_all((present..count).map(|index| self.until_shard_answers(index, deadline))).await?;
         shards[0].raise(Mark::Fence, count).await?; // step 1
         let _ = self.open_up_to(count).await; // the driver tries again
         Ok(())
+    }
+
+    /// Many shards that begin at once, or one with a dead member, may need longer than a single request waits.
+    async fn until_shard_answers(&self, index: usize, deadline: Instant) -> Result<(), Error> {
+        let mut backoff = BACKOFF;
+        loop {
+            let answered = match self.open_shard(index).await {
+                Ok(shard) => shard.revision().await.map(drop),
+                Err(error) => Err(error),
+            };
+            match answered {
+                Err(Error::Unavailable(_)) if !deadline.remaining().is_zero() => sleep(backoff.next_pause()).await,
+                Err(Error::Unavailable(why)) => {
+                    let name = shard_name(index);
+                    return Err(Error::Unavailable(format!(
+                        "the new shard {name} does not answer ({why}), so none was added: try again when its nodes run"
+                    )));
+                }
+                answered => return answered,
+            }
+        }
     }
 
     /// How many unfinished executions each shard has, as far as this node has heard.

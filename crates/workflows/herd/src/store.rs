@@ -129,13 +129,17 @@ impl Herd {
         if !shards.known().is_empty() {
             return Ok(());
         }
-        let first = Shard::new(0, cluster.open(FIRST_SHARD).await?);
+        let first = self.open_shard(0).await?;
         let (key, wanted) = (layout::shard_count(), cluster.shard_count().clamp(1, SHARD_COUNT_MAX));
         if first.get(&key).await?.is_none() {
             let decide = put(key.clone(), wanted.to_string());
             first.write(vec![is_at(&key, Revision(0))], vec![decide]).await.map_err(unsent)?;
         }
         let count = decode(&first.get(&key).await?.unwrap_or_default().value)?;
+        // One after the other, so that each gets a head of its own.
+        for index in 1..count {
+            cluster.add(&shard_name(index)).await?;
+        }
         shards.set(self.extended(&[first], count).await?);
         Ok(())
     }
@@ -151,10 +155,14 @@ impl Herd {
         Ok(())
     }
 
-    pub(crate) async fn extended(&self, known: &[Shard], count: usize) -> Result<Vec<Shard>, Error> {
-        let open = async |index| Ok(Shard::new(index, self.0.cluster.open(&shard_name(index)).await?));
-        let added = try_join_all((known.len()..count).map(open)).await?;
+    async fn extended(&self, known: &[Shard], count: usize) -> Result<Vec<Shard>, Error> {
+        let added = try_join_all((known.len()..count).map(|index| self.open_shard(index))).await?;
         Ok([known, &added].concat())
+    }
+
+    pub(crate) async fn open_shard(&self, index: usize) -> Result<Shard, Error> {
+        let store = self.0.cluster.open(&shard_name(index)).await?;
+        Ok(Shard::new(index, store))
     }
 }
 

@@ -99,6 +99,9 @@ impl Workflows {
 /// Asks for the keyspace of a further shard, unless it exists. Its head is a node that heads the fewest shards, and its other members are
 /// in the fewest.
 pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), HerdError> {
+    if frontend.internals.existing(name).is_some() {
+        return Ok(()); // so a node that starts again does not depend on the `_system` log
+    }
     let unavailable = |error: Error| HerdError::Unavailable(error.to_string());
     let state = frontend.topology.newest_state().await.map_err(unavailable)?;
     let mut nodes: Vec<_> = in_service(&state).collect();

@@ -105,6 +105,46 @@ async fn a_start_costs_no_read_before_a_growth_and_none_once_the_strays_are_gone
     assert_eq!(costs(&cluster)[0], 4 * COUNT);
 }
 
+/// A cluster in which the third shard cannot be opened so many times.
+struct SlowCluster(MemoryCluster, AtomicUsize);
+
+impl Cluster for SlowCluster {
+    fn open<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Store>, Error>> {
+        if name == shard_name(2) && self.1.load(Ordering::Relaxed) > 0 {
+            self.1.fetch_sub(1, Ordering::Relaxed);
+            return Box::pin(async { Err(Error::Unavailable("it has no head".to_owned())) });
+        }
+        self.0.open(name)
+    }
+
+    fn add<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn until_exists<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        self.0.until_exists(name)
+    }
+
+    fn shard_count(&self) -> u32 {
+        self.0.shard_count()
+    }
+
+    fn now(&self) -> u64 {
+        self.0.now()
+    }
+
+    fn monotonic_ms(&self) -> u64 {
+        self.0.monotonic_ms()
+    }
+}
+
+#[tokio::test]
+async fn a_growth_waits_for_a_shard_that_begins_slowly() {
+    let herd = Herd::new(Arc::new(SlowCluster(MemoryCluster::default(), 3.into())), None, PATIENCE);
+    herd.grow(4).await.expect("it grows");
+    assert_eq!(records_by_shard(&herd).await, [0; 4]);
+}
+
 #[tokio::test]
 async fn shards_are_neither_removed_nor_added_before_the_upgrade() {
     let cluster = Arc::new(MemoryCluster::default());
