@@ -84,6 +84,9 @@ def test_old_executions_are_listed_and_counted_before_while_and_after_they_get_i
     statuses = {f"job-{at}": ["RUNNING", "FAILED", "FAILED", *["SUCCEEDED"] * 47][at % 50] for at in range(1500)}
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda name: api.begin(machine, name, {"end": statuses[name]}), statuses))
+    large = api.begin(machine, "large", {"end": "SUCCEEDED", "text": "x" * 100_000})
+    statuses["large"] = "SUCCEEDED"
+    before = api.ended(large), api.history(large)
     token = api.call("GetActivityTask", activityArn=states["RUNNING"]["Resource"])["taskToken"]
 
     def listed(operation="ListExecutions", **filters):
@@ -114,5 +117,6 @@ def test_old_executions_are_listed_and_counted_before_while_and_after_they_get_i
         node.binary = binary
         node.restart()
     until("each shard has its indexes", look)
+    assert before[0].items() <= api.ended(large).items() and before[1] == api.history(large)
     api.call("SendTaskSuccess", taskToken=token, output="1")
     assert len(listed(statusFilter="RUNNING")) == counted()["RUNNING"] == 29

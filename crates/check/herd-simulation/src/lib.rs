@@ -53,7 +53,7 @@ const AFTERMATH: Duration = Duration::from_secs(8);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What must happen in some history, since the claims would otherwise hold for no good reason.
-const SOMETIMES: [&str; 18] = [
+const SOMETIMES: [&str; 19] = [
     "succeeded",
     "failed",
     "aborted",
@@ -67,6 +67,7 @@ const SOMETIMES: [&str; 18] = [
     "redriven",
     "results written",
     "stored in parts",
+    "indexed after its end",
     "scheduled",
     "a step in an added shard",
     "claimed with a report",
@@ -137,6 +138,10 @@ pub enum Mutant {
     TrustsWallClock,
     /// A start does not look at the fence of its shard.
     IgnoresFences,
+    /// A step that changes the status leaves the former key in the index by status.
+    LeavesIndexKeys,
+    /// A search relies on the indexes as soon as the feature level has risen.
+    SkipsUnindexed,
 }
 
 /// How to run a seed.

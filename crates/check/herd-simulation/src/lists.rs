@@ -5,6 +5,8 @@
 //! | an execution has one summary, exactly the keys in indexes that its version has, and all agree with its record | it takes a step |
 //! | the pages of a search have each execution once that existed when the search began | a user has read them |
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_herd::time::sleep;
 use quorate_herd::{Record, Summary};
 use quorate_kv::{KeyValue, Range, Span};
@@ -19,7 +21,19 @@ use crate::world::{State, World};
 const SEARCH_COUNT: usize = 3;
 const PAUSE_MS_MAX: u64 = 8_000;
 /// The first bytes of the keys of unindexed summaries, of indexed ones, and of the indexes by status and by name, in `herd/layout`.
-const LISTS: [u8; 4] = *b"ltvn";
+pub const UNINDEXED: u8 = b'l';
+const INDEXED: u8 = b't';
+pub const BY_STATUS: u8 = b'v';
+const BY_NAME: u8 = b'n';
+
+/// What the steps so far have put into lists.
+#[derive(Default)]
+pub struct Listed {
+    /// The executions that have a summary, by ARN, with their machines.
+    machines: BTreeMap<String, String>,
+    /// Those that have ended without indexes.
+    unindexed: BTreeSet<String>,
+}
 
 impl State {
     /// A step has been committed. `stored` is the record as JSON.
@@ -27,17 +41,24 @@ impl State {
         let (Some(group), Some(id)) = (id_in(&stored["group"]), id_in(&stored["id"])) else { return };
         let described = record.execution.describe();
         let start = &described.start;
-        self.listed.insert(start.arn.clone(), start.machine_arn.clone());
+        self.listed.machines.insert(start.arn.clone(), start.machine_arn.clone());
         let place = [&(!described.started).to_be_bytes()[..], &id].concat();
         let key = |first: u8, middle: &[u8]| [&[first][..], &group, middle, &place].concat();
         let status = described.status.name().as_bytes()[0].to_ascii_lowercase();
         let version: Version = serde_json::from_value(stored["version"].clone()).unwrap_or_default();
+        let has_ended = described.stopped.is_some();
         let expected = if version < Version::THIRD {
-            vec![key(b'l', &[])]
+            if has_ended {
+                self.listed.unindexed.insert(start.arn.clone());
+            }
+            vec![key(UNINDEXED, &[])]
         } else {
+            if self.listed.unindexed.remove(&start.arn) && has_ended {
+                self.log.reach("indexed after its end");
+            }
             let name = format!("{}\0", start.name.to_ascii_lowercase());
-            let by_status = key(b'v', &[status, u8::from(described.redrive_count > 0)]);
-            vec![key(b't', &[]), by_status, key(b'n', name.as_bytes())]
+            let by_status = key(BY_STATUS, &[status, u8::from(described.redrive_count > 0)]);
+            vec![key(INDEXED, &[]), by_status, key(BY_NAME, name.as_bytes())]
         };
         let found = self.list_keys(group, id);
         let agrees = |summary: Summary| {
@@ -54,7 +75,7 @@ impl State {
     /// The keys that all shards have in the lists of a group for one execution.
     fn list_keys(&self, group: [u8; 16], id: [u8; 16]) -> Vec<KeyValue> {
         let mut found = Vec::new();
-        for first in LISTS {
+        for first in [UNINDEXED, INDEXED, BY_STATUS, BY_NAME] {
             let range = Range::of(Span::prefix([&[first][..], &group].concat().into()));
             for shard in &self.shards {
                 let all = shard.kv.view().range(&range).expect("the present revision can be read");
@@ -70,7 +91,7 @@ pub async fn browse(world: &World) {
     for _ in 0..SEARCH_COUNT {
         sleep(world.millis(0..PAUSE_MS_MAX)).await;
         let machine = machine_arn(&world.state().judge.outermost);
-        let existing = world.state().listed.clone();
+        let existing = world.state().listed.machines.clone();
         let Some(found) = search(world, &machine).await else { continue };
         for (arn, _) in existing.iter().filter(|(_, its)| **its == machine) {
             let count = found.iter().filter(|one| one["executionArn"] == **arn).count();

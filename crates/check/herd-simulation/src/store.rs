@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 
 use crate::Mutant;
 use crate::faults::{Mishap, Way};
+use crate::lists::{BY_STATUS, UNINDEXED};
 use crate::node::{Life, NODE_COUNT};
 use crate::world::{State, World};
 
@@ -173,6 +174,29 @@ impl Connection {
         self.send(request, move |state| state.apply(node, shard, &command)).await
     }
 
+    /// Makes of a transaction what the engine would send as a mutant.
+    fn break_rule(&self, txn: &mut Txn) {
+        let world = &self.life.world;
+        let is_of = |span: &Span, kind| span.start().first() == Some(&kind);
+        match world.settings.mutant {
+            Some(Mutant::IgnoresFences) => txn.compare.retain(|compare| !is_of(&compare.span, FENCE)),
+            Some(Mutant::LeavesIndexKeys) => {
+                txn.success.retain(|op| !matches!(op, Op::Delete(delete) if is_of(&delete.span, BY_STATUS)));
+            }
+            Some(Mutant::SkipsUnindexed) if !world.state().faults.is_before_upgrade => {
+                for op in &mut txn.success {
+                    if let Op::Range(range) = op
+                        && is_of(&range.span, UNINDEXED)
+                        && !range.keys_only
+                    {
+                        range.span = Span::Key(range.span.start().clone()); // no summary has this key
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
     fn leads(&self) -> bool {
         self.life.world.state().nodes[self.life.node].leads[self.shard]
     }
@@ -180,9 +204,7 @@ impl Connection {
 
 impl Store for Connection {
     fn txn(&self, mut txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {
-        if matches!(self.life.world.settings.mutant, Some(Mutant::IgnoresFences)) {
-            txn.compare.retain(|compare| compare.span.start().first() != Some(&FENCE));
-        }
+        self.break_rule(&mut txn);
         Box::pin(async move {
             let request = if txn.is_read_only() { "a read" } else { "a write" };
             match self.command(request, Command::Txn(txn)).await? {

@@ -1,6 +1,5 @@
 //! All that a history consists of, under one lock. Only one task runs at a time, so nobody ever waits for that lock.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
@@ -13,6 +12,7 @@ use tokio::sync::Notify;
 use crate::faults::Faults;
 use crate::growth::Homes;
 use crate::judge::Judge;
+use crate::lists::Listed;
 use crate::node::{NODE_COUNT, Node};
 use crate::services::Services;
 use crate::store::{FIRST_SHARD_COUNT, SHARD_COUNT, Shard};
@@ -44,8 +44,7 @@ pub struct State {
     pub homes: Homes,
     /// How many shards have a store.
     pub store_count: usize,
-    /// The executions that have a summary, by ARN, with their machines.
-    pub listed: BTreeMap<String, String>,
+    pub listed: Listed,
     pub log: Log,
 }
 
@@ -73,7 +72,7 @@ impl World {
             timers: Timers::default(),
             homes: Homes::default(),
             store_count: FIRST_SHARD_COUNT,
-            listed: BTreeMap::new(),
+            listed: Listed::default(),
             log: Log { begun, lines, claim: settings.claim, totals: Totals::default(), flaw: None },
             draw,
         };

@@ -50,6 +50,16 @@ fn a_start_that_ignores_the_fence_is_refuted() {
 }
 
 #[test]
+fn a_stale_key_of_an_index_is_refuted() {
+    assert_refuted(Guarantee::Lists, Mutant::LeavesIndexKeys);
+}
+
+#[test]
+fn a_search_that_does_not_wait_for_the_backfill_is_refuted() {
+    assert_refuted(Guarantee::Lists, Mutant::SkipsUnindexed);
+}
+
+#[test]
 fn trust_in_the_wall_clock_is_refuted() {
     assert_refuted(Guarantee::Timers, Mutant::TrustsWallClock);
 }

@@ -154,7 +154,7 @@ async fn searches_and_counts_cost_the_same_among_ten_times_the_executions() {
         with(Status::Failed),
         with(Status::Succeeded),
         with(Status::Running),
-        Filter { since: Some(MIDDLE), until: Some(MIDDLE + 5), ..any() },
+        Filter { since: Some(MIDDLE), until: Some(MIDDLE + 13), ..any() }, // seven in each shard
         Filter { until: Some(MIDDLE), ..with(Status::Succeeded) },
         Filter { name_exact: Some("rare-3".to_owned()), ..any() },
         named("rare"),
