@@ -25,6 +25,8 @@ const DELIMITERS: [(&str, u8); 5] =
 
 const NOT_CLOSED: &str = "a quote in this row is not closed. Within quotes, write a quote as \"\"";
 const OTHER_DELIMITER: &str = "the header has no comma, so its semicolon, tab or pipe is taken as the delimiter";
+const ONE_COLUMN: &str = "the header is one column with a comma, semicolon, tab or pipe in it: check CSVDelimiter";
+const BACKSLASH: &str = "a backslash is dropped before a backslash, a quote or the delimiter, as on AWS";
 const SAME_NAME: &str = "columns have the same name: the last keeps it, and each other is called `NAME (column N)`";
 const HEADER_AGAIN: &str = "a row repeats the header, and is no item";
 const EMPTY_ROW: &str = "a row has only empty fields, and is no item";
@@ -58,6 +60,7 @@ struct Row {
     /// Text follows a closing quote. Such a field is kept as it is written.
     is_odd: bool,
     is_unclosed: bool,
+    drops_backslash: bool,
 }
 
 impl Table {
@@ -91,6 +94,9 @@ impl Table {
         }
         if self.delimiter.replace(delimiter).is_none() && delimiter != b',' {
             warn(OTHER_DELIMITER);
+        }
+        if row.drops_backslash {
+            warn(BACKSLASH);
         }
         self.has_begun = true;
         let before = self.encoding;
@@ -127,6 +133,9 @@ impl Table {
             if bytes > HEADER_BYTES_MAX || fields.iter().any(|name| name == NUMBER_FIELD) {
                 return Err(format!("the header has more than {HEADER_BYTES_MAX} bytes, or the name {NUMBER_FIELD}"));
             }
+            if matches!(&fields[..], [name] if name.contains([',', ';', '\t', '|'])) {
+                warn(ONE_COLUMN);
+            }
             self.names = distinct(&fields);
             if self.names != fields {
                 warn(SAME_NAME);
@@ -154,7 +163,7 @@ fn cut(rest: &[u8], edge: Edge, delimiter: u8, dialect: Dialect) -> Option<Row> 
     let ends_field = |at: usize| rest.get(at).is_none_or(|byte| *byte == delimiter || is_break(*byte));
     let (mut row, mut at) = (Row::default(), 0);
     loop {
-        let (start, mut field) = (at, Vec::new());
+        let (start, mut field, mut is_enclosed) = (at, Vec::new(), false);
         let mut is_quoted = rest.get(after_spaces(at)) == Some(&b'"');
         if is_quoted {
             at = after_spaces(at) + 1;
@@ -168,14 +177,14 @@ fn cut(rest: &[u8], edge: Edge, delimiter: u8, dialect: Dialect) -> Option<Row> 
             match (byte, next) {
                 (b'\\', Some(next)) if is_escaped(next) => {
                     field.push(next);
-                    at += 2;
+                    (row.drops_backslash, at) = (true, at + 2);
                 }
                 (b'"', Some(b'"')) if is_quoted => {
                     field.push(b'"');
                     at += 2;
                 }
                 (b'"', _) if is_quoted && ends_field(after_spaces(at + 1)) => {
-                    (is_quoted, at) = (false, after_spaces(at + 1));
+                    (is_quoted, is_enclosed, at) = (false, true, after_spaces(at + 1));
                 }
                 // This quote opens a field of a later row.
                 (b'"', _) if is_quoted && field.iter().copied().any(is_break) => {
@@ -191,6 +200,13 @@ fn cut(rest: &[u8], edge: Edge, delimiter: u8, dialect: Dialect) -> Option<Row> 
                 }
             }
         }
+        if !is_enclosed && has_only_doubled_quotes(&rest[start..at]) {
+            let mut is_second = true;
+            field.retain(|byte| {
+                is_second ^= *byte == b'"';
+                *byte != b'"' || is_second
+            });
+        }
         row.fields.push(field);
         match rest.get(at) {
             Some(byte) if *byte == delimiter => at += 1,
@@ -199,6 +215,13 @@ fn cut(rest: &[u8], edge: Edge, delimiter: u8, dialect: Dialect) -> Option<Row> 
             None => return Some(Row { bytes: at, is_unclosed: is_quoted || edge == Edge::Limit, ..row }),
         }
     }
+}
+
+/// AWS reads `{""a"":1}` as `{"a":1}` also without quotes around it. A field such as `{"a":""}` was not written that way.
+fn has_only_doubled_quotes(written: &[u8]) -> bool {
+    written.contains(&b'"')
+        && written.split(|byte| *byte != b'"').all(|quotes| quotes.len().is_multiple_of(2))
+        && !written.windows(2).any(|pair| pair == b"\\\"")
 }
 
 fn is_break(byte: u8) -> bool {

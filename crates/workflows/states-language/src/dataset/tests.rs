@@ -50,10 +50,27 @@ fn quotes_and_backslashes_lose_nothing() {
         (r#""say \"x\", y",z"#, r#"say "x", y"#),
         (r#"5" disk,z"#, r#"5" disk"#),
         (r#""Big" Al,z"#, r#""Big" Al"#),
+        (r#"{""key"":""""},z"#, r#"{"key":""}"#),
+        (r#"{"key":""},z"#, r#"{"key":""}"#),
+        (r#""""x""",z"#, r#""x""#),
+        (r#""",z"#, ""),
     ] {
         assert_eq!(csv(format!("a,b\n{row}\n").as_bytes()), Ok(json::text(&json!({"a": first, "b": "z"}))), "{row}");
     }
     assert_eq!(csv(b"a,a,b\n1,2,3").as_deref(), Ok(r#"{"a (column 1)":"1","a":"2","b":"3"}"#));
+}
+
+#[test]
+fn a_reading_that_the_author_may_not_have_meant_gives_a_warning() {
+    for (mut file, words) in [(&b"a;b\n1;2\n"[..], "check CSVDelimiter"), (b"a,b\n\\\\host,2", "backslash")] {
+        let config = json!({"InputType": "CSV", "CSVDelimiter": "COMMA"});
+        let mut parser = Parser::new(&config).expect("the configuration is valid");
+        while let Ok(Parsed::Item(_, bytes) | Parsed::Skipped(bytes)) = parser.parse(file, true) {
+            file = &file[bytes..];
+        }
+        let warnings: Vec<_> = parser.warnings().collect();
+        assert!(matches!(warnings[..], [(text, _, 1)] if text.contains(words)), "{warnings:?}");
+    }
 }
 
 #[test]
