@@ -103,6 +103,7 @@ impl Internal {
     }
 
     /// Waits a moment for the revision `from`. Returns a revision, and all changes of `span` from `from` up to that one.
+    /// A revision that changes many thousands of keys counts as compacted.
     ///
     /// # Errors
     /// [`Error::Compacted`] if these changes are forgotten; see [`Error`].
