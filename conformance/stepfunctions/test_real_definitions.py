@@ -13,8 +13,9 @@ from rig import HOST, Cluster, free_port
 
 SHARE_MIN = 0.95
 STATES = "arn:aws:states:::"
-MAP = {"Type": "Map", "ItemProcessor": {"StartAt": "Item", "States": {"Item": {"Type": "Succeed"}}}}
-#: The rows do not say what a reader reads, or how much. Manifests, and more than 1 MiB, would not run.
+DISTRIBUTED = {"Mode": "DISTRIBUTED", "ExecutionType": "STANDARD"}
+MAP = {"Type": "Map", "ItemProcessor": {"ProcessorConfig": DISTRIBUTED, "StartAt": "Item", "States": {"Item": {"Type": "Succeed"}}}}
+#: The rows do not say what a reader reads. Parquet and zstd would not run; tests/workflows/test_map_runs.py runs the rest.
 SPECIAL: dict[str, dict[str, Any]] = {
     "lambda:arn": {"Type": "Task", "Resource": "arn:aws:lambda:us-east-1:000000000000:function:f"},
     "activity:": {"Type": "Task", "Resource": "arn:aws:states:us-east-1:000000000000:activity:a"},

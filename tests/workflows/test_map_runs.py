@@ -51,6 +51,8 @@ def test_csv_is_read_as_people_save_it(cluster, maps):
     given = {"InputType": "CSV", "CSVHeaderLocation": "GIVEN", "CSVHeaders": ["a", "b"], "CSVDelimiter": "PIPE"}
     assert maps.items(maps.put("t.csv", TEXT[5:].replace(",", "|")), given) == TABLE
 
+    assert maps.items(maps.put("t.csv", 'a,b\n{""k"":""v""},"[1,2]"'), CSV) == [{"a": '{"k":"v"}', "b": "[1,2]"}]
+
     ragged = maps.begin(maps.put("t.csv", "a,b\n1,2\n3,4,5\n6,7,8\n"), CSV)
     assert json.loads(maps.api.ended(ragged)["output"])[1] == {"a": "3", "b": "4"}
     shown = cluster[0].quorate("workflow", "map-run", ragged)
@@ -137,6 +139,7 @@ def test_a_run_goes_on_after_a_kill_unless_its_object_has_changed(binary, folder
         fields = {"MaxConcurrency": 1, "ItemSelector": {"n.$": "$$.Map.Item.Value.n"}, "ItemBatcher": {"MaxItemsPerBatch": 10}}
         bodies = {"plain": text, "packed": gzip.compress(text), "changed": text}
         runs = {key: maps.begin(maps.put(key, body), {"InputType": "JSONL"}, task("each"), **fields) for key, body in bodies.items()}
+        runs["written"] = maps.begin("changed", {"InputType": "JSONL"}, task("each"), ResultWriter=maps.writer(), **fields)
         until("each has a child", lambda: all(maps.run_of(run)["itemCounts"]["running"] for run in runs.values()))
         cluster.kill()
         maps.put("changed", text.replace(b"x", b"y"))
@@ -144,7 +147,11 @@ def test_a_run_goes_on_after_a_kill_unless_its_object_has_changed(binary, folder
         api.work("each", lambda _, batch: [item["n"] for item in batch["Items"]], 2)
         for key in ("plain", "packed"):
             assert json.loads(api.ended(runs[key])["output"]) == [list(range(at, at + 10)) for at in range(0, 120, 10)]
-        assert "changed: it has changed" in api.ended(runs["changed"])["cause"]
+        for key in ("changed", "written"):
+            assert "changed: it has changed" in api.ended(runs[key])["cause"]
+        manifest = maps.manifest_of(runs["written"])
+        assert "it has changed" in json.loads(maps.get(manifest))["UnreadCause"]
+        assert maps.results(manifest)["SUCCEEDED"][0]["Output"].replace(" ", "") == "[0,1,2,3,4,5,6,7,8,9]"
 
 
 def test_a_reader_outlasts_throttling_and_fetches_a_packed_object_twice_in_all(binary, folder):
@@ -164,20 +171,17 @@ def peak_mib(binary, folder, moto, rows: int, **fields) -> int:
     """The most memory of a node that has done nothing but this map."""
     folder.mkdir()
     cluster = Cluster(binary, folder, 1, settings=moto.toml).up()
-    maps, memory = maps_of(StepFunctions(cluster), moto), []
+    maps = maps_of(StepFunctions(cluster), moto)
     key = maps.put("rows.csv", "id,name,city\n" + "".join(f'{at},"Name, {at}",Zürich\n' for at in range(rows)))
     execution = maps.begin(key, CSV, kind="EXPRESS", ResultWriter=maps.writer(Transformation="COMPACT", OutputType="JSONL"), **fields)
-
-    def has_ended() -> bool:
-        memory.append(int(re.findall(r"RssAnon:\s+(\d+)", pathlib.Path(f"/proc/{cluster[0].pid}/status").read_text())[0]) >> 10)
-        return maps.api.call("DescribeExecution", executionArn=execution)["status"] != "RUNNING"
-
-    until("the map ends", has_ended, 3600)
+    until("the map ends", lambda: maps.api.call("DescribeExecution", executionArn=execution)["status"] != "RUNNING", 3000)
+    maps.api.ended(maps.begin(key, {**CSV, "MaxItems": 1}))  # so the node has also seen the spool go
+    peak = int(re.findall(r"VmHWM:\s+(\d+)", pathlib.Path(f"/proc/{cluster[0].pid}/status").read_text())[0]) >> 10
     ended, outputs = maps.api.ended(execution), maps.results(maps.manifest_of(execution))["SUCCEEDED"]
     assert [int(row["id"]) for output in outputs for row in output.get("Items", [output])] == list(range(rows))
-    print(f"{rows:,} rows with {fields}: {ended['stopDate'] - ended['startDate']:.1f} s, {max(memory)} MiB")
+    print(f"{rows:,} rows with {fields}: {ended['stopDate'] - ended['startDate']:.1f} s, {peak} MiB")
     cluster.down()
-    return max(memory)
+    return peak
 
 
 @pytest.mark.long

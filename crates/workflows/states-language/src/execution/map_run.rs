@@ -13,6 +13,7 @@ use super::event::Details;
 use super::fault::Fault;
 use super::items::{self, Transformation};
 use super::run::{Extra, Run};
+use super::stream::with_dates_as_text;
 use super::{CallFailure, EXECUTION_BYTES_MAX, Execution, Refusal, Status, UNSUPPORTED};
 use crate::definition::{Kind, Map, Mode, Resource};
 use crate::expression::{Template, uuid};
@@ -66,6 +67,10 @@ struct Counts {
 }
 
 impl MapRun {
+    pub fn is_running(&self) -> bool {
+        self.status == Status::Running
+    }
+
     fn count_written(&mut self) {
         for counts in [&mut self.items, &mut self.executions] {
             counts.results_written = counts.total;
@@ -201,7 +206,7 @@ impl Run<'_, '_> {
 
     /// Ends the map run of a branch, and returns whether it had one that was running.
     pub fn close_map_run(&mut self, id: BranchId, status: Status, fault: Option<&Fault>) -> bool {
-        let Some(map_run) = self.execution.map_run_mut(id).filter(|map_run| map_run.status == Status::Running) else {
+        let Some(map_run) = self.execution.map_run_mut(id).filter(|map_run| map_run.is_running()) else {
             return false;
         };
         (map_run.status, map_run.stopped) = (status, Some(self.step.now));
@@ -252,7 +257,7 @@ impl Run<'_, '_> {
         fork.limits = limits;
         match (is_joining, limits.tolerates(fork.failed_items, fork.total)) {
             (true, true) => self.schedule(id, Phase::Forking),
-            (true, false) => self.exceed_tolerance(id),
+            (true, false) => self.fail(id, Fault::too_many_failures()),
             (false, _) => {} // it reads, writes, or has halted
         }
         Ok(())
@@ -290,6 +295,8 @@ impl Run<'_, '_> {
         branch.phase = Phase::Halted;
         let description = outcome
             .unwrap_or_else(|failure| json!({"Status": "FAILED", "Error": failure.error, "Cause": failure.cause}));
+        let is_stream = self.execution.branch_mut(id).fork_mut().stream.is_some();
+        let description = if is_stream { with_dates_as_text(description) } else { description };
         let statuses = [Status::Succeeded, Status::TimedOut, Status::Aborted];
         let status =
             statuses.into_iter().find(|status| description["Status"] == status.name()).unwrap_or(Status::Failed);
@@ -304,8 +311,10 @@ impl Run<'_, '_> {
             return self.on_child_succeeded(id, child, output.into());
         }
         let fault = Fault::reported(member("Error"), member("Cause"));
-        if self.execution.branch_mut(id).fork_mut().stream.is_some() {
-            let result = if keeps_descriptions { description.clone() } else { fault.output() };
+        if is_stream {
+            // No `Transformation` applies to a child that has failed.
+            let has_writer = matches!(&self.state(id).kind, Kind::Map(map) if map.result_writer.is_some());
+            let result = if has_writer { description.clone() } else { fault.output() };
             return self.spool_failure(id, child, description, &result);
         }
         self.on_child_failed(id, child, fault);
@@ -393,19 +402,18 @@ impl Run<'_, '_> {
     }
 
     pub fn on_written(&mut self, id: BranchId, outcome: Result<Value, CallFailure>) {
-        let is_failing = self.is_failing(id);
-        let branch = self.execution.branch_mut(id);
-        branch.phase = Phase::Ready;
-        match outcome {
-            _ if is_failing => {
-                let is_written = outcome.is_ok_and(|manifest| !manifest.is_null());
-                if let Some(map_run) = self.execution.map_run_mut(id).filter(|_| is_written) {
-                    map_run.count_written();
-                }
-                self.fail(id, Fault::too_many_failures());
+        self.execution.branch_mut(id).phase = Phase::Ready;
+        if let Some(fault) = self.end_export(id) {
+            let is_written = outcome.is_ok_and(|manifest| !manifest.is_null());
+            if let Some(map_run) = self.execution.map_run_mut(id).filter(|_| is_written) {
+                map_run.count_written();
             }
+            return self.fail(id, fault);
+        }
+        match outcome {
             Ok(response) => {
-                let result = json!({"MapRunArn": branch.fork_mut().map_run, "ResultWriterDetails": response});
+                let arn = &self.execution.branch_mut(id).fork_mut().map_run;
+                let result = json!({"MapRunArn": arn, "ResultWriterDetails": response});
                 self.finish_fork(id, result);
             }
             Err(failure) if failure.error == UNSUPPORTED => self.fail(id, failure.into()),

@@ -33,6 +33,9 @@ impl Run<'_, '_> {
             return self.end(Status::Failed, fault, self.execution.branch(id).previous);
         }
         self.halt_children(id, Aborts::Told);
+        if self.exports_before_failing(id, &fault) {
+            return;
+        }
         self.close_map_run(id, Status::Failed, Some(&fault));
         if self.retry(id, &state.retriers, &fault) {
             return self.remove_fork(id);
@@ -126,7 +129,7 @@ impl Run<'_, '_> {
         }
     }
 
-    pub fn halt_children(&mut self, id: BranchId, aborts: Aborts) {
+    fn halt_children(&mut self, id: BranchId, aborts: Aborts) {
         let Some(fork) = &mut self.execution.branch_mut(id).fork else { return };
         let running = mem::take(&mut fork.running);
         fork.halted.extend(running.iter().copied().chain(mem::take(&mut fork.resuming)));

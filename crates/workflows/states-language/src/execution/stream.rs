@@ -25,8 +25,7 @@ use serde_json::{Value, json};
 use super::branch::{Branch, BranchId, Errand, Fork, Phase, Transfer, is_default, text, value};
 use super::fault::Fault;
 use super::items::{self, Transformation};
-use super::map_run::child_name;
-use super::recovery::Aborts;
+use super::map_run::{MapRun, child_name};
 use super::run::{Extra, Run};
 use super::{Call, CallFailure, Execution, TaskId, Version};
 use crate::definition::{ItemReader, Kind, Map, Resource};
@@ -135,9 +134,12 @@ pub(super) struct Stream {
     /// From which child on a redrive has yet to take failures back.
     #[serde(skip_serializing_if = "is_default")]
     redrive_from: Option<u64>,
-    /// Too many children have failed. The state fails when their results are written.
+    /// The error and the cause with which the state fails when its results are written.
     #[serde(skip_serializing_if = "is_default")]
-    is_failing: bool,
+    failure: Option<(Option<String>, Option<String>)>,
+    /// The writer has returned since the last redrive.
+    #[serde(skip_serializing_if = "is_default")]
+    has_exported: bool,
 }
 
 impl Fork {
@@ -218,7 +220,7 @@ impl Execution {
             aborted: fork.halted.iter().map(describe).collect(),
             pending: batch.chain(fork.all_items()).map(String::from).collect(),
             unread: stream.reading.clone(),
-            is_optional: stream.is_failing || !matches!(branch.phase, Phase::Writing(_)),
+            is_optional: stream.failure.is_some() || !matches!(branch.phase, Phase::Writing(_)),
         })))
     }
 
@@ -361,7 +363,7 @@ impl Run<'_, '_> {
     pub fn redrive_stream(&mut self, id: BranchId) {
         self.execution.cancel_export(id);
         if let Some(stream) = self.execution.stream_mut(id) {
-            (stream.call, stream.is_failing) = (None, false);
+            (stream.call, stream.failure, stream.has_exported) = (None, None, false);
             stream.redrive_from = (stream.failures > 0).then_some(0);
         }
     }
@@ -373,7 +375,7 @@ impl Run<'_, '_> {
             return;
         }
         let entry = match items::transformation(map) {
-            Transformation::None => json::text(&with_dates_as_text(description.clone())),
+            Transformation::None => json::text(description),
             _ => json::text(&value(description["Output"].as_str().unwrap_or("null"))),
         };
         self.spool(id, Shelf::Succeeded, self.execution.branch(child).index as u64, Some(entry));
@@ -385,13 +387,13 @@ impl Run<'_, '_> {
         let Some(Branch { index, more_items, input, .. }) = self.execution.branches.remove(&child) else { return };
         description["Input"] = (*input).into();
         let redrives = self.execution.map_run_of(id).map_or(0, |map_run| map_run.redrives);
-        let entry = format!("[{index},{more_items},{redrives}]\n{}", json::text(&with_dates_as_text(description)));
+        let entry = format!("[{index},{more_items},{redrives}]\n{}", json::text(&description));
         self.spool(id, Shelf::Failed, index as u64, Some(entry));
         let fork = self.execution.branch_mut(id).fork_mut();
         fork.failed_items += more_items + 1;
         match fork.limits.tolerates(fork.failed_items, fork.total) {
             true => self.continue_fork(id),
-            false => self.exceed_tolerance(id),
+            false => self.fail(id, Fault::too_many_failures()),
         }
     }
 
@@ -403,18 +405,25 @@ impl Run<'_, '_> {
         self.execution.spooled.push(Spooled::Entry { run, shelf, index, entry });
     }
 
-    /// Fails a map run in which too many children have failed. Its results are written first, so that a catcher can read them.
-    pub fn exceed_tolerance(&mut self, id: BranchId) {
-        let Some(transfer) = self.optional_export(id) else { return self.fail(id, Fault::too_many_failures()) };
-        self.halt_children(id, Aborts::Told);
+    /// Puts the failure of a map run off until its results are written, since a retrier or a catcher clears the spool. Returns whether it did.
+    pub fn exports_before_failing(&mut self, id: BranchId, fault: &Fault) -> bool {
+        let is_unwritten = self.execution.stream_mut(id).is_some_and(|stream| !stream.has_exported);
+        if !is_unwritten || !self.execution.map_run_of(id).is_some_and(MapRun::is_running) {
+            return false;
+        }
+        let Some(transfer) = self.optional_export(id) else { return false };
         if let Some(stream) = self.execution.stream_mut(id) {
-            stream.is_failing = true;
+            stream.failure = Some((fault.error.clone(), fault.cause.clone()));
         }
         self.suspend(id, Phase::Writing(transfer));
+        true
     }
 
-    pub fn is_failing(&mut self, id: BranchId) -> bool {
-        self.execution.stream_mut(id).is_some_and(|stream| stream.is_failing)
+    /// Notes that the writer has returned. Returns the failure that has waited for it.
+    pub fn end_export(&mut self, id: BranchId) -> Option<Fault> {
+        let stream = self.execution.stream_mut(id)?;
+        stream.has_exported = true;
+        stream.failure.take().map(|(error, cause)| Fault::reported(error, cause))
     }
 
     /// Writes the results of a map run that was stopped. Nothing waits for that.
@@ -449,7 +458,7 @@ fn is_s3(resource: &Resource) -> bool {
     matches!(resource, Resource::Service { service, .. } if service == "s3")
 }
 
-fn with_dates_as_text(mut description: Value) -> Value {
+pub(super) fn with_dates_as_text(mut description: Value) -> Value {
     for name in ["StartDate", "StopDate"] {
         if let Some(millis) = description[name].as_u64() {
             description[name] = time::text(millis).into();

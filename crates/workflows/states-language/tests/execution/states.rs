@@ -184,6 +184,44 @@ fn a_map_run_reads_batches_and_writes() {
     assert_eq!(driver.describe().status, Status::Succeeded);
 }
 
+#[test]
+fn a_map_run_writes_its_results_before_any_catcher_and_only_once() {
+    let mut machine = distributed(json!({
+        "ItemReader": {"Resource": "arn:aws:states:::s3:getObject"},
+        "ResultWriter": {"Resource": "arn:aws:states:::s3:putObject"},
+        "Catch": [{"ErrorEquals": ["States.ALL"], "Next": "Caught"}],
+    }));
+    machine["States"]["Caught"] = json!({"Type": "Succeed"});
+    for (end, error) in
+        [(Err(failure("Gone")), "States.ItemReaderFailed"), (Ok(json!({})), "States.ResultWriterFailed")]
+    {
+        let mut driver = Driver::new(&machine, &json!({}));
+        driver.answer(Ok(json!({"Total": 2, "Cursor": "0"})));
+        driver.answer(Ok(json!({"Items": ["1"], "Cursor": "1"})));
+        let read = driver.load().agenda().calls[0];
+        let child = driver.load().agenda().calls[1];
+        driver.apply(Input::Returned { task: child, outcome: Ok(json!({"Status": "SUCCEEDED", "Output": "1"})) });
+        driver.apply(Input::Returned { task: read, outcome: end });
+        assert!(matches!(&driver.calls()[..], [Call::Export(export)] if export.counts == [1, 0]), "{error}");
+        driver.answer(Err(failure("Full")));
+        assert_eq!(driver.output()["Error"], error);
+        assert!(driver.spool.is_empty());
+    }
+}
+
+#[test]
+fn a_transformation_leaves_the_description_of_a_failed_child_as_it_is() {
+    let writer = json!({"WriterConfig": {"Transformation": "FLATTEN"}});
+    let machine = distributed(json!({"ResultWriter": writer, "ToleratedFailureCount": 1}));
+    let mut driver = Driver::new(&machine, &json!([[1, 2], 3]));
+    echo(&mut driver);
+    driver.answer(Ok(json!({"Status": "FAILED", "Input": "3", "StopDate": 1500})));
+    assert_eq!(
+        driver.output(),
+        json!([1, 2, {"Status": "FAILED", "Input": "3", "StopDate": "1970-01-01T00:00:01.500Z"}])
+    );
+}
+
 /// Runs a map over so many items, of which every second fails, and redrives it. Returns the size of its largest record.
 fn largest_record(total: u64) -> usize {
     let mut driver = Driver::new(

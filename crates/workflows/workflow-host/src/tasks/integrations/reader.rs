@@ -25,6 +25,8 @@ use crate::tasks::parameters;
 /// A window ends after so many items or bytes.
 const WINDOW_ITEMS_MAX: u64 = 1000;
 const WINDOW_BYTES_MAX: usize = 64 << 10;
+/// The count pauses after items of so many bytes, since a stop cannot interrupt the parser.
+const COUNT_BYTES_MAX: usize = 4 << 20;
 /// How much of an object is fetched at once, for a window and for the count.
 const WINDOW_RANGE_BYTES: usize = 256 << 10;
 const COUNT_RANGE_BYTES: usize = 2 << 20;
@@ -332,15 +334,16 @@ impl Window {
     /// Returns whether there is room for more.
     fn push(&mut self, item: String) -> bool {
         self.count += 1;
+        self.bytes += item.len();
         if !self.only_counts {
-            self.bytes += item.len();
             self.items.push(item);
         }
         !self.is_full()
     }
 
     fn is_full(&self) -> bool {
-        self.count >= self.count_max || self.bytes >= WINDOW_BYTES_MAX
+        let bytes_max = if self.only_counts { COUNT_BYTES_MAX } else { WINDOW_BYTES_MAX };
+        self.count >= self.count_max || self.bytes >= bytes_max
     }
 }
 

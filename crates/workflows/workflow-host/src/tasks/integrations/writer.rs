@@ -48,6 +48,8 @@ struct Files<'a> {
     upload_id: Option<String>,
     parts: Vec<Value>,
     buffer: Vec<u8>,
+    /// Why some pending items are missing.
+    unread_cause: Option<String>,
 }
 
 impl Integration<'_> {
@@ -58,16 +60,17 @@ impl Integration<'_> {
         let path: Vec<_> =
             [prefix.trim_end_matches('/'), run, &redrive].into_iter().filter(|it| !it.is_empty()).collect();
         let folder = Object::new(bucket, path.join("/"));
-        let mut written = json!({});
+        let mut content = json!({"DestinationBucket": folder.bucket, "MapRunArn": export.map_run_arn});
         for status in ["FAILED", "PENDING", "SUCCEEDED"] {
             let mut files = Files::new(self, &folder, status, export);
             let outcome = files.write(export, spool).await;
             files.abort().await;
             outcome?;
-            written[status] = files.written.into();
+            content["ResultFiles"][status] = files.written.into();
+            if let Some(cause) = files.unread_cause {
+                content["UnreadCause"] = cause.into();
+            }
         }
-        let content =
-            json!({"DestinationBucket": folder.bucket, "MapRunArn": export.map_run_arn, "ResultFiles": written});
         let manifest = folder.below("manifest.json");
         self.put_insisting(&manifest, "", json::text(&content).into()).await?;
         Ok(json!({"Bucket": manifest.bucket, "Key": manifest.key}))
@@ -85,7 +88,7 @@ impl<'a> Files<'a> {
     fn new(s3: &'a Integration<'a>, folder: &'a Object, status: &'static str, export: &Export) -> Self {
         let is_lines = export.config["OutputType"] == "JSONL";
         let (written, parts, buffer) = (Vec::new(), Vec::new(), Vec::new());
-        Self { s3, folder, status, is_lines, written, bytes: 0, upload_id: None, parts, buffer }
+        Self { s3, folder, status, is_lines, written, bytes: 0, upload_id: None, parts, buffer, unread_cause: None }
     }
 
     async fn write(&mut self, export: &Export, spool: &Spool) -> Result<(), CallFailure> {
@@ -133,10 +136,16 @@ impl<'a> Files<'a> {
         invocation.parameters = json::parse(&reading.arguments).unwrap_or_default();
         let reader = Integration { invocation: &invocation, ..*self.s3 };
         let mut dataset = Dataset::at(reading)?;
-        while let Some(window) = dataset.next_window(&reader).await? {
-            self.push_pending(&window.items).await?;
+        loop {
+            match dataset.next_window(&reader).await {
+                Ok(Some(window)) => self.push_pending(&window.items).await?,
+                // A dataset that has changed or is gone must not cost the results of the children that ran.
+                end => {
+                    self.unread_cause = end.err().map(|failure| failure.cause);
+                    return Ok(());
+                }
+            }
         }
-        Ok(())
     }
 
     async fn push_pending(&mut self, items: &[String]) -> Result<(), CallFailure> {
