@@ -74,7 +74,9 @@ mod tests {
         let pieces: Vec<&str> = PATTERN_PIECES.split_whitespace().collect();
         let (mut random, mut compared) = (ChaCha8Rng::seed_from_u64(1), 0);
         let mut compose = |pieces: &[&str], length_max: usize| -> String {
-            (0..random.random_range(1..=length_max)).map(|_| *pieces.choose(&mut random).unwrap()).collect()
+            (0..random.random_range(1..=length_max))
+                .map(|_| *pieces.choose(&mut random).expect("there are pieces"))
+                .collect()
         };
         for round in 0..20_000 {
             let (pattern, flags) = (compose(&pieces, 6), ["", "i", "m"][round % 3]);
