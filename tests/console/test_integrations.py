@@ -51,3 +51,19 @@ def test_a_reader_is_warned_about_the_settings_but_not_about_the_readers_own_rol
             tab.log_in("ada", "secret")
         assert [found["code"] for found in review.value.json()["diagnostics"]] == ["TASK_NOT_PERMITTED", "TASK_NOT_CONFIGURED"]
         expect(tab.page.locator(".notice.warning p")).to_have_text([re.compile("^S1: sns:publish will fail")])
+
+
+def test_a_mocked_execution_is_marked(binary, folder, visit):
+    cases = {"StateMachines": {"film": {"TestCases": {"Sunny": {"S0": "Sent"}}}}, "MockedResponses": {"Sent": {"0": {"Return": {}}}}}
+    (folder / "mocks.json").write_text(json.dumps(cases))
+    [node] = Cluster(binary, folder, 1, settings=f'[workflows]\nmock_file = "{folder / "mocks.json"}"\n').up()
+    node.do("PUT /v1/workflows/film", {"definition": sequence(NOTIFY)})
+    for name, target in (("mocked", "film#Sunny"), ("real", "film")):
+        node.quorate("workflow", "start", target, "--name", name)
+    assert re.search(r"mocked by\W+Sunny", node.quorate("workflow", "show", "film:mocked"))
+    tab = visit(f"{node.url}/console/#/workflows?execution=film:mocked")
+    expect(tab.page.locator(".notice.warning")).to_contain_text("This execution is mocked. The tasks that the test case Sunny")
+    tab.audit()
+    tab.page.goto(f"{node.url}/console/#/workflows?execution=film:real")
+    expect(tab.card("Execution")).to_contain_text("Quorate.Unsupported")
+    expect(tab.page.locator(".notice.warning")).to_have_count(0)

@@ -30,6 +30,9 @@ def test_settings_stay_until_they_are_removed_or_replaced_by_a_file(binary, fold
     assert (first["lambda_endpoint"], first["http_allowed"]) == (url, [*LOOPBACK, "https://api.example"])
     assert (first["aws"], first["mock_file"]) == ({"endpoint": url, "services": {"s3": {"endpoint": url}}}, str(folder / "mocks.json"))
 
+    (folder / "mocks.json").unlink()
+    assert started(dev) == first and "cannot use the mock file" in dev.process.log.read_text()
+
     file = dev.data / "node1/quorate.toml"
     file.write_text(file.read_text().replace("[workflows]\n", "[workflows]\nshards = 2\n"))
     del first["aws"]["services"], first["mock_file"]
@@ -41,7 +44,12 @@ def test_settings_stay_until_they_are_removed_or_replaced_by_a_file(binary, fold
     assert (replaced["account_id"], replaced["http_allowed"]) == (ACCOUNT, LOOPBACK) and not {"aws", "lambda_endpoint"} & {*replaced}
 
 
-@pytest.mark.parametrize(("flags", "said"), [(["--account-id", "12"], "twelve digits"), (["--set", "lambda=x"], "unknown field `lambda`")])
+@pytest.mark.parametrize(("flags", "said"), [
+    (["--account-id", "12"], "twelve digits"),
+    (["--set", "lambda=x"], "unknown field `lambda`"),
+    (["--mock-file", "nope.json"], "nope.json: No such file"),
+    (["--mock-file", __file__], "it is not JSON"),
+])
 def test_a_wrong_setting_is_refused_before_anything_is_written(binary, folder, flags, said):
     dev = Dev(binary, folder, 1)
     refused = attempt(binary, "dev", "--nodes", 1, "--port", dev[0].port, "--data", dev.data, *flags)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import base64
+import gzip
 import itertools
 import json
+import zlib
 from typing import Any
 from urllib.parse import parse_qs, quote, unquote
 
 import pytest
-from rig import Cluster, b64, until
+from rig import Cluster, RefusedError, b64, until
 
 from .callee import Callee, Handler
 from .states import ROLE, StepFunctions, sequence, task
@@ -166,6 +168,44 @@ def test_an_answer_has_to_be_text(api, server):
     assert answered(204, "application/octet-stream", b"") == ""
     assert answered(200, "text/plain; charset=ISO-8859-1", b"\xe4") == "\N{LATIN SMALL LETTER A WITH DIAERESIS}"
     assert answered(404, "image/png", b"\xff") == "States.Http.StatusCode.404"
+
+
+def test_an_answer_is_unpacked_and_decoded(api, server):
+    def answered(body: bytes, headers: dict[str, str], status: int = 200) -> Any:
+        server.answers.append((status, headers, body))
+        result = outcome(api, post(server.url, Method="post"))  # the server has no method in lower case
+        return result["ResponseBody"] if isinstance(result, dict) else result
+
+    text, packed = '{"price": "5 €"}', {"Content-Encoding": "gzip"}
+    for body, headers in (
+        (text.encode("utf-8-sig"), {}),
+        (text.encode("utf-16"), {}),
+        (text.encode("cp1252"), {"Content-Type": 'application/json; charset="Windows-1252"'}),
+        (gzip.compress(text.encode()), packed),
+        (zlib.compress(text.encode()), {"Content-Encoding": "deflate"}),
+    ):
+        assert answered(body, headers) == {"price": "5 €"}
+    assert answered(gzip.compress(b"later"), packed, 429) == ("States.Http.StatusCode.429", "later")
+    assert answered(gzip.compress(b" " * 10_000_000), packed)[0] == "States.DataLimitExceeded"
+    assert "gzip is damaged" in answered(gzip.compress(b"cut off")[:-9], packed)[1]
+    assert "packed with br" in answered(b"?", {"Content-Encoding": "br"})[1]
+
+
+def test_an_unknown_parameter_is_refused_only_where_it_is_written_out(api, server):
+    with pytest.raises(RefusedError, match=r"InvalidDefinition.*Did you mean 'Payload'"):
+        api.create("misspelled", sequence(invoke(Paylod=1)))
+    computed = task("lambda:invoke", QueryLanguage="JSONata", Arguments="{% {'FunctionName': 'f', 'Paylod': 1} %}")
+    assert outcome(api, computed)["Payload"]["body"] == "{}"
+
+
+def test_create_warns_of_an_unknown_connection_and_of_an_origin_that_is_not_allowed(cluster, server):
+    other = "https://api.example/"  # nothing is started
+    computed = post(other, Authentication={"ConnectionArn.$": "$.name"})
+    definition = sequence(post(other, "basic"), post(server.url, "basci"), post(other), post(server.url), computed)
+    warnings = cluster[0].attempt("workflow", "create", "warned", "-", input=json.dumps(definition)).stderr.splitlines()
+    assert len(warnings) == 2, warnings
+    assert "/States/S1/Parameters" in warnings[0] and "[workflows.connections.basci]" in warnings[0]
+    assert "/States/S2/Parameters" in warnings[1] and "http_allowed" in warnings[1]
 
 
 def test_a_step_whose_answer_is_no_text_is_not_taken_for_undone(api, server):

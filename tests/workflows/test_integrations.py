@@ -70,6 +70,10 @@ def test_items_are_written_changed_read_and_deleted(api, moto, name):
     )
     call(api, "dynamodb:updateItem", TableName=name, Key=key, UpdateExpression="SET n = :n", ExpressionAttributeValues={":n": {"N": "1"}})
     assert call(api, "dynamodb:getItem", TableName=name, Key=key)["Item"] == {**item, "n": {"N": "1"}}
+    call(api, "dynamodb:putItem", TableName=name, Item={"id": "a", "map": {"M": {"list": {"L": ["x"]}}}})
+    call(api, "dynamodb:updateItem", TableName=name, Key={"id": "a"}, UpdateExpression="SET n = :n", ExpressionAttributeValues={":n": "1"})
+    typed = {**key, "map": {"M": {"list": {"L": [{"S": "x"}]}}}, "n": {"S": "1"}}
+    assert call(api, "dynamodb:getItem", TableName=name, Key={"id": "a"})["Item"] == typed
     call(api, "dynamodb:deleteItem", TableName=name, Key=key)
     assert "Item" not in call(api, "dynamodb:getItem", TableName=name, Key=key)
 
@@ -165,6 +169,11 @@ def test_a_map_reads_a_file_or_a_listing_and_writes_its_results(api, moto, name)
     [
         ("quorate:tx", "ERROR", "are quorate:txn and"),
         ("dynamodb:putitem", "ERROR", "Did you mean dynamodb:putItem?"),
+        ("dynamodb:PutItem", "ERROR", "Did you mean dynamodb:putItem?"),
+        ("dynamodb:Query", "ERROR", "Did you mean aws-sdk:dynamodb:query?"),
+        ("aws-sdk:logs:putLogEvents", "ERROR", "Did you mean aws-sdk:cloudwatchlogs:putLogEvents?"),
+        ("aws-sdk:s4:getObject", "ERROR", "Did you mean aws-sdk:s3:getObject?"),
+        ("aws-sdk:s3:GetObject", "WARNING", "Did you mean aws-sdk:s3:getObject?"),
         ("dynamdb:putItem", "ERROR", "Did you mean dynamodb:putItem?"),
         ("dynamodb:query", "ERROR", "Did you mean aws-sdk:dynamodb:query?"),
         ("eventbridge:putEvents", "ERROR", "Did you mean events:putEvents?"),

@@ -65,6 +65,7 @@ def test_all_cases_run_without_their_waits(desk):
     ("--expect-output", '{"id": 9007199254740992}', "expected the output"),
     ("--expect-error", "Lost", "expected the error Lost"),
     ("--expect-status", "TIMED_OUT", "expected the status TIMED_OUT"),
+    ("--expect-states", "S2, S0", "expected the state S0 after S2"),
     ("--expect-states", "S2,S0", "expected the state S0 after S2"),
 ])
 def test_another_end_fails(desk, flag, value, problem):
@@ -120,10 +121,12 @@ def test_yaml_keeps_its_meaning(desk, name, encoding, newline):
     ("StartAt: A\nStates: {}\nStartAt: B\n", "line 3, column 1: the key `StartAt` is already on line 1"),
     ("StartAt: A\nStates:\n  A: [\n", "line 4"),
     ("StartAt: A\n---\nStartAt: B\n", "line 3, column 1: a second document"),
+    ("StartAt: A\nOutput: {% $a %}\n", "line 2, column 10: `{` begins a mapping in YAML. Put the expression in quotes"),
+    ("QueryLanguage: JSONata\nStartAt: A\nStates:\n  A:\n    Type: Succeed\n    Output: >\n      {% 1 %}\n", "begin its block with |- or >-"),
     ("StartAt: !Join [a, b]\n", "the tag !Join"),
     ("a0: &a0 [x]\n" + "".join(f"a{at + 1}: &a{at + 1} [*a{at}, *a{at}]\n" for at in range(60)), "expands to more than"),
     ("a0: &a0 [x]\n" + "".join(f"a{at + 1}: &a{at + 1} [*a{at}]\n" for at in range(200)), "levels deep"),
-], ids=["duplicate", "syntax", "documents", "tag", "wide", "deep"])
+], ids=["duplicate", "syntax", "documents", "unquoted", "block", "tag", "wide", "deep"])
 def test_a_flaw_of_yaml_is_named_with_its_line(desk, text, reason):
     assert reason in desk.workflow("validate", desk.write("flawed.yaml", text), status=1)[1]
 
@@ -139,6 +142,36 @@ def test_substitutions_come_from_a_file(desk, values):
     definition = json.dumps(sequence({"Type": "Pass", "Result": "@"})).replace('"@"', result)
     filled = desk.output("a.json", definition, "--substitutions", desk.write("values", values))
     assert filled == ['<a "b">', 3, "3", 'a "b"', "aws", "${HOME} ${HOME}"]
+
+
+def test_a_line_with_a_value_may_end_with_a_comment(desk):
+    lines = {
+        '"30" # s': "30", "'a # b' # it's": "a # b", "30  # s": "30", "a#b": "a#b", '"a\\"b" // c': 'a"b', "http://a//b": "http://a//b",
+        " # none": "", '"C:\\dir"#c': "C:\\dir",
+    }
+    values = desk.write("values.env", "".join(f"export V{at}={line}\n" for at, line in enumerate(lines)))
+    definition = sequence({"Type": "Pass", "Result": [f"${{V{at}}}" for at in range(len(lines))]})
+    assert desk.output("a.json", definition, "--substitutions", values) == list(lines.values())
+
+
+GET = {"ApiEndpoint": "https://api.example", "Method": "GET"}
+
+
+@pytest.mark.parametrize(("state", "severity", "place", "words"), [
+    (task("lambda:invoke", Parameters={"FunctionName": "f", "Paylod.$": "$"}), "ERROR", "Parameters", "Did you mean 'Payload'?"),
+    (task("http:invoke", QueryLanguage="JSONata", Arguments={**GET, "Body": "{% 1 %}"}), "ERROR", "Arguments", "Did you mean 'RequestBody'?"),
+    (task("http:invoke", Parameters={**GET, "Authentication": {"ConnectionARN": "a"}}), "ERROR", "Parameters/Authentication", "'ConnectionArn'?"),
+    (task("http:invoke", Parameters={**GET, "ConnectionArn": "a"}), "ERROR", "Parameters", "within 'InvocationConfig'"),
+    (task("pay", Compensate={"Resource": task("http:invoke")["Resource"], "Parameters": {**GET, "X": 1}}), "ERROR", "Compensate/Parameters", "Headers"),
+    (task("sqs:sendMessage.waitForTasktoken"), "ERROR", "Resource", "Did you mean .waitForTaskToken?"),
+    (task("lambda:invoke", Parameters={"Payload": {"Any": 1}}), "WARNING", "Parameters", "'FunctionName' is required"),
+    (task("dynamodb:getItem", Parameters={"Key.$": "$"}), "WARNING", "Parameters", "'TableName' is required"),
+    (task("aws-sdk:s3:listObjectsV2", Parameters={"bucket": "b", "Prefx": "a"}), "WARNING", "Parameters", "Did you mean 'Prefix'?"),
+])
+def test_the_names_of_parameters_are_checked(desk, state, severity, place, words):
+    printed, _ = desk.workflow("validate", desk.write("a.json", sequence(state)), "--output", "json", status=int(severity == "ERROR"))
+    [found] = json.loads(printed)["diagnostics"]
+    assert (found["severity"], found["location"]) == (severity, f"/States/S0/{place}") and words in found["message"], found
 
 
 def test_substitutions_are_filled_only_on_request_and_then_all_of_them(desk):

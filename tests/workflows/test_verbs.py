@@ -42,6 +42,9 @@ def test_an_alias_leads_to_published_versions(cluster, workflow):
     assert workflow("alias", "delete", "shop", "live") == "deleted live"
     with pytest.raises(RefusedError, match="has no alias live"):
         workflow("alias", "delete", "shop", "live")
+    for target, advice in (("shop:live", "alias list shop"), ("shop:7", "version list shop"), ("other:live", "workflow list")):
+        with pytest.raises(RefusedError, match=advice):
+            workflow("start", target)
 
 
 def test_a_token_is_answered_once(api, workflow):
@@ -52,7 +55,7 @@ def test_a_token_is_answered_once(api, workflow):
         workflow("task", "heartbeat", token)
         workflow("task", words[0], token, *words[1:])
         assert api.ended(execution)[member] == end
-        with pytest.raises(RefusedError, match="TaskTimedOut"):
+        with pytest.raises(RefusedError, match=r"TaskTimedOut.*has had its answer already"):
             workflow("task", "succeed", token)
 
 
@@ -89,6 +92,23 @@ def test_a_mocked_result_is_checked_against_the_response_of_its_service(workflow
     for result, reason in (({}, "'Records' is missing"), ({"Records": [{"ShardId": 1}]}, "'ShardId' must be a string"), ([], "a JSON object")):
         with pytest.raises(RefusedError, match=reason):
             tested(result)
+
+
+def test_a_test_of_a_state_that_is_refused_says_which_flag_helps(workflow):
+    single = task("lambda:invoke", End=True)
+    whole = sequence(task("lambda:invoke"), {"Type": "Parallel", "Branches": [{"StartAt": "In it", "States": {"In it": {"Type": "Succeed"}}}]})
+    for definition, flags, advice in (
+        (whole, [], "with --state: 'In it', 'S0', 'S1'"),
+        (whole, ["--state", "s0"], "no state 's0'. It has: 'In it', 'S0', 'S1'"),
+        (whole, ["--state", "S1"], "needs --mock-result or --mock-error"),
+        (single, ["--state", "S0"], "leave out --state"),
+        (single, ["--mock-result", '{"Payload": {}}'], "With --validation none"),
+    ):
+        with pytest.raises(RefusedError, match=advice):
+            workflow("test-state", "-", *flags, definition=definition)
+    with pytest.raises(RefusedError, match="must be valid JSON") as refused:
+        workflow("test-state", "-", "--mock-result", "word", definition=single)
+    assert "With --validation" not in str(refused.value)
 
 
 def test_a_reader_shows_what_its_pointer_selects(api):

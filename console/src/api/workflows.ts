@@ -33,6 +33,7 @@ export interface Outcome {
 
 export interface Execution extends Summary, Outcome {
   activeStates?: string[];
+  testCase?: string;
   redriveStatus: string;
   mapRunArn?: string;
 }

@@ -79,6 +79,12 @@ function Found({
         </h2>
         <Actions user={user} all={[execution]} redrivable={isRedrivable ? [execution] : []} />
       </div>
+      {execution.testCase !== undefined && (
+        <Notice tone="warning">
+          <b>This execution is mocked.</b> The tasks that the test case <code>{execution.testCase}</code> names get
+          their results from the mock file, and call nothing.
+        </Notice>
+      )}
       {compensation?.reason && (
         <Notice tone="error">
           <b>The compensation is parked.</b> {compensation.reason} Remove the cause and redrive it, or undo the step

@@ -27,9 +27,9 @@ export function Warnings({ definition, type }: { definition?: string; type: stri
   return (
     <Notice tone="warning">
       {found.slice(0, SHOWN_MAX).map(({ message, location }) => {
-        const state = location?.match(/.*\/States\/(.*)\/Resource$/)?.[1];
+        const state = location?.match(/.*\/States\/(.*)\/(Resource|Parameters|Arguments)(\/\w+)*$/)?.[1];
         return (
-          <p key={message}>
+          <p key={`${location} ${message}`}>
             {state && <b>{state}: </b>}
             {message}
           </p>

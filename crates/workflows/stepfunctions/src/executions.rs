@@ -31,6 +31,7 @@ impl Api {
         outcome["mapRunArn"] = json!(record.map_run_arn);
         outcome["stateMachineVersionArn"] = json!(described.start.version_arn);
         outcome["stateMachineAliasArn"] = json!(described.start.alias_arn);
+        outcome["testCase"] = json!(described.start.mocks.as_ref().map(|case| &case.name));
         outcome["redriveCount"] = json!(described.redrive_count);
         outcome["redriveDate"] = json!(described.redriven.map(date));
         outcome["redriveStatus"] = json!(match (described.not_redrivable, &record.map_run_arn) {

@@ -55,6 +55,7 @@ use crate::operation::Operation;
 pub use crate::permission::{Need, Right};
 use crate::programs::Programs;
 use crate::shape::Request;
+pub use crate::test_cases::read_mock_file;
 
 /// How often the node that leads looks for schedules that are due and for deletions to finish.
 const BACKGROUND_INTERVAL: Duration = Duration::from_millis(500);

@@ -37,7 +37,8 @@ impl Api {
         let (machine, name) = (machine.to_owned(), name.to_owned());
         let read = self.herd.with_host(move |_| {
             let _permit = permit; // the thread goes on if the request is dropped
-            let file = read(&path).map_err(|reason| missing(&format!("The mock file cannot be read: {reason}")))?;
+            let file =
+                read_mock_file(&path).map_err(|reason| missing(&format!("The mock file cannot be read: {reason}")))?;
             TestCase::read(&file, &machine, &name, &definition).map_err(|reason| match reason {
                 NoTestCase::Missing(message) => missing(&message),
                 NoTestCase::Flawed(message) => Exception::validation(excerpt(&message)),
@@ -52,7 +53,11 @@ pub fn split(target: &str) -> (&str, Option<&str>) {
     target.split_once('#').map_or((target, None), |(arn, case)| (arn, Some(case)))
 }
 
-fn read(path: &Path) -> Result<Value, String> {
+/// Reads a mock file, as each start with a test case does.
+///
+/// # Errors
+/// Why the file cannot serve as one.
+pub fn read_mock_file(path: &Path) -> Result<Value, String> {
     let mut text = String::new();
     let file = File::open(path).map_err(|error| error.to_string())?;
     let bytes =
@@ -60,7 +65,9 @@ fn read(path: &Path) -> Result<Value, String> {
     if bytes > MOCK_FILE_BYTES_MAX {
         return Err(format!("it has more than {MOCK_FILE_BYTES_MAX} bytes"));
     }
-    serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| format!("it is not JSON: {error}"))
+    let file: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+        .map_err(|error| format!("it is not JSON: {error}"))?;
+    if file["StateMachines"].is_object() { Ok(file) } else { Err("it has no StateMachines".to_owned()) }
 }
 
 /// LocalStack has the same exception.

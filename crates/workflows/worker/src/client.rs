@@ -192,6 +192,7 @@ fn advice(exception: &str) -> &'static str {
         "ExecutionDoesNotExist" => ". See `quorate workflow list MACHINE`",
         "ExecutionAlreadyExists" => ". Choose another --name",
         "ActivityDoesNotExist" => ". `quorate workflow create` creates the activities that a definition names",
+        "TaskTimedOut" => ". The task has had its answer already, has timed out, or was stopped",
         "UnknownOperationException" => ". The node is of an earlier release: upgrade it",
         _ => "",
     }

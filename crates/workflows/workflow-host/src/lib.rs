@@ -31,7 +31,7 @@ use quorate_metrics::Page;
 use quorate_node::config::WorkflowsConfig;
 pub use quorate_states_language::time::parse as parse_timestamp;
 use quorate_stepfunctions::Api;
-pub use quorate_stepfunctions::{DEFAULT_ACCOUNT, Exception, Review};
+pub use quorate_stepfunctions::{DEFAULT_ACCOUNT, Exception, Review, read_mock_file};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use quorate_states_language::execution::SKIP;
 use serde_json::{Value, json};
 
 use super::history::{Reader, is_parked};
-use super::service::{Call, Service};
+use super::service::{Call, CallError, Service};
 use super::{Type, arn, date, document, read_input, short, table, unique_name, word};
 use crate::cli::shared::{Line, Output, aside, facts};
 
@@ -51,7 +51,20 @@ impl Start {
                 let machine = self.machine().join(":").replacen(":stateMachine:", ":execution:", 1);
                 Ok(json!({"executionArn": format!("{machine}:{}", word(&self.request["name"]))}))
             }
-            answer => Ok(answer?),
+            answer => answer.map_err(|error| self.explained(error)),
+        }
+    }
+
+    /// The API has one exception for a missing machine, version and alias, and [`Start::kind`] has found the machine.
+    fn explained(&self, error: CallError) -> anyhow::Error {
+        let target = self.request["stateMachineArn"].as_str().and_then(|target| target.split('#').next());
+        let parts: Vec<_> = target.unwrap_or_default().split(':').collect();
+        match parts[..] {
+            [_, _, _, _, _, _, machine, qualifier] if error.is("StateMachineDoesNotExist") => {
+                let kind = if qualifier.parse::<u32>().is_ok() { "version" } else { "alias" };
+                anyhow!("{machine} has no {kind} {qualifier}: see `quorate workflow {kind} list {machine}`")
+            }
+            _ => error.into(),
         }
     }
 }
@@ -65,8 +78,9 @@ pub(super) async fn start(service: &Service, start: Start) -> anyhow::Result<()>
 /// `start --follow`.
 pub(super) async fn run(service: &Service, start: Start) -> anyhow::Result<()> {
     if start.kind(service).await? == Type::Express {
-        let call = Call::new("StartSyncExecution", start.request).waiting(EXPRESS_TIME_MAX).at_most_once();
-        return conclude(service, &service.send(&call).await?);
+        let call = Call::new("StartSyncExecution", start.request.clone()).waiting(EXPRESS_TIME_MAX).at_most_once();
+        let answer = service.send(&call).await.map_err(|error| start.explained(error))?;
+        return conclude(service, &answer);
     }
     let answer = start.send(service, Type::Standard).await?;
     if service.output == Output::Text {
@@ -125,6 +139,7 @@ pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
     let known = [
         ("execution", short(&execution["executionArn"])),
         ("status", word(&execution["status"])),
+        ("mocked by", word(&execution["testCase"])),
         ("at", states.join(", ")),
         ("compensation", compensation["status"].as_str().map(progress).unwrap_or_default()),
         ("failing", failing["error"].as_str().map(attempts).unwrap_or_default()),

@@ -140,7 +140,7 @@ fn values_in(text: &str) -> anyhow::Result<Vec<(String, Value)>> {
         lines.map(|(at, line)| (at + 1, assignment(line.trim_start_matches("export ")))).collect();
     if assignments.first().is_none_or(|(_, first)| first.is_ok()) {
         let value = |(line, assigned): (usize, Result<(String, String), String>)| match assigned {
-            Ok((name, value)) => Ok((name, unquoted(value.trim()))),
+            Ok((name, value)) => Ok((name, line_value(&value))),
             Err(advice) => bail!("line {line}: {advice}"),
         };
         return assignments.into_iter().map(value).collect();
@@ -163,9 +163,24 @@ fn values_in(text: &str) -> anyhow::Result<Vec<(String, Value)>> {
     }
 }
 
-fn unquoted(value: &str) -> Value {
-    let single = value.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
-    serde_json::from_str::<String>(value).unwrap_or_else(|_| single.unwrap_or(value).to_owned()).into()
+/// What follows the `=` of a line, without its quotes and its comment. As in a shell, a `#` within quotes or a word begins none.
+fn line_value(written: &str) -> Value {
+    let is_comment = |rest: &str| rest.is_empty() || rest.starts_with('#') || rest.starts_with("//");
+    if let Some((text, _)) = quoted(written.trim_start()).filter(|(_, rest)| is_comment(rest.trim_start())) {
+        return text.into();
+    }
+    let comment = written.match_indices('#').find(|(at, _)| written[..*at].ends_with(char::is_whitespace));
+    written[..comment.map_or(written.len(), |(at, _)| at)].trim().into()
+}
+
+/// If `written` begins with a text in quotes: that text, and the rest. Double quotes have the escapes of JSON.
+fn quoted(written: &str) -> Option<(String, &str)> {
+    let mut texts = serde_json::Deserializer::from_str(written).into_iter::<String>();
+    if let Some(Ok(text)) = texts.next() {
+        return Some((text, &written[texts.byte_offset()..]));
+    }
+    let quote = written.chars().next().filter(|first| ['"', '\''].contains(first))?;
+    written[1..].split_once(quote).map(|(text, rest)| (text.to_owned(), rest))
 }
 
 fn is_name(name: &str) -> bool {

@@ -157,7 +157,8 @@ impl Test {
         let output = self.expect_output.as_deref().map(serde_json::from_str).transpose();
         let output = output.context("--expect-output is not JSON")?;
         let (status, error) = (self.expect_status.clone(), self.expect_error.clone());
-        Ok(Expectation { input, status, error, output, states: self.expect_states.clone() })
+        let states = self.expect_states.iter().map(|state| state.trim().to_owned()).filter(|state| !state.is_empty());
+        Ok(Expectation { input, status, error, output, states: states.collect() })
     }
 }
 

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{anyhow, bail, ensure};
+use quorate_states_language::Definition;
+use quorate_states_language::definition::Kind;
 use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
 
-use super::machines::role_arn;
-use super::service::{Call, Service};
-use super::source::DefinitionFile;
-use super::{read_input, word};
-use crate::cli::shared::facts;
+use super::machines::{invalid, parse, role_arn};
+use super::service::{Call, CallError, Service};
+use super::source::{DefinitionFile, Source};
+use super::{Type, read_input, word};
+use crate::cli::shared::{facts, harmless};
 
 pub(super) const EXAMPLES: &str = r#"Examples:
   quorate workflow test-state order.asl.yaml --state Charge --input '{"sku": 7}' --mock-result '{"paid": true}' --inspect
@@ -19,6 +21,8 @@ pub(super) const EXAMPLES: &str = r#"Examples:
 
 /// The longest that a node lets the task of a test take.
 const TASK_TIME_MAX: Duration = Duration::from_secs(300);
+/// How many states a message lists.
+const LISTED_STATES_MAX: usize = 30;
 /// The stages of a state's data, in their order.
 const STAGES: [(&str, &str); 12] = [
     ("input", "input"),
@@ -59,7 +63,7 @@ pub struct TestState {
     /// The cause of that error.
     #[arg(long, value_name = "CAUSE", requires = "mock_error")]
     mock_cause: Option<String>,
-    /// How the result is checked against the service's response. By default strict.
+    /// How --mock-result is checked against the service's response. By default strict.
     #[arg(long, ignore_case = true, value_parser = ["strict", "present", "none"], requires = "mock_result")]
     validation: Option<String>,
     /// How often the state has been retried before.
@@ -76,7 +80,7 @@ pub struct TestState {
 pub(super) async fn run(service: &Service, test: TestState) -> anyhow::Result<()> {
     let source = test.definition.read()?;
     let error = test.mock_error.map(|error| without_nulls(json!({"error": error, "cause": test.mock_cause})));
-    let mode = test.validation.map(|mode| mode.to_uppercase());
+    let mode = test.validation.filter(|_| test.mock_result.is_some()).map(|mode| mode.to_uppercase());
     let mock = without_nulls(json!({"result": test.mock_result, "errorOutput": error, "fieldValidationMode": mode}));
     let is_mocked = mock != json!({});
     let request = json!({
@@ -90,11 +94,54 @@ pub(super) async fn run(service: &Service, test: TestState) -> anyhow::Result<()
         "stateConfiguration": test.retries.map(|retries| json!({"retrierRetryCount": retries})),
         "inspectionLevel": if test.inspect { "DEBUG" } else { "INFO" },
     });
-    let call = Call::new("TestState", request);
-    let answer = service.send(&if is_mocked { call } else { call.waiting(TASK_TIME_MAX).at_most_once() }).await?;
+    check_choice(&source, test.state.as_deref(), &request["mock"])?;
+    let call = Call::new("TestState", request.clone());
+    let answer = match service.send(&if is_mocked { call } else { call.waiting(TASK_TIME_MAX).at_most_once() }).await {
+        Ok(answer) => answer,
+        Err(error) => return Err(explained(service, request, error).await),
+    };
     service.print(&answer, facts(&known(&answer)))?;
     ensure!(answer["status"] != "FAILED", "the state has failed");
     Ok(())
+}
+
+/// The API's refusals know neither the flags nor the states that there are. Flaws of a single state are left to the node.
+fn check_choice(source: &Source, state: Option<&str>, mock: &Value) -> anyhow::Result<()> {
+    let Source { name: file, text } = source;
+    let Ok(written) = serde_json::from_str::<Value>(text) else { return Ok(()) };
+    if written.get("States").is_none() {
+        ensure!(state.is_none() || written.get("Type").is_none(), "{file} holds a single state: leave out --state");
+        return Ok(());
+    }
+    let definition = parse(text, Type::Standard).map_err(|flaws| invalid(file, &flaws))?;
+    let Some(name) = state else {
+        bail!("{file} is a whole definition: choose one of its states with --state: {}", listed(&definition));
+    };
+    let Some(chosen) = definition.states.get(name) else {
+        bail!("{file} has no state '{name}'. It has: {}", listed(&definition));
+    };
+    let needs_mock = matches!(chosen.kind, Kind::Map(_) | Kind::Parallel(_)) && mock.is_null();
+    ensure!(!needs_mock, "a {} state needs --mock-result or --mock-error", chosen.type_name);
+    Ok(())
+}
+
+fn listed(definition: &Definition) -> String {
+    let mut names = Vec::from_iter(definition.states.keys().take(LISTED_STATES_MAX).map(|name| format!("'{name}'")));
+    if definition.states.len() > LISTED_STATES_MAX {
+        names.push("...".to_owned());
+    }
+    harmless(&names.join(", ")).to_string()
+}
+
+/// Names `--validation none` if the node takes the mocked result with it. A test with a mock has no effect, so it can be tried.
+async fn explained(service: &Service, mut request: Value, error: CallError) -> anyhow::Error {
+    if error.is("ValidationException") && request["mock"]["result"].is_string() {
+        request["mock"]["fieldValidationMode"] = "NONE".into();
+        if service.call("TestState", request).await.is_ok() {
+            return anyhow!("{error}. With --validation none, the result is taken as it is");
+        }
+    }
+    error.into()
 }
 
 fn known(answer: &Value) -> Vec<(&'static str, String)> {

@@ -32,7 +32,8 @@ pub(super) struct Flaw {
 /// Reads the one document in `text`. `fill` replaces the substitutions in each text and key.
 pub(super) fn parse(text: &str, fill: &mut dyn FnMut(&str) -> String) -> Result<Value, Flaw> {
     let parser = Parser::new_from_str(text);
-    let mut reader = Reader { parser, fill, anchors: HashMap::new(), at: Marker::new(0, 1, 0), bytes: 0, deepest: 0 };
+    let mut reader =
+        Reader { text, parser, fill, anchors: HashMap::new(), at: Marker::new(0, 1, 0), bytes: 0, deepest: 0 };
     let mut document = Value::Null;
     loop {
         match reader.next()? {
@@ -51,6 +52,7 @@ pub(super) fn parse(text: &str, fill: &mut dyn FnMut(&str) -> String) -> Result<
 }
 
 struct Reader<'t, 'f> {
+    text: &'t str,
     parser: Parser<'t, StrInput<'t>>,
     fill: &'f mut dyn FnMut(&str) -> String,
     anchors: HashMap<usize, Anchored>,
@@ -70,7 +72,7 @@ struct Anchored {
 impl<'t> Reader<'t, '_> {
     fn next(&mut self) -> Result<Event<'t>, Flaw> {
         let Some(parsed) = self.parser.next_event() else { return Ok(Event::StreamEnd) };
-        let (event, span) = parsed.map_err(|error| flaw(*error.marker(), error.info()))?;
+        let (event, span) = parsed.map_err(|error| self.syntax_flaw(*error.marker(), error.info()))?;
         self.at = span.start;
         Ok(event)
     }
@@ -168,6 +170,14 @@ impl<'t> Reader<'t, '_> {
             return Err(flaw(self.at, &format!("it expands to more than {EXPANDED_BYTES_MAX} bytes")));
         }
         Ok(())
+    }
+
+    fn syntax_flaw(&self, at: Marker, reason: &str) -> Flaw {
+        let line = self.text.lines().nth(at.line().saturating_sub(1)).unwrap_or_default();
+        if line.chars().skip(at.col().saturating_sub(1)).take(2).eq("{%".chars()) {
+            return flaw(at, "`{` begins a mapping in YAML. Put the expression in quotes: '{% ... %}'");
+        }
+        flaw(at, reason)
     }
 
     fn unknown(&self, tag: &Tag) -> Flaw {

@@ -10,6 +10,7 @@ mod flow;
 mod machine;
 mod map;
 mod object;
+mod outline;
 mod parser;
 mod state;
 mod task;
@@ -26,6 +27,7 @@ use serde_json::Value;
 use crate::expression::{Condition, Path, ReferencePath, Template};
 
 pub use machine::{DEFINITION_BYTES_MAX, NESTING_MAX, STATES_MAX};
+pub use outline::Outline;
 pub use parser::Diagnostic;
 
 /// A valid definition.
@@ -138,6 +140,8 @@ pub struct Rule {
 /// The fields of a `Task` state.
 #[derive(Clone, Debug)]
 pub struct Task {
+    /// Where the state is, such as `/States/Save`.
+    pub location: String,
     /// `Resource`.
     pub resource: Resource,
     /// `TimeoutSeconds` or `TimeoutSecondsPath`.

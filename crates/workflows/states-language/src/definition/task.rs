@@ -30,6 +30,7 @@ impl Parser<'_> {
         let (affects, combines) = (self.affects(object), self.combines(object));
         let (compensate, is_pivot) = self.compensate_or_pivot(object);
         Some(Task {
+            location: object.at.absolute.clone(),
             resource: resource?,
             timeout_seconds,
             heartbeat_seconds,
@@ -56,7 +57,11 @@ impl Parser<'_> {
     pub(super) fn resource(&mut self, object: &mut Object) -> Option<Resource> {
         let field = self.required(object, "Resource")?;
         let arn = self.string(&field)?;
-        let resource = self.demand(resource(arn), &field.at, "Value is not a valid resource ARN")?;
+        let Some(resource) = resource(arn) else {
+            let advice = pattern_advice(arn).unwrap_or_default();
+            self.refuse(&field.at, &format!("Value is not a valid resource ARN{advice}"));
+            return None;
+        };
         match &resource {
             Resource::Activity(_) if self.is_express => {
                 self.refuse(&field.at, "Express state machine does not support Activity ARN")
@@ -124,6 +129,16 @@ impl Parser<'_> {
             })
         })
     }
+}
+
+/// What to write if only the pattern at the end of an ARN is wrong.
+fn pattern_advice(arn: &str) -> Option<String> {
+    let (call, suffix) = arn.split_once('.')?;
+    let Resource::Service { .. } = resource(call)? else { return None };
+    Some(match PATTERNS.iter().find(|(known, _)| known.eq_ignore_ascii_case(suffix)) {
+        Some((known, _)) => format!(". Did you mean .{known}?"),
+        None => ". Only .sync, .sync:2 or .waitForTaskToken can follow the action".into(),
+    })
 }
 
 fn resource(arn: &str) -> Option<Resource> {

@@ -64,10 +64,9 @@ impl Parser<'_> {
         }
         let Some(expression) = Jsonata::within(text) else {
             if text.trim_start().starts_with("{%") || text.trim_end().ends_with("%}") {
-                self.refuse(
-                    at,
-                    "A JSONata expression must start with '{%' and end with '%}', without spaces around them",
-                );
+                let rule = "A JSONata expression must start with '{%' and end with '%}', without spaces around them";
+                let advice = ". This one ends with a line break: in YAML, begin its block with |- or >-";
+                self.refuse(at, &format!("{rule}{}", if text.ends_with('\n') { advice } else { "" }));
             }
             return None;
         };

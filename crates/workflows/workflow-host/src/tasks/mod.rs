@@ -75,6 +75,11 @@ impl NodeTasks {
         self.aws.permit(service, author).await.err()
     }
 
+    /// What this node's settings lack for an HTTP task with these parameters, of which the computed ones are null.
+    pub fn http_obstacle(&self, parameters: &Value) -> Option<String> {
+        self.web.obstacle(parameters).filter(|_| self.has_origins) // otherwise `obstacle` has said all
+    }
+
     /// Whether a call of this resource has a key of `[workflows.aws]`.
     fn is_signed(&self, resource: &Resource) -> bool {
         match Callee::of(resource) {

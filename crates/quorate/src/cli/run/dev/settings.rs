@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use quorate_node::config::WorkflowsConfig;
-use quorate_workflow_host::Workflows;
+use quorate_workflow_host::{Workflows, read_mock_file};
 use toml::{Table, Value};
 
 use super::databases;
@@ -73,10 +73,24 @@ impl Settings {
         }
         self.apply(&mut table)?;
         let checked = parse(table).and_then(|config| Workflows::check(&config).map(|()| config));
-        checked.map_err(|why| match kept_in {
+        let config = checked.map_err(|why| match kept_in {
             Some(file) => anyhow!("{why}. If that setting is kept in {}, remove it with --unset KEY", file.display()),
             None => anyhow!(why),
-        })
+        })?;
+        self.check_mock_file(&config)?;
+        Ok(config)
+    }
+
+    /// Only a file that the flag names stops the start. One that is kept, or comes from the environment, may not be needed today.
+    fn check_mock_file(&self, config: &WorkflowsConfig) -> anyhow::Result<()> {
+        let Some(file) = &config.mock_file else { return Ok(()) };
+        let Err(why) = read_mock_file(file) else { return Ok(()) };
+        let message = format!("cannot use the mock file {}: {why}", file.display());
+        if self.mock_file.is_some() {
+            bail!(message);
+        }
+        aside(&format!("quorate: {message}. Until it is mended, no test case can start"));
+        Ok(())
     }
 
     fn apply(&self, table: &mut Table) -> anyhow::Result<()> {

@@ -2,6 +2,7 @@
 //!
 //! | integration | difference |
 //! |-------------|------------|
+//! | `dynamodb` | a string in the place of an attribute's value is `{"S": …}` |
 //! | `events:putEvents` | adds the machine and the execution to `Resources`; an entry that fails is an error; no metadata |
 //! | `ecs:runTask` with a pattern | `Failures` is an error |
 //! | `glue`, `emr-serverless` | the result repeats `JobName` or `ApplicationId` |
@@ -38,6 +39,7 @@ pub(super) fn request(
     let mut parameters = invocation.parameters.clone();
     let list = |one| json!([one]);
     match (service, action) {
+        ("dynamodb", _) => type_attributes(&mut parameters),
         ("events", _) => add_resources(&mut parameters, &invocation.execution_arn),
         ("ecs", _) if pattern == Pattern::Sync && parameters.get("Count").is_some_and(|count| count != 1) => {
             return Err(invalid("ecs:runTask.sync waits for one task. Use a Map state in place of Count"));
@@ -118,6 +120,26 @@ fn published(result: Value) -> Result<Value, CallFailure> {
         is_unknown: has_published_some,
         ..CallFailure::new("EventBridge.FailedEntry", json::text(&result))
     })
+}
+
+/// AWS's guide shows only typed values, but definitions that run there rely on this, such as those of OrcaBus.
+fn type_attributes(parameters: &mut Value) {
+    for name in ["Item", "Key", "ExpressionAttributeValues"] {
+        let attributes = parameters.get_mut(name).and_then(Value::as_object_mut);
+        for (_, attribute) in attributes.into_iter().flatten() {
+            type_attribute(attribute);
+        }
+    }
+}
+
+fn type_attribute(attribute: &mut Value) {
+    if attribute.is_string() {
+        *attribute = json!({"S": attribute.take()});
+    } else if let Some(Value::Object(members)) = attribute.get_mut("M") {
+        members.values_mut().for_each(type_attribute);
+    } else if let Some(Value::Array(items)) = attribute.get_mut("L") {
+        items.iter_mut().for_each(type_attribute);
+    }
 }
 
 /// An execution's ARN is `…:execution:MACHINE:NAME`, or `…:express:MACHINE:NAME:ID`.

@@ -157,5 +157,5 @@ fn text_of(value: &Value) -> String {
 /// A body as JSON, or else as a text.
 fn value_of(body: &[u8]) -> Value {
     let text = String::from_utf8_lossy(body);
-    quorate_states_language::json::parse(&text).unwrap_or_else(|_| text.into())
+    quorate_states_language::json::parse(text.trim_start_matches('\u{feff}')).unwrap_or_else(|_| text.into())
 }

@@ -13,27 +13,29 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::header::AUTHORIZATION;
 use http::{HeaderName, Request, Response, StatusCode, Uri};
 use quorate_frontend::Frontend;
 use quorate_herd::Invocation;
 use quorate_sigv4::encode;
 use quorate_states_language::execution::CallFailure;
-use quorate_states_language::json;
+use quorate_states_language::json::{self, DATA_BYTES_MAX};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use super::client::DATA_LIMIT_EXCEEDED;
 use super::credentials::{self, Credentials};
 use super::form::{self, ArrayFormat};
 use super::secrets::Secrets;
+use super::text::{self, NoText};
 use super::{FORM, JSON, Web, invalid, json_or_text, request, set_idempotency_key};
 use crate::tasks::parameters;
 
 /// How long the server may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const SOCKET: &str = "States.Http.Socket";
-/// How the content types begin that are no text.
-const BINARY_TYPES: [&str; 4] = ["application/octet-stream", "image/", "video/", "audio/"];
+/// The parameters that can name a connection. The first one counts.
+const CONNECTION_PARAMETERS: [&str; 2] = ["InvocationConfig", "Authentication"];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -47,26 +49,17 @@ struct HttpTask {
     request_body: Value,
     #[serde(default)]
     transform: Value,
-    #[serde(default)]
-    authentication: Value,
-    #[serde(default)]
-    invocation_config: Value,
 }
 
 impl Web {
     pub async fn invoke_http(&self, frontend: &Frontend, invocation: &Invocation) -> Result<Value, CallFailure> {
         let task: HttpTask = parameters(&invocation.parameters)?;
         let endpoint: Uri = form::as_url(&task.api_endpoint).parse().map_err(invalid)?;
-        let credentials = self.credentials_for(&task)?;
+        let credentials = self.credentials_for(&invocation.parameters)?;
         match credentials {
             Some(credentials) => credentials.permit(&endpoint, frontend, invocation.author.as_deref()).await?,
             None if self.allowed.contains(&endpoint) => {}
-            None => {
-                let endpoint = &task.api_endpoint;
-                let cause =
-                    format!("{endpoint} is not among `http_allowed` in [workflows] of the node's configuration");
-                return Err(CallFailure::new("States.Permissions", cause));
-            }
+            None => return Err(CallFailure::new("States.Permissions", not_allowed(&task.api_endpoint))),
         }
         let request = task.request(&endpoint, credentials, &invocation.operation_id)?;
         let mut secrets = credentials.map(|credentials| credentials.secrets.clone()).unwrap_or_default();
@@ -77,16 +70,28 @@ impl Web {
         outcome(&answer, &secrets)
     }
 
+    /// What the settings lack for a task with these parameters, of which the computed ones are null.
+    pub fn obstacle(&self, parameters: &Value) -> Option<String> {
+        if let Some(name) = connection_in(parameters).filter(|name| !self.connections.contains_key(*name)) {
+            let effect = if self.connections.is_empty() { "will send no credentials" } else { "will fail" };
+            return Some(format!("http:invoke {effect}: {}", no_connection(name)));
+        }
+        // A connection has origins of its own.
+        if CONNECTION_PARAMETERS.iter().any(|name| parameters.get(name).is_some()) {
+            return None;
+        }
+        let url = parameters["ApiEndpoint"].as_str()?;
+        let endpoint: Uri = form::as_url(url).parse().ok()?;
+        (!self.allowed.contains(&endpoint)).then(|| format!("http:invoke will fail: {}", not_allowed(url)))
+    }
+
     /// A node without any connection ignores the one that a task names, so that the task can call a server that needs no credentials.
-    fn credentials_for(&self, task: &HttpTask) -> Result<Option<&Credentials>, CallFailure> {
-        let arn = task.invocation_config["ConnectionArn"].as_str().or(task.authentication["ConnectionArn"].as_str());
-        let Some(name) = arn.filter(|_| !self.connections.is_empty()).map(credentials::name_in) else {
+    fn credentials_for(&self, parameters: &Value) -> Result<Option<&Credentials>, CallFailure> {
+        let Some(name) = connection_in(parameters).filter(|_| !self.connections.is_empty()) else {
             return Ok(None);
         };
-        self.connections.get(name).map(Some).ok_or_else(|| {
-            let cause = format!("the node's configuration has no table [workflows.connections.{name}]");
-            CallFailure::new("Events.ConnectionResource.ResourceNotFound", cause)
-        })
+        let missing = || CallFailure::new("Events.ConnectionResource.ResourceNotFound", no_connection(name));
+        self.connections.get(name).map(Some).ok_or_else(missing)
     }
 
     /// Adds OAuth's token if the connection has one, also to `secrets`.
@@ -124,7 +129,7 @@ impl HttpTask {
         let (query, members) = credentials.map_or((&nothing, &nothing), |given| (&given.query, &given.body));
         let uri = self.uri(endpoint, query)?;
         let (kind, body) = self.body(members)?;
-        let mut request = request(self.method.parse().map_err(invalid)?, uri, kind, body);
+        let mut request = request(self.method.to_ascii_uppercase().parse().map_err(invalid)?, uri, kind, body);
         set_idempotency_key(&mut request, operation_id);
         let headers = request.headers_mut();
         for (name, value) in self.headers.iter().flatten() {
@@ -187,6 +192,18 @@ impl HttpTask {
     }
 }
 
+fn connection_in(parameters: &Value) -> Option<&str> {
+    CONNECTION_PARAMETERS.iter().find_map(|name| parameters[name]["ConnectionArn"].as_str()).map(credentials::name_in)
+}
+
+fn no_connection(name: &str) -> String {
+    format!("the node's configuration has no table [workflows.connections.{name:.200}]")
+}
+
+fn not_allowed(url: &str) -> String {
+    format!("{url:.1000} is not among `http_allowed` in [workflows] of the node's configuration")
+}
+
 /// Whether a header belongs to the connection, or could confuse the server.
 pub(super) fn is_reserved(name: &HeaderName) -> bool {
     ["host", "content-length", "transfer-encoding", "connection", "upgrade", "te", "expect"].contains(&name.as_str())
@@ -195,12 +212,19 @@ pub(super) fn is_reserved(name: &HeaderName) -> bool {
 fn outcome(answer: &Response<Bytes>, secrets: &Secrets) -> Result<Value, CallFailure> {
     let status = answer.status();
     if !status.is_success() {
-        let mut cause = String::from_utf8_lossy(answer.body()).into_owned();
+        let mut cause = text::of(answer).unwrap_or_else(|_| String::from_utf8_lossy(answer.body()).into_owned());
         secrets.remove_from_cause(&mut cause);
         return Err(CallFailure::new(&format!("States.Http.StatusCode.{}", status.as_u16()), cause));
     }
-    let no_text = |why| CallFailure::unknown("States.Runtime", format!("the answer with {status} is no text: {why}"));
-    let mut body = json_or_text(text_of(answer).map_err(no_text)?);
+    let text = text::of(answer).map_err(|flaw| match flaw {
+        NoText::TooLong => {
+            CallFailure::unknown(DATA_LIMIT_EXCEEDED, format!("the answer unpacks to more than {DATA_BYTES_MAX} bytes"))
+        }
+        NoText::Unreadable(why) => {
+            CallFailure::unknown("States.Runtime", format!("the answer with {status} is no text: {why}"))
+        }
+    })?;
+    let mut body = json_or_text(text);
     let mut headers: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (name, value) in answer.headers() {
         headers.entry(name.as_str()).or_default().push(String::from_utf8_lossy(value.as_bytes()));
@@ -210,19 +234,4 @@ fn outcome(answer: &Response<Bytes>, secrets: &Secrets) -> Result<Value, CallFai
     secrets.remove_from_result(&mut body);
     let (code, text) = (status.as_u16(), status.canonical_reason());
     Ok(json!({ "Headers": headers, "ResponseBody": body, "StatusCode": code, "StatusText": text }))
-}
-
-fn text_of(answer: &Response<Bytes>) -> Result<String, String> {
-    let kind = answer.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    let (kind, body) = (kind.unwrap_or_default().to_ascii_lowercase(), answer.body());
-    if let Some(binary) = BINARY_TYPES.into_iter().find(|binary| kind.starts_with(binary) && !body.is_empty()) {
-        return Err(format!("its content type begins with {binary}"));
-    }
-    match str::from_utf8(body) {
-        Ok(text) => Ok(text.to_owned()),
-        Err(_) if kind.contains("iso-8859-1") && !kind.contains("iso-8859-15") => {
-            Ok(body.iter().copied().map(char::from).collect())
-        }
-        Err(_) => Err("it is not UTF-8".to_owned()),
-    }
 }

@@ -6,7 +6,7 @@
 //! | file | what |
 //! |------|------|
 //! | `lambda` | `lambda:invoke`, and a function's ARN as the resource |
-//! | `http_task`, `form` | `http:invoke`, and its queries and forms |
+//! | `http_task`, `form`, `text` | `http:invoke`, its queries and forms, and how its answers are read |
 //! | `credentials`, `secrets` | `[workflows.connections]`, and how their values stay out of answers |
 //! | `origins`, `client` | where a request may go, and how it gets there |
 
@@ -17,6 +17,7 @@ mod http_task;
 mod lambda;
 mod origins;
 mod secrets;
+mod text;
 
 use std::collections::BTreeMap;
 
@@ -81,7 +82,7 @@ fn set_idempotency_key(request: &mut Request<Bytes>, operation_id: &str) {
 }
 
 fn json_or_text(text: String) -> Value {
-    json::parse(&text).unwrap_or(Value::String(text))
+    json::parse(text.trim_start_matches('\u{feff}')).unwrap_or(Value::String(text))
 }
 
 fn invalid(why: impl std::fmt::Display) -> CallFailure {

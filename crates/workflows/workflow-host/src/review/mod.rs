@@ -4,13 +4,16 @@
 //! |--------|----|---------|
 //! | that no release of Quorate and no region of AWS has: a misspelled name, `.sync` on what has no job | an error | it can never run |
 //! | that AWS has, or may have by now, and Quorate has not | a warning | it can run with mocks, or on a path that is never taken |
+//! | whose action begins with a capital | a warning | it runs here, but not on AWS |
 //! | that this node's settings or the author's roles do not allow | a warning | settings and roles change |
 //!
 //! A name counts as misspelled only if a known name is close to it. The review is no part of the parser, so a stored definition stays valid.
 
+mod parameters;
+
 use quorate_aws::{Unknown, nearest};
 use quorate_states_language::definition::{Kind, Pattern, Resource};
-use quorate_states_language::execution::UNSUPPORTED;
+use quorate_states_language::execution::{Callee, UNSUPPORTED};
 use quorate_states_language::{Definition, Diagnostic};
 use quorate_stepfunctions::Review;
 
@@ -22,6 +25,19 @@ const AWS_SERVICES: &str = include_str!("aws-services.txt");
 /// The services that are not in the table of integrations, with their actions. Each accepts any pattern.
 const OWN: [(&str, &[&str]); 4] =
     [("http", &["invoke"]), ("lambda", &["invoke"]), ("quorate", &["commit", "txn"]), ("states", &["startExecution"])];
+/// The names that AWS's command line or IAM has for a service, where those in `aws-sdk:` are quite different.
+const OTHER_NAMES: [(&str, &str); 10] = [
+    ("ce", "costexplorer"),
+    ("cognito-idp", "cognitoidentityprovider"),
+    ("elbv2", "elasticloadbalancingv2"),
+    ("es", "elasticsearch"),
+    ("logs", "cloudwatchlogs"),
+    ("monitoring", "cloudwatch"),
+    ("s3api", "s3"),
+    ("states", "sfn"),
+    ("stepfunctions", "sfn"),
+    ("tag", "resourcegroupstaggingapi"),
+];
 /// A review ends after so many errors and warnings.
 const FINDINGS_MAX: usize = 100;
 /// No name of a service or an action is longer.
@@ -51,7 +67,12 @@ pub fn review(definition: &Definition) -> Review {
         let name = name_of(resource);
         match need_of(resource) {
             _ if review.errors.len() + review.warnings.len() >= FINDINGS_MAX => break,
-            Ok(_) => {}
+            Ok(_) => {
+                if let Some(meant) = spelling_on_aws(resource) {
+                    let message = format!("AWS has no {name}, though Quorate takes it. Did you mean {meant}?");
+                    warn(&mut review, "TASK_NOT_PORTABLE", message, Some(location));
+                }
+            }
             Err(Flaw::Wrong(advice)) => {
                 let message = format!("The resource provided arn:aws:states:::{name} is not recognized. {advice}");
                 review.errors.push(Diagnostic {
@@ -74,6 +95,7 @@ pub fn review(definition: &Definition) -> Review {
             warn(&mut review, "TASK_NOT_SUPPORTED", message, None);
         }
     }
+    parameters::check(definition, &mut review);
     review
 }
 
@@ -81,7 +103,7 @@ pub fn review(definition: &Definition) -> Review {
 pub(crate) async fn review_here(definition: &Definition, tasks: &NodeTasks, author: Option<&str>) -> Review {
     for (resource, _) in &definition.mentions {
         if let Resource::Service { service, .. } = resource
-            && let Some(service) = service.strip_prefix("aws-sdk:")
+            && let Some(service) = service.strip_prefix("aws-sdk:").or(Service::named(service).map(|known| known.sdk))
         {
             quorate_aws::unpack(service).await;
         }
@@ -99,6 +121,14 @@ pub(crate) async fn review_here(definition: &Definition, tasks: &NodeTasks, auth
             _ => break, // the cluster does not say which roles the author has
         };
         warn(&mut review, code, format!("{} will fail: {}", name_of(resource), failure.cause), Some(location));
+    }
+    for outline in definition.outlines() {
+        if review.errors.is_empty()
+            && Callee::of(outline.resource) == Callee::Http
+            && let Some(message) = tasks.http_obstacle(&outline.parameters)
+        {
+            warn(&mut review, "TASK_NOT_CONFIGURED", message, Some(&outline.location));
+        }
     }
     review
 }
@@ -150,9 +180,10 @@ fn need_of(resource: &Resource) -> Result<Need<'_>, Flaw> {
     }
     if !known.supported().any(|name| name == action) {
         let actions: Vec<_> = known.supported().chain(known.missing.iter().copied()).collect();
+        let differs_in_case = actions.iter().any(|name| name.eq_ignore_ascii_case(action));
         return Err(match quorate_aws::find(known.sdk, action) {
-            Ok(_) => suggestion(&format!("aws-sdk:{}:{action}", known.sdk)),
-            Err(_) => no_such_action(service, action, &actions),
+            Ok(operation) if !differs_in_case => suggestion(&format!("aws-sdk:{operation}")),
+            _ => no_such_action(service, action, &actions),
         });
     }
     match (pattern, known.job(action)) {
@@ -174,10 +205,29 @@ fn sdk_need<'a>(service: &'a str, action: &str, pattern: Pattern) -> Result<Need
         }
         Err(Unknown::Service { .. }) => {
             let renamed = Service::named(service).map(|known| known.sdk.to_owned()).filter(|sdk| !sdk.is_empty());
-            let name = renamed.or_else(|| nearest(service, AWS_SERVICES.split_whitespace()));
+            let name =
+                renamed.or_else(|| sdk_name_for(service)).or_else(|| nearest(service, AWS_SERVICES.split_whitespace()));
             Err(name.map_or(Flaw::Unsupported, |name| suggestion(&format!("aws-sdk:{name}:{action}"))))
         }
     }
+}
+
+/// The service that is meant by one of [`OTHER_NAMES`], or by a name of two letters, which is too short for [`nearest`].
+fn sdk_name_for(service: &str) -> Option<String> {
+    let names = || AWS_SERVICES.split_whitespace();
+    if names().any(|name| name == service) {
+        return None;
+    }
+    let other = OTHER_NAMES.iter().find(|(other, _)| *other == service).map(|(_, sdk)| *sdk);
+    let is_near = |name: &&str| (name.len(), service.len()) == (2, 2) && name.as_bytes()[0] == service.as_bytes()[0];
+    other.or_else(|| names().find(is_near)).map(str::to_owned)
+}
+
+/// The name of an `aws-sdk:` task whose action is spelled as in the API's reference.
+fn spelling_on_aws(resource: &Resource) -> Option<String> {
+    let Resource::Service { service, operation, .. } = resource else { return None };
+    let service = service.strip_prefix("aws-sdk:").filter(|_| operation.starts_with(char::is_uppercase))?;
+    quorate_aws::find(service, operation).ok().map(|operation| format!("aws-sdk:{operation}"))
 }
 
 fn no_such_service(service: &str, action: &str) -> Flaw {
@@ -186,8 +236,9 @@ fn no_such_service(service: &str, action: &str) -> Flaw {
     if let Some(known) = by_sdk_name {
         return suggestion(&format!("{}:{action}", known.name));
     }
-    if quorate_aws::find(service, action).is_ok() {
-        return suggestion(&format!("aws-sdk:{service}:{action}"));
+    let sdk = sdk_name_for(service).unwrap_or_else(|| service.to_owned());
+    if let Ok(operation) = quorate_aws::find(&sdk, action) {
+        return suggestion(&format!("aws-sdk:{operation}"));
     }
     if AWS_SERVICES.split_whitespace().any(|name| name == service) {
         return Flaw::Unsupported;
