@@ -8,6 +8,14 @@
 //! | `review` | the tasks of a definition that cannot run |
 //! | `tasks` | what tasks call: `web` (HTTP and Lambda), `aws` and `integrations` (AWS's services), `keys` (transactions), `locks`, `commit` (two-phase commit) |
 //!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! review shards
+//! tasks
+//! caller stores
+//! ```
+//!
 //! Workflows have a thread of their own, since a gateway's thread may have leases to renew. It starts when somebody in the cluster first
 //! uses them.
 

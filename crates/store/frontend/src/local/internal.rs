@@ -77,7 +77,7 @@ mod tests {
         }
         kv.apply(0, &Command::Delete(Delete { span: span.clone(), prev_kv: false }));
         let view = kv.view();
-        let counted = |from| changes(&view, &span, from).map(|(reached, events)| (reached, events.len()));
+        let counted = |from| changes(view, &span, from).map(|(reached, events)| (reached, events.len()));
         assert_eq!(counted(Revision(2)), Ok((Revision(3), 3000)));
         assert_eq!(counted(view.revision()), Err(Refused::Compacted));
     }
