@@ -12,7 +12,7 @@ use quorate_stepfunctions::{Exception, Need, Review, Right};
 use serde_json::Value;
 
 use crate::review::review_here;
-use crate::tasks::NodeTasks;
+use crate::tasks::{NodeTasks, call_of};
 
 pub(crate) struct Sender<'t> {
     tasks: &'t NodeTasks,
@@ -47,11 +47,6 @@ impl<'t> Sender<'t> {
             invocation_id,
         }
     }
-}
-
-/// The context of a task's requests. An author without a name wrote the definition while authentication was off.
-pub(crate) fn call_of(author: Option<&str>) -> Call {
-    Call { caller: author.map(Caller::named).unwrap_or_default(), ..Call::default() }
 }
 
 impl quorate_stepfunctions::Caller for Sender<'_> {

@@ -3,7 +3,9 @@
 //! | file | what |
 //! |------|------|
 //! | `stores` | internal keyspaces as the engine's shards |
-//! | `shards` | lists and adds shards, and chooses their nodes |
+//! | `placement` | the nodes of each shard |
+//! | `shards` | lists and adds shards |
+//! | `dispatch` | hands the engine's calls to the API or to `tasks` |
 //! | `caller` | the permissions of a request or a task |
 //! | `review` | the tasks of a definition that cannot run |
 //! | `tasks` | what tasks call: `web` (HTTP and Lambda), `aws` and `integrations` (AWS's services), `keys` (transactions), `locks`, `commit` (two-phase commit) |
@@ -11,15 +13,20 @@
 //! The layers of rooms, highest first:
 //!
 //! ```text
-//! review shards
+//! dispatch shards
+//! caller
+//! review
 //! tasks
-//! caller stores
+//! stores
+//! placement
 //! ```
 //!
 //! Workflows have a thread of their own, since a gateway's thread may have leases to renew. It starts when somebody in the cluster first
 //! uses them.
 
 mod caller;
+mod dispatch;
+mod placement;
 mod review;
 mod shards;
 mod stores;

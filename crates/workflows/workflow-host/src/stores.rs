@@ -32,7 +32,7 @@ impl Cluster for NodeCluster {
     }
 
     fn add<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), HerdError>> {
-        Box::pin(crate::shards::found(&self.frontend, name))
+        Box::pin(crate::placement::found(&self.frontend, name))
     }
 
     fn until_exists<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {

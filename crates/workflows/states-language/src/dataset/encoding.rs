@@ -38,7 +38,13 @@ impl Encoding {
             (Self::Ascii | Self::Windows1252, Err(error)) => error.into_bytes(),
         };
         *self = Self::Windows1252;
-        let special = |byte: u8| WINDOWS_1252.chars().nth(byte.checked_sub(0x80)?.into());
-        Ok(bytes.into_iter().map(|byte| special(byte).unwrap_or(byte.into())).collect())
+        Ok(from_windows_1252(&bytes))
     }
+}
+
+/// The text that these bytes are in Windows-1252.
+#[must_use]
+pub fn from_windows_1252(bytes: &[u8]) -> String {
+    let special = |byte: u8| WINDOWS_1252.chars().nth(byte.checked_sub(0x80)?.into());
+    bytes.iter().map(|&byte| special(byte).unwrap_or(byte.into())).collect()
 }

@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 
 use self::csv::Table;
 use self::document::Document;
+pub use self::encoding::from_windows_1252;
 use crate::json;
 
 /// The longest row, line or element of a file, and the largest item as JSON.

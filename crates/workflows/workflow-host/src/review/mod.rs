@@ -17,8 +17,8 @@ use quorate_states_language::execution::{Callee, UNSUPPORTED};
 use quorate_states_language::{Definition, Diagnostic};
 use quorate_stepfunctions::Review;
 
-use crate::tasks::NodeTasks;
 use crate::tasks::integrations::table::{SERVICES, Service};
+use crate::tasks::{Need, NodeTasks};
 
 /// The names of AWS's services in `aws-sdk:`, so that none is taken for a misspelling of another. Source: the `serviceId`s of botocore.
 const AWS_SERVICES: &str = include_str!("aws-services.txt");
@@ -42,16 +42,6 @@ const OTHER_NAMES: [(&str, &str); 10] = [
 const FINDINGS_MAX: usize = 100;
 /// No name of a service or an action is longer.
 const NAME_BYTES_MAX: usize = 100;
-
-/// What a task that Quorate has needs of a node's settings.
-#[derive(Clone, Copy)]
-pub(crate) enum Need<'a> {
-    Nothing,
-    Functions,
-    Origins,
-    /// The service with this name in `[workflows.aws]`.
-    Service(&'a str),
-}
 
 enum Flaw {
     /// With what to write instead.

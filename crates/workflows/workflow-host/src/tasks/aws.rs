@@ -15,9 +15,8 @@ use quorate_states_language::execution::CallFailure;
 use quorate_tls::ClientOptions;
 use serde_json::Value;
 
-use super::insist;
 use super::integrations::OpenDatasets;
-use crate::caller::call_of;
+use super::{call_of, insist};
 
 /// From this feature level on, all nodes keep the role of a task for its compensation.
 const ROLES_LEVEL: u32 = 10;

@@ -12,8 +12,7 @@ use quorate_postgres::{Committer, Engine, Failure, Outcome, TransactionId, keys_
 use quorate_states_language::execution::CallFailure;
 use serde_json::Value;
 
-use super::{RETRY_PAUSE, insist, keys};
-use crate::caller::call_of;
+use super::{RETRY_PAUSE, call_of, insist, keys};
 
 /// The engine, unless the cluster has no workflows yet.
 struct Executions(Option<Herd>);

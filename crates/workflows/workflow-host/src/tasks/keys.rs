@@ -9,8 +9,7 @@ use quorate_states_language::json::DATA_BYTES_MAX;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{insist, parameters};
-use crate::caller::call_of;
+use super::{call_of, insist, parameters};
 
 /// How many keys a `GetPrefix` returns at most.
 const KEYS_MAX: u64 = 10_000;

@@ -12,10 +12,9 @@ use quorate_kv::{LeaseId, Revision};
 use quorate_runtime::clock;
 use quorate_states_language::execution::CallFailure;
 
-use super::insist;
-use crate::caller::call_of;
+use super::{call_of, insist};
 
-pub(super) async fn lock(frontend: &Frontend, holder: LockHolder) -> Result<u64, CallFailure> {
+pub(crate) async fn lock(frontend: &Frontend, holder: LockHolder) -> Result<u64, CallFailure> {
     let (author, lease, name) = (call_of(holder.author.as_deref()), lease_of(&holder), Bytes::from(holder.name));
     let saying = Saying { owner: holder.execution_arn, since_ms: Some(clock::wall_ms()), ..Saying::default() };
     let value = serde_json::to_vec(&saying).expect("plain fields can be written").into();
@@ -29,7 +28,7 @@ pub(super) async fn lock(frontend: &Frontend, holder: LockHolder) -> Result<u64,
 }
 
 /// Needs no permission: an author who has lost it must not leave the lock behind.
-pub(super) async fn unlock(frontend: &Frontend, holder: LockHolder) -> Result<(), Error> {
+pub(crate) async fn unlock(frontend: &Frontend, holder: LockHolder) -> Result<(), Error> {
     let (call, lease) = (Call::of_node(), lease_of(&holder));
     // In another keyspace than the default one, the key would outlive its lease for a third of the term.
     let key = QueueRequest::lock(holder.name.as_bytes(), lease, Mode::Exclusive, Bytes::new()).key();

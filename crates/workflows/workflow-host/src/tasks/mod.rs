@@ -5,24 +5,22 @@ mod aws;
 mod commit;
 pub(crate) mod integrations;
 mod keys;
-mod locks;
+pub(crate) mod locks;
 mod web;
 
 use std::time::{Duration, Instant};
 
-use futures_util::future::BoxFuture;
-use quorate_frontend::{Error, Frontend};
-use quorate_herd::{Error as HerdError, FIRST_SHARD, Herd, Invocation, LockHolder, Spool, Tasks};
+use quorate_frontend::auth::Caller;
+use quorate_frontend::{Call, Error, Frontend};
+use quorate_herd::{Error as HerdError, FIRST_SHARD, Herd, Invocation};
 use quorate_node::config::WorkflowsConfig;
 use quorate_postgres::Committer;
 use quorate_states_language::definition::Resource;
-use quorate_states_language::execution::{CallFailure, Callee, Export, Reading, UNSUPPORTED};
+use quorate_states_language::execution::{CallFailure, Callee, UNSUPPORTED};
 use quorate_stepfunctions::Api;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::caller::Sender;
-use crate::review::Need;
 use crate::stores::{classified, until_exists};
 use aws::AwsTasks;
 pub(crate) use commit::watch_databases;
@@ -41,6 +39,16 @@ pub(crate) struct NodeTasks {
     committer: Committer,
     has_lambda_endpoint: bool,
     has_origins: bool,
+}
+
+/// What a task that Quorate has needs of a node's settings.
+#[derive(Clone, Copy)]
+pub(crate) enum Need<'a> {
+    Nothing,
+    Functions,
+    Origins,
+    /// The service with this name in `[workflows.aws]`.
+    Service(&'a str),
 }
 
 pub(crate) fn check(config: &WorkflowsConfig) -> Result<(), String> {
@@ -88,6 +96,37 @@ impl NodeTasks {
         }
     }
 
+    /// Runs a task that is no call of Step Functions itself.
+    pub async fn call(&self, invocation: Invocation) -> Result<Value, CallFailure> {
+        if invocation.role_arn.is_some() && self.is_signed(&invocation.resource) {
+            self.aws.permit_roles().await?;
+        }
+        let (service, operation) = match &invocation.resource {
+            Resource::Lambda(arn) => return self.web.call_function(&self.aws, arn, &invocation).await,
+            Resource::Activity(_) => ("activity", ""),
+            Resource::Service { service, operation, .. } => (service.as_str(), operation.as_str()),
+        };
+        if let Some(service) = service.strip_prefix("aws-sdk:").filter(|service| *service != "sfn") {
+            return self.aws.invoke(service, operation, &invocation).await;
+        }
+        if let (Some(service), Resource::Service { pattern, .. }) = (Service::named(service), &invocation.resource) {
+            return integrations::invoke(&self.aws, service, operation, *pattern, &invocation).await;
+        }
+        match (service, operation) {
+            ("http", "invoke") => self.web.invoke_http(&self.frontend, &invocation).await,
+            ("lambda", "invoke") => self.web.invoke_lambda(&self.aws, &invocation).await,
+            ("quorate", "txn") => keys::run(&self.frontend, &invocation).await,
+            ("quorate", "commit") => commit::run(&self.frontend, &self.committer, &invocation).await,
+            ("quorate", _) => {
+                Err(CallFailure::new("Quorate.Unsupported", "Quorate's own tasks are quorate:txn and quorate:commit"))
+            }
+            _ => {
+                let cause = format!("Quorate cannot call {service}:{operation}. Let a worker of an activity do it");
+                Err(CallFailure::new("Quorate.Unsupported", cause))
+            }
+        }
+    }
+
     /// Does the background work, until the future is dropped.
     pub async fn run(&self) {
         let create_decisions = async {
@@ -98,80 +137,9 @@ impl NodeTasks {
     }
 }
 
-impl Tasks for NodeTasks {
-    fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
-        Box::pin(async move {
-            if let Some(outcome) = self.api.invoke(&invocation, &Sender::author_of(self, &invocation)).await {
-                return outcome;
-            }
-            if invocation.role_arn.is_some() && self.is_signed(&invocation.resource) {
-                self.aws.permit_roles().await?;
-            }
-            let (service, operation) = match &invocation.resource {
-                Resource::Lambda(arn) => return self.web.call_function(&self.aws, arn, &invocation).await,
-                Resource::Activity(_) => ("activity", ""),
-                Resource::Service { service, operation, .. } => (service.as_str(), operation.as_str()),
-            };
-            if let Some(service) = service.strip_prefix("aws-sdk:").filter(|service| *service != "sfn") {
-                return self.aws.invoke(service, operation, &invocation).await;
-            }
-            if let (Some(service), Resource::Service { pattern, .. }) = (Service::named(service), &invocation.resource)
-            {
-                return integrations::invoke(&self.aws, service, operation, *pattern, &invocation).await;
-            }
-            match (service, operation) {
-                ("http", "invoke") => self.web.invoke_http(&self.frontend, &invocation).await,
-                ("lambda", "invoke") => self.web.invoke_lambda(&self.aws, &invocation).await,
-                ("quorate", "txn") => keys::run(&self.frontend, &invocation).await,
-                ("quorate", "commit") => commit::run(&self.frontend, &self.committer, &invocation).await,
-                ("quorate", _) => Err(CallFailure::new(
-                    "Quorate.Unsupported",
-                    "Quorate's own tasks are quorate:txn and quorate:commit",
-                )),
-                _ => {
-                    let cause = format!("Quorate cannot call {service}:{operation}. Let a worker of an activity do it");
-                    Err(CallFailure::new("Quorate.Unsupported", cause))
-                }
-            }
-        })
-    }
-
-    fn cancel_start(
-        &self,
-        invocation: Invocation,
-        arn: Option<String>,
-    ) -> BoxFuture<'_, Result<Option<String>, HerdError>> {
-        Box::pin(async move { self.api.cancel_start(&invocation, arn, &Sender::author_of(self, &invocation)).await })
-    }
-
-    fn await_job(&self, handle: String, author: Option<String>) -> BoxFuture<'_, Result<Value, CallFailure>> {
-        Box::pin(async move { integrations::await_job(&self.aws, &handle, author.as_deref()).await })
-    }
-
-    fn stop_job(&self, handle: String, author: Option<String>) -> BoxFuture<'_, Value> {
-        Box::pin(async move { integrations::stop_job(&self.aws, &handle, author.as_deref()).await })
-    }
-
-    fn read(&self, invocation: Invocation, reading: Reading) -> BoxFuture<'_, Result<Value, CallFailure>> {
-        Box::pin(async move { integrations::read(&self.aws, &invocation, &reading).await })
-    }
-
-    fn export(
-        &self,
-        invocation: Invocation,
-        export: Export,
-        spool: Spool,
-    ) -> BoxFuture<'_, Result<Value, CallFailure>> {
-        Box::pin(async move { integrations::export(&self.aws, &invocation, &export, &spool).await })
-    }
-
-    fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {
-        Box::pin(locks::lock(&self.frontend, holder))
-    }
-
-    fn unlock(&self, holder: LockHolder) -> BoxFuture<'_, Result<(), HerdError>> {
-        Box::pin(async { locks::unlock(&self.frontend, holder).await.map_err(classified) })
-    }
+/// The context of a task's requests. An author without a name wrote the definition while authentication was off.
+pub(crate) fn call_of(author: Option<&str>) -> Call {
+    Call { caller: author.map(Caller::named).unwrap_or_default(), ..Call::default() }
 }
 
 fn parameters<T: DeserializeOwned>(value: &Value) -> Result<T, CallFailure> {

@@ -33,7 +33,7 @@ use quorate_states_language::execution::{CallFailure, Export, JOB_MEMBER, Readin
 use serde_json::Value;
 
 use super::aws::{self, AwsTasks};
-pub(super) use jobs::{await_job, stop_job};
+pub(crate) use jobs::{await_job, stop_job};
 pub(super) use reader::OpenDatasets;
 use table::Service;
 
@@ -82,13 +82,13 @@ pub(super) async fn invoke(
 }
 
 /// Counts the dataset of a map run, or reads its next window.
-pub(super) async fn read(aws: &AwsTasks, invocation: &Invocation, reading: &Reading) -> Result<Value, CallFailure> {
+pub(crate) async fn read(aws: &AwsTasks, invocation: &Invocation, reading: &Reading) -> Result<Value, CallFailure> {
     let s3 = Integration::of_s3(aws, invocation).await?;
     s3.read(reading).await
 }
 
 /// Writes the results of a map run.
-pub(super) async fn export(
+pub(crate) async fn export(
     aws: &AwsTasks,
     invocation: &Invocation,
     export: &Export,

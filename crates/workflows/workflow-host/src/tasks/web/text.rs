@@ -15,13 +15,12 @@ use bytes::Bytes;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use http::Response;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName};
+use quorate_states_language::dataset::from_windows_1252;
 use quorate_states_language::json::DATA_BYTES_MAX;
 
 /// How the content types begin that are no text.
 const BINARY_TYPES: [&str; 4] = ["application/octet-stream", "image/", "video/", "audio/"];
 const WESTERN_CHARSETS: [&str; 4] = ["windows-1252", "cp1252", "iso-8859-1", "latin1"];
-/// What Windows-1252 has from 0x80 on. From 0xA0 on it is Unicode.
-const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
 pub(super) enum NoText {
     /// It unpacks to more than [`DATA_BYTES_MAX`].
@@ -68,10 +67,7 @@ fn decoded(body: &[u8], charset: Option<&str>) -> Result<String, String> {
     };
     match (str::from_utf8(unmarked), charset) {
         (Ok(text), _) => Ok(text.to_owned()),
-        (Err(_), Some(name)) if WESTERN_CHARSETS.contains(&name) => {
-            let special = |byte: u8| WINDOWS_1252.chars().nth(byte.checked_sub(0x80)?.into());
-            Ok(unmarked.iter().map(|&byte| special(byte).unwrap_or(byte.into())).collect())
-        }
+        (Err(_), Some(name)) if WESTERN_CHARSETS.contains(&name) => Ok(from_windows_1252(unmarked)),
         (Err(_), None) => Err("it is not UTF-8, and its content type names no charset".to_owned()),
         (Err(_), Some(_)) => Err("it is not UTF-8, and its charset is neither Windows-1252 nor ISO-8859-1".to_owned()),
     }

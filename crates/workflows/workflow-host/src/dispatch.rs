@@ -1,0 +1,58 @@
+//! Hands what the engine asks for to the API of Step Functions, with the author as its sender, or to the tasks.
+
+use futures_util::future::BoxFuture;
+use quorate_herd::{Error as HerdError, Invocation, LockHolder, Spool, Tasks};
+use quorate_states_language::execution::{CallFailure, Export, Reading};
+use serde_json::Value;
+
+use crate::caller::Sender;
+use crate::stores::classified;
+use crate::tasks::{NodeTasks, integrations, locks};
+
+impl Tasks for NodeTasks {
+    fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move {
+            if let Some(outcome) = self.api.invoke(&invocation, &Sender::author_of(self, &invocation)).await {
+                return outcome;
+            }
+            self.call(invocation).await
+        })
+    }
+
+    fn cancel_start(
+        &self,
+        invocation: Invocation,
+        arn: Option<String>,
+    ) -> BoxFuture<'_, Result<Option<String>, HerdError>> {
+        Box::pin(async move { self.api.cancel_start(&invocation, arn, &Sender::author_of(self, &invocation)).await })
+    }
+
+    fn await_job(&self, handle: String, author: Option<String>) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move { integrations::await_job(&self.aws, &handle, author.as_deref()).await })
+    }
+
+    fn stop_job(&self, handle: String, author: Option<String>) -> BoxFuture<'_, Value> {
+        Box::pin(async move { integrations::stop_job(&self.aws, &handle, author.as_deref()).await })
+    }
+
+    fn read(&self, invocation: Invocation, reading: Reading) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move { integrations::read(&self.aws, &invocation, &reading).await })
+    }
+
+    fn export(
+        &self,
+        invocation: Invocation,
+        export: Export,
+        spool: Spool,
+    ) -> BoxFuture<'_, Result<Value, CallFailure>> {
+        Box::pin(async move { integrations::export(&self.aws, &invocation, &export, &spool).await })
+    }
+
+    fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {
+        Box::pin(locks::lock(&self.frontend, holder))
+    }
+
+    fn unlock(&self, holder: LockHolder) -> BoxFuture<'_, Result<(), HerdError>> {
+        Box::pin(async { locks::unlock(&self.frontend, holder).await.map_err(classified) })
+    }
+}
