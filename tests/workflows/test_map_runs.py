@@ -10,11 +10,11 @@ import threading
 import uuid
 
 import pytest
-from rig import Cluster, until
+from rig import Cluster, RefusedError, until
 
 from .aws import Reply, Service
 from .datasets import BATCHES, CSV, Maps, check_streams
-from .states import StepFunctions, task
+from .states import StepFunctions, sequence, task
 
 TABLE = [{"a": "1", "b": "é€"}, {"a": "2", "b": "x\r\ny"}]
 TEXT = 'a,b\r\n1,é€\r\n2,"x\r\ny"\r\n\r\n'
@@ -165,6 +165,26 @@ def test_a_reader_outlasts_throttling_and_fetches_a_packed_object_twice_in_all(b
         assert maps.api.ended(execution)["status"] == "SUCCEEDED"
         assert maps.run_of(execution)["itemCounts"]["succeeded"] == 3500
         assert [request.headers["If-Match"] for request in service.requests] == [None, None, '"1"', '"1"']
+
+
+def test_a_machine_is_deleted_only_with_the_execution_that_still_writes_its_results(binary, folder):
+    with Service() as service:
+        service.replies += [Reply(503, b"<Error><Code>SlowDown</Code></Error>")] * 9
+        cluster = Cluster(binary, folder, 1, settings=f'[workflows.aws]\nendpoint = "{service.url}"').up()
+        until("the cluster streams", lambda: (cluster[0].metric("quorate_feature_level") or 0) >= 10)
+        api, config = StepFunctions(cluster), {"Mode": "DISTRIBUTED", "ExecutionType": "STANDARD"}
+        naps = {"ProcessorConfig": config, "StartAt": "Nap", "States": {"Nap": {"Type": "Wait", "Seconds": 600, "End": True}}}
+        machine = api.create("naps", sequence({"Type": "Map", "ItemProcessor": naps, "ResultWriter": Maps(api, None, "b").writer()}))
+        execution = api.begin(machine, "run", [1])
+        api.call("StopExecution", executionArn=execution)
+        assert api.ended(execution)["status"] == "ABORTED"
+        api.call("DeleteStateMachine", stateMachineArn=machine)
+        assert api.call("DescribeStateMachine", stateMachineArn=machine)["status"] == "DELETING"
+        service.replies[:] = [Reply()] * 9
+        until("the machine is gone", lambda: not api.call("ListStateMachines")["stateMachines"])
+        assert service.requests[-1].target.endswith("/manifest.json")
+        with pytest.raises(RefusedError, match="ExecutionDoesNotExist"):
+            api.call("DescribeExecution", executionArn=execution)
 
 
 def peak_mib(binary, folder, moto, rows: int, **fields) -> int:

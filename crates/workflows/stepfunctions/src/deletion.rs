@@ -3,7 +3,8 @@
 //! 1. One change marks the machine as `DELETING` and leaves a note under `deleting/`. From then on nothing is added to it or started.
 //! 2. Its running executions are stopped.
 //! 3. When none runs any more, its executions are forgotten, which frees their names for a new machine with the same ARN.
-//! 4. Its schedules, aliases and versions are deleted, some at a time, and with the last ones the machine and the note.
+//!    One that has ended may have calls left, such as that of a `ResultWriter`. It stays until a later round.
+//! 4. When none is left, its schedules, aliases and versions are deleted, some at a time, and with the last ones the machine and the note.
 //!
 //! The request does what it can at once, which is all of it for a small machine that is idle. The node that leads does the rest. Every
 //! step may be repeated by any node. A start that read the machine before step 1 may come after step 3; its execution has its own copy of
@@ -128,6 +129,10 @@ impl Api {
         let Some(mut machine) = self.doomed_machine(arn).await?.filter(|machine| machine.value.id == id) else {
             return Ok(false);
         };
+        let (left, _) = self.herd.executions(&[id], &Filter::default(), None, 1).await?;
+        if !left.is_empty() {
+            return Ok(false);
+        }
         let schedules = self.read_many::<Schedule>(&key::schedule(arn, ""), None, PARTS_MAX).await?;
         let aliases = self.read_many::<Alias>(&key::alias(arn, ""), None, PARTS_MAX).await?;
         let versions = self.read_many::<Version>(&key::versions(arn), None, PARTS_MAX).await?;
