@@ -131,7 +131,7 @@ def test_another_node_completes_the_change_after_the_death_of_the_one_that_began
         until("the change has begun", lambda: "@workflows-3" in cluster[0].request("GET /v1/keyspaces").text)
         cluster[2].kill()
 
-    # The dead node is still in service, so it is among the founders of the further shard.
+    # Only two nodes are left, so the dead one is among the founders of the further shard.
     assert len(shards(cluster, "reshard", "--shards", 6)["shards"]) == 6
     for name in all_names:
         api.begin(held, name)

@@ -1,22 +1,27 @@
 //! Which nodes the shards of the engine are on, and which a new one gets.
 
+use std::time::Duration;
+
 use quorate_control::swami::{Answer, Command, NewKeyspace, Refusal, Replication, State};
 use quorate_frontend::{Error, Frontend};
 use quorate_herd::{Error as HerdError, shard_name};
 use quorate_model::NodeId;
+use quorate_node::membership::{Membership, RosterEntry, Standing};
+use quorate_runtime::clock;
 
 /// On how many nodes a shard is, if the cluster has that many.
 const NODE_COUNT: usize = 3;
+/// After this time without a word from gossip, a configured node counts as down.
+const UNKNOWN_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Asks for the keyspace of a further shard, unless it exists. Its head is a node that heads the fewest shards, and its other members are
-/// in the fewest.
+/// Asks for the keyspace of a further shard, unless it exists.
 pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), HerdError> {
     if frontend.internals.existing(name).is_some() {
         return Ok(()); // so a node that starts again does not depend on the `_system` log
     }
     let unavailable = |error: Error| HerdError::Unavailable(error.to_string());
     let state = frontend.topology.newest_state().await.map_err(unavailable)?;
-    let mut nodes: Vec<_> = in_service(&state).collect();
+    let nodes: Vec<_> = in_service(&state).collect();
     if state.keyspaces.values().any(|keyspace| keyspace.name == name) {
         return Ok(());
     }
@@ -24,11 +29,9 @@ pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), HerdErr
         return Err(HerdError::Refused("no node is in service".to_owned()));
     }
     let chains: Vec<_> = chains(&state).map(|(_, _, members)| members).collect();
-    let headed = |node: &NodeId| chains.iter().filter(|members| members.first() == Some(node)).count();
-    let held = |node: &NodeId| chains.iter().filter(|members| members.contains(node)).count();
-    nodes.sort_by_key(|node| (headed(node), held(node)));
-    nodes[1..].sort_by_key(held);
-    nodes.truncate(NODE_COUNT);
+    let roster = frontend.membership.as_ref().map(Membership::roster).unwrap_or_default();
+    let down: Vec<_> = roster.iter().filter(|(_, entry)| is_down(entry)).map(|(node, _)| node).collect();
+    let mut nodes = choose(nodes, &chains, &down);
     // The swami turns the nodes of an internal keyspace to the left, once for each keyspace that there has been.
     let earlier = (1..).take_while(|number| state.keyspaces.contains_key(number) || state.was_deleted(*number));
     let turn = earlier.count() % nodes.len();
@@ -39,6 +42,25 @@ pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), HerdErr
         Answer::Refused(Refusal::Mounted(_)) => Ok(()), // another node was faster
         Answer::Refused(refusal) => Err(HerdError::Refused(format!("the shard {name} cannot be created: {refusal}"))),
         _ => Ok(()),
+    }
+}
+
+/// The members of a new shard, out of at least one node. Its head is a node that heads the fewest shards, and its other members are in
+/// the fewest. A node that is down has lost its places in the chains, which would make it the first choice. It is the last.
+fn choose(mut nodes: Vec<NodeId>, chains: &[&[NodeId]], down: &[NodeId]) -> Vec<NodeId> {
+    let headed = |node: &NodeId| chains.iter().filter(|members| members.first() == Some(node)).count();
+    let held = |node: &NodeId| chains.iter().filter(|members| members.contains(node)).count();
+    nodes.sort_by_key(|node| (down.contains(node), headed(node), held(node)));
+    nodes[1..].sort_by_key(|node| (down.contains(node), held(node)));
+    nodes.truncate(NODE_COUNT);
+    nodes
+}
+
+fn is_down(entry: &RosterEntry) -> bool {
+    match entry.standing {
+        Standing::Alive | Standing::Suspected => false,
+        Standing::Dead | Standing::Left => true,
+        Standing::Unknown => clock::now().since(entry.news_at) > UNKNOWN_TIME_MAX,
     }
 }
 
@@ -53,4 +75,19 @@ pub(crate) fn chains(state: &State) -> impl Iterator<Item = (String, u32, &[Node
 
 pub(crate) fn in_service(state: &State) -> impl Iterator<Item = NodeId> {
     state.nodes.iter().filter(|(_, node)| node.is_in_service()).map(|(node, _)| *node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_down_is_chosen_only_for_want_of_others() {
+        let nodes = |numbers: &[u32]| Vec::from_iter(numbers.iter().copied().map(NodeId));
+        let (first, second) = (nodes(&[1, 2, 3]), nodes(&[2, 3]));
+        let chosen = |down: &[u32]| choose(nodes(&[1, 2, 3, 4, 5]), &[&first, &second], &nodes(down));
+        assert_eq!(chosen(&[]), nodes(&[4, 5, 1]));
+        assert_eq!(chosen(&[4, 5]), nodes(&[3, 1, 2]));
+        assert_eq!(chosen(&[3, 4, 5]), nodes(&[1, 2, 4]));
+    }
 }
