@@ -21,34 +21,55 @@ use crate::{Error, Herd};
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How many executions take their step at once.
 const AT_ONCE: usize = 32;
+/// After how many failed rounds in a row the head warns, and after how many more again. A change of head fails fewer.
+const FAILED_ROUNDS_MAX: usize = 6;
+const ROUNDS_BETWEEN_WARNINGS: usize = 720;
+
+/// What one pass over a shard has done.
+#[derive(Default)]
+pub(crate) struct Round {
+    /// How many executions it has indexed.
+    pub count: usize,
+    /// The last execution whose step has failed, and why.
+    pub failure: Option<(Id, Error)>,
+}
 
 impl Herd {
     pub(crate) async fn backfill_regularly(&self, shard: &Shard) {
+        let (index, mut failed_rounds) = (shard.index, 0);
         loop {
             sleep(INTERVAL).await;
-            match self.backfill(shard).await {
-                Ok(0) => {}
-                Ok(count) => tracing::info!("indexed {count} executions of shard {} of the workflows", shard.index),
-                Err(error) => tracing::debug!("executions stay without indexes until the next round: {error}"),
+            // A shard that cannot be read is no news about its executions.
+            let Ok(Round { count, failure }) = self.backfill(shard).await else { continue };
+            if count > 0 {
+                tracing::info!("indexed {count} executions of shard {index} of the workflows");
+            }
+            failed_rounds = if failure.is_some() { failed_rounds + 1 } else { 0 };
+            if let Some((id, error)) = failure.filter(|_| failed_rounds % ROUNDS_BETWEEN_WARNINGS == FAILED_ROUNDS_MAX)
+            {
+                tracing::warn!(
+                    "executions in shard {index} of the workflows get no indexes, so searches are slower; one is {id}: {error}"
+                );
             }
         }
     }
 
-    /// Returns how many executions it has indexed. One that fails does not keep the others from it.
-    pub(crate) async fn backfill(&self, shard: &Shard) -> Result<usize, Error> {
+    /// One execution that fails does not keep the others from their indexes.
+    pub(crate) async fn backfill(&self, shard: &Shard) -> Result<Round, Error> {
+        let (mut span, mut round) = (layout::unindexed_summaries(), Round::default());
         if self.0.cluster.level() < THIRD_VERSION_LEVEL {
-            return Ok(0);
+            return Ok(round);
         }
-        let (mut span, mut count) = (layout::unindexed_summaries(), 0);
         loop {
             let began = Instant::now();
             let some = shard.range(Range { keys_only: true, ..first_of(span.clone(), AT_ONCE) }).await?;
-            let Some(last) = some.last() else { return Ok(count) };
+            let Some(last) = some.last() else { return Ok(round) };
             let steps = some.iter().map(|kv| self.step(Id::at_end(&kv.key), Arc::new(|_, _| Ok(()))));
-            for stepped in join_all(steps).await {
+            let outcomes = join_all(steps).await;
+            for (kv, stepped) in some.iter().zip(outcomes) {
                 match stepped {
-                    Ok(stepped) => count += usize::from(stepped.is_some()),
-                    Err(error) => tracing::debug!("an execution stays without indexes until the next round: {error}"),
+                    Ok(stepped) => round.count += usize::from(stepped.is_some()),
+                    Err(error) => round.failure = Some((Id::at_end(&kv.key), error)),
                 }
             }
             span = layout::after(&last.key, &span);

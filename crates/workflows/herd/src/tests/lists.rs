@@ -89,7 +89,7 @@ async fn counted(herd: &Herd, group: Option<&str>, filter: &Filter) -> Tally {
 async fn backfill(herd: &Herd) -> usize {
     let mut count = 0;
     for shard in herd.shards().await.expect("the store answers") {
-        count += herd.backfill(shard).await.expect("the store answers");
+        count += herd.backfill(shard).await.expect("the store answers").count;
     }
     count
 }
@@ -274,6 +274,21 @@ async fn executions_of_an_earlier_level_are_listed_before_during_and_after_the_b
         assert!(keys_read(&cluster) <= 4);
         assert_eq!(backfill(&herd).await, left);
     }
+}
+
+#[tokio::test]
+async fn the_backfill_names_an_execution_that_it_cannot_read_and_indexes_the_others() {
+    let (cluster, herd) = idle_engine(OLD_LEVEL);
+    for name in 0..10 {
+        start(&herd, name, &sequence(&[json!({ "Type": "Pass" })])).await;
+    }
+    let damaged = herd.load(&arn(3)).await.expect("the store answers").expect("it has started");
+    let (shard, damage) = (herd.shard_with(&damaged), crate::store::put(crate::layout::record(damaged.id), "{"));
+    shard.write(Vec::new(), vec![damage]).await.expect("the store answers");
+    cluster.set_level(THIRD_VERSION_LEVEL);
+    assert_eq!(backfill(&herd).await, 9);
+    let round = herd.backfill(shard).await.expect("the store answers");
+    assert_eq!((round.count, round.failure.map(|(id, _)| id)), (0, Some(damaged.id)));
 }
 
 #[tokio::test]
