@@ -24,7 +24,6 @@ const CALLS = [
   ["formatNumber", "invalid pictures", (_, picture) => picture === "#0#"],
   ["formatNumber", "irregular groups", (value, picture) => picture === "#,##,##0" && Math.abs(value) < 1e5],
   ["parseInteger", "hexadecimal integers", (text) => /^0x/.test(text)],
-  ["substring", "huge arguments", (_, start, length) => Math.abs(start) + Math.abs(length ?? 0) >= 2 ** 63],
   ["fromMillis", "huge arguments", (at) => Math.abs(at) > 8e15],
   ["substring", "fractions of positions", (_, start, length) => start % 1 !== 0 && length !== undefined],
   ["spread", "nested arrays", (items) => Array.isArray(items) && items.some(Array.isArray)],

@@ -21,8 +21,11 @@ const NAMES: &str = "abs append assert average base64decode base64encode boolean
     replace reverse round shuffle sift single sort split spread sqrt string substring substringAfter substringBefore sum toMillis \
     trim type uppercase zip";
 
+/// No text is this long.
+const POSITION_MAX: f64 = 1e15;
+
 /// The library's functions that replacements call, with `__library_` before their names.
-const ORIGINALS: [&str; 13] = [
+const ORIGINALS: [&str; 14] = [
     "contains",
     "count",
     "exists",
@@ -35,6 +38,7 @@ const ORIGINALS: [&str; 13] = [
     "replace",
     "round",
     "split",
+    "substring",
     "type",
 ];
 
@@ -44,7 +48,7 @@ pub(crate) type Native = fn(&[JValue]) -> Result<JValue, String>;
 /// The name of a function, and its definition.
 pub(crate) struct Replacement(&'static str, &'static str);
 
-static REPLACEMENTS: [Replacement; 13] = [
+static REPLACEMENTS: [Replacement; 14] = [
     Replacement("clone", "function($value)<(oa)-:o> { $value }"),
     Replacement("decodeUrl", "function($text)<s-:s> { $__decode_url($text) }"),
     Replacement("decodeUrlComponent", "function($text)<s-:s> { $__decode_component($text) }"),
@@ -71,6 +75,13 @@ static REPLACEMENTS: [Replacement; 13] = [
                 $__library_count($items) = 0 ? $first
                     : $__library_exists($first) ? $__library_reduce($items, $step, $first) : $__library_reduce($items, $step)
             )
+        }",
+    ),
+    Replacement(
+        "substring",
+        "function($text, $start, $length)<s-nn?:s> {
+            $__library_exists($length) ? $__library_substring($text, $__position($start), $__position($length))
+                : $__library_substring($text, $start)
         }",
     ),
     Replacement("trim", "function($text)<s-:s> { $__trim($text) }"),
@@ -148,9 +159,8 @@ pub(crate) fn evaluator(mut context: Context) -> Evaluator {
     let instant = Evaluator::new().evaluate(&millis, &JValue::Undefined).expect("$millis takes no arguments");
     context.bind("__instant".into(), instant);
     let mut evaluator = Evaluator::with_context(context);
-    for (name, native) in
-        patterns::NATIVES.into_iter().chain(urls::NATIVES).chain([("__trim", trim as Native), ("__finite", finite)])
-    {
+    let own = [("__trim", trim as Native), ("__finite", finite), ("__position", position)];
+    for (name, native) in patterns::NATIVES.into_iter().chain(urls::NATIVES).chain(own) {
         let call = move |arguments: &[JValue]| native(arguments).map_err(EvaluatorError::EvaluationError);
         evaluator.register_fn(name, call).expect("the library has none of these names");
     }
@@ -163,6 +173,14 @@ fn finite(arguments: &[JValue]) -> Result<JValue, String> {
         Some(JValue::Number(number)) if !number.is_finite() => Err(format!("D1001: Number out of range: {number}")),
         value => Ok(value.cloned().unwrap_or(JValue::Undefined)),
     }
+}
+
+/// The library adds two positions, which would overflow near 2^63.
+fn position(arguments: &[JValue]) -> Result<JValue, String> {
+    Ok(match arguments.first() {
+        Some(JValue::Number(number)) => JValue::Number(number.clamp(f64::MIN, POSITION_MAX)),
+        value => value.cloned().unwrap_or(JValue::Undefined),
+    })
 }
 
 /// JSONata takes only four characters for white space.

@@ -60,6 +60,10 @@ pub const CASES: &[(&str, &str)] = &[
         "{% [$hash('', 'MD5'), $length($uuid()), $random(7) = $random(7)] %}",
         r#"["d41d8cd98f00b204e9800998ecf8427e",36,true]"#,
     ),
+    (
+        "{% [$substring('abc', 1, 1e19), $substring('abc', 1e19, 1), $substring('abc', -1e19, 1e19)] %}",
+        r#"["bc","","abc"]"#,
+    ),
     ("{% $w %}", "The JSONata expression '$w' specified for the field 'Output/x' returned nothing (undefined)."),
     ("{% 1 + 'a' %}", "threw an error during evaluation. T2002"),
     ("{% $reduce([1..60], function($a, $b) { {'a': $a, 'b': $a} }, 1) %}", "The result has more than"),
