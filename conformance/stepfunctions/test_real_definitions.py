@@ -43,6 +43,5 @@ def test_most_public_definitions_use_only_tasks_that_can_run(binary, folder, pyt
 
     assert not can_run("eks:call")
     missing = {resource for resource in set().union(*(resources for _, resources in rows)) if not can_run(resource)}
-    without_maps = share(missing | {"map-s3:ItemReader", "map-s3:ResultWriter"})
-    print(f"{share(missing):.1%} can run, {without_maps:.1%} without a Map on S3. Missing: {sorted(missing)}")
+    print(f"{share(missing):.1%} can run. Missing: {sorted(missing)}")
     assert share(missing) >= SHARE_MIN
