@@ -13,6 +13,7 @@ import subprocess
 
 import pytest
 from rig import ROOT, Dev, Process
+from rig.moto import Moto
 from rig.programs import locked
 
 from .pages import PAGES, commands, fences, name_of
@@ -93,11 +94,12 @@ def case(page):
 
 
 @pytest.mark.parametrize("page", [case(page) for page in PAGES if has_examples(page)])
-def test_the_commands_do_what_the_page_says(binary, folder, page, request):
+def test_the_commands_do_what_the_page_says(binary, folder, page):
     examples = [command for command in commands(page) if command.fence != "sh no-test"]
     if "moto_server" in page.read_text():
+        moto = Moto()
         for command in examples:
-            command.text = command.text.replace(MOTO, request.getfixturevalue("moto").url)
+            command.text = command.text.replace(MOTO, moto.url)
     dev_flags = [flag for command in examples if command.fence == "sh dev" for flag in shlex.split(command.text, comments=True)[2:]]
     runs = [command for command in examples if command.fence != "sh dev" and not command.missing()]
     with other_ports_of(page):
