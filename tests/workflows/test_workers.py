@@ -103,7 +103,7 @@ def test_an_async_function_is_cancelled_with_its_task(api, cluster):
         worker = quorate.aio.Worker(quorate.aio.Client(cluster.endpoints), heartbeat=0.1)
         seen = asyncio.Queue()
 
-        @worker.activity("quick")
+        @worker.activity
         async def quick(*_):
             return 7
 
@@ -170,8 +170,8 @@ def test_a_worker_outlives_its_node(api, client, cluster):
     machine = api.create("steady", sequence(*[task("steady")] * 3), "steady")
     worker = quorate.Worker(client)
 
-    @worker.activity("steady")
-    def count(data, _):
+    @worker.activity
+    def steady(data, _):
         if data["n"] == 1:
             cluster[0].kill()
         return {"n": data["n"] + 1}

@@ -14,7 +14,7 @@ import ssl
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import election
 from .client import Client as BlockingClient
@@ -28,7 +28,7 @@ from .renewal import Renewed
 from .txn import Compare, Operation, Outcome
 from .watch import Change
 from .watch import Watch as BlockingWatch
-from .worker import Task
+from .worker import Task, name_of
 from .worker import Worker as BlockingWorker
 
 if TYPE_CHECKING:
@@ -298,8 +298,19 @@ class Worker:
         self._worker = BlockingWorker(client._client, concurrency=concurrency, heartbeat=heartbeat, name=name)
         self._loop: asyncio.AbstractEventLoop
 
-    def activity(self, name: str) -> Callable[[F], F]:
-        """A decorator. The function gets the input and the `Task` of each task of the activity, and returns its result."""
+    @overload
+    def activity(self, name: str) -> Callable[[F], F]: ...
+
+    @overload
+    def activity(self, name: F) -> F: ...
+
+    def activity(self, name: str | F) -> Callable[[F], F] | F:
+        """A decorator. The function gets the input and the `Task` of each task of the activity, and returns its result.
+
+        Without a name, as `@worker.activity`, the activity has the name of the function.
+        """
+        if not isinstance(name, str):
+            return self.activity(name_of(name))(name)
 
         def register(function: F) -> F:
             async def supervise(data: Any, task: Task) -> Any:

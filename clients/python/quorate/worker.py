@@ -2,6 +2,7 @@
 
 One thread waits for tasks, two send reports, and each function runs on a thread of its own. A request with results also asks for the next
 tasks. Any report confirms a task, so one that runs for 100 ms gets a heartbeat; a task without a report is offered again after 5 s.
+While a request with reports is overdue, `Standby` keeps the tasks alive at other nodes.
 
 | the function | the task | may it have had an effect? |
 | --- | --- | --- |
@@ -25,11 +26,12 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 from .client import EXCHANGE_PATH, Client
 from .errors import Error, Unreachable, error_of, refusal
 from .node import ANSWER_WITHIN_S
+from .standby import Standby
 
 #: How long a node holds a request without reports, in seconds. A stop waits for that request, so that no task is left with it.
 POLL_WAIT_S = 2.0
@@ -37,6 +39,8 @@ POLL_WAIT_S = 2.0
 CONFIRM_AFTER_S, EARLY_MAX_S, OUTAGE_PAUSE_S = 0.1, 0.05, 0.25
 #: How many requests with reports may be under way.
 REQUESTS_MAX = 2
+#: When such a request is overdue, in seconds.
+OVERDUE_AFTER_S = 0.5
 #: The limits of a node on one request, and on one report.
 TASKS_MAX, REPORTS_MAX = 64, 256
 OUTPUT_BYTES_MAX, ERROR_CHARS_MAX, CAUSE_CHARS_MAX, NAME_CHARS_MAX = 256 << 10, 256, 32_768, 80
@@ -104,12 +108,25 @@ class Worker:
         # How many tasks the requests under way ask for, and how many results they carry. Those have given up their room.
         self._asked_count = 0
         self._ending_count = 0
+        # When each request with reports that is under way was sent, the oldest first.
+        self._sent_at: list[float] = []
         self._is_stopping = False
         self._is_outage_told = False
         self._refusal: Error | None = None
 
-    def activity(self, name: str) -> Callable[[F], F]:
-        """A decorator. The function gets the input and the `Task` of each task of the activity with this name or ARN, and returns its result."""
+    @overload
+    def activity(self, name: str) -> Callable[[F], F]: ...
+
+    @overload
+    def activity(self, name: F) -> F: ...
+
+    def activity(self, name: str | F) -> Callable[[F], F] | F:
+        """A decorator. The function gets the input and the `Task` of each task of the activity with this name or ARN, and returns its result.
+
+        Without a name, as `@worker.activity`, the activity has the name of the function.
+        """
+        if not isinstance(name, str):
+            return self.activity(name_of(name))(name)
 
         def register(function: F) -> F:
             if inspect.iscoroutinefunction(function):
@@ -127,11 +144,14 @@ class Worker:
         if not self._functions:
             raise ValueError("give the worker an activity")
         threads = [threading.Thread(target=work, daemon=True) for work in [self._poll] + [self._report] * REQUESTS_MAX]
+        has_ended = threading.Event()
         with _on_first_signal(self.stop):
+            threading.Thread(target=self._stand_by, args=[has_ended], daemon=True).start()
             for thread in threads:
                 thread.start()
             for thread in threads:
                 thread.join()
+        has_ended.set()
         if self._refusal:
             raise self._refusal
 
@@ -164,7 +184,22 @@ class Worker:
                 self._ending_count += sum(is_result for _, is_result, _ in reports)
                 tasks_max = self._room()
                 self._asked_count += tasks_max
+                sent_at = time.monotonic()
+                self._sent_at.append(sent_at)
             self._exchange(reports, tasks_max)
+            with self._changed:
+                self._sent_at.remove(sent_at)
+
+    def _stand_by(self, has_ended: threading.Event) -> None:
+        standby, pause = Standby(self._client), OVERDUE_AFTER_S
+        while self._client.node_count > 1 and not has_ended.wait(pause):
+            with self._changed:
+                pause = OVERDUE_AFTER_S - (time.monotonic() - self._sent_at[0] if self._sent_at else 0)
+                if pause > 0:
+                    continue
+                reports = [{"taskToken": it.token} for it in self._open.values() if not it.task.cancelled.is_set()]
+            standby.send([json.dumps({"reports": reports[at : at + REPORTS_MAX]}).encode() for at in range(0, len(reports), REPORTS_MAX)])
+            pause = max(self._heartbeat, OVERDUE_AFTER_S)
 
     def _wait_until_due(self) -> bool:
         """Returns False when there will be no further report."""
@@ -264,6 +299,14 @@ class Worker:
             elif it.due is not None:
                 it.due = time.monotonic()
             self._changed.notify_all()
+
+
+def name_of(function: object) -> str:
+    """The name of the activity of a function that was given none."""
+    name = getattr(function, "__name__", "")
+    if not callable(function) or not name.isidentifier():
+        raise TypeError('give the activity a name, as in `@worker.activity("charge")`')
+    return name
 
 
 def _result_of(it: _Open) -> dict[str, str]:

@@ -20,6 +20,9 @@ class Cluster:
         self.holders: dict[str, str] = {}
         self.fence = 0
         self.takes_ids = True
+        #: The tokens of the tasks that wait for a worker, and the reports of workers.
+        self.tasks: list[str] = []
+        self.reports: list[dict[str, str]] = []
         self.nodes = [Node(self) for _ in range(count)]
 
     @property
@@ -38,7 +41,15 @@ class Cluster:
                 return self.key(method, path, headers.get("Idempotency-Key"), body)
             if path.startswith("/v1/locks/"):
                 return self.lock(method, path, body)
+            if path == "/v1/tasks/exchange":
+                return self.exchange(json.loads(body))
         return 200, b'{"is": "done"}'
+
+    def exchange(self, request: dict[str, Any]) -> tuple[int, bytes]:
+        self.reports += request["reports"]
+        tokens = [self.tasks.pop() for _ in self.tasks[: request.get("maxTasks", 0)]]
+        tasks = [{"activity": 0, "taskToken": token, "operationId": token, "input": "{}", "redelivered": False} for token in tokens]
+        return 200, json.dumps({"receipts": ["accepted"] * len(request["reports"]), "tasks": tasks}).encode()
 
     def key(self, method: str, path: str, operation_id: str | None, body: bytes) -> tuple[int, bytes]:
         if method == "GET":

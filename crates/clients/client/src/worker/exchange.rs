@@ -114,6 +114,11 @@ impl Link {
         }
     }
 
+    /// Asks one node, and does not read its answer.
+    pub async fn is_served(&self, endpoint: &str, request: &Request) -> bool {
+        self.ask(endpoint, request).await.is_ok()
+    }
+
     async fn ask(&self, endpoint: &str, request: &Request) -> Result<Answer, Setback> {
         if !self.has_route(endpoint).await? {
             return self.ask_earlier_release(endpoint, request).await;

@@ -14,6 +14,7 @@
 
 mod exchange;
 mod shift;
+mod standby;
 mod task;
 
 use std::pin::Pin;
@@ -145,7 +146,7 @@ impl Worker {
         Self { heartbeat, ..self }
     }
 
-    /// How long a node may take to answer before the next one is asked. Default: 5 s.
+    /// How long a node may take to answer before it is given up for the next one. Heartbeats do not wait for that. Default: 5 s.
     pub fn timeout(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }

@@ -8,6 +8,7 @@
 //! | a function returns | report that, and ask for a task in its place |
 //! | the receipt of a heartbeat is `gone` | cancel the task; it keeps its room until its function returns |
 //! | a receipt is `unknown` | report again |
+//! | a request with reports is overdue | keep waiting for it, and send heartbeats for all tasks through the [`Standby`] |
 //! | a stop, or a refusal | drop the poll, ask for no more tasks, and end when all are reported |
 //!
 //! No report waits for others. Those that are due together share a request, so requests grow with the load.
@@ -22,6 +23,7 @@ use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 use super::exchange::{Answer, Assignment, Link, OUTAGE_PAUSE, Receipt, Report, Request};
+use super::standby::Standby;
 use super::task::OUTPUT_BYTES_MAX;
 use super::{Event, Failure, Outcome, Task, Worker};
 use crate::Error;
@@ -32,6 +34,8 @@ const CONFIRM_AFTER: Duration = Duration::from_millis(100);
 const EARLY_MAX: Duration = Duration::from_millis(50);
 /// How many requests with reports may be under way.
 const REQUESTS_MAX: usize = 4;
+/// When such a request is overdue.
+const OVERDUE_AFTER: Duration = Duration::from_millis(500);
 /// The limits of a node on one request.
 const TASKS_MAX: usize = 64;
 const REPORTS_MAX: usize = 256;
@@ -46,6 +50,9 @@ pub(super) struct Shift {
     /// The token of each function that runs.
     tokens: HashMap<task::Id, Arc<str>>,
     requests: JoinSet<(Sent, Result<Answer, Error>)>,
+    /// When each of `requests` is overdue, or is so again.
+    overdue: HashMap<task::Id, Instant>,
+    standby: Standby,
     poll: JoinSet<Result<Answer, Error>>,
     /// How many tasks the poll asks for, and how many the other requests do.
     polled_count: usize,
@@ -88,11 +95,13 @@ impl Shift {
     pub fn new(worker: Worker) -> Self {
         Self {
             tasks_left: worker.tasks_max,
+            standby: Standby::new(worker.client.nodes.endpoints().len()),
             link: Arc::new(Link::new(worker)),
             open: BTreeMap::new(),
             functions: JoinSet::new(),
             tokens: HashMap::new(),
             requests: JoinSet::new(),
+            overdue: HashMap::new(),
             poll: JoinSet::new(),
             polled_count: 0,
             asked_count: 0,
@@ -111,7 +120,8 @@ impl Shift {
             if self.open.is_empty() && self.requests.is_empty() && self.poll.is_empty() {
                 return self.refusal.map_or(Ok(()), Err);
             }
-            let due = self.next_report();
+            self.stand_by();
+            let due = self.overdue.values().copied().chain(self.next_report()).min();
             tokio::select! {
                 biased;
                 () = &mut stop, if !is_stopped => {
@@ -124,8 +134,9 @@ impl Shift {
                         self.on_returned(next);
                     }
                 }
-                Some(joined) = self.requests.join_next() => {
-                    let (sent, answer) = joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+                Some(joined) = self.requests.join_next_with_id() => {
+                    let (id, (sent, answer)) = joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+                    self.overdue.remove(&id);
                     self.on_answer(sent, answer);
                 }
                 Some(joined) = self.poll.join_next() => {
@@ -182,10 +193,27 @@ impl Shift {
         sent.tasks_max = self.room();
         self.asked_count += sent.tasks_max;
         let (link, request) = (Arc::clone(&self.link), Request { reports, tasks_max: sent.tasks_max });
-        self.requests.spawn(async move {
+        let under_way = self.requests.spawn(async move {
             let answer = link.exchange(&request).await;
             (sent, answer)
         });
+        self.overdue.insert(under_way.id(), Instant::now() + OVERDUE_AFTER);
+    }
+
+    /// Keeps all tasks alive if a request is overdue, also those whose reports wait for their turn.
+    fn stand_by(&mut self) {
+        let now = Instant::now();
+        if self.overdue.values().all(|overdue| now < *overdue) {
+            return;
+        }
+        let again = now + self.link.worker.heartbeat.max(OVERDUE_AFTER);
+        self.overdue.values_mut().for_each(|overdue| *overdue = again);
+        let tokens: Vec<_> = self.open.keys().collect();
+        let requests = tokens.chunks(REPORTS_MAX).map(|tokens| Request {
+            reports: tokens.iter().map(|token| Report::new(token, None)).collect(),
+            tasks_max: 0,
+        });
+        self.standby.send(&self.link, requests.collect());
     }
 
     fn take_no_more(&mut self) {

@@ -1,0 +1,46 @@
+"""A worker whose node stands still."""
+
+from __future__ import annotations
+
+import threading
+import unittest
+from unittest import mock
+
+import quorate
+from nodes import Cluster, until
+
+#: Longer than any test, in seconds.
+NEVER_S = 3_600
+
+
+class Workers(unittest.TestCase):
+    @mock.patch("quorate.client.ALIVE_WITHIN_S", NEVER_S)
+    @mock.patch("quorate.worker.ANSWER_WITHIN_S", NEVER_S)
+    @mock.patch("quorate.standby.ANSWER_WITHIN_S", NEVER_S)
+    @mock.patch("quorate.worker.OVERDUE_AFTER_S", 0.02)
+    def test_heartbeats_go_to_a_further_node_and_the_first_is_not_given_up(self) -> None:
+        cluster = Cluster(4)
+        self.addCleanup(cluster.end)
+        first, silent, failing, healthy = cluster.nodes
+        silent.awake.clear()
+        failing.fails_with = 503
+        cluster.tasks = ["t"]
+        worker = quorate.Worker(quorate.Client(cluster.endpoints), heartbeat=0.02)
+
+        @worker.activity
+        def pause(_data: object, _task: quorate.Task) -> int:
+            first.awake.clear()
+            worker.stop()
+            return 7
+
+        running = threading.Thread(target=worker.run, daemon=True)
+        running.start()
+        until("heartbeats arrive", lambda: len(healthy.asked) >= 3)
+        first.awake.set()
+        until("the worker ends", lambda: not running.is_alive())
+        self.assertEqual([report for report in cluster.reports if report != {"taskToken": "t"}], [{"taskToken": "t", "output": "7"}])
+        self.assertEqual(silent.connections, 1)
+
+    def test_a_function_without_a_name_needs_one_for_its_activity(self) -> None:
+        with self.assertRaisesRegex(TypeError, "give the activity a name"):
+            quorate.Worker(quorate.Client([])).activity(lambda _data, _task: 7)
