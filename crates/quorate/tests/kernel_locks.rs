@@ -1,5 +1,6 @@
 //! Locks on real nodes, through the command line and the client library. Needs processes and ports.
 
+use std::io::Read;
 use std::process::{Child, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -12,10 +13,14 @@ fn client(cluster: &Cluster) -> Client {
     Client::new(cluster.nodes[0].settings.members.iter().map(|(client, _)| client.clone()))
 }
 
-/// A command that holds a lock for as long as the test likes.
+/// A command that runs under a lock for as long as the test likes. It has begun: a client whose lock is broken before it hears of the
+/// grant asks for the lock again.
 fn holding(cluster: &Cluster, name: &str) -> Child {
-    let mut command = program(&cluster.nodes[1], &["lock", name, "--reason", "a test", "--", "cat"]);
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("the program starts")
+    let mut command =
+        program(&cluster.nodes[1], &["lock", name, "--reason", "a test", "--", "sh", "-c", "echo; exec cat"]);
+    let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program starts");
+    holder.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("the command begins");
+    holder
 }
 
 #[tokio::test]
