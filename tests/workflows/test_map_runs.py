@@ -121,6 +121,44 @@ def test_a_failed_run_writes_its_results_and_a_redrive_runs_only_the_rest(api, m
     assert sorted(done) == list(range(20))
 
 
+def test_a_failed_run_tells_how_each_child_has_ended(cluster, api, maps):
+    check = {"Type": "Choice", "Choices": [{"Variable": "$.n", "NumericEquals": 25, "Next": "Bad"}], "Default": "Good"}
+    states = {"Check": check, "Bad": {"Type": "Fail", "Error": "BadRow", "Cause": "it is 25"}, "Good": {"Type": "Succeed"}}
+    processor = {"ProcessorConfig": {"Mode": "DISTRIBUTED", "ExecutionType": "STANDARD"}, "StartAt": "Check", "States": states}
+    key = maps.put("n.jsonl", numbers(101))
+    execution = maps.begin(key, {"InputType": "JSONL"}, ItemProcessor=processor, MaxConcurrency=10, ResultWriter=maps.writer())
+    assert api.ended(execution)["error"] == "States.ExceedToleratedFailureThreshold"
+    run, results = maps.run_of(execution), maps.results(maps.manifest_of(execution))
+    children = {child["name"]: child["status"] for child in api.call("ListExecutions", mapRunArn=run["mapRunArn"], maxResults=200)["executions"]}
+    assert {child["Name"]: child["Status"] for child in results["SUCCEEDED"] + results["FAILED"]} == children
+    assert "SUCCEEDED" not in [child["Status"] for child in results["FAILED"]] and len(children) + len(results["PENDING"]) == 101
+    for status in ("succeeded", "failed", "aborted"):
+        assert run["itemCounts"][status] == run["executionCounts"][status] == list(children.values()).count(status.upper())
+
+    (failed,) = [name for name, status in children.items() if status == "FAILED"]
+    assert f"{failed}: BadRow: it is 25" in cluster[0].quorate("workflow", "map-run", execution)
+    listed = cluster[0].quorate("workflow", "list", run["mapRunArn"], "--status", "failed")
+    assert [name for name in children if name in listed] == [failed]
+
+
+def test_warnings_and_errors_say_what_to_do(cluster, api, maps):
+    titled = maps.begin(maps.put("t.csv", "Orders\nid;name\n1;a"), CSV)
+    api.ended(titled)
+    assert "if the header is a title" in cluster[0].quorate("workflow", "show", titled)
+    assert "if the header is a title" in cluster[0].attempt("workflow", "start", titled.split(":")[-2], "{}", "--follow").stderr
+    no_array = maps.begin(maps.put("o.json", '{"rows": []}'), {"InputType": "JSON"})
+    api.ended(no_array)
+    assert "set ItemsPointer" in cluster[0].quorate("workflow", "show", no_array)
+    nowhere = Maps(api, None, "nowhere").writer()
+    for key, config, fields, words in [
+        ("t.csv", {}, {}, "set InputType to CSV"),
+        ("t.csv", CSV, {"ItemBatcher": {"MaxInputBytesPerBatch": 10}}, "Raise MaxInputBytesPerBatch"),
+        ("t.csv", CSV, {"ResultWriter": nowhere}, "s3://nowhere/out/"),
+        (maps.put("n.jsonl", numbers(3, 100_000)), {"InputType": "JSONL"}, {}, "Let a ResultWriter"),
+    ]:
+        assert words in api.ended(maps.begin(key, config, **fields))["cause"]
+
+
 def test_a_stopped_run_writes_what_it_has(api, maps):
     nap = {"Type": "Wait", "Seconds": 600}
     execution = maps.begin(maps.put("n.jsonl", numbers(1500)), {"InputType": "JSONL"}, nap, MaxConcurrency=2, ResultWriter=maps.writer())

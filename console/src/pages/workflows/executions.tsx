@@ -47,6 +47,7 @@ export function Executions({ user, query }: { user: User; query: Query }) {
   const all = chosen.on === pages.path ? chosen.all.map(current) : [];
   const choose = (all: Summary[]) => setChosen({ on: pages.path, all });
   const isParked = status === "parked";
+  const hasOneMachine = Boolean(machine || map_run);
 
   const tools = (
     <>
@@ -69,11 +70,12 @@ export function Executions({ user, query }: { user: User; query: Query }) {
     const owner = short(one.stateMachineArn);
     return (
       <tr key={one.executionArn}>
-        <th scope="row" class="cut">
+        {/* The names of a map run's children differ only at their ends. */}
+        <th scope="row" class={map_run ? "wraps" : "cut"}>
           <input type="checkbox" aria-label={`Select ${one.name}`} checked={all.includes(one)} onChange={toggle} />
           <a href={here({ execution: short(one.executionArn) })}>{one.name}</a>
         </th>
-        {!machine && <td>{owner.includes("/") ? owner : <a href={here({ machine: owner })}>{owner}</a>}</td>}
+        {!hasOneMachine && <td>{owner.includes("/") ? owner : <a href={here({ machine: owner })}>{owner}</a>}</td>}
         <td class={isParked ? "wraps" : undefined}>
           {isParked ? one.compensation?.reason : <Status of={statusOf(one)} />}
         </td>
@@ -84,7 +86,7 @@ export function Executions({ user, query }: { user: User; query: Query }) {
   };
   const columns = [
     "Execution",
-    ...(machine ? [] : ["Machine"]),
+    ...(hasOneMachine ? [] : ["Machine"]),
     isParked ? "Parked because" : "Status",
     "#Started",
     "#Took",

@@ -34,13 +34,14 @@ export function MapRun({ arn }: { arn: string }) {
 }
 
 function Progress({ run }: { run: Described }) {
-  const { total = 0, succeeded = 0, failed = 0, timedOut = 0 } = run.itemCounts;
+  const { total = 0, succeeded = 0, failed = 0, timedOut = 0, aborted = 0 } = run.itemCounts;
+  const ended = succeeded + failed + timedOut + aborted;
   const parent = short(run.executionArn);
   const counts = STATES.filter(([state]) => run.itemCounts[state]).map(([state, title]) => [
     title,
     count(run.itemCounts[state] ?? 0),
   ]);
-  const share = total > 0 ? `${Math.floor((100 * (succeeded + failed + timedOut)) / total)} % of ${count(total)}` : "0";
+  const share = total > 0 ? `${Math.floor((100 * ended) / total)} % of ${count(total)}` : "0";
   return (
     <>
       <Facts

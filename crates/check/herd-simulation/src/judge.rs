@@ -7,6 +7,7 @@
 //! | an execution that succeeded or passed a pivot has undone nothing | it ends; something is undone; a pivot takes effect |
 //! | each visit to a task has at most one effect, and each effect at most one undo | an effect or an undo happens |
 //! | no child runs after its parent has ended or has reported its compensation complete | either takes a step |
+//! | a map run counts as succeeded exactly the children that have | its execution ends |
 //! | a compensation parks only after a failed undo, if the definition says so, or on request | it parks |
 //! | everything ends, and no lock or resource stays taken | the history ends |
 //!
@@ -180,6 +181,27 @@ impl State {
         self.judge_family(arn, has_run);
         if old_status == Status::Running && described.status != Status::Running {
             self.on_ended(arn);
+            self.judge_counts(arn, record);
+        }
+    }
+
+    fn judge_counts(&mut self, arn: &str, record: &Record) {
+        if self.judge.execution(arn).is_old || record.execution.has_children_to_stop() {
+            return;
+        }
+        for run in record.execution.map_runs() {
+            // The name of a child begins as the id of its map run does.
+            let prefix =
+                format!(":{:.28}", run["mapRunArn"].as_str().and_then(|arn| arn.rsplit(':').next()).unwrap_or("?"));
+            let children = self.judge.executions.iter().filter(|(arn, _)| arn.contains(&prefix));
+            let children: Vec<_> = children.map(|(_, child)| child).collect();
+            let succeeded = children.iter().filter(|child| child.status == Status::Succeeded).count();
+            let counted = &run["executionCounts"]["succeeded"];
+            // A child without a parent runs on the operator's behalf.
+            if *counted != succeeded && children.iter().all(|child| child.parent.is_some()) {
+                let reason = format!("{} counts {counted} successes, and has {succeeded}", self.judge.name(arn));
+                self.log.refute(Guarantee::Steps, reason);
+            }
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use quorate_states_language::execution::{CallFailure, Input, Refusal, Start, Step, TaskId, Version};
+use quorate_states_language::execution::{CallFailure, Input, Refusal, Start, Status, Step, TaskId, Version};
 use serde_json::{Value, json};
 
 use crate::layout::Id;
@@ -45,7 +45,8 @@ impl Herd {
         self.outcome_of(&child.start.arn).await
     }
 
-    /// Makes sure that the child has ended, and that no earlier call of its parent runs it again.
+    /// Makes sure that the child has ended, and that no earlier call of its parent runs it again. Returns its description, unless it was
+    /// aborted.
     pub(crate) async fn stop_iteration(&self, child: Iteration) -> Result<Value, Error> {
         let call = child.call;
         let stop = move |record: &mut Record, step: &mut Step<'_>| {
@@ -61,7 +62,9 @@ impl Herd {
             self.start_as(Launch { is_stopped: true, ..child.launch() }, Some(&child)).await?;
         }
         drop(permit);
-        self.until_settled(&child.start.arn).await
+        let record = self.settled(&child.start.arn).await?;
+        let record = record.filter(|record| record.execution.status() != Status::Aborted);
+        Ok(record.map_or(Value::Null, |record| record.execution.describe().into_result()))
     }
 
     /// Makes sure that the child of a task has ended, and does not start later. `arn` is what the task's call returned, if it did.
@@ -75,18 +78,17 @@ impl Herd {
         if own.is_none() {
             return Ok(Value::Null);
         }
-        self.until_settled(child).await
+        let status = self.settled(child).await?.map(|record| record.execution.status().name());
+        Ok(json!({ "Status": status }))
     }
 
     pub(crate) async fn stop(&self, arn: &str) -> Result<(), Error> {
         self.apply(arn, Input::Stop { error: None, cause: None }).await.map(drop)
     }
 
-    /// Waits until an execution has ended, and so have the children that it gave up. Returns `{"Status": ...}`.
-    async fn until_settled(&self, arn: &str) -> Result<Value, Error> {
-        let is_settled = |record: &Record| record.has_ended() && !record.execution.has_children_to_stop();
-        let status = self.until(arn, is_settled).await?.map(|record| record.execution.status().name());
-        Ok(json!({ "Status": status }))
+    /// Waits until an execution has ended, and so have the children that it gave up.
+    async fn settled(&self, arn: &str) -> Result<Option<Record>, Error> {
+        self.until(arn, |record| record.has_ended() && !record.execution.has_children_to_stop()).await
     }
 
     pub(crate) async fn outcome_of(&self, arn: &str) -> Result<Result<Value, CallFailure>, Error> {

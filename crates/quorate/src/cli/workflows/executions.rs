@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::history::{Reader, is_parked};
 use super::service::{Call, CallError, Service};
-use super::{Type, arn, date, document, read_input, short, table, unique_name, word};
+use super::{Type, arn, date, document, map_runs, read_input, short, table, unique_name, word};
 use crate::cli::shared::{Line, Output, aside, facts};
 
 /// The longest that an express workflow runs.
@@ -110,7 +110,11 @@ async fn watch(service: &Service, mut reader: Reader<'_>) -> anyhow::Result<()> 
         aside(&line.to_string());
         Ok(())
     };
-    conclude(service, &reader.follow(print).await?)
+    let execution = reader.follow(print).await?;
+    for warning in map_runs::warnings(service, &word(&execution["executionArn"])).await {
+        aside(&warning);
+    }
+    conclude(service, &execution)
 }
 
 /// Prints the output of an execution that has come to rest, or fails with its error.
@@ -153,7 +157,9 @@ pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
         ("error", word(&execution["error"])),
         ("cause", word(&execution["cause"])),
     ];
-    service.print(&execution, facts(&known))
+    let mut lines = facts(&known);
+    lines.extend(map_runs::warnings(service, arn).await.into_iter().map(Line::from));
+    service.print(&execution, lines)
 }
 
 pub(super) async fn stop(

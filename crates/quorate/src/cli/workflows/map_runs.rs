@@ -1,11 +1,13 @@
 //! `quorate workflow map-run`: how far the distributed `Map` states of an execution are.
 
+use std::collections::BTreeSet;
+
 use anyhow::ensure;
 use serde_json::{Value, json};
 
-use super::service::Service;
+use super::service::{CallError, Service};
 use super::{date, execution_arn, short, word};
-use crate::cli::shared::{Line, facts};
+use crate::cli::shared::{Line, Output, facts};
 
 /// What has become of items or children, and the word for it.
 const COUNTS: [(&str, &str); 7] = [
@@ -18,28 +20,70 @@ const COUNTS: [(&str, &str); 7] = [
     ("pendingRedrive", "to redrive"),
 ];
 
+/// How many children are named of those that failed, and of those that timed out; and how many characters of each cause.
+const NAMED_FAILURES_MAX: usize = 3;
+const CAUSE_LENGTH_MAX: usize = 200;
+
+pub(super) fn is_map_run(name: &str) -> bool {
+    name.starts_with("arn:") && name.split(':').nth(5) == Some("mapRun")
+}
+
 /// Shows the map run with this ARN, or all that the execution with this name remembers.
 pub(super) async fn show(service: &Service, name: &str) -> anyhow::Result<()> {
-    let mut arns = Vec::new();
-    if name.starts_with("arn:") && name.split(':').nth(5) == Some("mapRun") {
-        arns.push(name.to_owned());
-    } else {
-        let listed = service.list("ListMapRuns", json!({"executionArn": execution_arn(name)?}), "mapRuns", 0).await?;
-        arns.extend(listed["mapRuns"].as_array().into_iter().flatten().map(|run| word(&run["mapRunArn"])));
-    }
-    ensure!(!arns.is_empty(), "{name} has no map run: only a Map in the mode DISTRIBUTED starts one");
-    let mut runs = Vec::new();
-    for arn in arns {
-        runs.push(service.call("DescribeMapRun", json!({"mapRunArn": arn})).await?);
-    }
+    let runs = match is_map_run(name) {
+        true => vec![service.call("DescribeMapRun", json!({"mapRunArn": name})).await?],
+        false => runs_of(service, &execution_arn(name)?).await?,
+    };
+    ensure!(!runs.is_empty(), "{name} has no map run: only a Map in the mode DISTRIBUTED starts one");
     let mut lines = Vec::new();
-    for run in &runs {
+    for run in runs.iter().filter(|_| service.output == Output::Text) {
         lines.extend((!lines.is_empty()).then(|| Line::from(String::new())));
         lines.extend(describe(run));
-        let warnings = run["readerWarnings"].as_array().into_iter().flatten();
-        lines.extend(warnings.map(|warning| Line::from(format!("warning: {}", word(warning)))));
+        lines.extend(warnings_of(run).map(Line::from));
+        for (member, status) in [("failed", "FAILED"), ("timedOut", "TIMED_OUT")] {
+            if run["executionCounts"][member].as_u64().is_some_and(|count| count > 0) {
+                // The counts are of use also to a user that may not see the children.
+                lines.extend(failures(service, run, status).await.into_iter().flatten().map(Line::from));
+            }
+        }
     }
     service.print(&json!({"mapRuns": runs}), lines)
+}
+
+/// The lines for the warnings of an execution's map runs. The command that adds them does not fail for their sake.
+pub(super) async fn warnings(service: &Service, execution_arn: &str) -> BTreeSet<String> {
+    if service.output != Output::Text {
+        return BTreeSet::new();
+    }
+    runs_of(service, execution_arn).await.unwrap_or_default().iter().flat_map(warnings_of).collect()
+}
+
+async fn runs_of(service: &Service, execution_arn: &str) -> Result<Vec<Value>, CallError> {
+    let listed = service.list("ListMapRuns", json!({"executionArn": execution_arn}), "mapRuns", 0).await?;
+    let mut runs = Vec::new();
+    for run in listed["mapRuns"].as_array().into_iter().flatten() {
+        runs.push(service.call("DescribeMapRun", json!({"mapRunArn": run["mapRunArn"]})).await?);
+    }
+    Ok(runs)
+}
+
+fn warnings_of(run: &Value) -> impl Iterator<Item = String> {
+    run["readerWarnings"].as_array().into_iter().flatten().map(|warning| format!("warning: {}", word(warning)))
+}
+
+/// The lines for the latest children with this status, and for the command that lists all.
+async fn failures(service: &Service, run: &Value, status: &str) -> Result<Vec<String>, CallError> {
+    let request = json!({"mapRunArn": run["mapRunArn"], "statusFilter": status, "maxResults": NAMED_FAILURES_MAX});
+    let listed = service.call("ListExecutions", request).await?;
+    let (mut lines, status) = (Vec::new(), status.to_lowercase());
+    for child in listed["executions"].as_array().into_iter().flatten() {
+        let child = service.describe_execution(&word(&child["executionArn"])).await?;
+        let cause = word(&child["cause"]).chars().take(CAUSE_LENGTH_MAX).collect();
+        let parts = [status.replace('_', " "), short(&child["executionArn"]), word(&child["error"]), cause];
+        lines.push(Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(": "));
+    }
+    lines.push(format!("list them: quorate workflow list {} --status {status}", word(&run["mapRunArn"])));
+    Ok(lines)
 }
 
 fn describe(run: &Value) -> Vec<Line> {
@@ -65,7 +109,8 @@ fn describe(run: &Value) -> Vec<Line> {
 
 /// The share of the items that have ended.
 fn progress(items: &Value) -> String {
-    let ended: u64 = ["succeeded", "failed", "timedOut"].iter().filter_map(|member| items[member].as_u64()).sum();
+    let ended: u64 =
+        ["succeeded", "failed", "timedOut", "aborted"].iter().filter_map(|member| items[member].as_u64()).sum();
     let percent = (ended * 100).checked_div(items["total"].as_u64().unwrap_or(0));
     percent.map(|percent| format!("{percent} %")).unwrap_or_default()
 }

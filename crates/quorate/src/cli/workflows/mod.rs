@@ -149,6 +149,7 @@ pub enum WorkflowCommand {
   quorate workflow list order --status failed
   quorate workflow list --since 1h --name 4711     of all machines
   quorate workflow list order --name-prefix 2026-12
+  quorate workflow list MAP_RUN_ARN --status failed
   quorate workflow list --status parked")]
     List {
         #[command(flatten)]

@@ -10,8 +10,9 @@ use serde_json::{Map, Value};
 pub(super) const DESCRIBE_CALLER: &str = "Quorate.DescribeCaller";
 
 /// The members of a call that become parameters of its path.
-const PARAMETERS: [(&str, &str); 13] = [
+const PARAMETERS: [(&str, &str); 14] = [
     ("stateMachineArn", "machine"),
+    ("mapRunArn", "map_run"),
     ("statusFilter", "status"),
     ("name", "name"),
     ("namePrefix", "name_prefix"),

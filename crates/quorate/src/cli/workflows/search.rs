@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::executions::advice;
 use super::history::is_parked;
+use super::map_runs::is_map_run;
 use super::service::{Service, note};
 use super::{arn, date, short, table, word};
 use crate::cli::shared::{Output, aside};
@@ -15,7 +16,7 @@ const STATUSES: [&str; 5] = ["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABO
 /// Which executions are meant.
 #[derive(clap::Args, Debug)]
 pub struct Search {
-    /// The state machine.
+    /// The state machine, or the ARN of a map run for its children.
     machine: Option<String>,
     /// Only executions whose name has this text. Among many executions, the next two are faster.
     #[arg(long, value_name = "TEXT")]
@@ -45,9 +46,10 @@ impl Search {
     }
 
     fn request(&self) -> Value {
-        let machine = self.machine.as_ref().map(|machine| arn("stateMachine", machine));
+        let member = if self.machine.as_deref().is_some_and(is_map_run) { "mapRunArn" } else { "stateMachineArn" };
+        let group = self.machine.as_ref().map(|machine| arn("stateMachine", machine));
         json!({
-            "stateMachineArn": machine,
+            member: group,
             "name": self.name,
             "namePrefix": self.name_prefix,
             "nameExact": self.name_exact,
@@ -66,6 +68,10 @@ pub(super) async fn list(
     let status = status.map(|status| status.to_uppercase());
     let wants_parked = status.as_deref() == Some("PARKED");
     let mut request = search.request();
+    anyhow::ensure!(
+        !wants_parked || request["mapRunArn"].is_null(),
+        "--status parked takes a state machine, not a map run"
+    );
     // A node of the previous release would ignore what it does not know, so it gets a call that it refuses.
     let operation = match (search.is_narrowed(), wants_parked, &search.machine) {
         (false, true, _) => "Quorate.ListParkedExecutions",

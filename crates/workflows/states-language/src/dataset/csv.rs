@@ -26,12 +26,16 @@ const DELIMITERS: [(&str, u8); 5] =
 const NOT_CLOSED: &str = "a quote in this row is not closed. Within quotes, write a quote as \"\"";
 const OTHER_DELIMITER: &str = "the header has no comma, so its semicolon, tab or pipe is taken as the delimiter";
 const ONE_COLUMN: &str = "the header is one column with a comma, semicolon, tab or pipe in it: check CSVDelimiter";
+const SEVERAL_DELIMITERS: &str = "the header has several of comma, semicolon, tab and pipe, and is split at the first of this list: set CSVDelimiter";
+const TITLE: &str =
+    "the header names one column, and the file seems to have more: if the header is a title, remove its line";
+const SPACES: &str = "a name in the header begins or ends with a space, which is kept, as in values: remove the spaces around the delimiters";
 const BACKSLASH: &str = "a backslash is dropped before a backslash, a quote or the delimiter, as on AWS";
 const SAME_NAME: &str = "columns have the same name: the last keeps it, and each other is called `NAME (column N)`";
 const HEADER_AGAIN: &str = "a row repeats the header, and is no item";
 const EMPTY_ROW: &str = "a row has only empty fields, and is no item";
 const SHORT_ROW: &str = "a row has fewer fields than the header, and is filled with empty ones";
-const LONG_ROW: &str = "a row has more fields than the header, and the further ones are left out";
+const LONG_ROW: &str = "a row has more fields than the header, and the further ones are left out: put quotes around a field with the delimiter in it, and remove any title above the header";
 
 /// The names are a stored format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -85,15 +89,19 @@ impl Table {
                 return Ok(Some((end, None)));
             }
             if self.delimiter.is_none() && !self.is_given {
-                delimiter = likely_delimiter(&rest[..end]);
+                delimiter = delimiters_in(&rest[..end]).next().unwrap_or(b',');
             }
         }
         let Some(row) = self.cut(rest, edge, delimiter) else { return Ok(None) };
         if row.is_unclosed {
             return if edge == Edge::Limit && row.bytes == rest.len() { Ok(None) } else { Err(NOT_CLOSED.into()) };
         }
-        if self.delimiter.replace(delimiter).is_none() && delimiter != b',' {
-            warn(OTHER_DELIMITER);
+        if self.delimiter.replace(delimiter).is_none() && !self.is_given {
+            if delimiters_in(&rest[..row.bytes]).count() > 1 {
+                warn(SEVERAL_DELIMITERS);
+            } else if delimiter != b',' {
+                warn(OTHER_DELIMITER);
+            }
         }
         if row.drops_backslash {
             warn(BACKSLASH);
@@ -136,6 +144,12 @@ impl Table {
             if matches!(&fields[..], [name] if name.contains([',', ';', '\t', '|'])) {
                 warn(ONE_COLUMN);
             }
+            if fields.len() > 1 && fields[1..].iter().all(is_blank) {
+                warn(TITLE);
+            }
+            if fields.iter().any(|name| !is_blank(name) && name.trim_matches(' ') != name) {
+                warn(SPACES);
+            }
             self.names = distinct(&fields);
             if self.names != fields {
                 warn(SAME_NAME);
@@ -145,6 +159,10 @@ impl Table {
         if !self.is_given && width > 1 && fields.last() == self.names.last() && distinct(&fields) == self.names {
             warn(HEADER_AGAIN);
             return Ok(None);
+        }
+        let has_delimiter = |field: &String| field.contains([';', '\t', '|']);
+        if !self.is_given && width == 1 && has_delimiter(&fields[0]) && !has_delimiter(&self.names[0]) {
+            warn(TITLE);
         }
         if fields.len() < width {
             warn(SHORT_ROW);
@@ -237,10 +255,10 @@ fn named_delimiter(line: &[u8]) -> Option<u8> {
     (word.eq_ignore_ascii_case(b"sep=") && is_possible).then_some(delimiter)
 }
 
-/// The first of comma, semicolon, tab and pipe that a header has outside quotes.
-fn likely_delimiter(header: &[u8]) -> u8 {
-    let occurs = |byte: &u8| header.split(|byte| *byte == b'"').step_by(2).any(|part| part.contains(byte));
-    DELIMITERS.iter().map(|(_, byte)| *byte).filter(|byte| *byte != b' ').find(occurs).unwrap_or(b',')
+/// Those of comma, semicolon, tab and pipe that a header has outside quotes, in this order.
+fn delimiters_in(header: &[u8]) -> impl Iterator<Item = u8> {
+    let occurs = move |byte: &u8| header.split(|byte| *byte == b'"').step_by(2).any(|part| part.contains(byte));
+    DELIMITERS.iter().map(|(_, byte)| *byte).filter(|byte| *byte != b' ').filter(occurs)
 }
 
 /// Names under which no column hides another. The last of several keeps its name, as it would in any JSON object.

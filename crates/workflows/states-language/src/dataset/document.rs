@@ -79,6 +79,11 @@ impl Document {
         Ok(Some((1, None)))
     }
 
+    /// Adds a hint to an error outside all brackets, where the file may be no JSON at all.
+    pub fn explain(&self, why: String) -> String {
+        if self.open.is_empty() { format!("{why}. For CSV, set InputType to CSV in ReaderConfig") } else { why }
+    }
+
     pub fn finish(&self) -> Result<(), String> {
         if !self.open.is_empty() || self.expected != Expected::Comma {
             return Err("the file ends before its JSON does".into());

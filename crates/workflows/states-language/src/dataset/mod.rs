@@ -148,7 +148,7 @@ impl Parser {
         let (line, warnings) = (self.lines + 1, &mut self.warnings);
         match &mut self.format {
             Format::Csv(table) => table.take(rest, edge, &mut |text| warnings.entry(text).or_insert((line, 0)).1 += 1),
-            Format::Json(document) => document.take(rest, edge),
+            Format::Json(document) => document.take(rest, edge).map_err(|why| document.explain(why)),
             Format::Lines => take_line(rest, edge),
         }
     }

@@ -62,14 +62,28 @@ fn quotes_and_backslashes_lose_nothing() {
 
 #[test]
 fn a_reading_that_the_author_may_not_have_meant_gives_a_warning() {
-    for (mut file, words) in [(&b"a;b\n1;2\n"[..], "check CSVDelimiter"), (b"a,b\n\\\\host,2", "backslash")] {
-        let config = json!({"InputType": "CSV", "CSVDelimiter": "COMMA"});
+    for (delimiter, mut file, words) in [
+        (Some("COMMA"), &b"a;b\n1;2\n"[..], Some("check CSVDelimiter")),
+        (Some("COMMA"), b"a,b\n\\\\host,2", Some("backslash")),
+        (None, b"Orders\nid;name\n", Some("is a title")),
+        (None, b"Orders,\nid,name\n", Some("is a title")),
+        (None, b"Orders\nid,name\n", Some("any title")),
+        (None, b"id;Preis,netto\n1;2,5", Some("set CSVDelimiter")),
+        (None, b"id, name\n1, a", Some("remove the spaces")),
+        (Some("SEMICOLON"), b"id;Preis, netto\n1;2,5", None),
+        (None, b"id,\"a;b\"\n1,x;y", None),
+        (None, b"name\n\"Lee, Al\"", None),
+    ] {
+        let config = json!({"InputType": "CSV", "CSVDelimiter": delimiter});
         let mut parser = Parser::new(&config).expect("the configuration is valid");
         while let Ok(Parsed::Item(_, bytes) | Parsed::Skipped(bytes)) = parser.parse(file, true) {
             file = &file[bytes..];
         }
         let warnings: Vec<_> = parser.warnings().collect();
-        assert!(matches!(warnings[..], [(text, _, 1)] if text.contains(words)), "{warnings:?}");
+        match words {
+            Some(words) => assert!(matches!(warnings[..], [(text, _, 1)] if text.contains(words)), "{warnings:?}"),
+            None => assert_eq!(warnings, []),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use serde_json::{Value, json};
 
-use super::branch::{Branch, Errand, Phase, ROOT, Stage, value};
+use super::branch::{Branch, Chore, Errand, Phase, ROOT, Stage, value};
 use super::map_run::child_name;
 use super::{ActivityTask, Agenda, Call, Description, Execution, Mutant, OperationState, Start, Status, TaskId};
 use crate::definition::Resource;
@@ -27,7 +27,12 @@ impl Execution {
             }
             agenda.calls.extend(branch.call().filter(|_| !self.follows_chore(branch)));
         }
-        agenda.calls.extend(self.chores.iter().filter(|(_, chore)| chore.paused_until.is_none()).map(|(id, _)| id));
+        let waits = |chore: &Chore| match &chore.errand {
+            Errand::Export { branch, .. } => self.branches.get(branch).is_some_and(|it| self.stops_iterations(it)),
+            _ => false,
+        };
+        let chores = self.chores.iter().filter(|(_, chore)| chore.paused_until.is_none() && !waits(chore));
+        agenda.calls.extend(chores.map(|(id, _)| id));
         agenda
     }
 
@@ -61,7 +66,7 @@ impl Execution {
                     let parameters = arguments.as_deref().map(value).unwrap_or_default();
                     Call::StopNested { operation_id, attempt, arn, parameters }
                 }
-                Errand::StopChild { map_run_arn, index, start_at } => {
+                Errand::StopChild { map_run_arn, index, start_at, .. } => {
                     self.stop_child_call(map_run_arn, index, start_at)
                 }
                 Errand::Export { branch, transfer } => self.export_call(self.branches.get(&branch)?, &transfer)?,
@@ -174,6 +179,7 @@ impl Execution {
                 errands.any(|errand| matches!(errand, Errand::StopChild { index, .. } if *index == branch.index))
             }
             Phase::Attempting(_) => self.follows_child(branch),
+            Phase::Writing(_) => self.stops_iterations(branch),
             _ => false,
         }
     }

@@ -276,6 +276,9 @@ pub(super) enum Errand {
         index: usize,
         #[serde(default, skip_serializing_if = "is_default")]
         start_at: Option<String>,
+        /// As in the child's branch, which may be gone when the chore returns. From the third version on.
+        #[serde(default, skip_serializing_if = "is_default")]
+        more_items: u64,
     },
     Export {
         branch: BranchId,

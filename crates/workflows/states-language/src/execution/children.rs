@@ -6,17 +6,21 @@
 //! 3. Until then the parent undoes nothing, and ends only with a success. A retry of the same task waits, too.
 //! 4. A child may succeed just before the stop reaches it. A retry or a redrive then finds that child, and starts no second one.
 //! 5. A compensation that asks for the outcome of a child asks about the same child each time. A new child would say nothing about it.
+//! 6. A map run counts a child that it gives up as aborted. If the chore tells of another end, it takes that one, as if the child had ended
+//!    in time. Its `ResultWriter` waits for these chores. No redrive comes between, by step 3.
 //!
 //! Rejected: repeating the start in order to stop what it returns. Children would begin their work after the stop.
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::mem;
 
 use serde_json::Value;
 
 use super::branch::{Attempt, Branch, BranchId, Chore, Errand, Phase, Stage};
 use super::map_run::child_name;
 use super::run::Run;
+use super::stream::with_dates_as_text;
 use super::{Call, Execution, JOB_PREFIX, Status, TaskId, Version};
 use crate::definition::{Pattern, Resource};
 
@@ -48,14 +52,57 @@ impl Run<'_, '_> {
         let child = self.execution.branch(id);
         let (index, parent) = (child.index, child.parent.expect("an iteration has a parent"));
         let start_at = (self.step.version >= Version::SECOND).then(|| child.state.clone());
+        let is_exact = self.step.version >= Version::THIRD;
+        let more_items = if is_exact { child.more_items } else { 0 };
         let Some(map_run_arn) = self.count_child(parent, id, Status::Aborted) else { return };
-        if call <= self.last_public_id {
-            self.add_chore(Errand::StopChild { map_run_arn, index, start_at });
+        // A call that was never made starts nothing, but each child that is counted should be in the list of the children.
+        if is_exact || call <= self.last_public_id {
+            self.add_chore(Errand::StopChild { map_run_arn, index, start_at, more_items });
         }
     }
 
-    /// Steps 3 and 4, after a chore has returned `result`.
+    /// Lets the children that a redrive has yet to continue be stopped with the others, since only they know how they ended.
+    pub fn recall_iterations(&mut self, id: BranchId) {
+        let fork = self.execution.branch_mut(id).fork.as_mut();
+        let Some(fork) = fork.filter(|fork| fork.stream.is_some()) else { return };
+        let waiting = mem::take(&mut fork.resuming);
+        fork.running.extend(&waiting);
+        for child in waiting {
+            self.delegate_again(id, child);
+        }
+    }
+
+    /// Step 6.
+    fn on_iteration_stopped(&mut self, map_run_arn: &str, index: usize, more_items: u64, description: &Value) {
+        let statuses = [Status::Succeeded, Status::Failed, Status::TimedOut];
+        let Some(status) = statuses.into_iter().find(|status| description["Status"] == status.name()) else { return };
+        let found = self.execution.given_up(map_run_arn, index);
+        let items = found.map_or(more_items, |(_, child)| self.execution.branch(child).more_items) + 1;
+        if let Some(map_run) = self.execution.map_runs.iter_mut().find(|map_run| map_run.arn == map_run_arn) {
+            map_run.recount_aborted(status, items);
+        }
+        let Some((id, child)) = found else { return }; // a retrier or a catcher has removed the fork
+        let fork = self.execution.branch_mut(id).fork_mut();
+        let is_stream = fork.stream.is_some();
+        let description = if is_stream { with_dates_as_text(description.clone()) } else { description.clone() };
+        if status == Status::Succeeded {
+            fork.halted.remove(&child);
+            let result = self.take_success(id, child, &description);
+            self.collect(id, child, result);
+            self.execution.branches.remove(&child);
+        } else if is_stream {
+            fork.halted.remove(&child);
+            self.spool_failure(id, child, description);
+        }
+    }
+
+    /// Steps 3, 4 and 6, after a chore has returned `result`.
     pub fn on_child_stopped(&mut self, errand: &Errand, result: &Value) {
+        if let Errand::StopChild { map_run_arn, index, more_items, .. } = errand
+            && self.step.version >= Version::THIRD
+        {
+            self.on_iteration_stopped(map_run_arn, *index, *more_items, result);
+        }
         if let Errand::StopNested { operation_id, attempt, .. } = errand
             && result["Status"] == Status::Succeeded.name()
         {
@@ -79,6 +126,23 @@ impl Execution {
     pub(super) fn follows_child(&self, branch: &Branch) -> bool {
         self.chores.values().any(|chore| {
             matches!(&chore.errand, Errand::StopNested { operation_id, .. } if Some(operation_id) == branch.operation_id.as_ref())
+        })
+    }
+
+    /// Whether the map run of this branch has yet to learn how a child has ended that it gave up.
+    pub(super) fn stops_iterations(&self, branch: &Branch) -> bool {
+        let Some(arn) = branch.fork.as_ref().and_then(|fork| fork.map_run.as_ref()) else { return false };
+        let stops =
+            |chore: &Chore| matches!(&chore.errand, Errand::StopChild { map_run_arn, .. } if map_run_arn == arn);
+        self.chores.values().any(stops)
+    }
+
+    /// The branch of a map run, and that of its halted child with this number.
+    fn given_up(&self, map_run_arn: &str, index: usize) -> Option<(BranchId, BranchId)> {
+        self.branches.iter().find_map(|(id, branch)| {
+            let fork = branch.fork.as_ref().filter(|fork| fork.map_run.as_deref() == Some(map_run_arn))?;
+            let child = fork.halted.iter().find(|child| self.branch(**child).index == index)?;
+            Some((*id, *child))
         })
     }
 

@@ -59,6 +59,17 @@ impl Fault {
         Self::new(DATA_LIMIT_EXCEEDED, format!("The state/task '{state}' returned a result with {limit}."))
     }
 
+    /// The failure in the description of a map run's child.
+    pub fn of_child(description: &Value) -> Self {
+        let member = |name: &str| description[name].as_str().map(String::from);
+        Self::reported(member("Error"), member("Cause"))
+    }
+
+    /// Says what to do, after the cause.
+    pub fn with_hint(self, hint: &str) -> Self {
+        Self { cause: self.cause.map(|cause| format!("{cause} {hint}")), ..self }
+    }
+
     pub fn too_many_failures() -> Self {
         Self::new("States.ExceedToleratedFailureThreshold", "The specified tolerated failure threshold was exceeded")
     }

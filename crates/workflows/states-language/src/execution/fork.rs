@@ -35,6 +35,8 @@ const UNWRITTEN_BYTES_MAX: usize = EXECUTION_BYTES_MAX;
 /// `Map` that AWS allows is taken for one.
 const AWS_EVENTS_MAX: u64 = 25_000;
 const ITERATION_IDLE_BYTES_MAX: u64 = 16 << 10;
+const WRITE_RESULTS: &str =
+    "Let a ResultWriter put the results of the children into S3, or let the children return less.";
 
 /// The items of a `Map` state without an `ItemReader`.
 pub(crate) fn items(frame: &mut Frame, map: &Map, data: &Value) -> Result<Vec<Value>, Fault> {
@@ -219,7 +221,16 @@ impl Run<'_, '_> {
             }
             Some(batcher) if !batcher.items.is_empty() => return Ok(Some(batcher.take())),
             None if item.len() <= DATA_BYTES_MAX => Some((item, 1)),
-            _ => return Err(Fault::too_large(&branch.state)),
+            None => return Err(Fault::too_large(&branch.state)),
+            Some(batcher) => {
+                let hint = format!(
+                    "Item {index} has {} bytes, and does not fit into a batch of {} bytes with its BatchInput. Raise \
+                     MaxInputBytesPerBatch, up to {DATA_BYTES_MAX}, or select less of the item.",
+                    item.len(),
+                    batcher.bytes_max
+                );
+                return Err(Fault::too_large(&branch.state).with_hint(&hint));
+            }
         };
         fork.pop_item();
         Ok(next)
@@ -342,7 +353,8 @@ impl Run<'_, '_> {
         let bytes_max = if has_writer { UNWRITTEN_BYTES_MAX } else { DATA_BYTES_MAX };
         if branch.fork_mut().results_exceed(bytes_max) {
             let fault = Fault::too_large(&branch.state);
-            return self.fail(id, fault);
+            let is_distributed = branch.fork_mut().map_run.is_some();
+            return self.fail(id, if is_distributed { fault.with_hint(WRITE_RESULTS) } else { fault });
         }
         branch.phase = Phase::Forking;
         self.queue.push_front(id);

@@ -307,7 +307,8 @@ pub enum Call {
         /// If the child has ended without success, it runs again.
         redrives: bool,
     },
-    /// Stops a child of a distributed `Map`, also one that may still start, and waits for its end.
+    /// Stops a child of a distributed `Map`, also one that may still start, and waits for its end. If that was not an abort, returns
+    /// the same as [`Call::RunChild`].
     StopChild {
         /// The map run.
         map_run_arn: String,

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::branch::{BranchId, Limits, Phase, Transfer, is_default, text};
+use super::branch::{BranchId, Limits, Phase, Text, Transfer, is_default, text};
 use super::event::Details;
 use super::fault::Fault;
 use super::items::{self, Transformation};
@@ -69,6 +69,15 @@ struct Counts {
 impl MapRun {
     pub fn is_running(&self) -> bool {
         self.status == Status::Running
+    }
+
+    /// A child with so many items that was counted as aborted has ended otherwise.
+    pub fn recount_aborted(&mut self, status: Status, items: u64) {
+        for (counts, amount) in [(&mut self.items, items), (&mut self.executions, 1)] {
+            counts.aborted = counts.aborted.saturating_sub(amount);
+            counts.running += amount;
+            counts.count(status, amount);
+        }
     }
 
     fn count_written(&mut self) {
@@ -301,27 +310,38 @@ impl Run<'_, '_> {
         let status =
             statuses.into_iter().find(|status| description["Status"] == status.name()).unwrap_or(Status::Failed);
         self.count_child(id, child, status);
-        let keeps_descriptions =
-            matches!(&self.state(id).kind, Kind::Map(map) if items::transformation(map) == Transformation::None);
-        let member = |name: &str| description[name].as_str().map(String::from);
         if status == Status::Succeeded {
-            let output =
-                if keeps_descriptions { json::text(&description) } else { member("Output").unwrap_or("null".into()) };
-            self.spool_success(id, child, &description);
-            return self.on_child_succeeded(id, child, output.into());
+            let result = self.take_success(id, child, &description);
+            return self.on_child_succeeded(id, child, result);
         }
-        let fault = Fault::reported(member("Error"), member("Cause"));
         if is_stream {
-            // No `Transformation` applies to a child that has failed.
-            let has_writer = matches!(&self.state(id).kind, Kind::Map(map) if map.result_writer.is_some());
-            let result = if has_writer { description.clone() } else { fault.output() };
-            return self.spool_failure(id, child, description, &result);
+            self.spool_failure(id, child, description);
+            let fork = self.execution.branch_mut(id).fork_mut();
+            return match fork.limits.tolerates(fork.failed_items, fork.total) {
+                true => self.continue_fork(id),
+                false => self.fail(id, Fault::too_many_failures()),
+            };
         }
-        self.on_child_failed(id, child, fault);
+        let keeps_descriptions = self.keeps_descriptions(id);
+        self.on_child_failed(id, child, Fault::of_child(&description));
         let is_open = |branch: &super::Branch| matches!(branch.phase, Phase::Forking);
         if keeps_descriptions && self.execution.branches.contains_key(&child) && is_open(self.execution.branch(id)) {
             self.collect(id, child, text(&description));
         }
+    }
+
+    /// Returns what stands for a child that has succeeded among the results, and spools that if they go to S3.
+    pub fn take_success(&mut self, id: BranchId, child: BranchId, description: &Value) -> Text {
+        self.spool_success(id, child, description);
+        if self.keeps_descriptions(id) {
+            text(description)
+        } else {
+            description["Output"].as_str().unwrap_or("null").into()
+        }
+    }
+
+    fn keeps_descriptions(&self, id: BranchId) -> bool {
+        matches!(&self.state(id).kind, Kind::Map(map) if items::transformation(map) == Transformation::None)
     }
 
     /// Calls the `ItemReader` if it has yet to deliver, or else starts children.

@@ -130,6 +130,7 @@ impl Run<'_, '_> {
     }
 
     fn halt_children(&mut self, id: BranchId, aborts: Aborts) {
+        self.recall_iterations(id);
         let Some(fork) = &mut self.execution.branch_mut(id).fork else { return };
         let running = mem::take(&mut fork.running);
         fork.halted.extend(running.iter().copied().chain(mem::take(&mut fork.resuming)));

@@ -28,8 +28,12 @@ use super::items::{self, Transformation};
 use super::map_run::{MapRun, child_name};
 use super::run::{Extra, Run};
 use super::{Call, CallFailure, Execution, TaskId, Version};
+use crate::dataset::NOT_ITERABLE;
 use crate::definition::{ItemReader, Kind, Map, Resource};
 use crate::{json, time};
+
+const NO_ARRAY: &str = "the JSON has no array at ItemsPointer, or at its top without one: set ItemsPointer in ReaderConfig to the \
+                        array of the items, as in /data/items";
 
 /// The place of an `ItemReader` in its dataset. The names are a stored format.
 ///
@@ -298,6 +302,10 @@ impl Run<'_, '_> {
             (Ok(entries), Some(_)) => self.take_failures_back(id, &entries),
             (Ok(window), None) => self.take_window(id, &window),
             (Err(failure), _) => {
+                // The cause stays as AWS has it.
+                if let Some(map_run) = self.execution.map_run_mut(id).filter(|_| failure.cause == NOT_ITERABLE) {
+                    map_run.warnings = Vec::from([NO_ARRAY.into()]);
+                }
                 self.execution.branch_mut(id).phase = Phase::Ready;
                 return self.fail(id, items::reader_fault(failure));
             }
@@ -381,20 +389,18 @@ impl Run<'_, '_> {
         self.spool(id, Shelf::Succeeded, self.execution.branch(child).index as u64, Some(entry));
     }
 
-    /// Moves a child that has failed into the spool. `result` stands for it among the results.
-    pub fn spool_failure(&mut self, id: BranchId, child: BranchId, mut description: Value, result: &Value) {
-        self.collect(id, child, text(result));
+    /// Moves a child that has failed into the spool.
+    pub fn spool_failure(&mut self, id: BranchId, child: BranchId, mut description: Value) {
+        // No `Transformation` applies to it.
+        let has_writer = matches!(&self.state(id).kind, Kind::Map(map) if map.result_writer.is_some());
+        let result = if has_writer { text(&description) } else { text(&Fault::of_child(&description).output()) };
+        self.collect(id, child, result);
         let Some(Branch { index, more_items, input, .. }) = self.execution.branches.remove(&child) else { return };
         description["Input"] = (*input).into();
         let redrives = self.execution.map_run_of(id).map_or(0, |map_run| map_run.redrives);
         let entry = format!("[{index},{more_items},{redrives}]\n{}", json::text(&description));
         self.spool(id, Shelf::Failed, index as u64, Some(entry));
-        let fork = self.execution.branch_mut(id).fork_mut();
-        fork.failed_items += more_items + 1;
-        match fork.limits.tolerates(fork.failed_items, fork.total) {
-            true => self.continue_fork(id),
-            false => self.fail(id, Fault::too_many_failures()),
-        }
+        self.execution.branch_mut(id).fork_mut().failed_items += more_items + 1;
     }
 
     fn spool(&mut self, id: BranchId, shelf: Shelf, index: u64, entry: Option<String>) {

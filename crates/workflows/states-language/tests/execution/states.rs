@@ -129,6 +129,34 @@ fn a_task_on_a_missing_activity_fails_the_execution() {
 }
 
 #[test]
+fn a_map_run_counts_and_writes_how_the_children_ended_that_it_gave_up() {
+    for ending in ["failure", "stop", "timeout"] {
+        let writer = json!({"Resource": "arn:aws:states:::s3:putObject", "Parameters": {"Bucket": "b"}});
+        let map = distributed(json!({"ItemBatcher": {"MaxItemsPerBatch": 2}, "ResultWriter": writer}));
+        let mut driver = Driver::new(&with(map, json!({"TimeoutSeconds": 9})), &json!([1, 2, 3, 4, 5, 6, 7, 8]));
+        let mut ends = vec!["FAILED", "SUCCEEDED", "TIMED_OUT", "ABORTED"];
+        match ending {
+            "failure" => drop(driver.answer(Ok(json!({"Status": ends.remove(0)})))),
+            "stop" => driver.stop(None),
+            _ => drop(driver.tick()),
+        }
+        for status in ends {
+            assert!(driver.calls().iter().all(|call| matches!(call, Call::StopChild { .. })), "the writer waits");
+            driver.answer(Ok(json!({"Status": status})));
+        }
+        let Call::Export(export) = driver.answer(Ok(json!({}))) else { panic!("no export after a {ending}") };
+        assert_eq!((export.counts, export.aborted.len(), driver.spool.len()), ([1, 2], 1, 3), "{ending}");
+        let run = driver.load().map_runs().remove(0);
+        for name in ["succeeded", "failed", "timedOut", "aborted"] {
+            assert!(run["itemCounts"][name] == 2 && run["executionCounts"][name] == 1, "{ending}: {run}");
+        }
+        driver.apply(Input::Redrive);
+        let counts = &driver.load().map_runs()[0]["executionCounts"];
+        assert!(counts["succeeded"] == 1 && counts["running"] == 1 && counts["pendingRedrive"] == 2, "{counts}");
+    }
+}
+
+#[test]
 fn a_map_run_fails_beyond_its_tolerance_and_redrives_the_children_that_did_not_succeed() {
     let mut driver =
         Driver::new(&distributed(json!({"ToleratedFailureCount": 1, "MaxConcurrency": 2})), &json!([1, 2, 3, 4, 5]));

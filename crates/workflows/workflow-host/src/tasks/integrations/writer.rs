@@ -60,9 +60,16 @@ impl Integration<'_> {
         let path: Vec<_> =
             [prefix.trim_end_matches('/'), run, &redrive].into_iter().filter(|it| !it.is_empty()).collect();
         let folder = Object::new(bucket, path.join("/"));
+        self.export_to(&folder, export, spool).await.map_err(|failure| {
+            let hint = "Check that the bucket exists and that the node may write to it, then redrive the execution.";
+            CallFailure { cause: format!("{} The results go to {folder}/. {hint}", failure.cause), ..failure }
+        })
+    }
+
+    async fn export_to(&self, folder: &Object, export: &Export, spool: &Spool) -> Result<Value, CallFailure> {
         let mut content = json!({"DestinationBucket": folder.bucket, "MapRunArn": export.map_run_arn});
         for status in ["FAILED", "PENDING", "SUCCEEDED"] {
-            let mut files = Files::new(self, &folder, status, export);
+            let mut files = Files::new(self, folder, status, export);
             let outcome = files.write(export, spool).await;
             files.abort().await;
             outcome?;
