@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use crate::cluster::{Cluster, PATIENCE, run, until};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 /// Resolves a `$ref`.
 fn meant<'d>(document: &'d Value, value: &'d Value) -> &'d Value {
@@ -92,6 +92,42 @@ fn ask(
     (status.expect("a status"), kind.to_owned(), body.to_owned())
 }
 
+/// Sends a request that an example depends on.
+fn prepare(address: &str, request: &str, body: &Value) -> Value {
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let (status, _, said) = ask(address, request, "application/json", &body, |_| false);
+    assert_eq!(status, 200, "{request}: {said}");
+    serde_json::from_str(&said).expect("JSON")
+}
+
+/// Starts a map run whose children wait for a worker of `pack`. Returns its ARN, percent-encoded.
+fn start_map_run(address: &str) -> String {
+    let task = json!({"Type": "Task", "Resource": "arn:aws:states:us-east-1:000000000000:activity:pack", "End": true});
+    let config = json!({"Mode": "DISTRIBUTED", "ExecutionType": "STANDARD"});
+    let processor = json!({"ProcessorConfig": config, "StartAt": "Pack", "States": {"Pack": task}});
+    let map = json!({"Type": "Map", "ItemProcessor": processor, "ToleratedFailurePercentage": 100, "End": true});
+    let definition = json!({"StartAt": "Rows", "States": {"Rows": map}});
+    prepare(address, "PUT /v1/activities/pack", &Value::Null);
+    prepare(address, "PUT /v1/workflows/import", &json!({"definition": definition}));
+    prepare(address, "POST /v1/workflows/import/executions", &json!({"name": "all", "input": [1, 2, 3, 4, 5, 6]}));
+    until("the map run has begun", || {
+        let listed = prepare(address, "GET /v1/executions/import:all/map-runs", &Value::Null);
+        listed["mapRuns"][0]["mapRunArn"].as_str().map(|arn| arn.replace('/', "%2F"))
+    })
+}
+
+/// Puts the token of a new task of `pack` in the place that an example has for it.
+fn with_token(address: &str, body: String) -> String {
+    if !body.contains("\"TOKEN\"") {
+        return body;
+    }
+    let token = until("a task is claimed", || {
+        let claimed = prepare(address, "POST /v1/tasks/exchange", &json!({"activities": ["pack"], "waitMillis": 1000}));
+        claimed["tasks"].get(0).map(|task| task["taskToken"].to_string())
+    });
+    body.replace("\"TOKEN\"", &token)
+}
+
 #[tokio::test]
 async fn each_openapi_example_is_answered_as_described() {
     // Tickets and the CA exist only with TLS between the nodes.
@@ -100,7 +136,8 @@ async fn each_openapi_example_is_answered_as_described() {
     let address = &cluster.nodes[0].settings.members[0].0;
     let whole = |_: &str| false;
     let (_, _, document) = ask(address, "GET /v1/openapi.json", "*/*", "", whole);
-    let document: Value = serde_json::from_str(&document).expect("JSON");
+    let mut document: Value = serde_json::from_str(&document).expect("JSON");
+    document["paths"]["/v1/map-runs/{map_run}"]["parameters"][0]["example"] = start_map_run(address).into();
     let paths = document["paths"].as_object().expect("paths");
     for request in ["POST /v3/auth/role/add", "POST /v3/auth/user/add"] {
         let add = || (ask(address, request, "*/*", r#"{"name": "shop"}"#, whole).0 == 200).then_some(());
@@ -129,6 +166,10 @@ async fn each_openapi_example_is_answered_as_described() {
                     kind["example"].as_str().map_or_else(|| kind["example"].to_string(), str::to_owned)
                 }
             };
+            let body = with_token(address, body);
+            if request == "PUT /v1/workflows/nap/aliases/live" {
+                prepare(address, "POST /v1/workflows/nap/versions", &json!({"description": "with refunds"}));
+            }
             let kinds = &meant(&document, &operation["responses"]["200"])["content"];
             for (kind, described) in kinds.as_object().unwrap_or(&Map::new()) {
                 let example = &described["example"];
