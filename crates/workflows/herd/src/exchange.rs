@@ -112,7 +112,7 @@ pub struct Exchanged {
     pub assignments: Vec<Assignment>,
 }
 
-/// Who asks for tasks, and for which.
+/// A worker that asks for tasks, and the activities that it serves.
 struct Claimant {
     worker: Option<String>,
     activities: Vec<String>,
