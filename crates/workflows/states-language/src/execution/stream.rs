@@ -203,7 +203,8 @@ impl Execution {
 
     pub(super) fn export_call(&self, branch: &Branch, transfer: &Transfer) -> Option<Call> {
         let fork = branch.fork.as_ref()?;
-        let (stream, arn) = (fork.stream.as_ref()?, fork.map_run.as_ref()?);
+        let stream = fork.stream.as_ref()?;
+        let arn = fork.map_run.as_ref()?;
         let describe = |child: &BranchId| {
             let child = self.branch(*child);
             let start = self.start.of_child(arn, child_name(arn, child.index));
