@@ -10,6 +10,7 @@ use quorate_service_catalog::{Problem, Service};
 
 use crate::Client;
 use crate::backend::Backend;
+use crate::http::{Route, Rules};
 use crate::server::port::Port;
 use crate::transport::{Acceptor, Dialer};
 
@@ -50,9 +51,17 @@ pub struct Served {
     pub acceptor: Option<Acceptor>,
     /// Makes connections to its targets.
     pub dialer: Dialer,
+    pub(crate) rules: Option<Box<Rules>>,
+    /// Its routes, compiled, in the order of `service.routes`.
+    pub(crate) routes: Vec<Route>,
 }
 
 impl Served {
+    /// Whether a file that its rules have read has changed. It may block.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.routes.iter().filter_map(Route::rules).chain(self.rules.as_deref()).any(Rules::is_stale)
+    }
+
     pub(crate) fn requires_certificates(&self) -> bool {
         self.service.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some())
     }
@@ -63,6 +72,8 @@ pub(crate) struct Draft {
     pub(crate) service: Service,
     acceptor: Option<Acceptor>,
     dialer: Dialer,
+    rules: Option<Box<Rules>>,
+    routes: Vec<Route>,
 }
 
 impl Draft {
@@ -71,12 +82,18 @@ impl Draft {
             .map_err(|why| Problem::new(name, "tls", why))?;
         let dialer = Dialer::new(&service, previous.map(|previous| &previous.dialer))
             .map_err(|why| Problem::new(name, "target_tls", why))?;
-        Ok(Self { service, acceptor, dialer })
+        let rules = Rules::new(&service.rules, previous.and_then(|previous| previous.rules.as_deref()))
+            .map_err(|why| Problem::new(name, "rules", why))?;
+        let earlier = previous.map_or(&[][..], |previous| &previous.routes);
+        let routes =
+            service.routes.iter().map(|route| Route::new(route, earlier.iter().find(|old| old.picks_like(route))));
+        let routes = routes.collect::<Result<_, _>>().map_err(|why| Problem::new(name, "routes", why))?;
+        Ok(Self { service, acceptor, dialer, rules, routes })
     }
 
     /// Puts the draft's targets into force.
     pub(crate) fn commit(self, name: &str, previous: Option<&Served>) -> Served {
-        let Self { service, acceptor, dialer } = self;
+        let Self { service, acceptor, dialer, rules, routes } = self;
         let backend = match previous {
             Some(previous) => {
                 previous.backend.configure(&service);
@@ -84,6 +101,6 @@ impl Draft {
             }
             None => Backend::new(name, &service),
         };
-        Served { name: name.into(), service, backend, acceptor, dialer }
+        Served { name: name.into(), service, backend, acceptor, dialer, rules, routes }
     }
 }

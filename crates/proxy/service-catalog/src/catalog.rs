@@ -59,7 +59,7 @@ impl Catalog {
                 }
                 users.push((address, name));
             }
-            let wrong_route = service.routes.iter().find_map(|route| self.check_destination(&route.to).err());
+            let wrong_route = service.routes.iter().find_map(|route| self.check_destination(route.to.as_ref()?).err());
             problems.extend(wrong_route.map(|why| Problem::new(name, "routes", why)));
         }
         problems

@@ -86,7 +86,9 @@ impl File {
         let log = self.settings.access_log.iter_mut().filter(|path| path.as_os_str() != "-");
         let of_services = self.catalog.services.values_mut().flat_map(|service| {
             let towards_clients = service.tls.iter_mut().flat_map(|tls| tls.paths());
-            towards_clients.chain(service.target_tls.iter_mut().flat_map(|tls| tls.paths()))
+            let of_routes = service.routes.iter_mut().flat_map(|route| route.rules.paths());
+            let of_rules = service.rules.paths().chain(of_routes);
+            towards_clients.chain(service.target_tls.iter_mut().flat_map(|tls| tls.paths())).chain(of_rules)
         });
         for path in log.chain(&mut self.settings.takeover).chain(of_services) {
             *path = directory.join(&path);

@@ -1,36 +1,99 @@
-//! A rule that sends some of a service's requests to the targets of another service.
+//! Picks some of a service's requests, for rules of their own or for the targets of another service.
 
 use std::collections::BTreeMap;
 
+use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
 use crate::address::is_host_name;
 use crate::check_name;
+use crate::rules::{Matched, Rules};
 use crate::text::{is_default, is_token};
 
+/// The most routes with a pattern in one service. Each has a cache in each thread.
+const PATTERNS_MAX: usize = 100;
+const PATTERN_BYTES_MAX: usize = 1 << 10;
+/// The size of a compiled pattern, which bounds the work for each byte of a path.
+const COMPILED_BYTES_MAX: usize = 64 << 10;
+const CACHE_BYTES_MAX: usize = 256 << 10;
+/// The most hosts, and the most methods, of one route.
+const LIST_LENGTH_MAX: usize = 100;
+
 /// A route matches if all of its conditions hold. The first route that matches wins.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
-#[serde(deny_unknown_fields)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Route {
-    /// The host without its port, in any case: `example.com`, or `*.example.com` for the names below it.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub host: Option<String>,
+    /// Hosts without a port, in any case: `example.com`, or `*.example.com` for the names below it. Default: all.
+    #[serde(with = "one_or_more", skip_serializing_if = "is_default")]
+    pub host: Vec<String>,
+    /// Methods, like `GET`. Default: all.
+    #[serde(deserialize_with = "one_or_more::deserialize", skip_serializing_if = "is_default")]
+    pub methods: Vec<String>,
     /// A prefix of whole segments: `/api` matches `/api` and `/api/users`, but not `/apis`.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub path: Option<String>,
+    /// A regular expression that is searched for in the decoded path.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pattern: Option<String>,
     /// Headers, in any case, with the exact values that they must have.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub headers: BTreeMap<String, String>,
-    /// The service whose targets receive the request. Its own routes are not followed.
-    pub to: String,
+    /// The service whose targets receive the request. Its own routes are not followed. Default: the route's own service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub to: Option<String>,
+    /// What else is done with the request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rules: Rules,
 }
 
 impl Route {
-    pub(crate) fn check(&self) -> Result<(), String> {
-        if let Some(host) = &self.host
-            && !is_host_name(host.strip_prefix("*.").unwrap_or(host))
-        {
+    /// Whether the route is for `host`, which has no port and no final dot.
+    pub fn has_host(&self, host: &[u8]) -> bool {
+        let is_host = |pattern: &String| match pattern.strip_prefix('*') {
+            Some(end) => host.len() > end.len() && host[host.len() - end.len()..].eq_ignore_ascii_case(end.as_bytes()),
+            None => host.eq_ignore_ascii_case(pattern.as_bytes()),
+        };
+        self.host.is_empty() || self.host.iter().any(is_host)
+    }
+
+    /// The compiled pattern. Its `.` matches every byte, or else `%0A` or `%FF` in a path would get round it.
+    ///
+    /// # Errors
+    /// When it is not a regular expression, or too large.
+    pub fn regex(&self) -> Result<Option<Regex>, String> {
+        let Some(pattern) = &self.pattern else { return Ok(None) };
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(format!("a pattern is longer than {PATTERN_BYTES_MAX} bytes: divide it among routes"));
+        }
+        let mut builder = RegexBuilder::new(pattern);
+        builder
+            .unicode(false)
+            .dot_matches_new_line(true)
+            .size_limit(COMPILED_BYTES_MAX)
+            .dfa_size_limit(CACHE_BYTES_MAX);
+        builder.build().map(Some).map_err(|error| {
+            let error = error.to_string();
+            let why = error.lines().last().unwrap_or_default().trim_start_matches("error: ").trim_end_matches('.');
+            format!("the pattern {pattern:?} cannot be used ({why}): correct or simplify it")
+        })
+    }
+
+    /// Checks the routes of one service.
+    pub(crate) fn check_all(routes: &[Self]) -> Result<(), String> {
+        if routes.iter().filter(|route| route.pattern.is_some()).count() > PATTERNS_MAX {
+            return Err(format!("more than {PATTERNS_MAX} routes have a pattern: use `path`, or join patterns with |"));
+        }
+        routes.iter().zip(1..).try_for_each(|(route, number)| {
+            route.check().map_err(|why| if routes.len() > 1 { format!("{why} (route {number})") } else { why })
+        })
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if let Some(host) = self.host.iter().find(|host| !is_host_name(host.strip_prefix("*.").unwrap_or(host))) {
             return Err(format!("{host:?} is not a host: write example.com or *.example.com, without a port"));
+        }
+        if let Some(method) = self.methods.iter().find(|method| !is_token(method)) {
+            return Err(format!("{method:?} is not a method: write a list like [\"GET\", \"HEAD\"]"));
         }
         let is_in_path = |byte: u8| byte.is_ascii_graphic() && !b"?#*".contains(&byte);
         if let Some(path) = &self.path
@@ -45,6 +108,42 @@ impl Route {
         {
             return Err(format!("no request can have the header {name:?} with this value: remove the odd characters"));
         }
-        check_name(&self.to)
+        let captures = self.regex()?.map_or(0, |regex| regex.captures_len() - 1);
+        self.rules.check(Matched { has_rest: self.path.is_some(), captures })?;
+        let changes_request = self.rules.rewrite.is_some() || !self.rules.request_headers.is_empty();
+        if self.rules.always_answers() && (self.to.is_some() || changes_request) {
+            return Err(
+                "a route that redirects or answers asks no target: remove to, rewrite and request_headers".into()
+            );
+        }
+        self.to.as_deref().map_or(Ok(()), check_name)
+    }
+}
+
+/// One text or a list. A single text is written without a list, which every release reads.
+mod one_or_more {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::LIST_LENGTH_MAX;
+
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "write a text in quotes, or a list of them")]
+    enum Written {
+        One(String),
+        Several(Vec<String>),
+    }
+
+    pub(super) fn serialize<S: Serializer>(texts: &[String], output: S) -> Result<S::Ok, S::Error> {
+        if let [text] = texts { text.serialize(output) } else { texts.serialize(output) }
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+        match Option::<Written>::deserialize(input)? {
+            None => Ok(Vec::new()),
+            Some(Written::One(text)) => Ok(vec![text]),
+            Some(Written::Several(texts)) if (1..=LIST_LENGTH_MAX).contains(&texts.len()) => Ok(texts),
+            Some(_) => Err(D::Error::custom(format!("write 1 to {LIST_LENGTH_MAX}, or leave the key out for all"))),
+        }
     }
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use quorate_timing::duration;
 use serde::{Deserialize, Serialize};
 
-use crate::text::{is_default, words};
+use crate::rules::{Matched, Rules};
+use crate::text::{is_default, is_token, words};
 use crate::{
     Agent, Health, Key, ListenAddress, Network, Outliers, Policy, Problem, Queue, Route, Target, TargetTls, Timeouts,
     Tls, WEIGHT_MAX, check_name, split_address,
@@ -42,6 +43,9 @@ pub struct Service {
     /// Requests for other services. A request that matches no route goes to this service's targets.
     #[serde(skip_serializing_if = "is_default")]
     pub routes: Vec<Route>,
+    /// What is done with each request that comes to this service, directly or by a route.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rules: Rules,
     /// The servers.
     #[serde(skip_serializing_if = "is_default")]
     pub targets: Vec<Target>,
@@ -87,6 +91,9 @@ pub struct Service {
     /// The clients whose `X-Forwarded-*`, `Forwarded` and `X-Request-Id` are kept.
     #[serde(skip_serializing_if = "is_default")]
     pub trusted_proxies: Vec<Network>,
+    /// The header in which those proxies name the client. Default: `X-Forwarded-For`, or else `Forwarded`, or else `X-Real-IP`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub client_address_header: Option<String>,
     /// How often a request is sent again, where that is safe and the budget allows.
     #[serde(skip_serializing_if = "is_default")]
     pub retries: Retries,
@@ -103,10 +110,8 @@ impl Service {
             ("", check_name(name)),
             ("listen", self.check_listen()),
             ("tls", self.tls.as_ref().map_or(Ok(()), Tls::check)),
-            (
-                "routes",
-                at_most(self.routes.len(), ROUTES_MAX).and_then(|()| self.routes.iter().try_for_each(Route::check)),
-            ),
+            ("routes", at_most(self.routes.len(), ROUTES_MAX).and_then(|()| Route::check_all(&self.routes))),
+            ("rules", self.rules.check(Matched::default())),
             ("targets", self.check_targets()),
             ("hash_by", refuse(self.hash_by.is_some() && self.policy != Policy::Hash, "it needs policy = \"hash\"")),
             ("groups", self.check_groups()),
@@ -120,6 +125,7 @@ impl Service {
             ("agent", self.agent.as_ref().map_or(Ok(()), Agent::check)),
             ("target_tls", self.target_tls.as_ref().map_or(Ok(()), TargetTls::check)),
             ("trusted_proxies", at_most(self.trusted_proxies.len(), TRUSTED_PROXIES_MAX)),
+            ("client_address_header", self.check_client_address_header()),
             ("retries", at_most(self.retries.0 as usize, RETRIES_MAX as usize)),
             ("timeouts", self.timeouts.check()),
         ];
@@ -175,6 +181,12 @@ impl Service {
         })
     }
 
+    fn check_client_address_header(&self) -> Result<(), String> {
+        let Some(name) = &self.client_address_header else { return Ok(()) };
+        refuse(!is_token(name), "write the name of a header, like X-Real-IP")?;
+        refuse(self.trusted_proxies.is_empty(), "it is believed only from trusted_proxies: list them")
+    }
+
     fn check_groups(&self) -> Result<(), String> {
         at_most(self.groups.len(), GROUPS_MAX)?;
         for (group, weight) in &self.groups {
@@ -192,6 +204,7 @@ impl Service {
         let reads_requests = |key: &Option<Key>| key.as_ref().is_some_and(|key| *key != Key::Client);
         let keys = [
             ("routes", is_layer_4 && !self.routes.is_empty()),
+            ("rules", is_layer_4 && !self.rules.is_empty()),
             ("hash_by", is_layer_4 && reads_requests(&self.hash_by)),
             ("sticky", is_layer_4 && reads_requests(&self.sticky)),
             ("target_protocol", is_layer_4 && !is_default(&self.target_protocol)),

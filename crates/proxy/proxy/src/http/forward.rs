@@ -1,4 +1,4 @@
-//! The way of one request: validation, route, group, target, and retries.
+//! The way of one request: validation, route, rules, group, target, and retries.
 //!
 //! A request is sent again only if that cannot repeat its effect:
 //!
@@ -24,6 +24,7 @@ use super::record::Record;
 use super::refusal::Refusal;
 use super::request_body::RequestBody;
 use super::response_body::ResponseBody;
+use super::rules::Chain;
 use super::session::{InFlight, Session};
 use super::target::{self, Attempt, Exchange, Failure, Reuse};
 use super::trail::{Stage, Trail};
@@ -43,63 +44,102 @@ pub(super) async fn answer(
 ) -> Response<ResponseBody> {
     let session = &in_flight.0;
     let table = session.worker.table();
-    let entry = table.service_of(&session.client);
-    let head = Outgoing::new(request, session, entry.map_or(&[], |entry| &entry.service.trusted_proxies));
+    let entry = table.service_of(&session.client).map(|entry| &**entry);
+    let mut head = Outgoing::new(request, session, entry.map(|entry| &entry.service));
     let mut record = Record::begin(session, &head, body);
-    let mut trail = Trail::begin(session, request);
-    let refusal = match choose_service(&table, entry.map(|entry| &**entry), &head) {
-        Err(refusal) if refusal.status == StatusCode::SERVICE_UNAVAILABLE => {
-            trail.failed().in_proxy(&refusal.why);
-            refusal
-        }
-        Err(refusal) => {
-            trail.failed().at_client(&refusal.why);
-            refusal
-        }
-        Ok(served) => match forward(session, served, &head, body, &mut record, &mut trail).await {
-            Err(refusal) => refusal,
-            Ok((parts, exchange)) => {
-                trail.enter(Stage::Body);
-                (trail.status, trail.has_length) =
-                    (Some(parts.status), parts.headers.contains_key(header::CONTENT_LENGTH));
-                if let Some(record) = &mut record {
-                    record.status = Some(parts.status);
-                }
-                let mut body = ResponseBody::of_target(exchange, trail, record, in_flight);
-                body.tunnel_timeout = served.service.timeouts.tunnel;
-                return Response::from_parts(parts, body);
+    let mut trail = Trail::begin(session, &head);
+    let mut chain = Chain::of(entry);
+    let mut refusal = 'refused: {
+        let served = match admit(&table, entry, &mut chain, &mut head, body).await {
+            Ok(served) => served,
+            Err(refusal) => break 'refused logged(refusal, &trail),
+        };
+        let (mut parts, exchange) = match forward(session, served, &head, body, &mut record, &mut trail).await {
+            Ok(response) => response,
+            Err(refusal) => break 'refused refusal,
+        };
+        if !chain.is_empty() {
+            if let Some(page) = chain.intercept(&mut parts, &head) {
+                break 'refused page;
             }
-        },
+            chain.shape_response(&mut parts.headers, &head);
+        }
+        trail.enter(Stage::Body);
+        (trail.status, trail.has_length) = (Some(parts.status), parts.headers.contains_key(header::CONTENT_LENGTH));
+        if let Some(record) = &mut record {
+            record.status = Some(parts.status);
+        }
+        let tunnel_timeout = served.service.timeouts.tunnel;
+        let mut body = ResponseBody::of_target(exchange, trail, record, in_flight);
+        body.tunnel_timeout = tunnel_timeout;
+        return Response::from_parts(parts, body);
     };
     if let Some(record) = &mut record {
-        (record.status, record.error) = (Some(refusal.status), Some(refusal.why.clone()));
+        (record.status, record.error) = (Some(refusal.status), refusal.is_error().then(|| refusal.why.clone()));
     }
     (trail.status, trail.is_settled) = (Some(refusal.status), true);
+    chain.illustrate(&mut refusal);
     let mut response = refusal.response(request);
     if let Ok(id) = HeaderValue::from_bytes(head.id()) {
         response.headers_mut().insert(&headers::X_REQUEST_ID, id);
     }
+    chain.shape_response(response.headers_mut(), &head);
     response.map(|text| ResponseBody::of_refusal(text, refusal, record, in_flight))
 }
 
-/// The service whose targets get the request. `entry` is the one that the client connected to.
-fn choose_service<'a>(table: &'a Table, entry: Option<&'a Served>, head: &Outgoing<'_>) -> Result<&'a Served, Refusal> {
+/// The service whose targets get the request, once the rules have let it pass. `entry` is the one that the client connected to.
+async fn admit<'a>(
+    table: &'a Table,
+    entry: Option<&'a Served>,
+    chain: &mut Chain<'a>,
+    head: &mut Outgoing<'a>,
+    body: &RequestBody,
+) -> Result<&'a Served, Refusal> {
     validate::request(head.request)?;
     // The connection may be older than the configuration. Closing it sends the client to whoever listens now.
     let removed = || Refusal::closing(StatusCode::SERVICE_UNAVAILABLE, "the service has been removed");
     let entry = entry.filter(|entry| entry.service.protocol.is_http()).ok_or_else(removed)?;
-    let routes = &entry.service.routes;
-    if routes.is_empty() {
-        return Ok(entry);
+    let served = choose_service(table, entry, chain, head)?;
+    if !chain.is_empty() {
+        chain.require_https(head)?;
+        chain.guard(head, table).await?;
+        chain.shape_request(head, body)?;
     }
-    match route::find(routes, head.host, head.request.uri.path(), |name, value| head.has_field(name, value))? {
-        Some(route) => {
-            let served = table.services.get(&route.to).filter(|served| served.service.protocol.is_http());
-            Ok(served.ok_or(backend::Refusal::NoTarget)?)
-        }
-        None if entry.service.targets.is_empty() => Err(Refusal::new(StatusCode::NOT_FOUND, "no route matches")),
-        None => Ok(entry),
+    served.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "no route matches"))
+}
+
+/// Follows the route of the request, and adds its rules to `chain`. `None` if no route matches and `entry` has no targets.
+fn choose_service<'a>(
+    table: &'a Table,
+    entry: &'a Served,
+    chain: &mut Chain<'a>,
+    head: &Outgoing<'_>,
+) -> Result<Option<&'a Served>, Refusal> {
+    if entry.routes.is_empty() {
+        return Ok(Some(entry));
     }
+    let (method, path) = (head.request.method.as_str(), head.request.uri.path());
+    let Some(route) = route::find(&entry.routes, method, head.host, path, |name, value| head.has_field(name, value))?
+    else {
+        return Ok(Some(entry).filter(|entry| !entry.service.targets.is_empty()));
+    };
+    let Some(to) = route.written.to.as_deref().filter(|to| *to != &*entry.name) else {
+        chain.follow(route, None);
+        return Ok(Some(entry));
+    };
+    let served = table.services.get(to).map(|served| &**served).filter(|served| served.service.protocol.is_http());
+    chain.follow(route, served);
+    Ok(Some(served.ok_or(backend::Refusal::NoTarget)?))
+}
+
+/// Logs why a request got to no service.
+fn logged(refusal: Refusal, trail: &Trail) -> Refusal {
+    match refusal.status {
+        _ if !refusal.is_error() => {}
+        StatusCode::SERVICE_UNAVAILABLE => trail.failed().in_proxy(&refusal.why),
+        _ => trail.failed().at_client(&refusal.why),
+    }
+    refusal
 }
 
 /// Leaves the place at the last target in `trail`.
@@ -115,11 +155,11 @@ async fn forward(
     if let Some(record) = record {
         record.service = served.name.clone();
     }
-    let (group, new_cookie) = choose_group(session, served, head);
+    let (group, new_cookie) = choose_group(served, head);
     let hash = match (&served.service.policy, &served.service.hash_by) {
         (Policy::Hash, key) => {
-            let value = key.as_ref().and_then(|key| value_of(key, session, head));
-            backend::hash(value.unwrap_or(session.address.as_bytes()))
+            let value = key.as_ref().and_then(|key| value_of(key, head));
+            backend::hash(value.unwrap_or(head.client_text()))
         }
         _ => 0,
     };
@@ -214,10 +254,10 @@ fn switches_unasked(response: &response::Parts, attempt: &Attempt<'_>) -> bool {
 }
 
 /// The group, and the name of a cookie to set if the client has no valid one.
-fn choose_group<'a>(session: &Session, served: &'a Served, head: &Outgoing<'_>) -> (GroupId, Option<&'a str>) {
+fn choose_group<'a>(served: &'a Served, head: &Outgoing<'_>) -> (GroupId, Option<&'a str>) {
     let backend = &served.backend;
     let Some(key) = &served.service.sticky else { return (backend.group(None), None) };
-    let value = value_of(key, session, head);
+    let value = value_of(key, head);
     let Key::Cookie(name) = key else { return (backend.group(value.map(backend::hash)), None) };
     match value.and_then(|value| backend.group_named(str::from_utf8(value).ok()?)) {
         Some(group) => (group, None),
@@ -225,9 +265,9 @@ fn choose_group<'a>(session: &Session, served: &'a Served, head: &Outgoing<'_>) 
     }
 }
 
-fn value_of<'a>(key: &Key, session: &'a Session, head: &Outgoing<'a>) -> Option<&'a [u8]> {
+fn value_of<'a>(key: &Key, head: &'a Outgoing<'_>) -> Option<&'a [u8]> {
     match key {
-        Key::Client => Some(session.address.as_bytes()),
+        Key::Client => Some(head.client_text()),
         Key::Path => Some(head.request.uri.path().as_bytes()),
         Key::Header(name) if name.eq_ignore_ascii_case("host") => Some(head.host),
         Key::Header(name) => head.request.headers.get(name).map(HeaderValue::as_bytes),

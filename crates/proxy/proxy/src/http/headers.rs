@@ -4,16 +4,24 @@
 //! Fields that describe one connection stay on it (RFC 9110, 7.6.1). Fields that describe the client are believed only
 //! from `trusted_proxies`, since a target cannot tell who wrote them.
 
+use std::borrow::Cow;
+use std::net::SocketAddr;
+
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Method, Version};
+use quorate_service_catalog::Service;
+pub(super) use quorate_service_catalog::rules::is_hop_by_hop;
 
+use super::client::{self, ForwardedClient};
+use super::edits::Edits;
 use super::session::Session;
 
 static FORWARDED: HeaderName = header::FORWARDED;
-static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(super) static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 static X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-static X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) static X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) static X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 pub(super) static X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// A longer request id of a trusted proxy is replaced.
@@ -24,21 +32,26 @@ pub(super) struct Outgoing<'a> {
     pub request: &'a Parts,
     /// The authority of the URI, or else `Host`. Empty if an HTTP/1.0 client sent neither.
     pub host: &'a [u8],
-    session: &'a Session,
+    pub session: &'a Session,
     is_trusted: bool,
+    forwarded: Option<Box<ForwardedClient>>,
+    edits: Option<Box<Edits<'a>>>,
     /// Whether `Connection` names fields of the client's own choice.
     has_connection_options: bool,
     new_id: [u8; 32],
 }
 
 impl<'a> Outgoing<'a> {
-    pub fn new(request: &'a Parts, session: &'a Session, trusted_proxies: &[quorate_service_catalog::Network]) -> Self {
+    /// `entry` is the service that the client connected to.
+    pub fn new(request: &'a Parts, session: &'a Session, entry: Option<&Service>) -> Self {
         let host = match request.uri.authority() {
             Some(authority) => authority.as_str().as_bytes(),
             None => request.headers.get(header::HOST).map_or(&[][..], HeaderValue::as_bytes),
         };
         let address = session.client.peer.ip().to_canonical();
-        let is_trusted = trusted_proxies.iter().any(|network| network.contains(address));
+        let trusting = entry.filter(|entry| entry.trusted_proxies.iter().any(|network| network.contains(address)));
+        let is_trusted = trusting.is_some();
+        let forwarded = trusting.and_then(|entry| ForwardedClient::find(&request.headers, entry));
         let has_connection_options =
             tokens(&request.headers, header::CONNECTION).any(|token| !token.eq_ignore_ascii_case(b"keep-alive"));
         let mut new_id = [0; 32];
@@ -46,7 +59,59 @@ impl<'a> Outgoing<'a> {
             digits[0] = b"0123456789abcdef"[usize::from(byte >> 4)];
             digits[1] = b"0123456789abcdef"[usize::from(byte & 15)];
         }
-        Self { request, host, session, is_trusted, has_connection_options, new_id }
+        Self { request, host, session, is_trusted, forwarded, edits: None, has_connection_options, new_id }
+    }
+
+    /// The client's address. Behind trusted proxies it is the one that they name, mostly with port 0.
+    pub fn client(&self) -> SocketAddr {
+        self.forwarded_client().unwrap_or(self.session.client.peer)
+    }
+
+    /// The IP address of [`Self::client`] as text.
+    pub fn client_text(&self) -> &[u8] {
+        self.forwarded.as_ref().map_or(self.session.address.as_bytes(), |client| client.text.as_bytes())
+    }
+
+    /// The client's address, if it is not the one of the connection.
+    pub fn forwarded_client(&self) -> Option<SocketAddr> {
+        self.forwarded.as_ref().map(|client| client.address)
+    }
+
+    /// Whether the client used TLS, to this proxy or to a trusted one before it.
+    pub fn is_https(&self) -> bool {
+        self.is_trusted.then(|| client::used_tls(&self.request.headers)).flatten().unwrap_or(self.session.is_tls)
+    }
+
+    /// The way to change what the target gets.
+    pub fn edit(&mut self) -> &mut Edits<'a> {
+        self.edits.get_or_insert_default()
+    }
+
+    /// The host that the target gets.
+    pub fn target_host(&self) -> &[u8] {
+        self.edits.as_ref().and_then(|edits| edits.host.as_deref()).unwrap_or(self.host)
+    }
+
+    /// The path and the query that the target gets, if a rule has changed them.
+    pub fn rewritten(&self) -> Option<&str> {
+        self.edits.as_ref()?.uri.as_deref()
+    }
+
+    /// The values of a field in one, as far as they can be believed: a guard's, or else the client's. `name` is in lower case.
+    pub fn field(&self, name: &str) -> Cow<'_, [u8]> {
+        if name == "host" {
+            return self.host.into();
+        }
+        let edits = self.edits.as_deref();
+        let is_believed =
+            (self.is_trusted || !describes_client(name)) && !edits.is_some_and(|edits| edits.is_removed_by_guard(name));
+        let given = self.request.headers.get_all(name).into_iter().filter(|_| is_believed).map(HeaderValue::as_bytes);
+        let mut values = given.chain(edits.into_iter().flat_map(|edits| edits.of_guards(name)));
+        let mut joined = Cow::Borrowed(values.next().unwrap_or_default());
+        for value in values {
+            joined.to_mut().extend([if name == "cookie" { b"; " } else { b", " }, value].into_iter().flatten());
+        }
+        joined
     }
 
     /// The request id: a trusted proxy's, or 128 random bits in hexadecimal.
@@ -58,8 +123,16 @@ impl<'a> Outgoing<'a> {
             .unwrap_or(&self.new_id)
     }
 
-    /// The path and the query, in pieces.
+    /// The path and the query that the target gets, in pieces.
     pub fn path_and_query(&self) -> [&str; 3] {
+        match self.rewritten() {
+            Some(uri) => uri.split_once('?').map_or([uri, "", ""], |(path, query)| [path, "?", query]),
+            None => self.asked_path_and_query(),
+        }
+    }
+
+    /// The path and the query that the client sent, in pieces.
+    pub fn asked_path_and_query(&self) -> [&str; 3] {
         let uri = &self.request.uri;
         uri.query().map_or([uri.path(), "", ""], |query| [uri.path(), "?", query])
     }
@@ -91,12 +164,18 @@ impl<'a> Outgoing<'a> {
     pub fn kept(&self) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
         self.request.headers.iter().filter(|(name, _)| match name.as_str() {
             "host" | "content-length" | "expect" | "forwarded" | "x-forwarded-for" | "x-request-id" => false,
+            "x-real-ip" => false,
+            _ if self.is_removed(name) => false,
             name if is_hop_by_hop(name) => false,
             name if describes_client(name) => self.is_trusted,
             name => {
                 !(self.has_connection_options && has_token(&self.request.headers, header::CONNECTION, name.as_bytes()))
             }
         })
+    }
+
+    fn is_removed(&self, name: &HeaderName) -> bool {
+        self.edits.as_ref().is_some_and(|edits| edits.removes(name))
     }
 
     /// Whether the request has this field, in a way that a route may rely on.
@@ -121,7 +200,19 @@ impl<'a> Outgoing<'a> {
     }
 
     /// Calls `add` with each field that the proxy adds. The value comes in pieces.
-    pub fn added(&self, mut add: impl FnMut(&'static HeaderName, &[&[u8]])) {
+    pub fn added(&self, mut add: impl FnMut(&HeaderName, &[&[u8]])) {
+        let Some(edits) = &self.edits else { return self.describe_client(add) };
+        self.describe_client(|name, value| {
+            if !edits.removes(name) {
+                add(name, value);
+            }
+        });
+        for (name, value) in edits.added() {
+            add(name, &[value]);
+        }
+    }
+
+    fn describe_client(&self, mut add: impl FnMut(&HeaderName, &[&[u8]])) {
         let earlier = |name: &HeaderName| -> Vec<u8> {
             if !self.is_trusted {
                 return Vec::new();
@@ -150,6 +241,7 @@ impl<'a> Outgoing<'a> {
         let pieces = [&earlier(&FORWARDED), before, address, after, scheme, b";host=\"", self.host, b"\""];
         let can_quote_host = !self.host.is_empty() && !self.host.iter().any(|byte| matches!(byte, b'"' | b'\\'));
         add(&FORWARDED, if can_quote_host { &pieces } else { &pieces[..5] });
+        add(&X_REAL_IP, &[self.client_text()]);
         add(&X_REQUEST_ID, &[self.id()]);
     }
 }
@@ -163,22 +255,6 @@ pub(super) fn expects_continue(request: &Parts) -> bool {
 pub(super) fn is_http(protocol: &[u8]) -> bool {
     let name = protocol.split(|&byte| byte == b'/').next().unwrap_or_default();
     [&b"h2c"[..], b"h2", b"http", b"tls"].iter().any(|known| name.eq_ignore_ascii_case(known))
-}
-
-/// Whether a field of this name, in lower case, always describes one connection.
-pub(super) fn is_hop_by_hop(name: &str) -> bool {
-    matches!(
-        name,
-        "connection"
-            | "keep-alive"
-            | "proxy-connection"
-            | "proxy-authenticate"
-            | "proxy-authorization"
-            | "te"
-            | "transfer-encoding"
-            | "upgrade"
-            | "http2-settings"
-    )
 }
 
 /// Whether targets take this field as a proxy's word. CGI and its heirs read `_` in a name as `-`.

@@ -4,6 +4,8 @@
 //! |-------------------|-----------------------------------------------------------------------|
 //! | `http1`, `http2`  | a client's connection, on hyper and on h2                             |
 //! | `forward`         | one request: validation, route, group, target, retries                |
+//! | `route`, `rules`  | which rules apply to a request, and what they do                      |
+//! | `client`          | the client's address behind trusted proxies                           |
 //! | `headers`         | what the target is told                                               |
 //! | `trail`           | what the log is told of a request that fails or is slow               |
 //! | `target`          | pooled connections to targets, and the exchange on one of them        |
@@ -12,19 +14,23 @@
 //! request to the last byte of its response. In between, the connection is the small task in [`serve`], which holds a
 //! socket, and neither a buffer nor a timer.
 
+mod client;
 mod cork;
+mod edits;
 mod forward;
 mod frames;
 mod headers;
 mod http1;
 mod http2;
 mod idle;
+mod path;
 mod pipe;
 mod record;
 mod refusal;
 mod request_body;
 mod response_body;
 mod route;
+mod rules;
 mod session;
 mod target;
 mod timer;
@@ -40,6 +46,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use self::frames::Opening;
 use self::http1::Next;
+pub(crate) use self::route::Route;
+pub(crate) use self::rules::Rules;
 use self::session::Session;
 use self::timer::Timer;
 use crate::transport::Stream;

@@ -1,5 +1,6 @@
 //! Collects a request's line of the access log, and writes it when the request is over, however that happens.
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,6 +16,7 @@ use crate::backend::LiveTarget;
 /// One sampled request.
 pub(super) struct Record {
     session: Rc<Session>,
+    client: SocketAddr,
     began: Instant,
     version: Version,
     method: Method,
@@ -39,6 +41,7 @@ impl Record {
         session.worker.log.is_sampled().then(|| {
             Box::new(Self {
                 session: session.clone(),
+                client: head.client(),
                 began: Instant::now(),
                 version: head.request.version,
                 method: head.request.method.clone(),
@@ -83,6 +86,6 @@ impl Drop for Record {
             bytes_out: self.bytes_out,
             duration: self.began.elapsed(),
         };
-        self.session.worker.log.write(self.session.client.peer, line);
+        self.session.worker.log.write(self.client, line);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{self, HeaderMap, HeaderValue};
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response, StatusCode, Version};
 
@@ -14,17 +14,63 @@ use crate::backend;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
     pub status: StatusCode,
-    /// Printable ASCII that names no target, since any client may read it.
+    /// Printable ASCII that names no target, since any client may read it. Empty for an answer that is no error of the proxy.
     pub why: String,
     /// The request breaks the protocol. HTTP/2 resets its stream instead of answering (RFC 9113, 8.1.1).
     pub is_malformed: bool,
     pub ends_connection: bool,
     retry_after: Option<Duration>,
+    content: Option<Box<Content>>,
+}
+
+/// What a rule has put into the response.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Content {
+    fields: HeaderMap,
+    /// Stands in for the line of text.
+    body: Option<Bytes>,
 }
 
 impl Refusal {
     pub fn new(status: StatusCode, why: impl ToString) -> Self {
-        Self { status, why: why.to_string(), is_malformed: false, ends_connection: false, retry_after: None }
+        Self {
+            status,
+            why: why.to_string(),
+            is_malformed: false,
+            ends_connection: false,
+            retry_after: None,
+            content: None,
+        }
+    }
+
+    /// A response that a rule asks for, so far without fields and with an empty body.
+    pub fn answer(status: StatusCode) -> Self {
+        let mut answer = Self::new(status, "");
+        answer.set_body(Bytes::new(), None);
+        answer
+    }
+
+    /// Adds a field to the response. It must not be about framing or the connection.
+    pub fn with_field(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.content.get_or_insert_default().fields.append(name, value);
+        self
+    }
+
+    /// Replaces the line of text.
+    pub fn set_body(&mut self, body: Bytes, content_type: Option<HeaderValue>) {
+        let content = self.content.get_or_insert_default();
+        content.body = Some(body);
+        if let Some(content_type) = content_type {
+            content.fields.insert(header::CONTENT_TYPE, content_type);
+        }
+    }
+
+    pub fn has_body(&self) -> bool {
+        self.content.as_ref().is_some_and(|content| content.body.is_some())
+    }
+
+    pub fn is_error(&self) -> bool {
+        !self.why.is_empty()
     }
 
     pub fn malformed(why: impl ToString) -> Self {
@@ -39,23 +85,33 @@ impl Refusal {
     /// The response to `request`.
     pub fn response(&self, request: &Parts) -> Response<Bytes> {
         let mut response = Response::new(Bytes::new());
-        if is_grpc(request) {
+        if is_grpc(request) && self.is_error() {
             // gRPC's "Trailers-Only": the status is 200, and the head ends the stream.
             *response.headers_mut() = self.grpc_trailers();
             response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
             return response;
         }
-        let text = format!("{}\n", self.why);
+        let page = self.content.as_ref().and_then(|content| content.body.clone());
         *response.status_mut() = self.status;
         let fields = response.headers_mut();
-        fields.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-        fields.insert(header::CONTENT_LENGTH, text.len().into());
-        fields.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        if let Some(content) = &self.content {
+            fields.clone_from(&content.fields);
+        }
+        let text = page.unwrap_or_else(|| {
+            fields.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+            format!("{}\n", self.why).into()
+        });
+        if !matches!(self.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+            fields.insert(header::CONTENT_LENGTH, text.len().into());
+        }
+        if self.is_error() {
+            fields.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        }
         if let Some(wait) = self.retry_after {
             fields.insert(header::RETRY_AFTER, wait.as_secs().max(1).into());
         }
         if request.method != Method::HEAD {
-            *response.body_mut() = text.into();
+            *response.body_mut() = text;
         }
         response
     }
@@ -63,6 +119,7 @@ impl Refusal {
     pub fn grpc_trailers(&self) -> HeaderMap {
         let code: u16 = match self.status {
             StatusCode::REQUEST_TIMEOUT | StatusCode::GATEWAY_TIMEOUT => 4, // DEADLINE_EXCEEDED
+            StatusCode::PAYLOAD_TOO_LARGE => 8,                             // RESOURCE_EXHAUSTED
             StatusCode::NOT_FOUND => 12,                                    // UNIMPLEMENTED
             StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE => 14, // UNAVAILABLE
             _ => 13,                                                        // INTERNAL
@@ -81,6 +138,7 @@ impl From<Failure> for Refusal {
         match failure {
             Failure::RequestBody => Self::malformed(failure),
             Failure::Untranslatable => Self::new(StatusCode::BAD_REQUEST, failure),
+            Failure::TooLarge => Self::new(StatusCode::PAYLOAD_TOO_LARGE, failure),
             Failure::ClientTimeout => Self::new(StatusCode::REQUEST_TIMEOUT, failure),
             Failure::TargetTimeout => Self::new(StatusCode::GATEWAY_TIMEOUT, failure),
             _ => Self::new(StatusCode::BAD_GATEWAY, failure),

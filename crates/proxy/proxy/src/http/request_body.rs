@@ -36,6 +36,7 @@ struct Upload {
     /// How many of `kept` the current exchange has taken.
     taken: usize,
     received_bytes: u64,
+    bytes_max: u64,
     is_wanted: bool,
     is_complete: bool,
     /// For how long the current exchange has waited for the client, and since when it waits now.
@@ -69,6 +70,7 @@ impl RequestBody {
             kept: Some(Vec::new()),
             taken: 0,
             received_bytes: 0,
+            bytes_max: u64::MAX,
             is_wanted: false,
             is_complete: false,
             waited: Duration::ZERO,
@@ -84,6 +86,14 @@ impl RequestBody {
     /// The length in bytes, if the client has declared it.
     pub fn length(&self) -> Option<u64> {
         self.0.as_ref().map_or(Some(0), |upload| upload.borrow().length)
+    }
+
+    /// Lets the body fail once it is larger than `bytes_max`. False if it is known to be.
+    pub fn limit(&self, bytes_max: u64) -> bool {
+        let Some(upload) = &self.0 else { return true };
+        let mut upload = upload.borrow_mut();
+        upload.bytes_max = bytes_max;
+        upload.length.unwrap_or(upload.received_bytes) <= bytes_max
     }
 
     /// How much has been read from the client.
@@ -177,6 +187,11 @@ impl Upload {
         self.is_complete = is_last || frame.as_ref().is_none_or(Frame::is_trailers);
         if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
             self.received_bytes += data.len() as u64;
+            if self.received_bytes > self.bytes_max {
+                // What is left may still be read, to be thrown away.
+                (self.kept, self.is_complete, self.bytes_max) = (None, false, u64::MAX);
+                return Poll::Ready(Some(Err(Failure::TooLarge)));
+            }
             self.keep(data);
         }
         if let Some(trailers) = frame.as_mut().and_then(Frame::trailers_mut) {

@@ -1,128 +1,217 @@
 //! Chooses the route of a request.
 //!
-//! Servers read a path in different ways: they decode `%2F` or not, merge slashes, take `\` for `/`, or drop
-//! `;parameters`. A route must not depend on which kind its targets are. So a path is read twice, as strictly as RFC
-//! 3986 allows and as loosely as any of these, and is refused if a route matches only the loose reading. Dot segments
-//! are refused outright, since resolving only some of them gives yet other readings. The path is never rewritten.
+//! Servers read a path in different ways (see `path`). A route must not depend on which kind its targets are, or a spelling would get
+//! round its guards. So a path is refused if its readings disagree about a route:
+//!
+//! - A prefix that matches the strictest reading matches all. It is enough to compare that one with the loosest.
+//! - A pattern can match any of them alone: `\.css$` matches `/admin;.css`, which some servers read as `/admin`. It is tried on each.
+//!
+//! Dot segments are refused outright, since resolving only some of them gives yet other readings.
+
+use std::borrow::Cow;
+use std::cell::OnceCell;
 
 use http::StatusCode;
-use quorate_service_catalog::Route;
+use quorate_service_catalog as catalog;
+use regex::bytes::Regex;
 
+use super::path;
 use super::refusal::Refusal;
+use super::rules::Rules;
+
+/// A route in the form in which it is served.
+pub(crate) struct Route {
+    pub(super) written: catalog::Route,
+    pub(super) rules: Option<Box<Rules>>,
+    prefix: Option<Prefix>,
+    pattern: Option<Regex>,
+}
+
+/// The readings of a route's `path`, without a final slash.
+struct Prefix {
+    strict: Vec<u8>,
+    loose: Option<Vec<u8>>,
+}
+
+/// The readings of a request's path.
+struct Readings<'a> {
+    strict: Cow<'a, [u8]>,
+    /// `None` for a plain path.
+    loose: Option<Vec<u8>>,
+    all: OnceCell<Option<Vec<Vec<u8>>>>,
+}
 
 /// The first route that matches. `authority` may have a port.
 pub(super) fn find<'a>(
     routes: &'a [Route],
+    method: &str,
     authority: &[u8],
     path: &str,
     has_field: impl Fn(&str, &str) -> bool,
 ) -> Result<Option<&'a Route>, Refusal> {
-    let host = authority.split(|&byte| byte == b':').next().unwrap_or_default();
-    let host = host.strip_suffix(b".").unwrap_or(host);
+    let host = without_port(authority);
     let mut readings = None;
     for route in routes {
-        let has_field = |(name, value): (&String, &String)| has_field(name, value);
-        if !(route.host.as_ref().is_none_or(|pattern| is_host(pattern, host)) && route.headers.iter().all(has_field)) {
+        let catalog::Route { methods, headers, .. } = &route.written;
+        // In any case, since some servers take `post` for `POST`.
+        let has_method = methods.is_empty() || methods.iter().any(|known| known.eq_ignore_ascii_case(method));
+        if !(has_method && route.written.has_host(host) && headers.iter().all(|(name, value)| has_field(name, value))) {
             continue;
         }
-        let Some(prefix) = route.path.as_ref().map(|prefix| prefix.trim_end_matches('/')).filter(|p| !p.is_empty())
-        else {
-            return Ok(Some(route));
-        };
-        let (strict_path, loose_path) = match &readings {
-            Some(readings) => readings,
-            None => readings.insert((
-                strict(path),
-                loose(path).ok_or_else(|| ambiguous("a dot segment, or a slash in a parameter"))?,
-            )),
-        };
-        if is_below(strict_path, &strict(prefix)) {
+        if route.prefix.is_none() && route.pattern.is_none() {
             return Ok(Some(route));
         }
-        if loose(prefix).is_some_and(|prefix| is_below(loose_path, &prefix)) {
-            return Err(ambiguous("an encoded or doubled slash, a backslash or a semicolon"));
+        let readings = match &readings {
+            Some(readings) => readings,
+            None => readings.insert(Readings::of(path)?),
+        };
+        if route.prefix.as_ref().map_or(Ok(true), |prefix| readings.are_below(prefix))?
+            && route.pattern.as_ref().map_or(Ok(true), |pattern| readings.have(pattern))?
+        {
+            return Ok(Some(route));
         }
     }
     Ok(None)
 }
 
-fn ambiguous(what: &str) -> Refusal {
-    Refusal::new(StatusCode::BAD_REQUEST, format!("the route of this path is unclear, since it has {what}"))
+/// The host of an authority, without a final dot.
+pub(super) fn without_port(authority: &[u8]) -> &[u8] {
+    let end = match authority {
+        [b'[', ..] => authority.iter().position(|&byte| byte == b']').map(|at| at + 1),
+        _ => authority.iter().position(|&byte| byte == b':'),
+    };
+    let host = &authority[..end.unwrap_or(authority.len())];
+    host.strip_suffix(b".").unwrap_or(host)
 }
 
-fn is_host(pattern: &str, host: &[u8]) -> bool {
-    match pattern.strip_prefix('*') {
-        Some(end) => host.len() > end.len() && host[host.len() - end.len()..].eq_ignore_ascii_case(end.as_bytes()),
-        None => host.eq_ignore_ascii_case(pattern.as_bytes()),
+impl Route {
+    /// # Errors
+    /// When a file of its rules cannot be used.
+    pub(crate) fn new(written: &catalog::Route, previous: Option<&Self>) -> Result<Self, String> {
+        let prefix = written.path.as_ref().map(|prefix| prefix.trim_end_matches('/')).filter(|path| !path.is_empty());
+        Ok(Self {
+            written: written.clone(),
+            rules: Rules::new(&written.rules, previous.and_then(|previous| previous.rules.as_deref()))?,
+            prefix: prefix.map(|prefix| Prefix { strict: path::strict(prefix), loose: path::loose(prefix) }),
+            pattern: written.regex()?,
+        })
     }
+
+    /// Whether `written` has the same conditions, and so is a later version of this route.
+    pub(crate) fn picks_like(&self, written: &catalog::Route) -> bool {
+        let catalog::Route { host, methods, path, pattern, headers, .. } = &self.written;
+        (host, methods, path) == (&written.host, &written.methods, &written.path)
+            && (pattern, headers) == (&written.pattern, &written.headers)
+    }
+
+    pub(crate) fn rules(&self) -> Option<&Rules> {
+        self.rules.as_deref()
+    }
+
+    /// What follows the prefix in a path that matches, as the client wrote it.
+    pub(super) fn rest<'a>(&self, path: &'a str) -> &'a [u8] {
+        let length = self.prefix.as_ref().map_or(0, |prefix| prefix.strict.len());
+        &path.as_bytes()[path::written_offset(path, length)..]
+    }
+
+    /// The groups of the pattern in a path that matches, as the client wrote them. The first is the whole match.
+    pub(super) fn captures<'a>(&self, path: &'a str) -> [&'a [u8]; 10] {
+        let is_encoded = path.contains('%');
+        let reading = if is_encoded { Cow::Owned(path::strict(path)) } else { Cow::Borrowed(path.as_bytes()) };
+        let captures = self.pattern.as_ref().and_then(|pattern| pattern.captures(&reading));
+        let written = |offset| if is_encoded { path::written_offset(path, offset) } else { offset };
+        std::array::from_fn(|number| match captures.as_ref().and_then(|captures| captures.get(number)) {
+            Some(group) => &path.as_bytes()[written(group.start())..written(group.end())],
+            None => &[],
+        })
+    }
+}
+
+impl<'a> Readings<'a> {
+    fn of(path: &'a str) -> Result<Self, Refusal> {
+        if path::is_plain(path) {
+            return Ok(Self { strict: path.as_bytes().into(), loose: None, all: OnceCell::new() });
+        }
+        let loose = path::loose(path).ok_or_else(|| ambiguous("a dot segment, or a slash in a parameter"))?;
+        Ok(Self { strict: path::strict(path).into(), loose: Some(loose), all: OnceCell::new() })
+    }
+
+    fn are_below(&self, prefix: &Prefix) -> Result<bool, Refusal> {
+        if is_below(&self.strict, &prefix.strict) {
+            return Ok(true);
+        }
+        let loose = self.loose.as_deref().unwrap_or(&self.strict);
+        if prefix.loose.as_ref().is_some_and(|prefix| is_below(loose, prefix)) {
+            return Err(ambiguous(SEPARATORS));
+        }
+        Ok(false)
+    }
+
+    fn have(&self, pattern: &Regex) -> Result<bool, Refusal> {
+        let is_match = pattern.is_match(&self.strict);
+        if self.loose.is_none() {
+            return Ok(is_match);
+        }
+        match self.all.get_or_init(|| path::all_readings(&self.strict)) {
+            Some(all) if all[1..].iter().all(|reading| pattern.is_match(reading) == is_match) => Ok(is_match),
+            _ => Err(ambiguous(SEPARATORS)),
+        }
+    }
+}
+
+const SEPARATORS: &str = "an encoded or doubled slash, a backslash or a semicolon";
+
+fn ambiguous(what: &str) -> Refusal {
+    Refusal::new(StatusCode::BAD_REQUEST, format!("the route of this path is unclear, since it has {what}"))
 }
 
 fn is_below(path: &[u8], prefix: &[u8]) -> bool {
     matches!(path.strip_prefix(prefix), Some([] | [b'/', ..]))
 }
 
-/// Decodes all but the characters that separate, whose escapes get one spelling.
-fn strict(path: &str) -> Vec<u8> {
-    let mut reading = Vec::with_capacity(path.len());
-    for (byte, was_escaped) in decode(path) {
-        match byte {
-            b'/' | b'\\' | b';' | b'%' if was_escaped => reading.extend(format!("%{byte:02X}").bytes()),
-            _ => reading.push(byte),
-        }
-    }
-    reading
-}
-
-/// Decodes everything, and drops parameters and empty segments. `None` if there is a dot segment, or if it matters
-/// whether parameters are dropped before or after the decoding.
-fn loose(path: &str) -> Option<Vec<u8>> {
-    let mut parameters = path.split('/').filter_map(|segment| Some(segment.split_once(';')?.1));
-    if parameters.any(|parameter| decode(parameter).any(|(byte, _)| matches!(byte, b'/' | b'\\'))) {
-        return None;
-    }
-    let decoded: Vec<u8> = decode(path).map(|(byte, _)| byte).collect();
-    let mut reading = Vec::with_capacity(path.len());
-    for segment in decoded.split(|byte| matches!(byte, b'/' | b'\\')) {
-        match segment.split(|byte| matches!(byte, b';' | 0)).next().unwrap_or_default() {
-            b"" => {}
-            b"." | b".." => return None,
-            name => reading.extend(b"/".iter().chain(name)),
-        }
-    }
-    Some(reading)
-}
-
-/// Each byte of the path, and whether it was percent-encoded.
-fn decode(path: &str) -> impl Iterator<Item = (u8, bool)> {
-    let mut rest = path.as_bytes();
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    std::iter::from_fn(move || {
-        if let [b'%', high, low, after @ ..] = rest
-            && let (Some(high), Some(low)) = (digit(high), digit(low))
-        {
-            rest = after;
-            return Some(((high * 16 + low) as u8, true));
-        }
-        rest.split_off_first().map(|&byte| (byte, false))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn route(written: serde_json::Value) -> Route {
+        Route::new(&serde_json::from_value(written).expect("the keys are known"), None).expect("the route is valid")
+    }
+
     fn to(host: &str, path: &str) -> String {
-        let route = |host: Option<&str>, path: Option<&str>, to: &str| Route {
-            host: host.map(str::to_owned),
-            path: path.map(str::to_owned),
-            to: to.to_owned(),
-            ..Route::default()
-        };
-        let routes = [route(Some("*.example.com"), None, "below"), route(None, Some("/admin/keys/"), "keys")];
-        match find(&routes, host.as_bytes(), path, |_, _| false) {
-            Ok(route) => route.map_or("none", |route| &route.to).to_owned(),
+        let routes = [
+            serde_json::json!({ "host": ["example.org", "*.example.com"], "to": "below" }),
+            serde_json::json!({ "pattern": r"\.css$", "to": "style" }),
+            serde_json::json!({ "path": "/admin/keys/", "to": "keys" }),
+            serde_json::json!({ "pattern": "^/users/[^/]+/secret(/.*)?$", "to": "secret" }),
+        ];
+        match find(&routes.map(route), "GET", host.as_bytes(), path, |_, _| false) {
+            Ok(route) => route.and_then(|route| route.written.to.as_deref()).unwrap_or("none").to_owned(),
             Err(refusal) => refusal.status.as_str().to_owned(),
         }
+    }
+
+    #[test]
+    fn no_spelling_of_a_path_gets_round_a_pattern_or_into_one() {
+        let cases: [(&str, &[&str]); 5] = [
+            ("secret", &["/users/a/secret", "/users/%FF/%73ecret", "/users/a/secret/%0A", "/users/a;b/secret//c"]),
+            ("style", &["/a.css", "/a%2Ecss", "/a%2Fb//c.css"]),
+            ("none", &["/users/a/secrets", "/a.css/", "/https%3A%2F%2Fa/b"]),
+            ("400", &["/users//a/secret", "/users/a%2Fsecret", "/users/a/secret;b", "/users/a%2Fb//secret"]),
+            ("400", &["/admin/keys;.css", "/admin/keys%00.css", "/admin/keys%3B.css", "/admin/keys/../a.css"]),
+        ];
+        for (expected, paths) in cases {
+            for path in paths {
+                assert_eq!(to("a", path), expected, "{path}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_rest_and_the_captures_are_as_the_client_wrote_them() {
+        let route = route(serde_json::json!({ "path": "/api/", "pattern": "^/api/(.*)-(x)?(.*)$" }));
+        assert_eq!(route.rest("/%61pi/a%20b"), b"/a%20b");
+        assert_eq!(route.rest("/api"), b"");
+        assert_eq!(route.captures("/%61pi/a%2f%3F%2Db%25")[1..4], [&b"a%2f%3F"[..], b"", b"b%25"]);
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! What the requests of one client connection have in common.
 
 use std::cell::Cell;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_service_catalog::Timeouts;
 
+use super::headers::Outgoing;
 use super::target::Slot;
 use crate::backend::LiveTarget;
 use crate::failures::Failed;
@@ -16,10 +18,14 @@ use crate::{Client, Worker};
 pub(super) struct Session {
     pub client: Client,
     pub worker: Rc<Worker>,
-    /// The client's IP address as text.
+    /// The IP address of the connection's other end as text. A request's client is [`Outgoing::client`].
     pub address: Box<str>,
     pub is_tls: bool,
+    /// The common name in the client's certificate.
+    pub common_name: Option<Box<str>>,
     owns_connections: Cell<bool>,
+    /// The client that the owned connections name, if it is behind a trusted proxy.
+    named_client: Cell<Option<Box<SocketAddr>>>,
     in_flight: Cell<u32>,
 }
 
@@ -30,7 +36,18 @@ impl Session {
     pub fn new(client: Client, worker: Rc<Worker>, stream: &crate::transport::Stream) -> Rc<Self> {
         let address = client.peer.ip().to_canonical().to_string().into();
         let is_tls = stream.is_tls();
-        Rc::new(Self { client, worker, address, is_tls, owns_connections: Cell::new(false), in_flight: Cell::new(0) })
+        let certificate = client.has_certificate.then(|| stream.peer_certificate()).flatten();
+        let common_name = certificate.and_then(|certificate| certificate.common_name).map(Box::from);
+        Rc::new(Self {
+            client,
+            worker,
+            address,
+            is_tls,
+            common_name,
+            named_client: Cell::new(None),
+            owns_connections: Cell::new(false),
+            in_flight: Cell::new(0),
+        })
     }
 
     pub fn scheme(&self) -> &'static str {
@@ -58,8 +75,15 @@ impl Session {
     }
 
     /// The connections to `target` that this client may use.
-    pub fn slot(&self, target: &Arc<LiveTarget>, dialer: &Dialer) -> Rc<Slot> {
+    pub fn slot(&self, target: &Arc<LiveTarget>, dialer: &Dialer, head: &Outgoing<'_>) -> Rc<Slot> {
         let owner = if dialer.is_per_client() { std::ptr::from_ref(self).addr() } else { 0 };
+        if owner != 0 {
+            // A trusted proxy sends the requests of many clients, and a PROXY header names only one.
+            let client = head.forwarded_client().map(Box::new);
+            if self.named_client.replace(client.clone()) != client {
+                self.worker.http.pool.forget(owner);
+            }
+        }
         self.owns_connections.set(self.owns_connections.get() || owner != 0);
         self.worker.http.pool.slot(owner, target, dialer.id())
     }

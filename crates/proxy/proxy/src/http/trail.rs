@@ -12,13 +12,15 @@
 //! make a request slow.
 
 use std::cell::Cell;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use http::uri::PathAndQuery;
-use http::{Method, StatusCode, request};
+use http::{Method, StatusCode};
 use quorate_logging::{Stopwatch, is_slow};
 
+use super::headers::Outgoing;
 use super::session::Session;
 use super::target::Failure;
 use crate::backend::Reservation;
@@ -36,6 +38,8 @@ pub(super) enum Stage {
 /// One request. It is logged if it was slow when this is dropped.
 pub(super) struct Trail {
     session: Rc<Session>,
+    /// The client, if it is behind a trusted proxy.
+    forwarded: Option<Box<SocketAddr>>,
     method: Method,
     path: Option<PathAndQuery>,
     stopwatch: Cell<Stopwatch<4>>,
@@ -53,9 +57,11 @@ pub(super) struct Trail {
 }
 
 impl Trail {
-    pub fn begin(session: &Rc<Session>, request: &request::Parts) -> Self {
+    pub fn begin(session: &Rc<Session>, head: &Outgoing<'_>) -> Self {
+        let request = head.request;
         Self {
             session: session.clone(),
+            forwarded: head.forwarded_client().map(Box::new),
             method: request.method.clone(),
             path: request.uri.path_and_query().cloned(),
             stopwatch: Cell::new(Stopwatch::start(Stage::Queue as u8)),
@@ -99,7 +105,8 @@ impl Trail {
     pub fn failed(&self) -> Failed<'_> {
         let client = &self.session.client;
         let service = self.routed_to.as_deref().unwrap_or(&client.service);
-        Failed { service, client: client.peer, path: self.path.as_ref().map(PathAndQuery::path) }
+        let client = self.forwarded.as_deref().copied().unwrap_or(client.peer);
+        Failed { service, client, path: self.path.as_ref().map(PathAndQuery::path) }
     }
 
     pub fn target(&self) -> Option<&str> {

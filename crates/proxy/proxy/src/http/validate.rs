@@ -58,15 +58,18 @@ fn host(Parts { uri, headers, version, .. }: &Parts) -> Result<(), Refusal> {
         _ if given.next().is_some() => "there is more than one Host",
         (_, None) if *version == Version::HTTP_11 => "Host is missing",
         (None, None) if *version == Version::HTTP_2 => ":authority is missing",
-        (Some(host), _) | (None, Some(host)) if !host.iter().all(|&byte| IS_IN_HOST[usize::from(byte)]) => {
-            "the host has a character that is not allowed"
-        }
+        (Some(host), _) | (None, Some(host)) if !is_host(host) => "the host has a character that is not allowed",
         (Some(authority), Some(field)) if !normal(authority, uri).eq_ignore_ascii_case(normal(field, uri)) => {
             "Host differs from the host of the URI"
         }
         _ => return Ok(()),
     };
     Err(Refusal::malformed(problem))
+}
+
+/// Whether a host and its port have only the bytes that they may have.
+pub(super) fn is_host(host: &[u8]) -> bool {
+    host.iter().all(|&byte| IS_IN_HOST[usize::from(byte)])
 }
 
 /// The bytes of a name, an address and a port. RFC 3986 allows a few more: the comma reads as two hosts, and a target

@@ -25,7 +25,7 @@ impl Change {
         let mut change = Self { problems, kept: BTreeMap::new(), changed: BTreeMap::new() };
         for (name, service) in catalog.services {
             let previous = table.services.get(&name).map(Arc::as_ref);
-            if previous.is_some_and(|previous| previous.service == service)
+            if previous.is_some_and(|previous| previous.service == service && !previous.is_stale())
                 || change.problems.iter().any(|problem| problem.service == name)
             {
                 change.keep(name, table);

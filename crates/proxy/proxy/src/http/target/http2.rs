@@ -218,8 +218,11 @@ impl Source for Exchange {
 fn translate(attempt: &Attempt<'_>) -> Option<Request<()>> {
     let (head, original) = (attempt.head, attempt.head.request);
     let scheme = if attempt.served.service.target_tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP };
-    let path = original.uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"));
-    let mut fields = HeaderMap::with_capacity(original.headers.len() + 6);
+    let path = match head.rewritten() {
+        Some(uri) => PathAndQuery::try_from(uri).ok()?,
+        None => original.uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")),
+    };
+    let mut fields = HeaderMap::with_capacity(original.headers.len() + 7);
     for (name, value) in head.kept() {
         fields.append(name, value.clone());
     }

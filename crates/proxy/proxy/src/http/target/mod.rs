@@ -76,12 +76,14 @@ pub(super) enum Failure {
     ClientTimeout,
     #[error("the request cannot be expressed in the target's version of HTTP")]
     Untranslatable,
+    #[error("the request's body is larger than this service allows")]
+    TooLarge,
 }
 
 impl Failure {
     /// Whether it is the client's fault.
     pub fn is_of_client(self) -> bool {
-        matches!(self, Self::RequestBody | Self::ClientTimeout | Self::Untranslatable)
+        matches!(self, Self::RequestBody | Self::ClientTimeout | Self::Untranslatable | Self::TooLarge)
     }
 }
 
@@ -105,19 +107,20 @@ pub(super) struct Attempt<'a> {
 impl Attempt<'_> {
     async fn dial(&self) -> Result<Stream, Failure> {
         let (client, dialer) = (&self.session.client, &self.served.dialer);
-        let origin = Origin { peer: client.peer, local: client.local, server_name: None };
+        let origin = Origin { peer: self.head.client(), local: client.local, server_name: None };
         let stream = dialer.open(&self.target.address, Some(origin), dialer.speaks()).await;
         stream.map_err(|error| self.trail.unreachable(failures::of_dial(&error)))
     }
 
     fn host(&self) -> &[u8] {
-        if self.head.host.is_empty() { self.target.address.as_bytes() } else { self.head.host }
+        let host = self.head.target_host();
+        if host.is_empty() { self.target.address.as_bytes() } else { host }
     }
 }
 
 /// Finds or opens a connection. The request is sent while the exchange is polled.
 pub(super) async fn start(attempt: &Attempt<'_>, reuse: Reuse) -> Result<Box<dyn Exchange>, Failure> {
-    let slot = attempt.session.slot(attempt.target, &attempt.served.dialer);
+    let slot = attempt.session.slot(attempt.target, &attempt.served.dialer, attempt.head);
     Ok(match attempt.served.service.target_protocol {
         TargetProtocol::Http1 => http1::Exchange::start(attempt, slot, reuse).await?,
         TargetProtocol::Http2 => Box::pin(http2::Exchange::start(attempt, &slot)).await?,

@@ -1,0 +1,131 @@
+//! A change of one header.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Matched, Template, UrlTemplate};
+use crate::text::is_token;
+
+/// The most headers that one table changes, and the most values that one rule adds.
+const HEADERS_MAX: usize = 64;
+const NAME_BYTES_MAX: usize = 256;
+
+/// What becomes of a header.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[serde(try_from = "Written", into = "Written")]
+pub enum HeaderRule {
+    /// `"VALUE"`: it has this value and no other.
+    Set(Template),
+    /// `{ add = "VALUE" }`, or with a list: it has these values besides those that it had.
+    Add(Vec<Template>),
+    /// `false`: it is removed.
+    Remove,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged, deny_unknown_fields)]
+#[serde(expecting = "write a header's value in quotes, false to remove it, or { add = \"VALUE\" }")]
+enum Written {
+    Value(String),
+    Flag(bool),
+    AddOne { add: String },
+    AddSeveral { add: Vec<String> },
+}
+
+impl HeaderRule {
+    /// The values that the header gets.
+    pub fn values(&self) -> &[Template] {
+        match self {
+            Self::Set(value) => std::slice::from_ref(value),
+            Self::Add(values) => values,
+            Self::Remove => &[],
+        }
+    }
+}
+
+impl TryFrom<Written> for HeaderRule {
+    type Error = String;
+
+    fn try_from(written: Written) -> Result<Self, String> {
+        match written {
+            Written::Value(value) => value.parse().map(Self::Set),
+            Written::Flag(false) => Ok(Self::Remove),
+            Written::Flag(true) => Err("write a header's value in quotes, or false to remove the header".to_owned()),
+            Written::AddOne { add } => Ok(Self::Add(vec![add.parse()?])),
+            Written::AddSeveral { add } if (1..=HEADERS_MAX).contains(&add.len()) => {
+                add.iter().map(|value| value.parse()).collect::<Result<_, _>>().map(Self::Add)
+            }
+            Written::AddSeveral { .. } => Err(format!("write 1 to {HEADERS_MAX} values in `add`")),
+        }
+    }
+}
+
+impl From<HeaderRule> for Written {
+    fn from(rule: HeaderRule) -> Self {
+        match rule {
+            HeaderRule::Set(value) => Self::Value(value.to_string()),
+            HeaderRule::Add(values) if values.len() == 1 => Self::AddOne { add: values[0].to_string() },
+            HeaderRule::Add(values) => Self::AddSeveral { add: values.iter().map(Template::to_string).collect() },
+            HeaderRule::Remove => Self::Flag(false),
+        }
+    }
+}
+
+/// Whether a field of this name, in lower case, always describes one connection. Source: RFC 9110, 7.6.1.
+#[inline]
+pub fn is_hop_by_hop(name: &str) -> bool {
+    matches!(
+        name,
+        "connection"
+            | "keep-alive"
+            | "proxy-connection"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+            | "http2-settings"
+    )
+}
+
+pub(super) fn check_request(rules: &BTreeMap<String, HeaderRule>, matched: Matched) -> Result<(), String> {
+    check(rules, matched)?;
+    for (name, rule) in rules {
+        if name.eq_ignore_ascii_case("expect") {
+            return Err(format!("the proxy writes {name} itself: remove the rule"));
+        }
+        let is_set = matches!(rule, HeaderRule::Set(value) if !value.pieces().is_empty());
+        if name.eq_ignore_ascii_case("host") && !is_set {
+            return Err(format!("a request has exactly one {name}: write its value"));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn check_response(rules: &BTreeMap<String, HeaderRule>, matched: Matched) -> Result<(), String> {
+    check(rules, matched)?;
+    let locations = rules.iter().filter(|(name, _)| name.eq_ignore_ascii_case("location"));
+    locations.flat_map(|(_, rule)| rule.values()).try_for_each(|value| UrlTemplate::of_redirect(value).map(drop))
+}
+
+fn check(rules: &BTreeMap<String, HeaderRule>, matched: Matched) -> Result<(), String> {
+    if rules.len() > HEADERS_MAX {
+        return Err(format!("{} are too many: at most {HEADERS_MAX} are allowed", rules.len()));
+    }
+    let mut names = BTreeSet::new();
+    for (name, rule) in rules {
+        let lower = name.to_ascii_lowercase();
+        if !is_token(name) || name.len() > NAME_BYTES_MAX {
+            return Err(format!("{name:?} cannot be the name of a header: use letters, digits and hyphens"));
+        }
+        if is_hop_by_hop(&lower) || lower == "content-length" {
+            return Err(format!("the proxy writes {name} itself, also for WebSocket: remove the rule"));
+        }
+        if !names.insert(lower) {
+            return Err(format!("{name} is there twice, in different case: remove one"));
+        }
+        rule.values().iter().try_for_each(|value| value.check(matched))?;
+    }
+    Ok(())
+}
