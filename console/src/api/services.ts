@@ -61,6 +61,7 @@ export interface Target {
   group?: string;
   connections_max?: number;
   draining: boolean;
+  backup?: boolean;
   revision: Int;
   lease?: string;
 }
@@ -85,6 +86,8 @@ export interface LiveTarget extends Figures {
   states: States;
   reason: string | null;
   in_flight: Int;
+  /** Of a name. */
+  addresses?: LiveTarget[];
 }
 
 export type Interval = { observed: number; low: number; high: number } | null;

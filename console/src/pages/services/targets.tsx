@@ -73,12 +73,18 @@ function TargetRow({ user, service, live, target, seen }: View & { target: Targe
     <tr>
       <th scope="row">
         <span class="mono">{address}</span> {target.group && <Badge tone="info">{target.group}</Badge>}{" "}
-        {lease && <Badge>lease</Badge>}
+        {target.backup && <Badge>backup</Badge>} {lease && <Badge>lease</Badge>}
       </th>
       <td class="wraps wide">
         <StateBadges states={states} text={(state, amount) => (stateCount > 1 ? `${state} at ${amount}` : state)} />
         {stateCount === 0 && (draining ? <Badge>draining</Badge> : "–")}
         {seen?.reason && <small class="why">{seen.reason}</small>}
+        {seen?.addresses?.map((each) => (
+          <small key={each.address} class="why">
+            <span class="mono">{each.address}</span> {Object.keys(each.states).join(", ")}
+            {each.reason && `: ${each.reason}`}
+          </small>
+        ))}
       </td>
       <td class="number">{target.weight}</td>
       <td class="number">{seen && stateCount > 0 ? count(seen.in_flight) : "–"}</td>

@@ -9,7 +9,7 @@
 //! | `next_decision`       | tells what became of a waiting request                          |
 //!
 //! Every call that can free a place ends by serving the queue, oldest request first. So nobody waits while a place is free, and a new
-//! request cannot overtake a waiting one of its group. Time alone also frees places, when a pause ends; while requests wait, the caller
+//! request cannot overtake a waiting one of its lane. Time alone also frees places, when a pause ends; while requests wait, the caller
 //! must therefore call `advance` now and then.
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -22,9 +22,10 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
 use crate::pool::Pool;
+use crate::queue::{Lane, SurgeQueue, Waiting};
 use crate::rendezvous::winner;
-use crate::target::{Standing, TrackedTarget};
-use crate::{Announcement, Announcer, Health, Outcome, Policy, Settings, Status};
+use crate::target::{TrackedTarget, Trust};
+use crate::{Admitted, Announcement, Announcer, Health, Outcome, Policy, Refusal, Settings, Status, Tie, Waiter, Wish};
 
 /// The end of a pause or a step is noticed at most so late, since noticing it takes a look at all targets.
 const TICK: Duration = Duration::from_millis(10);
@@ -37,8 +38,9 @@ pub struct Balancer {
     targets: Vec<TrackedTarget>,
     /// Ordered by group.
     pools: Vec<Pool>,
-    queue: BTreeMap<Waiter, Waiting>,
-    waiters_ever: u64,
+    /// The slot of each key, if the service has affinity.
+    by_key: BTreeMap<u64, Slot>,
+    queue: SurgeQueue,
     decisions: VecDeque<(Waiter, Result<Place, Refusal>)>,
     random: Xoshiro256PlusPlus,
     now: Duration,
@@ -54,26 +56,6 @@ pub struct GroupId(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(u32);
 
-/// What a request asks for.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Wish<'a> {
-    /// Its group. If that has no usable target, the heaviest group that has one stands in.
-    pub group: GroupId,
-    /// The hash of its key, for [`Policy::Hash`].
-    pub hash: u64,
-    /// Targets that have failed it. They are chosen only if no other has a free place.
-    pub avoid: &'a [Slot],
-}
-
-/// A request that was not refused.
-#[derive(Debug)]
-pub enum Admitted {
-    /// It may go to a target.
-    Placed(Place),
-    /// It waits until [`Balancer::next_decision`] names it.
-    Queued(Waiter),
-}
-
 /// One request in flight. It must be given back with [`Balancer::release`].
 #[derive(Debug)]
 #[must_use]
@@ -81,36 +63,6 @@ pub struct Place {
     slot: Slot,
     started: Duration,
     is_answered: bool,
-}
-
-/// A request in the surge queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Waiter {
-    group: GroupId,
-    number: u64,
-}
-
-#[derive(Debug)]
-struct Waiting {
-    hash: u64,
-    deadline: Duration,
-}
-
-/// Why a request gets no target. No target has seen it, so it is safe to send again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// All targets are down or draining, or there are none.
-    #[error("the service has no healthy target")]
-    NoTarget,
-    /// No target has a free place, and neither has the queue.
-    #[error("all targets are at their limits; try again later")]
-    Full {
-        /// When to try again: whole seconds, at least one.
-        retry_after: Duration,
-    },
-    /// It has waited as long as the queue allows.
-    #[error("no target had a free place in time; try again later")]
-    TimedOut,
 }
 
 impl Balancer {
@@ -121,8 +73,8 @@ impl Balancer {
             settings: Settings::default(),
             targets: Vec::new(),
             pools: Vec::new(),
-            queue: BTreeMap::new(),
-            waiters_ever: 0,
+            by_key: BTreeMap::new(),
+            queue: SurgeQueue::default(),
             decisions: VecDeque::new(),
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
             now: Duration::ZERO,
@@ -136,6 +88,8 @@ impl Balancer {
         let previous = mem::replace(&mut self.settings, settings);
         let slots = self.assign_slots(&previous);
         self.form_pools(&slots);
+        let keys = self.settings.targets.iter().filter(|_| self.settings.has_affinity).map(|target| target.key);
+        self.by_key = keys.zip(slots.iter().copied()).collect();
         self.refresh_all();
         self.serve_queue();
         slots
@@ -164,8 +118,8 @@ impl Balancer {
                 // If it was removed a moment ago, its requests in flight still count against its limit.
                 let TrackedTarget { in_flight, unanswered, .. } = *target;
                 *target = TrackedTarget { settings, in_flight, unanswered, ..TrackedTarget::default() };
-                target.awaits_check = is_running;
-                target.started = is_running.then_some(self.now);
+                target.awaits_check = is_running && !settings.is_original;
+                target.started = target.awaits_check.then_some(self.now);
             }
             slots.push(slot);
         }
@@ -203,7 +157,7 @@ impl Balancer {
             let weight = settings.groups.iter().find(|listed| listed.0 == group).map_or(0, |listed| listed.1);
             let mut pool = Pool::new(group, weight, &slots);
             if let Some(previous) = previous.remove(&group) {
-                (pool.owners, pool.virtual_time) = (previous.owners, previous.virtual_time);
+                (pool.owners, pool.virtual_time, pool.trust) = (previous.owners, previous.virtual_time, previous.trust);
             }
             let mut candidates = Vec::new();
             for (position, slot) in slots.into_iter().enumerate() {
@@ -212,9 +166,9 @@ impl Balancer {
                 if target.last_turn == 0 {
                     target.last_turn = pool.turn_before_joining(target.weight(settings.slow_start, *now));
                 }
-                if settings.policy == Policy::Hash {
-                    candidates
-                        .push((target.settings.key, if target.is_draining() { 0 } else { target.settings.weight }));
+                if settings.policy == Policy::Hash || settings.has_affinity {
+                    let owns_keys = !target.is_draining() && !target.settings.is_backup;
+                    candidates.push((target.settings.lot(), if owns_keys { target.settings.weight } else { 0 }));
                 }
             }
             pool.owners.configure(candidates);
@@ -237,10 +191,12 @@ impl Balancer {
     pub fn acquire(&mut self, wish: &Wish, now: Duration) -> Result<Admitted, Refusal> {
         match self.try_acquire(wish, now) {
             Err(Refusal::Full { .. }) if self.queue.len() < self.settings.queue.length_max as usize => {
-                self.waiters_ever += 1;
-                let waiter = Waiter { group: wish.group, number: self.waiters_ever };
-                let deadline = self.now.saturating_add(self.settings.queue.wait_max);
-                self.queue.insert(waiter, Waiting { hash: wish.hash, deadline });
+                // A retry forgets what it avoids, so its tie would lead it back to the target that has failed it.
+                let tie = if wish.avoid.is_empty() { wish.tie } else { Tie::None };
+                let wish = Wish { group: wish.group, hash: wish.hash, tie, avoid: &[] };
+                let (lane, deadline) = (self.lane(&wish), self.now.saturating_add(self.settings.queue.wait_max));
+                let waiter = self.queue.join(Waiting { lane, wish, deadline });
+                self.serve_queue();
                 Ok(Admitted::Queued(waiter))
             }
             decided => decided.map(Admitted::Placed),
@@ -253,8 +209,8 @@ impl Balancer {
     /// [`Refusal::NoTarget`] and [`Refusal::Full`].
     pub fn try_acquire(&mut self, wish: &Wish, now: Duration) -> Result<Place, Refusal> {
         self.advance(now);
-        let pool = self.pool_for(wish.group).ok_or(Refusal::NoTarget)?;
-        self.place(pool, wish).ok_or_else(|| {
+        let lane = self.lane(wish);
+        self.place(lane, wish)?.ok_or_else(|| {
             // By then, all who wait now are gone.
             let queue = self.settings.queue;
             let seconds = if queue.length_max == 0 { 1 } else { queue.wait_max.as_secs().max(1) };
@@ -264,13 +220,15 @@ impl Balancer {
 
     /// Takes a request out of the queue. If it is no longer there, its decision has been made, and may hold a place.
     pub fn leave(&mut self, waiter: Waiter) {
-        self.queue.remove(&waiter);
+        self.queue.remove(waiter);
+        self.serve_queue();
     }
 
     /// Refuses a request whose time is up, if it still waits. `advance` does that too, but only once the older requests are gone.
     pub fn expire(&mut self, waiter: Waiter) {
-        if self.queue.remove(&waiter).is_some() {
+        if self.queue.remove(waiter).is_some() {
             self.decisions.push_back((waiter, Err(Refusal::TimedOut)));
+            self.serve_queue();
         }
     }
 
@@ -329,7 +287,7 @@ impl Balancer {
     #[must_use]
     pub fn status(&self, slot: Slot) -> Status {
         let target = &self.targets[slot.index()];
-        target.status(target.seat.map_or(Standing::Good, |(pool, _)| self.pools[pool].worst))
+        target.status(target.seat.map_or_else(Trust::default, |(pool, _)| self.pools[pool].trust), &self.settings)
     }
 
     /// Whether a target is ejected, whatever else keeps requests from it.
@@ -396,11 +354,37 @@ impl Balancer {
         own.or_else(|| (0..self.pools.len()).filter(is_usable).min_by_key(|&at| Reverse(self.pools[at].weight)))
     }
 
-    fn place(&mut self, pool: usize, wish: &Wish) -> Option<Place> {
-        let slot = self.choose(pool, wish).or_else(|| self.choose(pool, &Wish { avoid: &[], ..*wish }))?;
+    /// The places that a request can take: those of the target that it is tied to, if that can be used, or else those of its group.
+    fn lane(&mut self, wish: &Wish) -> Lane {
+        let tied = match wish.tie {
+            Tie::None => None,
+            Tie::Target(key) => self.by_key.get(&key).copied().filter(|slot| {
+                let target = &self.targets[slot.index()];
+                let pool = target.seat.map(|(pool, _)| &self.pools[pool]).filter(|pool| pool.weight > 0);
+                !wish.avoid.contains(slot) && pool.is_some_and(|pool| target.keeps_clients(pool.trust, self.now))
+            }),
+            Tie::Hash => {
+                self.pool_for(wish.group).and_then(|pool| self.pools[pool].holder(wish, &self.targets, self.now))
+            }
+        };
+        tied.map_or(Lane::Group(wish.group), Lane::Target)
+    }
+
+    /// `None` if no place of the lane is free.
+    fn place(&mut self, lane: Lane, wish: &Wish) -> Result<Option<Place>, Refusal> {
+        let slot = match lane {
+            Lane::Target(slot) => self.targets[slot.index()].has_room(&self.settings, self.now).then_some(slot),
+            Lane::Group(group) => {
+                let pool = self.pool_for(group).ok_or(Refusal::NoTarget)?;
+                self.choose(pool, wish)
+                    .or_else(|| self.pools[pool].spare(wish.avoid, &self.targets, &self.settings, self.now))
+                    .or_else(|| self.choose(pool, &Wish { avoid: &[], ..*wish }))
+            }
+        };
+        let Some(slot) = slot else { return Ok(None) };
         self.targets[slot.index()].on_request(&self.settings, self.now);
         self.refresh(slot);
-        Some(Place { slot, started: self.now, is_answered: false })
+        Ok(Some(Place { slot, started: self.now, is_answered: false }))
     }
 
     fn choose(&mut self, pool: usize, wish: &Wish) -> Option<Slot> {
@@ -418,28 +402,39 @@ impl Balancer {
     fn serve_queue(&mut self) {
         while !self.queue.is_empty()
             && let Some(waiter) = self.oldest_decidable()
-            && let Some(Waiting { hash, deadline }) = self.queue.remove(&waiter)
+            && let Some(waiting) = self.queue.remove(waiter)
         {
-            let wish = Wish { group: waiter.group, hash, avoid: &[] };
-            let decision = match self.pool_for(waiter.group) {
-                _ if deadline <= self.now => Err(Refusal::TimedOut),
-                None => Err(Refusal::NoTarget),
-                Some(pool) => Ok(self.place(pool, &wish).expect("every policy finds a free place if there is one")),
-            };
-            self.decisions.push_back((waiter, decision));
+            let lane = self.lane(&waiting.wish);
+            let decision =
+                if waiting.deadline <= self.now { Err(Refusal::TimedOut) } else { self.place(lane, &waiting.wish) };
+            match decision.transpose() {
+                Some(decision) => self.decisions.push_back((waiter, decision)),
+                None => {
+                    assert!(lane != waiting.lane, "every policy finds a free place if there is one");
+                    self.queue.insert(waiter, Waiting { lane, ..waiting });
+                }
+            }
         }
     }
 
-    /// The oldest request that is the first of its group, and need not wait any longer.
-    fn oldest_decidable(&self) -> Option<Waiter> {
-        let next_group = |&(head, _): &(&Waiter, _)| self.queue.range(Waiter { number: u64::MAX, ..*head }..).next();
-        iter::successors(self.queue.first_key_value(), next_group)
-            .filter(|(head, waiting)| {
-                waiting.deadline <= self.now
-                    || self.pool_for(head.group).is_none_or(|pool| self.pools[pool].has_free_place())
-            })
-            .map(|(head, _)| *head)
-            .min_by_key(|head| head.number)
+    /// The oldest request that is the first of its lane, and need not wait there any longer.
+    fn oldest_decidable(&mut self) -> Option<Waiter> {
+        let (mut oldest, mut after) = (None, None);
+        while let Some((waiter, Waiting { lane, wish, deadline })) = self.queue.head_after(after) {
+            after = Some(lane);
+            if oldest.is_some_and(|oldest| oldest < waiter) {
+                continue;
+            }
+            let is_decidable = match lane {
+                _ if deadline <= self.now || lane != self.lane(&wish) => true,
+                Lane::Group(group) => self.pool_for(group).is_none_or(|pool| self.pools[pool].has_free_place()),
+                Lane::Target(slot) => self.targets[slot.index()].has_room(&self.settings, self.now),
+            };
+            if is_decidable {
+                oldest = Some(waiter);
+            }
+        }
+        oldest
     }
 }
 

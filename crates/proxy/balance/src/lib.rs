@@ -6,8 +6,10 @@
 //!
 //! | file           | what                                                              |
 //! |----------------|-------------------------------------------------------------------|
-//! | `balancer`     | one service: its groups, the surge queue and spillover            |
-//! | `pool`         | one group: the policies and the panic threshold                   |
+//! | `balancer`     | one service: its groups, affinity and spillover                   |
+//! | `wish`         | what a request asks for, and the answers                          |
+//! | `queue`        | the surge queue, with a lane for each group and each tied target  |
+//! | `pool`         | one group: the policies, backups and the panic threshold          |
 //! | `target`       | one target: whether it may have a request, and its slow start     |
 //! | `ejection`     | takes a target out that keeps failing, and tries it again         |
 //! | `admission`    | what a target announces about itself                              |
@@ -24,6 +26,7 @@ mod balancer;
 mod ejection;
 mod peak_ewma;
 mod pool;
+mod queue;
 mod rendezvous;
 mod retry_budget;
 mod settings;
@@ -32,12 +35,15 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod tournament;
+mod wish;
 
 use quorate_service_catalog::report::TargetState;
 use quorate_service_catalog::{Outliers, Policy, Queue};
 
 pub use admission::{Announcement, Announcer};
-pub use balancer::{Admitted, Balancer, GroupId, Place, Refusal, Slot, Waiter, Wish};
+pub use balancer::{Balancer, GroupId, Place, Slot};
+pub use queue::Waiter;
 pub use retry_budget::RetryBudget;
 pub use settings::{Settings, TargetSettings};
 pub use target::{Health, Outcome, Status};
+pub use wish::{Admitted, Refusal, Tie, Wish};

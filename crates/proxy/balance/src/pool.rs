@@ -15,6 +15,8 @@
 //! ejections would only overload the rest. So the pool then uses those targets too. Targets that refuse connections are used only when
 //! there is no other, and targets that fail their health checks never.
 //!
+//! Backups are used in place of the other targets while the best backup has a better standing than the best of those.
+//!
 //! Sources: Waldspurger and Weihl, "Stride Scheduling", 1995; Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing",
 //! 2001; Mirrokni, Thorup and Zadimoghaddam, "Consistent Hashing with Bounded Loads", 2018.
 
@@ -25,7 +27,7 @@ use rand::Rng;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::rendezvous::{Owners, winner};
-use crate::target::{Standing, TrackedTarget, WEIGHT_UNIT};
+use crate::target::{Standing, TrackedTarget, Trust, WEIGHT_UNIT};
 use crate::tournament::{Entry, Tournament};
 use crate::{GroupId, Policy, Settings, Slot, Wish};
 
@@ -44,6 +46,9 @@ const LOAD_BOUND_MIN: u32 = 6;
 /// So many remembered choices of a key are tried, before all targets are asked.
 const HASH_CHOICES: u64 = 16;
 
+/// How many targets have each standing.
+type Census = [usize; Standing::Out as usize + 1];
+
 #[derive(Debug)]
 pub(crate) struct Pool {
     pub group: GroupId,
@@ -52,10 +57,9 @@ pub(crate) struct Pool {
     members: Vec<Member>,
     open: Tournament,
     pub owners: Owners,
-    /// How many members have each standing.
-    census: [usize; Standing::Out as usize + 1],
-    /// The worst standing that is used.
-    pub worst: Standing,
+    /// That of the members that are no backups, and that of the backups.
+    census: [Census; 2],
+    pub trust: Trust,
     /// The sums over the members that are used.
     used: Load,
     /// The latest turn that was taken.
@@ -77,7 +81,7 @@ struct Load {
 }
 
 impl Pool {
-    /// A pool whose members are all absent until they are refreshed.
+    /// A pool whose members are all absent until `refresh_all`.
     pub fn new(group: GroupId, weight: u32, slots: &[Slot]) -> Self {
         let member = |&slot| Member { slot, standing: Standing::Out, load: Load::default() };
         Self {
@@ -86,8 +90,8 @@ impl Pool {
             members: slots.iter().map(member).collect(),
             open: Tournament::new(slots.len()),
             owners: Owners::default(),
-            census: [0, 0, 0, 0, slots.len()],
-            worst: Standing::Good,
+            census: Default::default(),
+            trust: Trust::default(),
             used: Load::default(),
             virtual_time: ROUND.into(),
         }
@@ -105,12 +109,14 @@ impl Pool {
     /// Takes note of a change of the target at `position`.
     pub fn refresh(&mut self, position: usize, targets: &[TrackedTarget], settings: &Settings, now: Duration) {
         let member = &mut self.members[position];
-        let standing = targets[member.slot.index()].standing();
+        let target = &targets[member.slot.index()];
+        let standing = target.standing();
         if standing != member.standing {
-            self.census[member.standing as usize] -= 1;
-            self.census[standing as usize] += 1;
+            let census = &mut self.census[usize::from(target.settings.is_backup)];
+            census[member.standing as usize] -= 1;
+            census[standing as usize] += 1;
             member.standing = standing;
-            if self.worst != self.affordable_standing(settings.outliers.panic_percent) {
+            if self.trust != self.affordable_trust(settings.outliers.panic_percent) {
                 return self.refresh_all(targets, settings, now);
             }
         }
@@ -118,17 +124,31 @@ impl Pool {
     }
 
     pub fn refresh_all(&mut self, targets: &[TrackedTarget], settings: &Settings, now: Duration) {
-        self.census.fill(0);
+        self.census = Default::default();
         for member in &mut self.members {
-            member.standing = targets[member.slot.index()].standing();
-            self.census[member.standing as usize] += 1;
+            let target = &targets[member.slot.index()];
+            member.standing = target.standing();
+            self.census[usize::from(target.settings.is_backup)][member.standing as usize] += 1;
         }
-        self.worst = self.affordable_standing(settings.outliers.panic_percent);
+        self.trust = self.affordable_trust(settings.outliers.panic_percent);
         (0..self.members.len()).for_each(|position| self.enter(position, targets, settings, now));
     }
 
-    fn affordable_standing(&self, panic_percent: u32) -> Standing {
-        let [good, failing, unchecked, ..] = self.census.map(|count| count as u64);
+    fn affordable_trust(&self, panic_percent: u32) -> Trust {
+        let [others, backups] = self.census;
+        let best = |census: Census| census.iter().position(|&count| count > 0).unwrap_or(Standing::Out as usize);
+        // A first check is over in a moment, so the pool does not turn to its backups for that time.
+        let awaits_check = !self.trust.uses_backups && others[Standing::Unchecked as usize] > 0;
+        let uses_backups = best(backups) < best(others) && !awaits_check;
+        Trust {
+            worst: Self::affordable_standing(if uses_backups { backups } else { others }, panic_percent),
+            uses_backups,
+            needs_backups: best(backups) < Standing::Out as usize && others[Standing::Good as usize] == 0,
+        }
+    }
+
+    fn affordable_standing(census: Census, panic_percent: u32) -> Standing {
+        let [good, failing, unchecked, ..] = census.map(|count| count as u64);
         if good * 100 < (good + failing) * u64::from(panic_percent) {
             Standing::Failing
         } else if good + failing == 0 && unchecked > 0 {
@@ -146,7 +166,7 @@ impl Pool {
         let target = &targets[member.slot.index()];
         let weight = target.weight(settings.slow_start, now);
         let in_flight = u64::from(target.in_flight);
-        let load = if member.standing <= self.worst { Load { in_flight, weight } } else { Load::default() };
+        let load = if target.is_used(self.trust) { Load { in_flight, weight } } else { Load::default() };
         self.used.in_flight = self.used.in_flight - member.load.in_flight + load.in_flight;
         self.used.weight = self.used.weight - member.load.weight + load.weight;
         member.load = load;
@@ -161,7 +181,8 @@ impl Pool {
             }
             Policy::MaxConnections | Policy::Random | Policy::TwoChoices | Policy::Hash => 0,
         };
-        self.open.set(position, if target.is_open(self.worst, now) { Entry { rank, weight } } else { Entry::ABSENT });
+        let is_open = target.is_eligible(self.trust, now) && target.has_room(settings, now);
+        self.open.set(position, if is_open { Entry { rank, weight } } else { Entry::ABSENT });
     }
 
     /// The last turn of a target that joins. It lies half a stride back, which spreads the turns of heavy targets between the others.
@@ -191,6 +212,31 @@ impl Pool {
             Policy::Hash => self.owner(wish.hash, targets),
         }?;
         Some(self.members[position].slot)
+    }
+
+    /// A backup for a retry that has failed at every target in use. So a target that has just died costs no request before its ejection.
+    pub fn spare(&self, avoid: &[Slot], targets: &[TrackedTarget], settings: &Settings, now: Duration) -> Option<Slot> {
+        let untried = || self.members.iter().filter(|member| !avoid.contains(&member.slot));
+        if avoid.is_empty() || untried().any(|member| member.load.weight > 0) {
+            return None;
+        }
+        let good = untried().filter(|member| member.standing == Standing::Good).map(|member| member.slot);
+        let free = good.filter(|slot| targets[slot.index()].has_room(settings, now));
+        free.min_by_key(|slot| targets[slot.index()].in_flight)
+    }
+
+    /// The target that owns the hash of a request among those that can be used, however busy it is.
+    pub fn holder(&mut self, wish: &Wish, targets: &[TrackedTarget], now: Duration) -> Option<Slot> {
+        let Self { members, owners, trust, .. } = self;
+        let is_candidate = |position: usize| {
+            let slot = members[position].slot;
+            let target = &targets[slot.index()];
+            target.is_eligible(*trust, now) && !target.is_paused(now) && !wish.avoid.contains(&slot)
+        };
+        let remembered =
+            (0..HASH_CHOICES).find_map(|rank| owners.choice(wish.hash, rank).filter(|&at| is_candidate(at)));
+        let position = remembered.or_else(|| winner_among(wish.hash, members, targets, &is_candidate))?;
+        Some(members[position].slot)
     }
 
     fn next_in_turn(&mut self, targets: &mut [TrackedTarget]) -> Option<usize> {
@@ -239,15 +285,24 @@ impl Pool {
             let bound = LOAD_BOUND_PERCENT * u128::from(used.in_flight + 1) * weight;
             weight > 0 && (in_flight < LOAD_BOUND_MIN || u128::from(in_flight) * 100 * u128::from(used.weight) < bound)
         };
-        let winner_among = |is_candidate: &dyn Fn(usize) -> bool| {
-            let candidate =
-                |at| (target(at).settings.key, if is_candidate(at) { target(at).settings.weight } else { 0 });
-            winner(hash, (0..members.len()).map(candidate))
-        };
         (0..HASH_CHOICES)
             .find_map(|rank| owners.choice(hash, rank).filter(|&position| has_room(position)))
-            .or_else(|| winner_among(&has_room))
+            .or_else(|| winner_among(hash, members, targets, &has_room))
             // Those below their bound are all at their limits.
-            .or_else(|| winner_among(&|position| open.get(position).weight > 0))
+            .or_else(|| winner_among(hash, members, targets, &|position| open.get(position).weight > 0))
     }
+}
+
+/// The position of the candidate that wins `hash`.
+fn winner_among(
+    hash: u64,
+    members: &[Member],
+    targets: &[TrackedTarget],
+    is_candidate: &dyn Fn(usize) -> bool,
+) -> Option<usize> {
+    let candidate = |(position, member): (usize, &Member)| {
+        let settings = &targets[member.slot.index()].settings;
+        (settings.lot(), if is_candidate(position) { settings.weight } else { 0 })
+    };
+    winner(hash, members.iter().enumerate().map(candidate))
 }

@@ -22,6 +22,10 @@ pub struct Settings {
     pub slow_start: Duration,
     /// Whether health checks run. If so, a target that is added waits for its first one.
     pub is_checked: bool,
+    /// Whether a target gets nothing before it has passed a check, even if requests have to wait for that.
+    pub requires_check: bool,
+    /// Whether requests can have a [`crate::Tie`].
+    pub has_affinity: bool,
     /// Whether agents are asked. If not, what they announced is forgotten.
     pub has_agent: bool,
 }
@@ -31,6 +35,8 @@ pub struct Settings {
 pub struct TargetSettings {
     /// A hash of its address: the same on every balancer, and in every configuration.
     pub key: u64,
+    /// What it draws lots with for the hashes of requests. Default: its key.
+    pub lot: Option<u64>,
     /// The group that it serves.
     pub group: GroupId,
     /// Its share within the group. With 0 it gets nothing.
@@ -39,4 +45,14 @@ pub struct TargetSettings {
     pub in_flight_max: Option<u32>,
     /// Whether it only finishes what it has.
     pub is_draining: bool,
+    /// Whether it is used only in place of the other targets of its group.
+    pub is_backup: bool,
+    /// Whether it counts as one of the targets with which the balancer started, though it is added later.
+    pub is_original: bool,
+}
+
+impl TargetSettings {
+    pub(crate) fn lot(&self) -> u64 {
+        self.lot.unwrap_or(self.key)
+    }
 }

@@ -56,8 +56,9 @@ pub struct Status {
 }
 
 /// How far a target can be trusted, best first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Standing {
+    #[default]
     Good,
     /// Ejected for its answers, which bad requests can cause.
     Failing,
@@ -66,6 +67,17 @@ pub(crate) enum Standing {
     Unreachable,
     /// Never used.
     Out,
+}
+
+/// Which targets of a pool are used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Trust {
+    /// The worst standing.
+    pub worst: Standing,
+    /// Whether it is the backups, and not the others.
+    pub uses_backups: bool,
+    /// Whether the pool has backups, and none of its other targets is good. Only then does an ejected backup get trial requests.
+    pub needs_backups: bool,
 }
 
 #[derive(Debug, Default)]
@@ -138,13 +150,43 @@ impl TrackedTarget {
         }
     }
 
-    /// Whether the target may have one more request, in a pool that uses targets down to the standing `worst`.
-    pub fn is_open(&self, worst: Standing, now: Duration) -> bool {
-        let standing = self.standing();
-        let is_on_trial = standing != Standing::Out && self.ejection.ejected().is_some_and(|(_, until)| until <= now);
-        (standing <= worst || is_on_trial)
-            && self.admission.paused_until().is_none_or(|until| until <= now)
-            && self.limit().is_none_or(|limit| self.in_flight < limit)
+    /// Whether its pool counts on it.
+    pub fn is_used(&self, trust: Trust) -> bool {
+        self.settings.is_backup == trust.uses_backups && self.standing() <= trust.worst
+    }
+
+    /// Whether it may have new clients, if it has room.
+    pub fn is_eligible(&self, trust: Trust, now: Duration) -> bool {
+        self.is_used(trust) || (self.is_on_trial(now) && self.standing() != Standing::Out && self.is_needed(trust))
+    }
+
+    /// Whether the clients that name it stay with it. They also do while it drains.
+    pub fn keeps_clients(&self, trust: Trust, now: Duration) -> bool {
+        let is_failing = self.ejection.ejected().is_some() && !self.is_on_trial(now) && !self.is_used(trust);
+        let is_out = self.health == Health::Down || self.admission.is_withdrawn() || self.is_paused(now);
+        !is_failing && !is_out && self.is_needed(trust)
+    }
+
+    /// Whether it can take one more request.
+    pub fn has_room(&self, settings: &Settings, now: Duration) -> bool {
+        !self.lacks_check(settings) && !self.is_paused(now) && self.limit().is_none_or(|limit| self.in_flight < limit)
+    }
+
+    /// Whether a header has said that it takes nothing, and no trial request is due.
+    pub fn is_paused(&self, now: Duration) -> bool {
+        self.admission.paused_until().is_some_and(|until| now < until)
+    }
+
+    fn is_on_trial(&self, now: Duration) -> bool {
+        self.ejection.ejected().is_some_and(|(_, until)| until <= now)
+    }
+
+    fn is_needed(&self, trust: Trust) -> bool {
+        !self.settings.is_backup || trust.needs_backups
+    }
+
+    fn lacks_check(&self, settings: &Settings) -> bool {
+        settings.requires_check && self.health == Health::Unknown
     }
 
     fn limit(&self) -> Option<u32> {
@@ -174,7 +216,7 @@ impl TrackedTarget {
         [step_ends, trial, self.admission.paused_until()].into_iter().flatten().filter(|&at| at > now).min()
     }
 
-    pub fn status(&self, worst: Standing) -> Status {
+    pub fn status(&self, trust: Trust, settings: &Settings) -> Status {
         let state = match self.standing() {
             _ if self.is_draining() || self.seat.is_none() => TargetState::Draining,
             _ if self.health == Health::Down => TargetState::Down,
@@ -182,10 +224,12 @@ impl TrackedTarget {
             _ if self.admission.paused_until().is_some() => TargetState::NotReady,
             Standing::Failing | Standing::Unreachable => TargetState::Ejected,
             Standing::Unchecked => TargetState::Unchecked,
+            Standing::Good if self.lacks_check(settings) => TargetState::Unchecked,
             Standing::Good if self.started.is_some() => TargetState::Starting,
             Standing::Good => TargetState::Up,
         };
-        let is_trusted = !self.awaits_check || worst >= Standing::Unchecked;
+        let is_checked = (!self.awaits_check || trust.worst >= Standing::Unchecked) && !self.lacks_check(settings);
+        let is_trusted = is_checked && (!self.settings.is_backup || trust.uses_backups);
         Status {
             state,
             health: self.health,

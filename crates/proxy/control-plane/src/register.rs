@@ -139,7 +139,11 @@ fn start(mut command: Command) -> anyhow::Result<Child> {
 }
 
 async fn until_listening(address: &str) {
-    while !matches!(timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
+    let connect = async || match quorate_service_catalog::socket_path(address) {
+        Some(path) => tokio::net::UnixStream::connect(path).await.map(drop),
+        None => TcpStream::connect(address).await.map(drop),
+    };
+    while !matches!(timeout(PROBE_TIMEOUT, connect()).await, Ok(Ok(()))) {
         sleep(PROBE_INTERVAL).await;
     }
 }

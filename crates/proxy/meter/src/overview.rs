@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_service_catalog::DEFAULT_GROUP;
 use quorate_service_catalog::experiment::{Comparison, compare};
 use quorate_service_catalog::live::{ProxyReport, Window};
-use quorate_service_catalog::report::Counts;
+use quorate_service_catalog::report::{Counts, TargetReport};
 use quorate_service_catalog::stored::ServiceRow;
 use serde::Serialize;
 use serde_json::Value;
@@ -49,6 +49,8 @@ pub struct TargetLine {
     pub weight: u32,
     /// Whether an operator drains it.
     pub draining: bool,
+    /// Whether it is a backup.
+    pub backup: bool,
     /// The lease that it disappears with, in hexadecimal.
     pub lease: Option<String>,
     /// How many proxies see the target in each state.
@@ -60,6 +62,21 @@ pub struct TargetLine {
     /// What it has answered.
     #[serde(flatten)]
     pub figures: Figures,
+    /// If it is a name: each of its addresses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<TargetLine>,
+}
+
+impl TargetLine {
+    /// Adds what one proxy reports.
+    fn add(&mut self, target: &TargetReport) {
+        (self.group, self.weight, self.backup) = (target.group.clone(), target.weight, target.backup);
+        self.in_flight = self.in_flight.saturating_add(target.in_flight);
+        *self.states.entry(target.state.to_string()).or_default() += 1;
+        if !target.reason.is_empty() {
+            self.reason = Some(target.reason.clone());
+        }
+    }
 }
 
 /// What one proxy says about the service.
@@ -155,19 +172,23 @@ impl Overview {
 
 fn targets(meter: &Meter, service: &str, stored: Option<&ServiceRow>, window: &Window) -> Vec<TargetLine> {
     let mut lines = BTreeMap::<String, TargetLine>::new();
+    let mut parts = BTreeMap::<(&str, &str), TargetLine>::new();
     for target in meter.sample().served(service).into_values().flat_map(|served| &served.counters.targets) {
-        let line = lines.entry(target.address.clone()).or_default();
-        (line.group, line.weight) = (target.group.clone(), target.weight);
-        line.in_flight = line.in_flight.saturating_add(target.in_flight);
-        *line.states.entry(target.state.to_string()).or_default() += 1;
-        if !target.reason.is_empty() {
-            line.reason = Some(target.reason.clone());
+        lines.entry(target.address.clone()).or_default().add(target);
+        for part in &target.addresses {
+            parts.entry((&target.address, &part.address)).or_default().add(part);
         }
+    }
+    for ((name, address), part) in parts {
+        let figures = Figures::of(window.addresses.get(name).and_then(|parts| parts.get(address)), window.length);
+        let part = TargetLine { address: address.to_owned(), figures, ..part };
+        lines.entry(name.to_owned()).or_default().addresses.push(part);
     }
     for target in stored.iter().flat_map(|row| &row.targets) {
         let line = lines.entry(target.address.clone()).or_default();
         target.group.as_deref().unwrap_or(DEFAULT_GROUP).clone_into(&mut line.group);
         (line.weight, line.draining, line.lease) = (target.weight, target.draining, target.lease.clone());
+        line.backup = target.backup;
     }
     let complete = |(address, line)| TargetLine {
         figures: Figures::of(window.targets.get(&address), window.length),

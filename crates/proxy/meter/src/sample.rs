@@ -225,8 +225,10 @@ fn memory_bytes(report: &ProxyReport) -> usize {
         for (name, counts) in &counters.groups {
             bytes += entry(name) + histogram(counts);
         }
-        for target in &counters.targets {
+        let mut targets = Vec::from_iter(&counters.targets);
+        while let Some(target) = targets.pop() {
             bytes += entry(&target.address) + target.group.len() + target.reason.len() + histogram(&target.counts);
+            targets.extend(&target.addresses);
         }
     }
     bytes

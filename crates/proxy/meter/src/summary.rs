@@ -76,6 +76,8 @@ impl Summary {
         let reports = || meter.sample().reports.values().flatten();
         let lacking = reports().filter(|report| !report.services.contains_key(&self.name)).count();
         let failing: usize = self.states.range(TargetState::Ejected..).map(|(_, count)| count).sum();
+        let targets = meter.sample().served(&self.name).into_values().flat_map(|served| &served.counters.targets);
+        let mut addresses = targets.flat_map(|target| &target.addresses);
         if self.unavailable {
             Some("no target works".to_owned())
         } else if !stored.problems.is_empty() {
@@ -86,6 +88,8 @@ impl Summary {
             Some("requests are refused".to_owned())
         } else if failing > 0 {
             Some(if failing == 1 { "a target fails".to_owned() } else { format!("{failing} targets fail") })
+        } else if addresses.any(|address| address.state >= TargetState::Ejected) {
+            Some("an address of a target fails".to_owned())
         } else {
             None
         }

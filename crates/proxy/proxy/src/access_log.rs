@@ -53,6 +53,8 @@ pub struct Line<'a> {
     pub request_id: Option<&'a str>,
     /// The address of the last target that was tried.
     pub target: Option<&'a str>,
+    /// That target's IP address, if it is given by name.
+    pub target_ip: Option<&'a str>,
     /// That target's group.
     pub group: Option<&'a str>,
     /// What went wrong.
@@ -79,6 +81,7 @@ impl Line<'_> {
             ("path", self.path),
             ("request_id", self.request_id),
             ("target", self.target),
+            ("target_ip", self.target_ip),
             ("group", self.group),
             ("error", self.error),
         ];

@@ -23,7 +23,7 @@ pub struct Options {
     /// Where clients connect: 127.0.0.1:8080, or :8080 for all addresses.
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', requires = "to")]
     listen: Vec<ListenAddress>,
-    /// The targets, separated by commas.
+    /// The targets, separated by commas. A Unix socket is unix:/PATH.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', requires = "listen", conflicts_with = "config")]
     to: Vec<String>,
     /// How a target is chosen: round-robin (default), random, max-connections, least-connections, two-choices or hash.
@@ -65,6 +65,9 @@ pub struct Options {
     /// A Unix socket. If a proxy listens there, this one takes over its ports without losing a connection.
     #[arg(long, value_name = "PATH")]
     takeover: Option<PathBuf>,
+    /// The folders below which Unix sockets may be targets, separated by commas [default: none with a cluster, otherwise all].
+    #[arg(long, value_name = "FOLDER", value_delimiter = ',')]
+    socket_dirs: Vec<PathBuf>,
 }
 
 impl Options {
@@ -79,7 +82,11 @@ impl Options {
     }
 
     fn over(&self, file: ProxySettings) -> ProxySettings {
+        let everywhere = Vec::from_iter(self.is_standalone().then(|| PathBuf::from("/")));
+        let socket_dirs =
+            [self.socket_dirs.clone(), file.socket_dirs, everywhere].into_iter().find(|folders| !folders.is_empty());
         ProxySettings {
+            socket_dirs: socket_dirs.unwrap_or_default(),
             threads: self.threads.or(file.threads),
             admin: self.admin.or(file.admin),
             dns: self.dns.or(file.dns),
@@ -129,8 +136,8 @@ async fn serve(options: Options) -> Result<(), Error> {
             return Err(Error::configuration(why));
         }
         return match &source {
-            Some(source) => check(&source.file.catalog).map_err(|problems| source.explain(&problems)),
-            None => check(&options.catalog()).map_err(of_flags),
+            Some(source) => check(&source.file.catalog, &settings).map_err(|problems| source.explain(&problems)),
+            None => check(&options.catalog(), &settings).map_err(of_flags),
         };
     }
     let proxy = Proxy::start(settings).await?;
@@ -145,8 +152,9 @@ async fn serve(options: Options) -> Result<(), Error> {
     Ok(())
 }
 
-fn check(catalog: &Catalog) -> Result<(), Vec<Problem>> {
+fn check(catalog: &Catalog, settings: &ProxySettings) -> Result<(), Vec<Problem>> {
     let mut problems = catalog.problems();
+    problems.extend(crate::server::sockets::confine(&mut catalog.clone(), settings));
     problems
         .extend(catalog.services.iter().filter_map(|(name, service)| Draft::new(name, service.clone(), None).err()));
     if !problems.is_empty() {

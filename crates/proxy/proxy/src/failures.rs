@@ -7,6 +7,9 @@ use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 
+/// Why a request or a connection was ended.
+pub(crate) const TARGET_IS_DOWN: &str = "the target fails its health check (close_on_down)";
+
 /// Whose request or connection has failed.
 #[derive(Clone, Copy)]
 pub(crate) struct Failed<'a> {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::str::FromStr;
 
 use ipnet::IpNet;
@@ -9,6 +10,9 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use crate::text::as_text;
+
+/// What fits into the kernel's address of a Unix socket.
+const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// Where to listen: `127.0.0.1:8080`, `[::1]:8080`, or `:8080` for all addresses of IPv4 and IPv6.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -81,6 +85,29 @@ impl fmt::Display for ListenAddress {
 }
 as_text!(ListenAddress);
 
+/// Checks the address of a target: `host:port`, or `unix:/path`.
+///
+/// # Errors
+/// What to write instead.
+pub fn check_target_address(text: &str) -> Result<(), String> {
+    let Some(path) = text.strip_prefix("unix:").filter(|path| read_port(path).is_none()) else {
+        return split_address(text).map(drop);
+    };
+    // One socket has one spelling, and none leads out of a folder.
+    let is_name = |name: &str| !matches!(name, "" | "." | "..") && name.bytes().all(|byte| byte.is_ascii_graphic());
+    if path.len() <= SOCKET_PATH_BYTES_MAX && path.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_name)) {
+        return Ok(());
+    }
+    Err(format!(
+        "{text:?} is not a Unix socket: write it like unix:/run/app.sock, with an absolute path of at most {SOCKET_PATH_BYTES_MAX} ASCII characters, without spaces, // or .."
+    ))
+}
+
+/// The path in a target's address, if that is a Unix socket.
+pub fn socket_path(address: &str) -> Option<&Path> {
+    address.strip_prefix("unix:").filter(|path| path.starts_with('/')).map(Path::new)
+}
+
 /// Splits a target's address into its host, without brackets, and its port.
 ///
 /// # Errors
@@ -151,6 +178,16 @@ mod tests {
         assert_eq!(split_address("app_1.internal.:8080"), Ok(("app_1.internal.", 8080)));
         for wrong in ["", "a", ":80", "a:0", "a:65536", "a:+1", "::1:80", "http://a:80", "10.0.0.256:80", "a b:80"] {
             assert!(split_address(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_socket_has_one_spelling_and_unix_is_still_a_host() {
+        assert_eq!((check_target_address("unix:/run/a.sock"), check_target_address("unix:80")), (Ok(()), Ok(())));
+        assert_eq!((socket_path("unix:/a"), socket_path("unix:80")), (Some(Path::new("/a")), None));
+        let long = format!("unix:/{}", "a".repeat(SOCKET_PATH_BYTES_MAX));
+        for wrong in ["unix:", "unix:/", "unix:a.sock", "unix:///a", "unix:/a/../b", "unix:/a/", "unix:/a\0", &long] {
+            assert!(check_target_address(wrong).is_err(), "{wrong}");
         }
     }
 

@@ -15,7 +15,7 @@ const TEXT_BYTES_MAX: usize = 1024;
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 #[serde(default, deny_unknown_fields, expecting = "a table like { path = \"/health\" }")]
 pub struct Health {
-    /// How to ask. Default: `tcp` for a service of layer 4 unless a path or a host is given, or else `http`.
+    /// How to ask. Default: `tcp` for a service of layer 4 unless a path, a host or a status is given, or else `http`.
     #[serde(skip_serializing_if = "is_default")]
     pub kind: Option<HealthKind>,
     /// The path of an HTTP check. Default: `/`.
@@ -23,6 +23,9 @@ pub struct Health {
     /// The `Host` of an HTTP or gRPC check. Default: `target_tls.server_name`, or the target's address.
     #[serde(skip_serializing_if = "is_default")]
     pub host: Option<String>,
+    /// The only status with which an HTTP check passes. Default: any from 200 to 399.
+    #[serde(skip_serializing_if = "is_default")]
+    pub status: Option<u16>,
     /// The service that a gRPC check asks about. Default: the whole server.
     #[serde(skip_serializing_if = "is_default")]
     pub grpc_service: Option<String>,
@@ -48,6 +51,7 @@ impl Default for Health {
             kind: None,
             path: "/".to_owned(),
             host: None,
+            status: None,
             grpc_service: None,
             port: None,
             interval,
@@ -61,7 +65,7 @@ impl Default for Health {
 impl Health {
     /// How to ask the targets of a service with this protocol.
     pub fn kind_for(&self, protocol: Protocol) -> HealthKind {
-        let means_http = protocol.is_http() || self.path != "/" || self.host.is_some();
+        let means_http = protocol.is_http() || self.path != "/" || self.host.is_some() || self.status.is_some();
         self.kind.unwrap_or(if means_http { HealthKind::Http } else { HealthKind::Tcp })
     }
 
@@ -87,6 +91,8 @@ impl Health {
                 self.grpc_service.as_ref().is_some_and(|name| name.len() > TEXT_BYTES_MAX),
                 "grpc_service is too long: write at most 1024 bytes",
             ),
+            (self.status.is_some_and(|status| !(200..600).contains(&status)), "status must be from 200 to 599"),
+            (self.status.is_some() && kind != HealthKind::Http, "status needs kind = \"http\""),
             (self.port == Some(0), "port must be more than 0"),
             (self.path != "/" && kind != HealthKind::Http, "path needs kind = \"http\""),
             (self.host.is_some() && kind == HealthKind::Tcp, "host has no effect with kind = \"tcp\": remove it"),

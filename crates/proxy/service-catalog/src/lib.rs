@@ -4,6 +4,7 @@
 //! without I/O. Reading refuses unknown keys, so that a misspelt key is noticed, and writing leaves out what has its default.
 
 mod address;
+mod affinity;
 mod balancing;
 mod catalog;
 pub mod change;
@@ -24,7 +25,8 @@ mod text;
 mod timeouts;
 mod tls;
 
-pub use address::{ListenAddress, Network, split_address};
+pub use address::{ListenAddress, Network, check_target_address, socket_path, split_address};
+pub use affinity::Affinity;
 pub use balancing::{Outliers, Policy, Queue};
 pub use catalog::{Catalog, Problem, SERVICES_MAX, check_name};
 pub use file::{FILE_BYTES_MAX, File, FileError};

@@ -44,6 +44,8 @@ pub struct Window {
     pub length: Duration,
     /// By the address of the target.
     pub targets: BTreeMap<String, Counts>,
+    /// By the address of a target that is a name, and then by each address of that name.
+    pub addresses: BTreeMap<String, BTreeMap<String, Counts>>,
     /// By the name of the group.
     pub groups: BTreeMap<String, Counts>,
     /// Requests that reached no target, because there was none or the queue refused them.
@@ -53,10 +55,18 @@ pub struct Window {
 impl Window {
     /// Adds what one process counted between two reports.
     pub fn add(&mut self, earlier: &ServiceReport, later: &ServiceReport) {
-        let before: BTreeMap<_, _> = earlier.targets.iter().map(|target| (&target.address, &target.counts)).collect();
+        let before: BTreeMap<_, _> = earlier.targets.iter().map(|target| (&target.address, target)).collect();
         for target in &later.targets {
-            let growth = growth(before.get(&target.address).copied(), &target.counts);
-            self.targets.entry(target.address.clone()).or_default().merge(&growth);
+            let before = before.get(&target.address);
+            let grown = growth(before.map(|before| &before.counts), &target.counts);
+            self.targets.entry(target.address.clone()).or_default().merge(&grown);
+            let parts = before.iter().flat_map(|before| &before.addresses);
+            let parts: BTreeMap<_, _> = parts.map(|part| (&part.address, &part.counts)).collect();
+            for part in &target.addresses {
+                let grown = growth(parts.get(&part.address).copied(), &part.counts);
+                let of_name = self.addresses.entry(target.address.clone()).or_default();
+                of_name.entry(part.address.clone()).or_default().merge(&grown);
+            }
         }
         for (name, counts) in &later.groups {
             self.groups.entry(name.clone()).or_default().merge(&growth(earlier.groups.get(name), counts));

@@ -40,13 +40,7 @@ pub struct ServiceReport {
 impl ServiceReport {
     /// Adds the report of another proxy. Where they disagree about a target, the worse state is kept.
     pub fn merge(&mut self, other: &Self) {
-        let known: BTreeMap<_, _> = self.targets.iter().map(|target| target.address.clone()).zip(0..).collect();
-        for target in &other.targets {
-            match known.get(&target.address) {
-                Some(&at) => TargetReport::merge(&mut self.targets[at], target),
-                None => self.targets.push(target.clone()),
-            }
-        }
+        merge_targets(&mut self.targets, &other.targets);
         for (name, counts) in &other.groups {
             self.groups.entry(name.clone()).or_default().merge(counts);
         }
@@ -64,7 +58,7 @@ impl ServiceReport {
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
 pub struct TargetReport {
-    /// `host:port`.
+    /// `host:port` or `unix:/path`.
     pub address: String,
     /// The name of its group.
     pub group: String,
@@ -82,6 +76,22 @@ pub struct TargetReport {
     pub ejections: u64,
     /// What it has answered.
     pub counts: Counts,
+    /// Whether it is a backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub backup: bool,
+    /// If it is a name: each of its present addresses. The name has the best of their states, and the sums of all that it has had.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<TargetReport>,
+}
+
+fn merge_targets(targets: &mut Vec<TargetReport>, others: &[TargetReport]) {
+    let known: BTreeMap<_, _> = targets.iter().map(|target| target.address.clone()).zip(0..).collect();
+    for target in others {
+        match known.get(&target.address) {
+            Some(&at) => TargetReport::merge(&mut targets[at], target),
+            None => targets.push(target.clone()),
+        }
+    }
 }
 
 impl TargetReport {
@@ -94,6 +104,7 @@ impl TargetReport {
         self.limit = self.limit.zip(other.limit).map(|(one, other)| one.saturating_add(other));
         add(&mut self.in_flight, other.in_flight);
         add(&mut self.ejections, other.ejections);
+        merge_targets(&mut self.addresses, &other.addresses);
         self.counts.merge(&other.counts);
     }
 }

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::rules::{Matched, Rules};
 use crate::text::{is_default, is_token, words};
 use crate::{
-    Agent, Health, Key, ListenAddress, Network, Outliers, Policy, Problem, Queue, Route, Target, TargetTls, Timeouts,
-    Tls, WEIGHT_MAX, check_name, split_address,
+    Affinity, Agent, Health, Key, ListenAddress, Network, Outliers, Policy, Problem, Queue, Route, Target, TargetTls,
+    Timeouts, Tls, WEIGHT_MAX, check_name, split_address,
 };
 
 /// The most targets of one service.
@@ -61,6 +61,9 @@ pub struct Service {
     /// What keeps a client in its group. The proxy sets a cookie that is named here.
     #[serde(skip_serializing_if = "is_default")]
     pub sticky: Option<Key>,
+    /// What keeps a client with its target.
+    #[serde(skip_serializing_if = "is_default")]
+    pub affinity: Option<Affinity>,
     /// Requests or connections in flight to each target from each proxy. Default: no limit.
     #[serde(skip_serializing_if = "is_default")]
     pub connections_max: Option<u32>,
@@ -76,6 +79,10 @@ pub struct Service {
     /// The active health check.
     #[serde(skip_serializing_if = "is_default")]
     pub health: Option<Health>,
+    /// Whether only targets that pass their check have traffic: what is in flight to a target ends when the check marks it down, and a
+    /// target gets nothing before its first check.
+    #[serde(skip_serializing_if = "is_default")]
+    pub close_on_down: bool,
     /// The agent that tells a target's limit and readiness.
     #[serde(skip_serializing_if = "is_default")]
     pub agent: Option<Agent>,
@@ -115,6 +122,8 @@ impl Service {
             ("targets", self.check_targets()),
             ("hash_by", refuse(self.hash_by.is_some() && self.policy != Policy::Hash, "it needs policy = \"hash\"")),
             ("groups", self.check_groups()),
+            ("affinity", self.check_affinity()),
+            ("close_on_down", refuse(self.close_on_down && self.health.is_none(), "it needs a check: add `health`")),
             (
                 "connections_max",
                 refuse(self.connections_max == Some(0), "write at least 1, or leave it out for no limit"),
@@ -168,7 +177,7 @@ impl Service {
         if self.listens_at(address) {
             return Err(format!("{address} is where this service listens: give the address of a server"));
         }
-        Ok(())
+        target.check_way(self)
     }
 
     /// Whether a target's address leads to this service on every machine.

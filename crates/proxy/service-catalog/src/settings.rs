@@ -36,6 +36,8 @@ pub struct ProxySettings {
     pub drain_timeout: Duration,
     /// The Unix socket over which a new process takes over the listening sockets.
     pub takeover: Option<PathBuf>,
+    /// The folders below which Unix sockets may be targets. Default: none for the services of a cluster, and all for those of a file.
+    pub socket_dirs: Vec<PathBuf>,
 }
 
 impl Default for ProxySettings {
@@ -50,6 +52,7 @@ impl Default for ProxySettings {
             clients_max: None,
             drain_timeout: Duration::from_secs(30),
             takeover: None,
+            socket_dirs: Vec::new(),
         }
     }
 }
@@ -79,6 +82,9 @@ impl ProxySettings {
                 "access_log_sample",
                 "write a share from 0 to 1, like 0.01 for one request in 100".to_owned(),
             ));
+        }
+        if self.socket_dirs.iter().any(|folder| folder.is_relative()) {
+            return Err(("socket_dirs", "write absolute paths, like /run/apps".to_owned()));
         }
         if self.clients_max == Some(0) {
             return Err(("clients_max", "write at least 1, or leave it out".to_owned()));

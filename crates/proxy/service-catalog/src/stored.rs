@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::{Catalog, Problem, SERVICES_MAX, Service, TARGETS_MAX, Target, check_name, split_address};
+use crate::{Catalog, Problem, SERVICES_MAX, Service, TARGETS_MAX, Target, check_name, check_target_address};
 
 /// How the keys of all services begin.
 pub const SERVICES_PREFIX: &str = "quorate/services/";
@@ -56,7 +56,7 @@ fn parse_key(key: &[u8]) -> Option<(&str, Option<&str>)> {
         return Some((name, None));
     }
     let address = rest.strip_prefix("targets/")?;
-    split_address(address).is_ok().then_some((name, Some(address)))
+    check_target_address(address).is_ok().then_some((name, Some(address)))
 }
 
 /// Reads the value of a target's key.
@@ -268,9 +268,20 @@ impl Mirror {
         self.services.iter().filter_map(|(name, keys)| {
             let settings = keys.settings.as_ref()?;
             let targets = keys.targets.values().filter_map(|entry| {
-                let Target { address, weight, group, connections_max, draining } = entry.value.clone()?;
+                let Target { address, weight, group, connections_max, draining, backup, health_port } =
+                    entry.value.clone()?;
                 let (revision, lease) = (entry.revision, (entry.lease != 0).then(|| format!("{:x}", entry.lease)));
-                Some(TargetRow { address, weight, group, connections_max, draining, revision, lease })
+                Some(TargetRow {
+                    address,
+                    weight,
+                    group,
+                    connections_max,
+                    draining,
+                    backup,
+                    health_port,
+                    revision,
+                    lease,
+                })
             });
             let readable = settings.value.as_ref().and_then(|service| serde_json::to_value(service).ok());
             Some(ServiceRow {
@@ -322,6 +333,12 @@ pub struct TargetRow {
     pub connections_max: Option<u32>,
     /// See [`Target::draining`].
     pub draining: bool,
+    /// See [`Target::backup`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub backup: bool,
+    /// See [`Target::health_port`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health_port: Option<u16>,
     /// The revision of its key.
     pub revision: u64,
     /// The lease that it disappears with, in hexadecimal.

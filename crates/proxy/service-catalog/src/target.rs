@@ -6,7 +6,7 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::text::is_default;
-use crate::{check_name, split_address};
+use crate::{Protocol, Service, check_name, check_target_address, socket_path};
 
 /// The group of a target that names none.
 pub const DEFAULT_GROUP: &str = "default";
@@ -17,7 +17,7 @@ pub const WEIGHT_MAX: u32 = 10_000;
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct Target {
-    /// `host:port`, unique within the service.
+    /// `host:port` or `unix:/path`, unique within the service.
     pub address: String,
     /// Its share, relative to the other targets of its group. 0 to [`WEIGHT_MAX`]; 0 receives nothing. Default: 1.
     #[serde(default = "one", skip_serializing_if = "is_one")]
@@ -31,12 +31,26 @@ pub struct Target {
     /// Whether it only finishes what it has.
     #[serde(default, skip_serializing_if = "is_default")]
     pub draining: bool,
+    /// Whether it gets requests only while the other targets of its group cannot be used.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub backup: bool,
+    /// The port of its health check. Default: `health.port` of the service.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub health_port: Option<u16>,
 }
 
 impl Target {
     /// A target with the default settings.
     pub fn new(address: impl Into<String>) -> Self {
-        Self { address: address.into(), weight: 1, group: None, connections_max: None, draining: false }
+        Self {
+            address: address.into(),
+            weight: 1,
+            group: None,
+            connections_max: None,
+            draining: false,
+            backup: false,
+            health_port: None,
+        }
     }
 
     /// The name of its group.
@@ -50,7 +64,10 @@ impl Target {
     /// What is wrong, and what to write instead.
     pub fn check(&self) -> Result<(), String> {
         let address = &self.address;
-        split_address(address)?;
+        check_target_address(address)?;
+        if self.health_port == Some(0) {
+            return Err(format!("health_port of {address} is 0: write a port, or leave it out"));
+        }
         if self.weight > WEIGHT_MAX {
             return Err(format!("the weight of {address} is too large: write at most {WEIGHT_MAX}"));
         }
@@ -58,6 +75,21 @@ impl Target {
             return Err(format!("connections_max of {address} is 0: write at least 1, or leave it out for no limit"));
         }
         check_name(self.group()).map_err(|why| format!("the group of {address}: {why}"))
+    }
+
+    /// Whether a service can reach and check this target.
+    pub(crate) fn check_way(&self, service: &Service) -> Result<(), String> {
+        let (address, is_socket) = (&self.address, socket_path(&self.address).is_some());
+        if self.health_port.is_some() && service.health.is_none() {
+            return Err(format!("health_port of {address} has no effect without a check: add `health`, or remove it"));
+        }
+        if is_socket && service.protocol == Protocol::Udp {
+            return Err(format!("a udp service cannot reach {address}: give a host and a port"));
+        }
+        if is_socket && service.target_tls.as_ref().is_some_and(|tls| tls.server_name.is_none()) {
+            return Err(format!("{address} has no name that TLS could verify: add target_tls.server_name"));
+        }
+        Ok(())
     }
 }
 
@@ -82,7 +114,7 @@ impl<'de> Deserialize<'de> for Target {
             }
 
             fn visit_str<E: Error>(self, text: &str) -> Result<Target, E> {
-                split_address(text).map(|_| Target::new(text)).map_err(E::custom)
+                check_target_address(text).map(|()| Target::new(text)).map_err(E::custom)
             }
 
             fn visit_map<A: MapAccess<'de>>(self, table: A) -> Result<Target, A::Error> {

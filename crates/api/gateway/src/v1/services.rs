@@ -9,7 +9,7 @@ use quorate_frontend::offload_message;
 use quorate_kv::{LeaseId, Range, Revision, Span, Txn};
 use quorate_service_catalog::change::{self, Change, Edit, Rejected, Revisions, StoredKeys};
 use quorate_service_catalog::stored::{Changed, SETTINGS_BYTES_MAX, ServiceList, ServiceRow};
-use quorate_service_catalog::{check_name, split_address};
+use quorate_service_catalog::{check_name, check_target_address};
 use serde_json::Map;
 use tonic::body::Body;
 
@@ -68,7 +68,7 @@ pub(super) async fn change_target(
     let (name, address) = path.split_once("/targets/").expect("the route has matched");
     let address = text(&decoded(address));
     check_name(name).map_err(Refused::bad_request)?;
-    split_address(&address).map_err(Refused::bad_request)?;
+    check_target_address(&address).map_err(Refused::bad_request)?;
     let parameters = ["if_revision", "dry_run", "lease"];
     let (change, mode) = read_change(head, body, &parameters[..if head.method == Method::PUT { 3 } else { 2 }]).await?;
     commit(services, name, Some(&address), &change, mode).await

@@ -138,7 +138,7 @@ impl World {
     fn attempt(&mut self, request: Request, avoid: &[Slot]) {
         let proxy = &mut self.proxies[request.proxy];
         proxy.budget.on_attempt(self.now);
-        match proxy.balancer.acquire(&Wish { group: GroupId::default(), hash: request.key, avoid }, self.now) {
+        match proxy.balancer.acquire(&Wish { hash: request.key, avoid, ..Wish::default() }, self.now) {
             Ok(Admitted::Placed(place)) => self.on_decision(request, Ok(place)),
             Ok(Admitted::Queued(waiter)) => {
                 proxy.waiting.insert(waiter, request);
@@ -219,7 +219,8 @@ fn settings(setup: &Setup) -> Settings {
     }
     let in_flight_max = (settings.policy == Policy::MaxConnections).then(|| WORKERS.div_ceil(setup.balancers.max(1)));
     let group = GroupId::default();
-    let target = |number| TargetSettings { key: mix(number), group, weight: 1, in_flight_max, is_draining: false };
+    let target =
+        |number| TargetSettings { key: mix(number), group, weight: 1, in_flight_max, ..TargetSettings::default() };
     settings.targets = (0..TARGETS as u64).map(target).collect();
     settings.groups.push((group, 1));
     settings.queue.wait_max = TIMEOUT;

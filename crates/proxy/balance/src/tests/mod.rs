@@ -1,5 +1,7 @@
 //! Tests of the whole balancer. All are seeded, and none reads a clock.
 
+mod affinity;
+mod backups;
 mod failures;
 mod histories;
 mod policies;
@@ -25,7 +27,7 @@ fn millis(millis: u64) -> Duration {
 }
 
 fn target(number: u64, weight: u32) -> TargetSettings {
-    TargetSettings { key: mix(number), group: GroupId(0), weight, in_flight_max: None, is_draining: false }
+    TargetSettings { key: mix(number), weight, ..TargetSettings::default() }
 }
 
 fn settings(policy: Policy, weights: &[u32]) -> Settings {

@@ -23,6 +23,7 @@ pub(super) fn text(proxy: &Proxy) -> String {
         put_service(&ServiceReport::default(), page);
         put_group(&Counts::default(), page);
         put_target(&TargetReport::default(), page);
+        put_address(&TargetReport::default(), page);
     });
     for (name, served) in &proxy.table().services {
         page.labelled(&[("service", name)], |page| put_service(&served.backend.report(), page));
@@ -74,7 +75,28 @@ fn put_service(report: &ServiceReport, page: &mut Page) {
     }
     for target in &report.targets {
         page.labelled(&[("group", &target.group), ("target", &target.address)], |page| put_target(target, page));
+        for part in &target.addresses {
+            let labels = [("group", &*target.group), ("target", &*target.address), ("address", &*part.address)];
+            page.labelled(&labels, |page| put_address(part, page));
+        }
     }
+}
+
+/// One address of a target that is a name.
+fn put_address(address: &TargetReport, page: &mut Page) {
+    let TargetReport { state, in_flight, counts, .. } = address;
+    page.gauge(
+        "quorate_proxy_address_up",
+        "Whether this address of a name gets requests.",
+        *state <= TargetState::Starting,
+    );
+    page.gauge("quorate_proxy_address_in_flight", "Requests or connections in flight.", *in_flight);
+    page.counter(
+        "quorate_proxy_address_requests_total",
+        "Attempts that the address answered or failed.",
+        counts.requests,
+    );
+    page.counter("quorate_proxy_address_errors_total", "Attempts that failed.", counts.errors);
 }
 
 fn put_group(counts: &Counts, page: &mut Page) {

@@ -144,7 +144,8 @@ fn report(proxy: &Proxy, only: Option<&str>) -> ProxyReport {
     let (table, Following { unreadable, outage }) = (proxy.table(), proxy.admin().following().unwrap_or_default());
     let is_wanted = |name: &str| only.is_none_or(|only| only == name);
     let services = table.services.iter().filter(|(name, _)| is_wanted(name)).map(|(name, served)| {
-        let (weights, is_sticky) = (served.service.groups.clone(), served.service.sticky.is_some());
+        let (weights, is_sticky) =
+            (served.service.groups.clone(), served.service.sticky.is_some() || served.service.affinity.is_some());
         (name.clone(), ServedReport { weights, is_sticky, counters: served.backend.report() })
     });
     let problems = table.problems.iter().chain(&unreadable).filter(|problem| is_wanted(&problem.service));

@@ -29,12 +29,15 @@ impl Availability {
             let status = balancer.status(target.slot);
             if has_share && status.is_healthy && !balancer.is_ejected(target.slot) {
                 if std::mem::replace(self, Self::Available) == Self::Unavailable {
-                    let reason = format!("{} gets requests", target.address);
+                    let reason = format!("{target} gets requests");
                     events::of_service(Kind::ServiceAvailable, service, "has a target again", &reason);
                 }
                 return;
             }
             *states.entry(if has_share { status.state } else { TargetState::Draining }).or_default() += 1;
+        }
+        if states.contains_key(&TargetState::Unchecked) {
+            return; // its first check decides
         }
         let is_unused = *self == Self::Unused && states.is_empty() && ledger.totals.refused_no_target == 0;
         if is_unused || std::mem::replace(self, Self::Unavailable) == Self::Unavailable {

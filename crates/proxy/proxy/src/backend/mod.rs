@@ -7,8 +7,10 @@
 //! wait on one thread while another has a free place, and each thread would have to find out for itself that a target fails.
 
 mod availability;
+mod endpoint;
 mod ledger;
 mod reservation;
+mod roster;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -19,14 +21,16 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use quorate_balance::{self as balance, Admitted, Balancer, Place, RetryBudget};
-pub use quorate_balance::{Announcement, Announcer, GroupId, Health, Outcome, Refusal, Slot, Wish};
+pub use quorate_balance::{Announcement, Announcer, GroupId, Health, Outcome, Refusal, Slot, Tie, Wish};
 use quorate_service_catalog::report::ServiceReport;
 use quorate_service_catalog::{DEFAULT_GROUP, Service};
 
 use self::availability::Availability;
+pub(crate) use self::endpoint::{Endpoint, Found, Machine, Name};
 use self::ledger::Ledger;
 pub use self::reservation::Reservation;
-pub use self::target::{LiveTarget, TargetId};
+use self::roster::{Member, Roster};
+pub use self::target::{Downfall, LiveTarget, TargetId};
 use self::waiting::{Mailboxes, Waiting};
 
 /// The response header with which a target announces itself.
@@ -41,6 +45,8 @@ pub fn hash(key: &[u8]) -> u64 {
 pub struct Backend {
     /// The name of the service.
     name: Box<str>,
+    /// Held while the targets change, and taken before `state`.
+    roster: Mutex<Roster>,
     state: Mutex<State>,
     /// Lets a service without an experiment name its group without the lock.
     has_groups: AtomicBool,
@@ -88,6 +94,7 @@ impl Backend {
         };
         let backend = Arc::new_cyclic(|this| Self {
             name: name.into(),
+            roster: Mutex::default(),
             state: Mutex::new(state),
             has_groups: AtomicBool::new(false),
             first_group: AtomicU64::new(0),
@@ -101,16 +108,35 @@ impl Backend {
     /// Follows a change of the service. A target keeps its state while it keeps its address, and its counters and id while it also keeps
     /// its group.
     pub fn configure(&self, service: &Service) {
+        let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
+        roster.configure(service);
+        self.seat(service, &roster.members(service));
+    }
+
+    /// Follows a change of the addresses of its names.
+    pub(crate) fn follow_names(&self) {
+        let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(service) = roster.service.clone() {
+            self.seat(&service, &roster.members(&service));
+        }
+    }
+
+    /// The names among its targets, which the caller looks up.
+    pub(crate) fn names(&self) -> Vec<Arc<Name>> {
+        self.roster.lock().unwrap_or_else(PoisonError::into_inner).names.values().cloned().collect()
+    }
+
+    fn seat(&self, service: &Service, members: &[Member<'_>]) {
         let mut groups: Vec<_> = service.groups.iter().map(|(name, &weight)| (name.as_str(), weight)).collect();
         groups.retain(|&(_, weight)| weight > 0);
         if groups.is_empty() {
             groups.push((DEFAULT_GROUP, 1));
         }
-        let settings = settings(service, &groups);
+        let settings = settings(service, members, &groups);
         let now = self.now();
         self.with_state(|state| {
             let slots = state.balancer.configure(settings, now);
-            state.ledger.configure(service, &slots, &self.this);
+            state.ledger.configure(service, members, &slots, &state.balancer, &self.this);
             state.groups = groups.iter().map(|&(name, _)| (group_id(name), name.into())).collect();
             self.first_group.store(state.groups[0].0.0, Ordering::Relaxed);
             self.has_groups.store(groups.len() > 1, Ordering::Relaxed);
@@ -209,9 +235,12 @@ fn group_id(name: &str) -> GroupId {
     GroupId(hash(name.as_bytes()))
 }
 
-fn settings(service: &Service, groups: &[(&str, u32)]) -> balance::Settings {
-    let target = |target: &quorate_service_catalog::Target| balance::TargetSettings {
-        key: hash(target.address.as_bytes()),
+fn settings(service: &Service, members: &[Member<'_>], groups: &[(&str, u32)]) -> balance::Settings {
+    let target = |&Member { listed: target, key, lot, is_original, .. }: &Member<'_>| balance::TargetSettings {
+        key,
+        lot,
+        is_original,
+        is_backup: target.backup,
         // Until the groups have weights, they only label the counters.
         group: group_id(if service.groups.is_empty() { DEFAULT_GROUP } else { target.group() }),
         weight: target.weight,
@@ -220,12 +249,14 @@ fn settings(service: &Service, groups: &[(&str, u32)]) -> balance::Settings {
     };
     balance::Settings {
         policy: service.policy,
-        targets: service.targets.iter().map(target).collect(),
+        targets: members.iter().map(target).collect(),
         groups: groups.iter().map(|&(name, weight)| (group_id(name), weight)).collect(),
         queue: service.queue,
         outliers: service.outliers,
         slow_start: service.slow_start,
         is_checked: service.health.is_some(),
+        requires_check: service.close_on_down,
+        has_affinity: service.affinity.is_some(),
         has_agent: service.agent.is_some(),
     }
 }

@@ -39,6 +39,9 @@ impl Reservation {
 
     /// The attempt has failed, or has an answer that counts against the target. Reports show `cause` while the target is ejected.
     pub fn failed(&mut self, outcome: Outcome, cause: &str) {
+        if outcome == Outcome::Unreachable {
+            self.target.endpoint.doubt();
+        }
         self.answered(outcome, cause);
     }
 
@@ -58,12 +61,12 @@ impl Reservation {
             }
             (was_ejected, is_ejected)
         });
-        let (service, target) = (&*self.backend.name, self.target.address.as_str());
+        let (service, target, ip) = (&*self.backend.name, self.target.address.as_str(), self.target.ip.as_deref());
         match ejected {
             (false, true) => {
-                tracing::warn!(service, target, cause, "a target is ejected: too many requests in a row failed")
+                tracing::warn!(service, target, ip, cause, "a target is ejected: too many requests in a row failed")
             }
-            (true, false) => tracing::info!(service, target, "an ejected target is back: a request succeeded"),
+            (true, false) => tracing::info!(service, target, ip, "an ejected target is back: a request succeeded"),
             _ => {}
         }
     }
@@ -75,9 +78,9 @@ fn on_ejection_changed(state: &mut State, service: &str, target: &LiveTarget, ca
     if state.balancer.is_ejected(target.slot) {
         let reason =
             format!("{} requests in a row failed; the last: {cause}", state.balancer.settings().outliers.errors);
-        events::of_target(Kind::TargetEjected, service, &target.address, "is ejected", &reason);
+        events::of_target(Kind::TargetEjected, service, &target.to_string(), "is ejected", &reason);
     } else {
-        events::of_target(Kind::TargetBack, service, &target.address, "is back", "a trial request succeeded");
+        events::of_target(Kind::TargetBack, service, &target.to_string(), "is back", "a trial request succeeded");
     }
     state.review(service);
 }

@@ -22,7 +22,7 @@ fn runtime() -> Runtime {
 }
 
 fn wish(backend: &Backend) -> Wish<'static> {
-    Wish { group: backend.group(None), hash: 0, avoid: &[] }
+    Wish { group: backend.group(None), ..Wish::default() }
 }
 
 fn request(backend: &Arc<Backend>) -> Request {

@@ -112,8 +112,7 @@ fn endpoints(table: &Table, service: &str, group: Option<&str>) -> Option<Vec<En
     let mut endpoints = Vec::new();
     for target in targets.iter().filter(|target| is_offered(target)) {
         let weight = target.weight().try_into().unwrap_or(u16::MAX);
-        let addresses = served.dialer.known_addresses(&target.address);
-        endpoints.extend(addresses.iter().map(|&address| Endpoint { address, weight }));
+        endpoints.extend(target.endpoint.addresses().iter().map(|&address| Endpoint { address, weight }));
     }
     Some(endpoints)
 }

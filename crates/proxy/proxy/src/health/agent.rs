@@ -31,7 +31,7 @@ pub(super) async fn run(subject: Subject, agent: Agent) {
                 is_silent = false;
                 let (line, was_out) = (String::from_utf8_lossy(&line), state.is_out());
                 state.apply(&line);
-                let (service, target, answer) = (&*subject.service, subject.target.address.as_str(), line.trim());
+                let (service, target, answer) = (&*subject.service, &*subject.target.to_string(), line.trim());
                 match (was_out, state.is_out()) {
                     (false, true) => info!(service, target, answer, "an agent takes its target out of service"),
                     (true, false) => info!(service, target, answer, "an agent puts its target back into service"),
@@ -50,7 +50,7 @@ pub(super) async fn run(subject: Subject, agent: Agent) {
             }
             Err(error) if !is_silent => {
                 is_silent = true;
-                let (address, port) = (&subject.target.address, agent.port);
+                let (address, port) = (&subject.target, agent.port);
                 warn!("the agent of {address} on port {port} gives no answer ({error}); its last one stays in force");
             }
             Err(_) => {} // that was logged
@@ -62,7 +62,7 @@ pub(super) async fn run(subject: Subject, agent: Agent) {
 async fn ask(subject: &Subject, port: u16) -> io::Result<Vec<u8>> {
     let _turn = subject.turn().await;
     let asking = async {
-        let (socket, mut line) = (subject.dialer.connect(&subject.target.address, Some(port)).await?, Vec::new());
+        let (socket, mut line) = (subject.dialer.connect(&subject.target, Some(port)).await?, Vec::new());
         BufReader::with_capacity(LINE_BYTES_MAX, socket)
             .take(LINE_BYTES_MAX as u64)
             .read_until(b'\n', &mut line)

@@ -17,17 +17,20 @@ pub(super) async fn run(subject: Subject, check: Check, kind: HealthKind) {
     let (Subject { service, target, dialer, .. }, mut streak) = (&subject, Streak::default());
     for pause in pauses(check.interval) {
         let turn = subject.turn().await;
-        let result = probe(&check, kind, dialer, &target.address).await;
+        let result = probe(&check, kind, dialer, target).await;
         drop(turn);
+        if result.is_err() {
+            target.endpoint.doubt();
+        }
         let seen = if result.is_ok() { Health::Up } else { Health::Down };
         let verdict = target.health();
-        if streak.overturns(verdict, seen, &check) {
+        if !target.endpoint.is_provisional() && streak.overturns(verdict, seen, &check) {
             record(&subject, &check, verdict, &result);
             let why = result.err().map(|why| format!("its health check fails: {why}"));
             target.set_health(seen, why.as_deref().unwrap_or_default());
             match why {
-                Some(why) => warn!("target {} of service {service} is down, because {why}", target.address),
-                None if verdict == Health::Down => info!("target {} of service {service} is up again", target.address),
+                Some(why) => warn!("target {target} of service {service} is down, because {why}"),
+                None if verdict == Health::Down => info!("target {target} of service {service} is up again"),
                 None => {} // a new target is expected to be up
             }
         }
@@ -43,7 +46,7 @@ fn record(subject: &Subject, check: &Check, verdict: Health, result: &Result<(),
         (Health::Down, Ok(())) => (Kind::TargetBack, "is back", format!("{} passed", in_a_row(check.rise))),
         (_, Ok(())) => return, // a new target is expected to be up
     };
-    events::of_target(kind, &subject.service, &subject.target.address, what, &reason);
+    events::of_target(kind, &subject.service, &subject.target.to_string(), what, &reason);
 }
 
 fn in_a_row(count: u32) -> String {

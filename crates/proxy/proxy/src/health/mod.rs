@@ -1,22 +1,25 @@
 //! What the proxy does for its targets beside the requests: health checks, questions to agents, and keeping certificates and names fresh.
 //!
-//! Each target has a task for its check and one for its agent. A new table only starts and stops the tasks whose target or settings have
+//! Each target has a task for its check and one for its agent, and each name one for its lookups. A new table only starts and stops the tasks whose target or settings have
 //! changed, so frequent changes neither delay checks nor repeat them.
 
 mod agent;
 mod check;
+mod names;
 mod probe;
+mod ttl;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_service_catalog::{Agent, Health};
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 
-use crate::backend::{Announcement, Announcer, LiveTarget, TargetId};
+use crate::backend::{Announcement, Announcer, LiveTarget, Name, TargetId};
 use crate::transport::Dialer;
 use crate::{Served, Table};
 
@@ -24,8 +27,10 @@ use crate::{Served, Table};
 const AT_ONCE_MAX: usize = 512;
 /// The most for one service, so that a service whose targets hang does not hold up the checks of the others.
 const AT_ONCE_PER_SERVICE_MAX: usize = 128;
-/// How often certificate files are read, and names are tested for their age.
+/// How often certificate files are read.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two changes of the targets that lookups cause, so that thousands of names make only a few.
+const MOVE_INTERVAL: Duration = Duration::from_millis(20);
 
 static TURNS: Semaphore = Semaphore::const_new(AT_ONCE_MAX);
 
@@ -38,20 +43,22 @@ pub async fn run(tables: watch::Receiver<Arc<Table>>) {
 }
 
 async fn watch_targets(mut tables: watch::Receiver<Arc<Table>>) {
-    let mut services = BTreeMap::<String, Watches>::new();
+    let (mut services, moved) = (BTreeMap::<String, Watches>::new(), Arc::new(Notify::new()));
     loop {
         let table = Arc::clone(&tables.borrow_and_update());
         services.retain(|name, _| table.services.contains_key(name));
         for (name, served) in &table.services {
             match services.get_mut(name) {
-                Some(watches) if Arc::ptr_eq(&watches.served, served) => {}
+                Some(watches) if Arc::ptr_eq(&watches.served, served) && !watches.has_moved.load(Ordering::Acquire) => {
+                }
                 Some(watches) => watches.update(served),
-                None => services.entry(name.clone()).or_insert(Watches::new(served)).update(served),
+                None => services.entry(name.clone()).or_insert(Watches::new(served, &moved)).update(served),
             }
         }
         drop(table);
-        if tables.changed().await.is_err() {
-            return;
+        tokio::select! {
+            changed = tables.changed() => if changed.is_err() { return },
+            () = moved.notified() => sleep(MOVE_INTERVAL).await,
         }
     }
 }
@@ -59,7 +66,6 @@ async fn watch_targets(mut tables: watch::Receiver<Arc<Table>>) {
 async fn refresh(tables: watch::Receiver<Arc<Table>>) {
     loop {
         let table = Arc::clone(&tables.borrow());
-        table.services.values().for_each(|served| look_up_names(served));
         let reload = move || {
             for (name, served) in &table.services {
                 served.dialer.reload(name);
@@ -71,26 +77,55 @@ async fn refresh(tables: watch::Receiver<Arc<Table>>) {
     }
 }
 
-fn look_up_names(served: &Served) {
-    served.service.targets.iter().for_each(|target| drop(served.dialer.known_addresses(&target.address)));
-}
-
 /// The tasks of one service. Dropping a `JoinSet` stops its task.
 struct Watches {
     served: Arc<Served>,
     turns: Arc<Semaphore>,
     checks: BTreeMap<TargetId, JoinSet<()>>,
     agents: BTreeMap<TargetId, JoinSet<()>>,
+    lookups: BTreeMap<String, (Arc<Name>, JoinSet<()>)>,
+    /// Whether a name has other addresses than the backend knows. A lookup that sets it notifies `moved`.
+    has_moved: Arc<AtomicBool>,
+    moved: Arc<Notify>,
 }
 
 impl Watches {
-    fn new(served: &Arc<Served>) -> Self {
+    fn new(served: &Arc<Served>, moved: &Arc<Notify>) -> Self {
         let turns = Arc::new(Semaphore::new(AT_ONCE_PER_SERVICE_MAX));
-        Self { served: Arc::clone(served), turns, checks: BTreeMap::new(), agents: BTreeMap::new() }
+        Self {
+            served: Arc::clone(served),
+            turns,
+            checks: BTreeMap::new(),
+            agents: BTreeMap::new(),
+            lookups: BTreeMap::new(),
+            has_moved: Arc::default(),
+            moved: Arc::clone(moved),
+        }
+    }
+
+    fn update_names(&mut self, served: &Served) {
+        let mut lookups = std::mem::take(&mut self.lookups);
+        lookups.retain(|_, _| self.served.service.protocol == served.service.protocol);
+        for name in served.backend.names() {
+            let running = lookups.remove(&name.address).filter(|(known, _)| Arc::ptr_eq(known, &name));
+            let lookup = running.unwrap_or_else(|| {
+                let (has_moved, moved) = (Arc::clone(&self.has_moved), Arc::clone(&self.moved));
+                let on_change = move || {
+                    has_moved.store(true, Ordering::Release);
+                    moved.notify_one();
+                };
+                let task = names::run(Arc::clone(&served.name), Arc::clone(&name), served.service.protocol, on_change);
+                (Arc::clone(&name), JoinSet::from_iter([task]))
+            });
+            self.lookups.insert(name.address.clone(), lookup);
+        }
+        if self.has_moved.swap(false, Ordering::AcqRel) {
+            served.backend.follow_names();
+        }
     }
 
     fn update(&mut self, served: &Arc<Served>) {
-        look_up_names(served);
+        self.update_names(served);
         let (before, targets) = (std::mem::replace(&mut self.served, Arc::clone(served)), served.backend.targets());
         let (old, new) = (&before.service, &served.service);
         let is_same_way = before.dialer.id() == served.dialer.id() && old.timeouts.connect == new.timeouts.connect;

@@ -3,7 +3,7 @@
 //! | kind | passes when                                                              |
 //! |------|--------------------------------------------------------------------------|
 //! | tcp  | the connection, and the TLS handshake if there is one, succeed           |
-//! | http | `GET path` has a status from 200 to 399                                  |
+//! | http | `GET path` has the check's `status`, or one from 200 to 399              |
 //! | grpc | `grpc.health.v1.Health/Check` ends with status 0 and the answer SERVING  |
 //!
 //! Each check opens a new connection, so it also finds a target that serves its old connections but accepts no more.
@@ -24,6 +24,7 @@ use quorate_timing::duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
+use crate::backend::LiveTarget;
 use crate::transport::{Dialer, Stream};
 
 /// The longest response head, and the longest gRPC answer.
@@ -36,37 +37,46 @@ const SERVING: i32 = 1;
 
 type Verdict<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// Checks the target at `address` within the check's timeout, and says why it failed.
-pub(super) async fn probe(check: &Health, kind: HealthKind, dialer: &Dialer, address: &str) -> Result<(), String> {
-    match timeout(check.timeout, Box::pin(ask(check, kind, dialer, address))).await {
+/// Checks a target within the check's timeout, and says why it failed.
+pub(super) async fn probe(
+    check: &Health,
+    kind: HealthKind,
+    dialer: &Dialer,
+    target: &LiveTarget,
+) -> Result<(), String> {
+    match timeout(check.timeout, Box::pin(ask(check, kind, dialer, target))).await {
         Ok(verdict) => verdict.map_err(|error| error.to_string()),
         Err(_) => Err(format!("no answer within {}", duration::format(check.timeout))),
     }
 }
 
-async fn ask(check: &Health, kind: HealthKind, dialer: &Dialer, address: &str) -> Verdict {
-    let speaks = match (kind, check.port) {
+async fn ask(check: &Health, kind: HealthKind, dialer: &Dialer, target: &LiveTarget) -> Verdict {
+    let port = target.health_port().or(check.port);
+    let speaks = match (kind, port) {
         (HealthKind::Grpc, _) => Some(TargetProtocol::Http2),
         (HealthKind::Http, None) => dialer.speaks().or(Some(TargetProtocol::Http1)),
         (HealthKind::Tcp, _) | (HealthKind::Http, Some(_)) => None,
     };
-    let mut stream = match check.port {
-        Some(port) => Stream::Plain(dialer.connect(address, Some(port)).await?),
-        None => dialer.open(address, None, speaks).await?,
+    let mut stream = match port {
+        Some(port) => Stream::Plain(dialer.connect(target, Some(port)).await?),
+        None => dialer.open(target, None, speaks).await?,
     };
-    let host = check.host.as_deref().or(dialer.server_name()).unwrap_or(address);
+    let host = check.host.as_deref().or(dialer.server_name()).unwrap_or(target.host());
     match (kind, speaks) {
         (HealthKind::Tcp, _) => {
             let _ = stream.shutdown().await; // the target may have closed first
             Ok(())
         }
-        (HealthKind::Http, None | Some(TargetProtocol::Http1)) => judge(http1_status(stream, host, &check.path).await?),
+        (HealthKind::Http, None | Some(TargetProtocol::Http1)) => {
+            judge(check, http1_status(stream, host, &check.path).await?)
+        }
         _ => over_http2(stream, host, check, kind).await,
     }
 }
 
-fn judge(status: u16) -> Verdict {
-    if (200..400).contains(&status) { Ok(()) } else { Err(format!("status {status}").into()) }
+fn judge(check: &Health, status: u16) -> Verdict {
+    let passes = check.status.map_or((200..400).contains(&status), |expected| status == expected);
+    if passes { Ok(()) } else { Err(format!("status {status}").into()) }
 }
 
 async fn http1_status(mut stream: Stream, host: &str, path: &str) -> Verdict<u16> {
@@ -108,7 +118,7 @@ async fn over_http2(stream: Stream, host: &str, check: &Health, kind: HealthKind
         let request = Request::builder().header("user-agent", USER_AGENT);
         if kind == HealthKind::Http {
             let request = request.uri(format!("{scheme}://{host}{}", check.path)).body(())?;
-            return judge(sender.send_request(request, true)?.0.await?.status().as_u16());
+            return judge(check, sender.send_request(request, true)?.0.await?.status().as_u16());
         }
         let request = request.method(Method::POST).uri(format!("{scheme}://{host}/grpc.health.v1.Health/Check"));
         let request = request.header("content-type", "application/grpc").header("te", "trailers").body(())?;

@@ -28,7 +28,7 @@ use super::rules::Chain;
 use super::session::{InFlight, Session};
 use super::target::{self, Attempt, Exchange, Failure, Reuse};
 use super::trail::{Stage, Trail};
-use super::{route, validate};
+use super::{affinity, route, validate};
 use crate::backend::{self, Announcement, Announcer, GroupId, Outcome, Reservation, Wish};
 use crate::failures::Failed;
 use crate::{Served, Table};
@@ -164,7 +164,11 @@ async fn forward(
         _ => 0,
     };
     let mut tried = Vec::new();
-    let acquired = served.backend.acquire(Wish { group, hash, avoid: &[] }).await;
+    let mut wish = Wish { group, hash, ..Wish::default() };
+    if served.service.affinity.is_some() {
+        affinity::tie(&mut wish, served, &head.request.headers, |key| value_of(key, head));
+    }
+    let acquired = served.backend.acquire(wish).await;
     let mut reservation = acquired.inspect_err(|refusal| trail.failed().in_proxy(refusal))?;
     loop {
         if let Some(record) = record {
@@ -182,6 +186,9 @@ async fn forward(
                 if let Some(name) = new_cookie {
                     set_cookie(&mut parts.headers, name, &reservation.target().group, session);
                 }
+                if let Some((name, value)) = affinity::cookie(&served.service, wish.tie, reservation.target()) {
+                    set_cookie(&mut parts.headers, name, &value, session);
+                }
                 trail.reservation = Some(reservation);
                 return Ok((parts, exchange));
             }
@@ -190,7 +197,7 @@ async fn forward(
         on_failure(failure, &mut reservation, body, trail);
         let is_safe = match failure {
             Failure::Unreachable | Failure::NotAccepted => true,
-            Failure::Closed | Failure::Reset => head.is_idempotent() && !body.is_consumed(),
+            Failure::Closed | Failure::Reset | Failure::Down => head.is_idempotent() && !body.is_consumed(),
             _ => false,
         };
         tried.push(reservation.target().slot);
@@ -201,7 +208,7 @@ async fn forward(
         }
         drop(reservation);
         trail.enter(Stage::Queue);
-        reservation = served.backend.acquire(Wish { group, hash, avoid: &tried }).await.map_err(|_| failure)?;
+        reservation = served.backend.acquire(Wish { avoid: &tried, ..wish }).await.map_err(|_| failure)?;
     }
 }
 
@@ -275,9 +282,9 @@ fn value_of<'a>(key: &Key, head: &'a Outgoing<'_>) -> Option<&'a [u8]> {
     }
 }
 
-fn set_cookie(fields: &mut HeaderMap, name: &str, group: &str, session: &Session) {
+fn set_cookie(fields: &mut HeaderMap, name: &str, value: &str, session: &Session) {
     let secure = if session.is_tls { "; Secure" } else { "" };
-    if let Ok(cookie) = HeaderValue::try_from(format!("{name}={group}; Path=/; HttpOnly; SameSite=Lax{secure}")) {
+    if let Ok(cookie) = HeaderValue::try_from(format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}")) {
         fields.append(header::SET_COOKIE, cookie);
     }
 }

@@ -257,7 +257,7 @@ async fn relay(client: &mut Stream, from_client: Bytes, mut response: ResponseBo
     if let Ok(Ok(())) = tokio::time::timeout(timeouts.body, early).await {
         let early_bytes = (from_client.len() as u64, from_target.len() as u64);
         drop((from_client, from_target));
-        let relayed = transport::relay(client, &mut target, response.tunnel_timeout).await;
+        let relayed = transport::relay(client, &mut target, response.tunnel_timeout, response.downfall()).await;
         response.end_tunnel(early_bytes.0 + relayed.client_bytes, early_bytes.1 + relayed.target_bytes, relayed.error);
     }
 }

@@ -14,6 +14,7 @@
 //! request to the last byte of its response. In between, the connection is the small task in [`serve`], which holds a
 //! socket, and neither a buffer nor a timer.
 
+mod affinity;
 mod client;
 mod cork;
 mod edits;

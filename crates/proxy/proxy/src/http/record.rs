@@ -79,6 +79,7 @@ impl Drop for Record {
             status: self.status.map(|status| status.as_u16()),
             request_id: Some(&self.id),
             target: self.target.as_ref().map(|target| target.address.as_str()),
+            target_ip: self.target.as_ref().and_then(|target| target.ip.as_deref()),
             group: self.target.as_ref().map(|target| &*target.group),
             error: self.error.as_deref().or((!self.is_finished).then_some("the client left or stopped reading")),
             retries: self.retries,

@@ -17,6 +17,7 @@ use super::refusal::Refusal;
 use super::session::{InFlight, Session};
 use super::target::{Exchange, Failure};
 use super::trail::Trail;
+use crate::backend::Downfall;
 use crate::failures;
 use crate::transport::Stream;
 
@@ -89,6 +90,11 @@ impl ResponseBody {
             Content::Target(exchange) => exchange.into_tunnel(),
             _ => None,
         }
+    }
+
+    /// What ends a tunnel to a target that goes down.
+    pub fn downfall(&self) -> Option<Downfall> {
+        self.trail.as_ref()?.reservation.as_ref()?.target().downfall()
     }
 
     pub fn end_tunnel(mut self, bytes_in: u64, bytes_out: u64, error: Option<io::Error>) {

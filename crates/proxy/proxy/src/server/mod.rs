@@ -13,6 +13,7 @@ mod clients;
 mod lifecycle;
 mod listener;
 pub(crate) mod port;
+pub(crate) mod sockets;
 mod takeover;
 mod worker;
 
@@ -22,7 +23,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use quorate_service_catalog::{Catalog, Problem, ProxySettings};
+use quorate_service_catalog::{Catalog, Problem, ProxySettings, Service};
 use socket2::Socket;
 use tokio::net::{TcpListener, UdpSocket, UnixListener};
 use tokio::sync::{Mutex, watch};
@@ -37,11 +38,13 @@ use self::takeover::{Inheritance, Predecessor};
 pub use self::worker::Worker;
 use self::worker::Workers;
 use crate::access_log::LogWriter;
-use crate::backend::Health;
+use crate::backend::{Health, LiveTarget};
 use crate::{Admin, Error, Table};
 
 /// How long a successor waits for the first health check of each target.
 const FIRST_CHECKS_MAX: Duration = Duration::from_secs(5);
+/// How long a starting proxy waits for the first lookup of each name. A client that came before could be tied to the wrong target.
+const FIRST_LOOKUPS_MAX: Duration = Duration::from_secs(2);
 
 /// A running proxy. Clones are handles to the same one.
 #[derive(Clone)]
@@ -171,7 +174,8 @@ impl Proxy {
     ///
     /// A successor does not know how a service was. So if a service with a problem has a port of the predecessor, nothing changes, the
     /// predecessor goes on, and [`Self::is_serving`] stays false.
-    pub fn apply(&self, catalog: Catalog) -> LocalBoxFuture<'_, Vec<Problem>> {
+    pub fn apply(&self, mut catalog: Catalog) -> LocalBoxFuture<'_, Vec<Problem>> {
+        let forbidden = sockets::confine(&mut catalog, &self.0.settings);
         Box::pin(async {
             let mut state = self.0.state.lock().await;
             if self.is_draining() {
@@ -183,7 +187,8 @@ impl Proxy {
                 .iter()
                 .filter(|(_, service)| !self.is_serving() && Port::of(service).any(is_inherited));
             let inheriting: Vec<String> = inheriting.map(|(name, _)| name.clone()).collect();
-            let change = Change::prepare(catalog, &self.table(), &state.sockets, &state.reserved);
+            let mut change = Change::prepare(catalog, &self.table(), &state.sockets, &state.reserved);
+            change.problems.extend(forbidden);
             let problems = change.problems.clone();
             if !problems.iter().any(|problem| inheriting.contains(&problem.service)) {
                 self.commit(&mut state, change).await;
@@ -196,12 +201,14 @@ impl Proxy {
     ///
     /// # Errors
     /// The problems. Nothing has changed.
-    pub async fn apply_whole(&self, catalog: Catalog) -> Result<(), Vec<Problem>> {
+    pub async fn apply_whole(&self, mut catalog: Catalog) -> Result<(), Vec<Problem>> {
         let mut state = self.0.state.lock().await;
         if self.is_draining() {
             return Ok(());
         }
-        let change = Change::prepare(catalog, &self.table(), &state.sockets, &state.reserved);
+        let forbidden = sockets::confine(&mut catalog, &self.0.settings);
+        let mut change = Change::prepare(catalog, &self.table(), &state.sockets, &state.reserved);
+        change.problems.extend(forbidden);
         if !change.problems.is_empty() {
             return Err(change.problems);
         }
@@ -215,10 +222,14 @@ impl Proxy {
         self.0.tables.send_replace(table.clone());
         if self.is_starting() {
             tokio::spawn(crate::health::run(self.0.tables.subscribe()));
+            let _ =
+                timeout(FIRST_LOOKUPS_MAX, until_no_target(&table, |_, target| target.endpoint.is_provisional())).await;
         }
         if state.predecessor.is_some() {
             // The predecessor knows which targets are down, so it serves until this process knows that too.
-            let _ = timeout(FIRST_CHECKS_MAX, until_checked(&table)).await;
+            let is_unchecked =
+                |service: &Service, target: &LiveTarget| service.health.is_some() && target.health() == Health::Unknown;
+            let _ = timeout(FIRST_CHECKS_MAX, until_no_target(&table, is_unchecked)).await;
             // Taking over and then draining would leave nobody to serve.
             if state.signals_and_door.as_mut().is_some_and(|(signals, _)| signals.take_stop()) {
                 tracing::info!("stopped before the takeover. The running proxy goes on");
@@ -298,10 +309,9 @@ impl Proxy {
     }
 }
 
-async fn until_checked(table: &Table) {
-    let checked = table.services.values().filter(|served| served.service.health.is_some());
-    for target in checked.flat_map(|served| served.backend.targets()).collect::<Vec<_>>() {
-        while target.health() == Health::Unknown {
+async fn until_no_target(table: &Table, is_awaited: impl Fn(&Service, &LiveTarget) -> bool) {
+    for served in table.services.values() {
+        while served.backend.targets().iter().any(|target| is_awaited(&served.service, target)) {
             sleep(Duration::from_millis(10)).await;
         }
     }

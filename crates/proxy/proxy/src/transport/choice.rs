@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::Served;
-use crate::backend::{Refusal, Reservation, Slot, Wish, hash};
+use crate::backend::{Refusal, Reservation, Slot, Tie, Wish, hash};
 use crate::failures::Failed;
 
 /// A place at a target that is not in `avoid`, or why there is none, for the access log.
@@ -12,8 +12,9 @@ pub(super) async fn choose(served: &Served, peer: SocketAddr, avoid: &[Slot]) ->
         IpAddr::V4(ip) => hash(&ip.octets()),
         IpAddr::V6(ip) => hash(&ip.octets()),
     };
-    let group = served.backend.group(served.service.sticky.as_ref().map(|_| hash));
-    let chosen = served.backend.acquire(Wish { group, hash, avoid }).await.map_err(|refusal| match refusal {
+    let tie = if served.service.affinity.is_some() { Tie::Hash } else { Tie::None };
+    let group = served.backend.group((served.service.sticky.is_some() || tie == Tie::Hash).then_some(hash));
+    let chosen = served.backend.acquire(Wish { group, hash, tie, avoid }).await.map_err(|refusal| match refusal {
         Refusal::NoTarget => "no target is available",
         Refusal::Full { .. } => "every target is at its limit, and the queue is full",
         Refusal::TimedOut => "no target became free in time",

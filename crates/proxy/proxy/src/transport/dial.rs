@@ -1,9 +1,11 @@
-//! The beginning of a connection to a target: its name, TCP, the PROXY header, then TLS, all within `timeouts.connect`.
+//! The beginning of a connection to a target: TCP or a Unix socket, the PROXY header, then TLS, all within `timeouts.connect`.
 //!
 //! Health checks take the same way as requests, so that a check fails when requests would.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,13 +13,16 @@ use std::time::Duration;
 use quorate_service_catalog::{Protocol, ProxyProtocol, Service, TargetProtocol, TargetTls};
 use quorate_tls::{Connector, H2, HTTP1, Servers, Trust};
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::{sleep, timeout};
 
 use super::Stream;
 use super::credentials::Credentials;
-use super::names::Names;
 use super::proxy_protocol::{self, Origin};
+use crate::backend::{Endpoint, LiveTarget};
+
+/// How soon a Unix socket whose queue is full is tried again.
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
@@ -27,7 +32,6 @@ pub struct Dialer {
     id: u64,
     settings: Settings,
     patience: Duration,
-    names: Arc<Names>,
     credentials: Option<Arc<Credentials<Connectors>>>,
 }
 
@@ -60,8 +64,7 @@ impl Dialer {
             return Ok(Self { patience, ..previous.clone() });
         }
         let credentials = settings.tls.as_ref().map(credentials).transpose()?.map(Arc::new);
-        let names = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.names));
-        Ok(Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), settings, patience, names, credentials })
+        Ok(Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), settings, patience, credentials })
     }
 
     /// Differs between two dialers if connections of one must not stand in for those of the other.
@@ -82,14 +85,17 @@ impl Dialer {
     /// When the target cannot be reached in time, or the TLS handshake fails. Nothing of the client's was sent.
     pub(crate) async fn open(
         &self,
-        address: &str,
+        target: &LiveTarget,
         origin: Option<Origin<'_>>,
         speaks: Option<TargetProtocol>,
     ) -> io::Result<Stream> {
         let opening = async {
-            let mut socket = self.connect(address, None).await?;
+            let mut socket = self.connect(target, None).await?;
             if let Some(version) = self.settings.proxy_protocol {
-                let own = (socket.local_addr()?, socket.peer_addr()?);
+                let own = match target.endpoint {
+                    Endpoint::Unix(_) => ((Ipv4Addr::LOCALHOST, 0).into(), (Ipv4Addr::LOCALHOST, 0).into()),
+                    _ => (socket.local_addr()?, socket.peer_addr()?),
+                };
                 socket.write_all(&proxy_protocol::header(version, origin, own)?).await?;
             }
             let Some(credentials) = &self.credentials else { return Ok(Stream::Plain(socket)) };
@@ -100,21 +106,29 @@ impl Dialer {
                 Some(TargetProtocol::Http2) => &connectors.http2,
             };
             let name = self.server_name().map(|name| format!("[{name}]"));
-            let stream = connector.handshake(name.as_deref().unwrap_or(address), socket).await;
+            let stream = connector.handshake(name.as_deref().unwrap_or(&target.address), socket).await;
             stream.map_err(|error| io::Error::new(error.kind(), format!("the TLS handshake failed: {error}")))
         };
         Box::pin(timeout(self.patience, opening)).await?
     }
 
-    /// Only TCP, to `port` if one is given. The addresses of a name are tried in turn, each with an equal share of the time.
-    pub(crate) async fn connect(&self, address: &str, port: Option<u16>) -> io::Result<TcpStream> {
-        let addresses = self.resolve(address).await?;
+    /// Only the socket: to `port` on the target's machine if one is given. A machine's addresses are tried in turn, each with an equal
+    /// share of the time.
+    pub(crate) async fn connect(&self, target: &LiveTarget, port: Option<u16>) -> io::Result<TcpStream> {
+        let addresses = match (&target.endpoint, port) {
+            (Endpoint::Unix(path), None) => return connect_unix(path).await,
+            (Endpoint::Unix(_), Some(port)) => vec![(Ipv4Addr::LOCALHOST, port).into()],
+            _ => self.resolve(target).await?,
+        };
         let share = self.patience / addresses.len() as u32;
         let mut failure = io::ErrorKind::HostUnreachable.into();
-        for mut address in addresses.iter().copied() {
+        for mut address in addresses {
             address.set_port(port.unwrap_or(address.port()));
             match timeout(share, TcpStream::connect(address)).await {
                 Ok(Ok(socket)) => return socket.set_nodelay(true).map(|()| socket),
+                Ok(Err(error)) if target.ip.is_some() => {
+                    failure = io::Error::new(error.kind(), format!("{error} at {address}"))
+                }
                 Ok(Err(error)) => failure = error,
                 Err(elapsed) => failure = elapsed.into(),
             }
@@ -122,20 +136,9 @@ impl Dialer {
         Err(failure)
     }
 
-    /// The addresses of `host:port`, of which there is at least one.
-    pub(crate) async fn resolve(&self, address: &str) -> io::Result<Arc<[SocketAddr]>> {
-        match address.parse::<SocketAddr>() {
-            Ok(address) => Ok(Arc::new([address])),
-            Err(_) => timeout(self.patience, self.names.resolve(address)).await?,
-        }
-    }
-
-    /// The addresses of `host:port` that are known without waiting. Asking keeps them fresh.
-    pub(crate) fn known_addresses(&self, address: &str) -> Arc<[SocketAddr]> {
-        match address.parse::<SocketAddr>() {
-            Ok(address) => Arc::new([address]),
-            Err(_) => self.names.known(address),
-        }
+    /// The addresses of a target that is no Unix socket, of which there is at least one.
+    pub(crate) async fn resolve(&self, target: &LiveTarget) -> io::Result<Vec<SocketAddr>> {
+        timeout(self.patience, target.endpoint.resolve()).await?
     }
 
     /// What the targets speak, if the service is one of HTTP.
@@ -148,11 +151,22 @@ impl Dialer {
         self.settings.tls.as_ref()?.server_name.as_deref()
     }
 
-    /// Takes over certificates that have changed, and forgets the names of former targets. It reads files, so it may block.
+    /// Takes over certificates that have changed. It reads files, so it may block.
     pub fn reload(&self, service: &str) {
-        self.names.forget_unused();
         if let Some(credentials) = &self.credentials {
             credentials.reload(service);
+        }
+    }
+}
+
+/// Reading, writing and closing are the same system calls as for TCP. So the socket takes the type of a TCP socket, and TLS, HTTP and the
+/// relay need no second kind of stream. Only its addresses and TCP's options cannot be asked for.
+async fn connect_unix(path: &Path) -> io::Result<TcpStream> {
+    loop {
+        match UnixStream::connect(path).await {
+            // TCP would repeat its SYN. The caller limits the time.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => sleep(BUSY_PAUSE).await,
+            connected => return TcpStream::from_std(OwnedFd::from(connected?.into_std()?).into()),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Everything below HTTP: how a connection begins on both sides, and the services of layer 4.
 //!
 //! ```text
-//! client -> PROXY header -> TLS ->  http, or tcp  -> name -> connect -> PROXY header -> TLS -> target
-//!           '----- accept -----'                     '--------------- Dialer ---------------'
+//! client -> PROXY header -> TLS ->  http, or tcp  -> connect -> PROXY header -> TLS -> target
+//!           '----- accept -----'                     '----------- Dialer -----------'
 //! ```
 
 mod accept;
@@ -10,7 +10,6 @@ mod choice;
 mod credentials;
 mod datagram;
 mod dial;
-mod names;
 mod proxy_protocol;
 mod relay;
 pub mod tcp;

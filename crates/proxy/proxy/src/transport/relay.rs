@@ -23,6 +23,8 @@ use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::time::{Instant, sleep};
 
 use super::Stream;
+use crate::backend::Downfall;
+use crate::failures::TARGET_IS_DOWN;
 
 /// The most that is read at once, and so the most that one direction keeps.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -44,11 +46,20 @@ pub struct Relayed {
     pub error: Option<io::Error>,
 }
 
-/// Relays until both sides have closed, one breaks, or no byte has moved for `idle`.
-pub async fn relay(client: &mut Stream, target: &mut Stream, idle: Duration) -> Relayed {
+/// Relays until both sides have closed, one breaks, no byte has moved for `idle`, or `downfall` happens.
+pub async fn relay(
+    client: &mut Stream,
+    target: &mut Stream,
+    idle: Duration,
+    mut downfall: Option<Downfall>,
+) -> Relayed {
     let (mut up, mut down) = (Direction::default(), Direction::default());
     let (mut timer, mut moved_at) = (pin!(sleep(idle)), Instant::now());
     let ended: io::Result<()> = poll_fn(|cx| {
+        if downfall.as_mut().is_some_and(|downfall| downfall.has_happened(cx)) {
+            reset([client, target]);
+            return Poll::Ready(Err(io::Error::other(TARGET_IS_DOWN)));
+        }
         let before = (up.written_bytes, down.written_bytes);
         let are_ended = BUFFER.with_borrow_mut(|buffer| {
             let is_up_ended = up.poll(cx, client, target, buffer)?.is_ready();

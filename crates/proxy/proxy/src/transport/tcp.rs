@@ -25,7 +25,7 @@ pub async fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) {
     drop(served); // a connection can outlive many configurations
     let (bytes_in, bytes_out, error) = match connected {
         Ok((mut target, reservation)) => {
-            let relayed = relay(&mut stream, &mut target, idle).await;
+            let relayed = relay(&mut stream, &mut target, idle, reservation.target().downfall()).await;
             let error = relayed.error.as_ref().map(failures::of_relay);
             if let Some(cause) = &error {
                 Failed::connection(&client.service, client.peer).in_relay(&reservation.target().address, cause);
@@ -39,6 +39,7 @@ pub async fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) {
             service: &client.service,
             protocol: "tcp",
             target: tried.last().map(|target| &*target.address),
+            target_ip: tried.last().and_then(|target| target.ip.as_deref()),
             group: tried.last().map(|target| &*target.group),
             error: error.as_deref(),
             retries: tried.len().saturating_sub(1) as u32,
@@ -72,7 +73,7 @@ async fn connect(
         };
         avoid.push(reservation.target().slot);
         tried.push(Arc::clone(reservation.target()));
-        let why = match served.dialer.open(&reservation.target().address, Some(origin), None).await {
+        let why = match served.dialer.open(reservation.target(), Some(origin), None).await {
             Ok(target) => {
                 reservation.succeeded();
                 return Ok((target, reservation));

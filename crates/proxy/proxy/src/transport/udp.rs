@@ -236,6 +236,7 @@ impl Listener {
                 service: &self.service,
                 protocol: "udp",
                 target: target.map(|target| &*target.address),
+                target_ip: target.and_then(|target| target.ip.as_deref()),
                 group: target.map(|target| &*target.group),
                 error: ended.as_ref().map_or_else(|why| Some(why.as_str()), |end| end.error()),
                 bytes_in: flow.bytes_in.get(),
@@ -273,10 +274,9 @@ async fn link(served: Arc<Served>, peer: SocketAddr, reservation: &mut Option<Re
     let reservation = reservation.insert(choose(&served, peer, &[]).await?);
     let target = Arc::clone(reservation.target());
     let failed = Failed::connection(&served.name, peer);
-    let addresses = served.dialer.resolve(&target.address).await.map_err(|error| error.to_string());
+    let addresses = served.dialer.resolve(&target).await.map_err(|error| error.to_string());
     let addresses = addresses.inspect_err(|why| on_unreachable(failed, reservation, why))?;
-    // UDP cannot tell which address of a name works, and a server that has only one family mostly has IPv4.
-    let address = *addresses.iter().find(|address| address.is_ipv4()).unwrap_or(&addresses[0]);
+    let address = addresses[0];
     let any: SocketAddr =
         if address.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
     let socket = UdpSocket::bind(any).await.map_err(|error| format!("cannot open a socket: {error}"));

@@ -20,8 +20,8 @@ pub(super) fn lines(overview: &Overview) -> Vec<Line> {
         lines
             .push(format!("{} requests wait in queues, and {} were refused", overview.queued, overview.refused).into());
     }
-    let reasons =
-        overview.targets.iter().filter_map(|line| Some(format!("{}: {}", line.address, line.reason.as_ref()?)));
+    let targets = overview.targets.iter().flat_map(|line| std::iter::once(line).chain(&line.addresses));
+    let reasons = targets.filter_map(|line| Some(format!("{}: {}", line.address, line.reason.as_ref()?)));
     let problems = overview.problems.iter().map(|problem| format!("problem: {problem}"));
     let of_proxies = overview.proxies.iter().flat_map(|proxy| {
         proxy.problems.iter().map(|problem| format!("problem of the proxy {}: {problem}", proxy.name))
@@ -40,6 +40,11 @@ fn target_table(overview: &Overview) -> Vec<Line> {
     let mut table = Table::new(&[&names[..], &numbers].concat());
     for target in &overview.targets {
         table.row_of(target_cells(target).into());
+        for address in &target.addresses {
+            let mut cells = target_cells(address);
+            cells[0].insert_str(0, "  ");
+            table.row_of(cells.into());
+        }
     }
     table.lines()
 }
@@ -50,6 +55,7 @@ fn target_cells(target: &TargetLine) -> [String; 9] {
         [(state, _)] => state.clone(),
         ref several => Vec::from_iter(several.iter().map(|(state, count)| format!("{state} at {count}"))).join(", "),
     };
+    let state = if target.backup { state + " (backup)" } else { state };
     let state = if target.lease.is_some() { state + " (lease)" } else { state };
     let [rate, errors, p50, p99] = figure_cells(&target.figures);
     let (weight, in_flight) = (target.weight.to_string(), target.in_flight.to_string());

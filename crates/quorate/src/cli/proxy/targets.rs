@@ -4,7 +4,7 @@ use anyhow::bail;
 use http::Method;
 use quorate_control_plane::{SERVICES_PATH, service_path, target_path};
 use quorate_service_catalog::stored::{ServiceList, ServiceRow};
-use quorate_service_catalog::{DEFAULT_GROUP, split_address};
+use quorate_service_catalog::{DEFAULT_GROUP, check_target_address};
 use serde_json::{Value, json};
 
 use super::register::{RegisterArgs, register};
@@ -26,7 +26,8 @@ pub enum TargetCommand {
     /// Add a target, which stays until it is removed.
     #[command(after_help = "Examples:
   quorate target add web 10.0.0.5:80 --weight 3
-  quorate target add web 10.0.0.9:80 --group canary")]
+  quorate target add web 10.0.0.9:80 --group canary
+  quorate target add web 10.0.1.5:80 --backup")]
     Add {
         #[command(flatten)]
         name: TargetName,
@@ -75,8 +76,8 @@ pub struct TargetName {
     /// The name of the service.
     #[arg(value_parser = name)]
     pub(super) service: String,
-    /// Where proxies reach the target, as HOST:PORT.
-    #[arg(value_parser = |text: &str| split_address(text).map(|_| text.to_owned()))]
+    /// Where proxies reach the target, as HOST:PORT or unix:/PATH.
+    #[arg(value_parser = |text: &str| check_target_address(text).map(|()| text.to_owned()))]
     pub(super) address: String,
 }
 
@@ -98,6 +99,12 @@ pub struct TargetSettings {
     /// The most requests that each proxy has in flight to it; 0 is the limit of the service.
     #[arg(long, visible_alias = "connections-max")]
     limit: Option<u32>,
+    /// Use it only while the other targets of its group cannot be used; --backup=false ends that.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    backup: Option<bool>,
+    /// The port of its health check; 0 is that of the service.
+    #[arg(long, value_name = "PORT")]
+    health_port: Option<u16>,
 }
 
 impl TargetSettings {
@@ -107,6 +114,8 @@ impl TargetSettings {
             self.weight.map(|weight| ("weight", json!(weight))),
             self.group.as_ref().map(|group| ("group", json!(group))),
             self.limit.map(|limit| ("connections_max", json!((limit > 0).then_some(limit)))),
+            self.backup.map(|backup| ("backup", json!(backup))),
+            self.health_port.map(|port| ("health_port", json!((port > 0).then_some(port)))),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -124,7 +133,7 @@ pub async fn target(remote: &Remote, command: TargetCommand) -> anyhow::Result<(
                 fields["draining"] = false.into();
             }
             if fields == json!({}) {
-                bail!("say what changes: --weight, --group, --limit or --ready");
+                bail!("say what changes: --weight, --group, --limit, --backup, --health-port or --ready");
             }
             (name, Method::PATCH, "", fields, "updated")
         }
@@ -175,7 +184,13 @@ fn table(services: &[ServiceRow]) -> Vec<Line> {
     for service in services {
         for row in &service.targets {
             let group = row.group.as_deref().unwrap_or(DEFAULT_GROUP);
-            let state = if row.draining { "draining" } else { "active" };
+            let state = if row.draining {
+                "draining"
+            } else if row.backup {
+                "backup"
+            } else {
+                "active"
+            };
             let limit = row.connections_max.map(|limit| limit.to_string()).unwrap_or_default();
             let lease = row.lease.as_deref().unwrap_or_default();
             table.row(&[&service.name, &row.address, &group, &state, &row.weight, &limit, &lease]);

@@ -13,6 +13,7 @@ mod decode;
 mod http1;
 mod http2;
 mod pool;
+mod watched;
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -69,6 +70,8 @@ pub(super) enum Failure {
     Malformed,
     #[error("the target did not answer in time")]
     TargetTimeout,
+    #[error("{}", failures::TARGET_IS_DOWN)]
+    Down,
     /// The client's fault, like the next ones.
     #[error("the request's body broke off or is malformed")]
     RequestBody,
@@ -108,21 +111,25 @@ impl Attempt<'_> {
     async fn dial(&self) -> Result<Stream, Failure> {
         let (client, dialer) = (&self.session.client, &self.served.dialer);
         let origin = Origin { peer: self.head.client(), local: client.local, server_name: None };
-        let stream = dialer.open(&self.target.address, Some(origin), dialer.speaks()).await;
+        let stream = dialer.open(self.target, Some(origin), dialer.speaks()).await;
         stream.map_err(|error| self.trail.unreachable(failures::of_dial(&error)))
     }
 
     fn host(&self) -> &[u8] {
         let host = self.head.target_host();
-        if host.is_empty() { self.target.address.as_bytes() } else { host }
+        if host.is_empty() { self.target.host().as_bytes() } else { host }
     }
 }
 
 /// Finds or opens a connection. The request is sent while the exchange is polled.
 pub(super) async fn start(attempt: &Attempt<'_>, reuse: Reuse) -> Result<Box<dyn Exchange>, Failure> {
     let slot = attempt.session.slot(attempt.target, &attempt.served.dialer, attempt.head);
-    Ok(match attempt.served.service.target_protocol {
+    let exchange: Box<dyn Exchange> = match attempt.served.service.target_protocol {
         TargetProtocol::Http1 => http1::Exchange::start(attempt, slot, reuse).await?,
         TargetProtocol::Http2 => Box::pin(http2::Exchange::start(attempt, &slot)).await?,
+    };
+    Ok(match attempt.target.downfall() {
+        Some(downfall) => Box::new(watched::Watched { exchange, downfall }),
+        None => exchange,
     })
 }
