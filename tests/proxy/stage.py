@@ -12,6 +12,7 @@ import h2.config
 import h2.connection
 from rig import HOST, free_port
 
+from . import http2_wire
 from .harness import PATIENCE_S, Proxy, service, until
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -87,6 +88,9 @@ class Http2:
 class Stage:
     """A proxy with one thread, and one target whose connections the test accepts."""
 
+    #: With it, a POST takes the pooled connection on a slow machine, too.
+    LASTING_OK = OK.replace(b"OK\r\n", b"OK\r\nKeep-Alive: timeout=60\r\n")
+
     def __init__(self, stack: contextlib.ExitStack, binary: str, more: str) -> None:
         self.stack, self.port, self.admin = stack, free_port(), free_port()
         self.listener = stack.enter_context(socket.create_server((HOST, 0)))
@@ -109,7 +113,7 @@ class Stage:
     def pooled(self) -> tuple[Peer, Peer]:
         """Both connections after one exchange."""
         client, target = self.begin()
-        target.send(OK)
+        target.send(self.LASTING_OK)
         assert client.status() == 200
         return client, target
 
@@ -119,6 +123,19 @@ class Stage:
 
         until(f"{count} lines in the access log", lambda: len(read()) >= count)
         return read()
+
+
+class RawTarget(http2_wire.Peer):
+    """The target's end of the next connection, in raw frames of HTTP/2. `window` is that of a stream, and at least that of all."""
+
+    is_server = True
+
+    def __init__(self, stage: Stage, window: int = 65535) -> None:
+        super().__init__(stage.target().socket)
+        assert self.take(len(http2_wire.PREFACE)) == http2_wire.PREFACE
+        self.set((http2_wire.INITIAL_WINDOW, window))
+        if window > 65535:
+            self.grant(0, window)
 
 
 def fields(head: bytes) -> dict[str, str]:

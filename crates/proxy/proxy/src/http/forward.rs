@@ -254,7 +254,7 @@ async fn exchange(attempt: &Attempt<'_>) -> Result<(response::Parts, Box<dyn Exc
 /// A tunnel that the client did not ask for would carry requests that the proxy never sees.
 fn switches_unasked(response: &response::Parts, attempt: &Attempt<'_>) -> bool {
     response.status == StatusCode::SWITCHING_PROTOCOLS && {
-        let asked = attempt.head.upgrade().filter(|_| attempt.body.is_empty()).map_or(&[][..], HeaderValue::as_bytes);
+        let asked = attempt.head.upgrade().map_or(&[][..], HeaderValue::as_bytes);
         let given = response.headers.get(header::UPGRADE).map_or(&[][..], HeaderValue::as_bytes);
         !headers::members(asked).any(|protocol| protocol.eq_ignore_ascii_case(given))
     }

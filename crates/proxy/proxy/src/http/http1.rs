@@ -17,16 +17,16 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use futures_util::FutureExt;
 use http::header::{self, HeaderValue};
 use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
+use super::departure::{Departure, Progress};
+use super::feed::Feed;
 use super::pipe::Source;
 use super::request_body::RequestBody;
 use super::response_body::ResponseBody;
@@ -40,12 +40,11 @@ const BUFFER_BYTES_MAX: usize = 128 << 10;
 
 /// A response of up to this size is copied into one piece: `send` takes a shorter way through the kernel than `writev`.
 const JOINED_BYTES_MAX: usize = 2048;
+/// Up to this size, a smaller buffer is cleared for that.
+const SHORT_JOINED_BYTES_MAX: usize = 512;
 
 /// An unfinished head of up to this size waits outside hyper, whose buffers would cost a slow client 24 KB.
 const SHORT_HEAD_BYTES_MAX: usize = 2048;
-
-/// How often a waiting request with an unread body looks whether its client has closed.
-const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 const REQUEST_TIMEOUT: &[u8] = b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 
@@ -71,11 +70,12 @@ enum End {
 struct Exchanges<'a> {
     stream: RefCell<&'a mut Stream>,
     session: &'a Rc<Session>,
-    read_bytes: Cell<usize>,
+    feed: RefCell<Feed>,
+    departure: RefCell<Departure>,
     has_progressed: Cell<bool>,
     is_write_blocked: Cell<bool>,
-    /// A request with a body waits for its response. hyper may have stopped reading, and then misses a close.
-    is_uploading: Cell<bool>,
+    /// A request waits for the head of its response.
+    is_waiting: Cell<bool>,
     has_answered: Cell<bool>,
     /// No request may follow: what comes next may be the rest of a body.
     is_last: Cell<bool>,
@@ -87,16 +87,18 @@ struct Exchanges<'a> {
 
 /// Serves the requests that have begun to arrive. `input` holds what was read and not used, before and after.
 pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<Session>, timer: &mut Timer) -> Next {
-    let exchanges = Exchanges::new(stream, session);
-    let wire = Wire { exchanges: &exchanges, unread: std::mem::take(input) };
+    let exchanges = Exchanges::new(stream, std::mem::take(input), session);
+    let wire = Wire { exchanges: &exchanges };
     let service = hyper::service::service_fn(|request| exchanges.answer(request, session.begin_request()));
     let mut connection = hyper::server::conn::http1::Builder::new()
         .header_read_timeout(None)
+        // `Departure` finds out what a close means.
+        .half_close(true)
         .max_header_size(HEAD_BYTES_MAX)
         .max_buf_size(BUFFER_BYTES_MAX)
         .serve_connection(TokioIo::new(wire), service);
     let end = poll_fn(|cx| {
-        if exchanges.has_client_left() {
+        if exchanges.departure.borrow().is_reset(&exchanges.stream.borrow()) {
             return Poll::Ready(End::Broken);
         }
         match Pin::new(&mut connection).poll(cx) {
@@ -112,14 +114,10 @@ pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<S
         }
     })
     .await;
-    {
-        let parts = connection.into_parts();
-        let unread = &parts.io.inner().unread;
-        if !parts.read_buf.is_empty() || !unread.is_empty() {
-            *input = [&parts.read_buf[..], unread].concat().into();
-        }
-    }
-    let Exchanges { stream, is_last, ends_by_close, tunnel, .. } = exchanges;
+    let unparsed = connection.into_parts().read_buf;
+    let Exchanges { stream, feed, is_last, ends_by_close, tunnel, .. } = exchanges;
+    *input = feed.into_inner().into_rest(&unparsed);
+    drop(unparsed);
     let stream = stream.into_inner();
     match (end, tunnel.into_inner()) {
         (End::Closed | End::Idle, Some(response)) => {
@@ -157,14 +155,15 @@ pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<S
 }
 
 impl<'a> Exchanges<'a> {
-    fn new(stream: &'a mut Stream, session: &'a Rc<Session>) -> Self {
+    fn new(stream: &'a mut Stream, unread: Bytes, session: &'a Rc<Session>) -> Self {
         Self {
             stream: RefCell::new(stream),
             session,
-            read_bytes: Cell::new(0),
+            feed: RefCell::new(Feed::new(unread)),
+            departure: RefCell::default(),
             has_progressed: Cell::new(false),
             is_write_blocked: Cell::new(false),
-            is_uploading: Cell::new(false),
+            is_waiting: Cell::new(false),
             has_answered: Cell::new(false),
             is_last: Cell::new(false),
             ends_by_close: Cell::new(false),
@@ -177,13 +176,16 @@ impl<'a> Exchanges<'a> {
         request: Request<Incoming>,
         in_flight: InFlight,
     ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
-        let (request, body) = request.into_parts();
+        let (mut request, body) = request.into_parts();
         let body = RequestBody::of_http1(body);
-        self.is_uploading.set(!body.is_empty());
+        if let Some(spelling) = self.feed.borrow_mut().begin_body(body.length()) {
+            request.extensions.insert(spelling);
+        }
+        self.is_waiting.set(true);
         self.has_progressed.set(true);
         async move {
             let mut response = forward::answer(&request, &body, in_flight).await;
-            self.is_uploading.set(false);
+            self.is_waiting.set(false);
             self.has_answered.set(true);
             self.has_progressed.set(true);
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -211,32 +213,27 @@ impl<'a> Exchanges<'a> {
         }
     }
 
-    fn has_client_left(&self) -> bool {
-        self.is_uploading.get() && {
-            let readiness = self.stream.borrow().socket().ready(Interest::READABLE).now_or_never();
-            readiness.is_some_and(|readiness| readiness.is_ok_and(|readiness| readiness.is_read_closed()))
-        }
-    }
-
     fn poll_pending(&self, cx: &mut Context<'_>, timer: &mut Timer) -> Poll<End> {
-        if self.has_progressed.take() {
+        let (has_progressed, feed) = (self.has_progressed.take(), self.feed.borrow());
+        if has_progressed {
             timer.restart();
         }
         if self.is_write_blocked.get() {
             if timer.has_expired(cx, self.session.timeouts().body) { Poll::Ready(End::Broken) } else { Poll::Pending }
         } else if !self.session.is_idle() {
-            // For `has_client_left`. The close wakes this task, unless unread data has made the socket readable already.
-            if self.is_uploading.get() && self.stream.borrow().poll_readable(cx).is_ready() {
-                while timer.has_expired(cx, CLOSE_CHECK_INTERVAL) {
-                    timer.restart();
-                }
-            }
-            Poll::Pending
-        } else if self.has_answered.get() || self.read_bytes.get() == 0 {
+            let progress = match (self.is_waiting.get(), self.session.is_queued.get(), has_progressed) {
+                (true, true, _) => Progress::Queued,
+                (true, false, _) => Progress::AtTarget,
+                (false, _, true) => Progress::Flowing,
+                (false, _, false) => Progress::Paused,
+            };
+            let has_left = self.departure.borrow_mut().has_left(cx, &mut self.stream.borrow_mut(), progress);
+            if has_left { Poll::Ready(End::Broken) } else { Poll::Pending }
+        } else if self.has_answered.get() || feed.read_bytes == 0 {
             Poll::Ready(End::Idle)
         } else if timer.has_expired(cx, self.session.timeouts().request_head) {
             Poll::Ready(End::HeadTimeout)
-        } else if self.read_bytes.get() <= SHORT_HEAD_BYTES_MAX {
+        } else if feed.read_bytes <= SHORT_HEAD_BYTES_MAX && !feed.has_escaped() {
             Poll::Ready(End::ShortHead)
         } else {
             Poll::Pending
@@ -265,13 +262,18 @@ async fn relay(client: &mut Stream, from_client: Bytes, mut response: ResponseBo
 /// The connection as hyper sees it.
 struct Wire<'a, 'b> {
     exchanges: &'a Exchanges<'b>,
-    /// What was read before hyper got the connection.
-    unread: Bytes,
 }
 
 impl Wire<'_, '_> {
-    fn note_write(&self, write: impl FnOnce(Pin<&mut Stream>) -> Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        let written = write(Pin::new(&mut **self.exchanges.stream.borrow_mut()));
+    fn note_write(
+        &self,
+        length: usize,
+        write: impl FnOnce(Pin<&mut Stream>) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let written = match self.exchanges.departure.borrow_mut().take_bytes_ahead(length) {
+            0 => write(Pin::new(&mut **self.exchanges.stream.borrow_mut())),
+            ahead => Poll::Ready(Ok(ahead)),
+        };
         self.exchanges.is_write_blocked.set(written.is_pending());
         if written.is_ready() {
             self.exchanges.has_progressed.set(true);
@@ -281,23 +283,19 @@ impl Wire<'_, '_> {
 }
 
 impl AsyncRead for Wire<'_, '_> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        if self.unread.is_empty() {
-            std::task::ready!(Pin::new(&mut **self.exchanges.stream.borrow_mut()).poll_read(cx, buffer))?;
-        } else {
-            let length = self.unread.len().min(buffer.remaining());
-            buffer.put_slice(&self.unread[..length]);
-            self.unread.advance(length);
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Exchanges { stream, feed, session, has_answered, .. } = self.exchanges;
+        if has_answered.get() && session.is_idle() {
+            // The next request gets a feed of its own.
+            return Poll::Pending;
         }
-        self.exchanges.read_bytes.update(|bytes| bytes.saturating_add(buffer.filled().len() - before));
-        Poll::Ready(Ok(()))
+        feed.borrow_mut().poll_read(&mut **stream.borrow_mut(), cx, buffer)
     }
 }
 
 impl AsyncWrite for Wire<'_, '_> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        self.note_write(|stream| stream.poll_write(cx, data))
+        self.note_write(data.len(), |stream| stream.poll_write(cx, data))
     }
 
     fn poll_write_vectored(
@@ -305,15 +303,11 @@ impl AsyncWrite for Wire<'_, '_> {
         cx: &mut Context<'_>,
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if data.iter().map(|piece| piece.len()).sum::<usize>() > JOINED_BYTES_MAX {
-            return self.note_write(|stream| stream.poll_write_vectored(cx, data));
+        match data.iter().map(|piece| piece.len()).sum() {
+            ..=SHORT_JOINED_BYTES_MAX => self.poll_write(cx, join(data, &mut [0; SHORT_JOINED_BYTES_MAX])),
+            ..=JOINED_BYTES_MAX => self.poll_write(cx, join(data, &mut [0; JOINED_BYTES_MAX])),
+            length => self.note_write(length, |stream| stream.poll_write_vectored(cx, data)),
         }
-        let (mut joined, mut length) = ([0; JOINED_BYTES_MAX], 0);
-        for piece in data {
-            joined[length..length + piece.len()].copy_from_slice(piece);
-            length += piece.len();
-        }
-        self.poll_write(cx, &joined[..length])
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -330,4 +324,13 @@ impl AsyncWrite for Wire<'_, '_> {
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
+}
+
+fn join<'a>(pieces: &[IoSlice<'_>], joined: &'a mut [u8]) -> &'a [u8] {
+    let mut length = 0;
+    for piece in pieces {
+        joined[length..length + piece.len()].copy_from_slice(piece);
+        length += piece.len();
+    }
+    &joined[..length]
 }

@@ -17,27 +17,24 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use futures_util::task::AtomicWaker;
+use h2::Reason;
 use h2::server::{Connection, SendResponse};
-use h2::{Reason, RecvStream};
-use http::{Request, Response, StatusCode};
+use http::{Response, StatusCode};
 
 use super::cork::Cork;
+use super::frames::{Guard, Notes};
+use super::inbox::Inboxes;
 use super::pipe::{Broken, Pipe, Source};
 use super::refusal::Refusal;
 use super::request_body::RequestBody;
 use super::response_body::ResponseBody;
 use super::session::{InFlight, Session};
+use super::target::Failure;
 use super::timer::Timer;
-use super::{DRAINING_IDLE_MAX, HEAD_BYTES_MAX, LINGER_MAX, STREAMS_MAX, forward, frames, headers, refusal};
+use super::windows::{self, Windows};
+use super::{DRAINING_IDLE_MAX, HEAD_BYTES_MAX, LINGER_MAX, STREAMS_MAX, forward, headers, refusal};
 use crate::transport::Stream;
 
-/// How much of one body a client may send ahead.
-const STREAM_WINDOW_BYTES: u32 = 64 << 10;
-/// Room for all streams: otherwise those in the queue could take the window from those that they wait for.
-const CONNECTION_WINDOW_BYTES: u32 = (STREAMS_MAX + 1) * STREAM_WINDOW_BYTES;
-/// How much memory a client's small DATA frames may take while they wait, at up to 255 bytes each. A gRPC client sends a frame for each
-/// message: this is for 28 streams whose windows are full of messages of 7 bytes.
-const SMALL_FRAMES_BYTES_MAX: usize = 64 << 20;
 /// How much of one response waits in h2 for the socket.
 const SEND_BUFFER_BYTES_MAX: usize = 128 << 10;
 /// How long the rest of a request is read after its response. Some clients drop a response if its stream is reset.
@@ -47,32 +44,35 @@ const DISCARD_MAX: Duration = Duration::from_secs(1);
 pub(super) async fn serve(stream: &mut Stream, input: Bytes, session: &Rc<Session>) {
     let cork = Cork::new(stream, input);
     let serving = async {
+        let notes = Rc::<Notes>::default();
         let handshake = h2::server::Builder::new()
             .max_concurrent_streams(STREAMS_MAX)
             // A browser may cancel all its requests at once. `frames::Guard` limits rapid reset.
             .max_pending_accept_reset_streams(STREAMS_MAX as usize)
             // h2 ignores late frames on so many streams that were reset here. Those on others count as a flood.
             .max_concurrent_reset_streams(STREAMS_MAX as usize)
-            .data_frame_budget(SMALL_FRAMES_BYTES_MAX)
+            // `Inboxes` bounds what small frames take.
+            .data_frame_budget(usize::MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
-            .initial_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_window_size(windows::STREAM_BYTES_MIN)
+            .initial_connection_window_size(windows::CONNECTION_BYTES_MIN)
             .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
-            .handshake(frames::Guard::of_client(&cork));
+            .handshake(Guard::of_client(&cork, notes.clone()));
         let limit = session.timeouts().request_head;
         let connection = match Box::pin(tokio::time::timeout(limit, handshake)).await {
             Ok(Ok(connection)) => connection,
             Ok(Err(error)) => return session.on_failure(&error),
             Err(_) => return session.on_failure(&"HTTP/2 did not begin in time (timeouts.request_head)"),
         };
-        accept(connection, session).await;
+        accept(connection, &notes, session).await;
     };
     cork.run(pin!(serving)).await;
     // If this fails, so does the close.
     drop(tokio::time::timeout(LINGER_MAX, cork.drain()).await);
 }
 
-async fn accept(mut connection: Connection<frames::Guard<&Cork<'_>>, Bytes>, session: &Rc<Session>) {
+async fn accept(mut connection: Connection<Guard<&Cork<'_>>, Bytes>, notes: &Notes, session: &Rc<Session>) {
+    let (inboxes, mut windows) = (Rc::<Inboxes>::default(), Windows::new());
     let mut streams = FuturesUnordered::new();
     let signal = Arc::new(Signal { is_raised: AtomicBool::new(true), task: AtomicWaker::new() });
     let waker = Waker::from(signal.clone());
@@ -87,12 +87,22 @@ async fn accept(mut connection: Connection<frames::Guard<&Cork<'_>>, Bytes>, ses
             while let Poll::Ready(accepted) = connection.poll_accept(&mut Context::from_waker(&waker)) {
                 let accepted = accepted.map(|accepted| accepted.inspect_err(|error| session.on_failure(error)));
                 let Some(Ok((request, respond))) = accepted else { return Poll::Ready(()) };
-                streams.push(answer(request, respond, session.begin_request()));
+                let (mut request, body) = request.into_parts();
+                notes.restore_path(&mut request);
+                let body = RequestBody::of_http2(body, &request.headers, &inboxes);
+                streams.push(answer(request, body, respond, session.begin_request()));
             }
             if streams.len() > before {
                 timer.restart();
                 while let Poll::Ready(Some(())) = streams.poll_next_unpin(cx) {}
             }
+        }
+        if notes.resume() {
+            inboxes.pack();
+            waker.wake_by_ref();
+        }
+        if windows.adjust(&mut connection, &inboxes) {
+            waker.wake_by_ref();
         }
         if !std::mem::replace(&mut is_subscribed, true) {
             // Once is enough to be woken.
@@ -123,13 +133,13 @@ async fn accept(mut connection: Connection<frames::Guard<&Cork<'_>>, Bytes>, ses
     .await;
 }
 
+#[expect(clippy::manual_async_fn, reason = "the future of an `async fn` would hold the arguments twice")]
 fn answer(
-    request: Request<RecvStream>,
+    request: http::request::Parts,
+    mut body: RequestBody,
     mut respond: SendResponse<Bytes>,
     in_flight: InFlight,
 ) -> impl Future<Output = ()> {
-    let (request, body) = request.into_parts();
-    let mut body = RequestBody::of_http2(body, &request.headers);
     async move {
         if request.method == http::Method::GET && body.length().is_none() && !Box::pin(body.look_ahead()).await {
             return respond.send_reset(Reason::PROTOCOL_ERROR);
@@ -177,13 +187,14 @@ async fn send(response: Response<ResponseBody>, respond: &mut SendResponse<Bytes
     let (mut pipe, mut timer) = (Pipe::new(stream), Timer::default());
     let sent = poll_fn(|cx| {
         let sent = pipe.poll_send(cx, &mut body);
-        if pipe.take_progress() {
+        if pipe.take_progress() > 0 {
             timer.restart();
         }
         if sent.is_pending() && pipe.is_blocked() {
             body.poll_upload(cx).map_err(Broken::Source)?;
             if timer.has_expired(cx, body.session().timeouts().body) {
-                return Poll::Ready(Err(Broken::Stream));
+                let is_grpc = refusal::is_grpc(request);
+                return Poll::Ready(Err(if is_grpc { Broken::Source(Failure::SlowReader) } else { Broken::Stream }));
             }
         }
         sent

@@ -3,6 +3,9 @@
 //! | file              | job                                                                   |
 //! |-------------------|-----------------------------------------------------------------------|
 //! | `http1`, `http2`  | a client's connection, on hyper and on h2                             |
+//! | `feed`, `frames`  | what hyper and h2 get to read; `spelling` encodes what they refuse    |
+//! | `departure`       | whether an HTTP/1 client that has closed still waits                  |
+//! | `inbox`, `windows`| what an HTTP/2 peer has sent ahead, and how much it may               |
 //! | `forward`         | one request: validation, route, group, target, retries                |
 //! | `route`, `rules`  | which rules apply to a request, and what they do                      |
 //! | `client`          | the client's address behind trusted proxies                           |
@@ -17,13 +20,17 @@
 mod affinity;
 mod client;
 mod cork;
+mod departure;
 mod edits;
+mod feed;
 mod forward;
 mod frames;
 mod headers;
 mod http1;
 mod http2;
 mod idle;
+mod inbox;
+mod kept;
 mod path;
 mod pipe;
 mod record;
@@ -33,10 +40,12 @@ mod response_body;
 mod route;
 mod rules;
 mod session;
+mod spelling;
 mod target;
 mod timer;
 mod trail;
 mod validate;
+mod windows;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -60,8 +69,6 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 const FIELDS_MAX: usize = 100;
 /// The most requests at a time on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
-/// How much of one body an HTTP/2 target may send ahead.
-const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// How long a draining proxy waits for one more request on an idle connection. To close at once would lose a request
 /// that is on its way.
 const DRAINING_IDLE_MAX: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! Moves a body out of and into HTTP/2 streams, with flow control.
+//! Moves a body into an HTTP/2 stream, with flow control.
 //!
 //! The pipe takes the next piece only after the peer's window has had room for the last one. So a slow reader holds
 //! one piece here, and slows down its own sender and nobody else.
@@ -6,7 +6,7 @@
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use h2::{RecvStream, SendStream};
+use h2::SendStream;
 use http_body::Frame;
 
 use super::target::Failure;
@@ -25,7 +25,7 @@ pub(super) struct Pipe {
     pub stream: SendStream<Bytes>,
     /// What waits for room in the peer's window.
     waiting: Bytes,
-    has_moved: bool,
+    moved_bytes: u64,
 }
 
 /// Which end broke.
@@ -36,7 +36,7 @@ pub(super) enum Broken {
 
 impl Pipe {
     pub fn new(stream: SendStream<Bytes>) -> Self {
-        Self { stream, waiting: Bytes::new(), has_moved: false }
+        Self { stream, waiting: Bytes::new(), moved_bytes: 0 }
     }
 
     /// Whether the pipe waits for the peer, and not for the source.
@@ -44,9 +44,9 @@ impl Pipe {
         !self.waiting.is_empty()
     }
 
-    /// Whether any data was sent since the last call.
-    pub fn take_progress(&mut self) -> bool {
-        std::mem::take(&mut self.has_moved)
+    /// How many bytes were sent since the last call.
+    pub fn take_progress(&mut self) -> u64 {
+        std::mem::take(&mut self.moved_bytes)
     }
 
     /// Sends `source` up to the end of the stream.
@@ -59,8 +59,8 @@ impl Pipe {
                 }
                 let data = self.waiting.split_to(self.stream.capacity().min(self.waiting.len()));
                 let is_last = self.waiting.is_empty() && source.is_at_end();
+                self.moved_bytes += data.len() as u64;
                 self.stream.send_data(data, is_last).map_err(|_| Broken::Stream)?;
-                self.has_moved = true;
                 if is_last {
                     return Poll::Ready(Ok(()));
                 }
@@ -79,16 +79,4 @@ impl Pipe {
             return Poll::Ready(ended.map_err(|_| Broken::Stream));
         }
     }
-}
-
-/// The next frame of `stream`. The peer may then send as much again.
-pub(super) fn poll_receive(
-    stream: &mut RecvStream,
-    cx: &mut Context<'_>,
-) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-    if let Some(data) = ready!(stream.poll_data(cx)?) {
-        stream.flow_control().release_capacity(data.len())?;
-        return Poll::Ready(Some(Ok(Frame::data(data))));
-    }
-    Poll::Ready(ready!(stream.poll_trailers(cx)?).map(|trailers| Ok(Frame::trailers(trailers))))
 }

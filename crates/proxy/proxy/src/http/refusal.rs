@@ -118,11 +118,12 @@ impl Refusal {
 
     pub fn grpc_trailers(&self) -> HeaderMap {
         let code: u16 = match self.status {
-            StatusCode::REQUEST_TIMEOUT | StatusCode::GATEWAY_TIMEOUT => 4, // DEADLINE_EXCEEDED
-            StatusCode::PAYLOAD_TOO_LARGE => 8,                             // RESOURCE_EXHAUSTED
-            StatusCode::NOT_FOUND => 12,                                    // UNIMPLEMENTED
+            // UNAVAILABLE: clients take DEADLINE_EXCEEDED for their own deadline, and would not resume a stream.
+            StatusCode::REQUEST_TIMEOUT | StatusCode::GATEWAY_TIMEOUT => 14,
+            StatusCode::PAYLOAD_TOO_LARGE => 8, // RESOURCE_EXHAUSTED
+            StatusCode::NOT_FOUND => 12,        // UNIMPLEMENTED
             StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE => 14, // UNAVAILABLE
-            _ => 13,                                                        // INTERNAL
+            _ => 13,                            // INTERNAL
         };
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", code.into());
@@ -139,7 +140,7 @@ impl From<Failure> for Refusal {
             Failure::RequestBody => Self::malformed(failure),
             Failure::Untranslatable => Self::new(StatusCode::BAD_REQUEST, failure),
             Failure::TooLarge => Self::new(StatusCode::PAYLOAD_TOO_LARGE, failure),
-            Failure::ClientTimeout => Self::new(StatusCode::REQUEST_TIMEOUT, failure),
+            Failure::ClientTimeout | Failure::SlowReader => Self::new(StatusCode::REQUEST_TIMEOUT, failure),
             Failure::TargetTimeout => Self::new(StatusCode::GATEWAY_TIMEOUT, failure),
             _ => Self::new(StatusCode::BAD_GATEWAY, failure),
         }

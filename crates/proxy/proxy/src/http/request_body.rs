@@ -1,6 +1,6 @@
 //! The body of a request, in either version of HTTP.
 //!
-//! The body is streamed. A short one is also kept, so that the request can be sent again
+//! The body is streamed. It is also [`Kept`], within limits, so that the request can be sent again
 //! if the connection to the target turns out to have been closed, or the target refuses the stream.
 
 use std::cell::RefCell;
@@ -14,13 +14,11 @@ use http_body::{Body, Frame};
 use hyper::body::Incoming;
 use tokio::time::Instant;
 
+use super::inbox::{Inbox, Inboxes};
+use super::kept::{self, Kept};
 use super::target::Failure;
 use super::{headers, pipe, validate};
 
-/// How much of a body is kept to be sent again.
-const KEPT_BYTES_MAX: usize = 64 << 10;
-/// In how many pieces. Each may hold on to a whole read buffer.
-const KEPT_PIECES_MAX: usize = 16;
 /// How long a GET waits to learn whether it has a body.
 const LOOK_AHEAD_MAX: Duration = Duration::from_millis(20);
 
@@ -32,9 +30,7 @@ struct Upload {
     source: Source,
     length: Option<u64>,
     /// All that was read from `source`, or `None` if that was too much.
-    kept: Option<Vec<Bytes>>,
-    /// How many of `kept` the current exchange has taken.
-    taken: usize,
+    kept: Option<Kept>,
     received_bytes: u64,
     bytes_max: u64,
     is_wanted: bool,
@@ -46,7 +42,7 @@ struct Upload {
 
 enum Source {
     Http1(Incoming),
-    Http2(h2::RecvStream),
+    Http2(Inbox),
 }
 
 impl RequestBody {
@@ -55,20 +51,19 @@ impl RequestBody {
         if body.is_end_stream() { Self(None) } else { Self::new(Source::Http1(body), length) }
     }
 
-    pub fn of_http2(body: h2::RecvStream, fields: &http::HeaderMap) -> Self {
+    pub fn of_http2(body: h2::RecvStream, fields: &http::HeaderMap, inboxes: &Rc<Inboxes>) -> Self {
         if body.is_end_stream() {
             return Self(None);
         }
         let length = fields.get(http::header::CONTENT_LENGTH).and_then(|value| headers::decimal(value.as_bytes()));
-        Self::new(Source::Http2(body), length)
+        Self::new(Source::Http2(inboxes.open(body)), length)
     }
 
     fn new(source: Source, length: Option<u64>) -> Self {
         let upload = Upload {
             source,
             length,
-            kept: Some(Vec::new()),
-            taken: 0,
+            kept: Some(Kept::new()),
             received_bytes: 0,
             bytes_max: u64::MAX,
             is_wanted: false,
@@ -139,8 +134,23 @@ impl RequestBody {
     pub fn rewind(&self) -> bool {
         let Some(upload) = &self.0 else { return true };
         let mut upload = upload.borrow_mut();
-        (upload.taken, upload.waited, upload.waits_since) = (0, Duration::ZERO, None);
-        upload.kept.is_some()
+        (upload.waited, upload.waits_since) = (Duration::ZERO, None);
+        upload.kept.as_mut().map(Kept::rewind).is_some()
+    }
+
+    /// Whether all of the body is sure to be kept.
+    pub fn is_short(&self) -> bool {
+        self.length().is_some_and(|length| length <= kept::SHORT_BYTES_MAX as u64)
+    }
+
+    /// Keeps so much of the body from now on.
+    pub fn keep_up_to(&self, bytes_max: usize) {
+        let Some(upload) = &self.0 else { return };
+        let mut upload = upload.borrow_mut();
+        upload.kept.take_if(|kept| {
+            kept.bytes_max = bytes_max;
+            bytes_max == 0 && kept.is_taken()
+        });
     }
 }
 
@@ -152,7 +162,7 @@ impl pipe::Source for RequestBody {
     fn is_at_end(&self) -> bool {
         self.0.as_ref().is_none_or(|upload| {
             let upload = upload.borrow();
-            upload.is_complete && upload.kept.as_ref().is_none_or(|kept| upload.taken == kept.len())
+            upload.is_complete && upload.kept.as_ref().is_none_or(Kept::is_taken)
         })
     }
 }
@@ -160,9 +170,8 @@ impl pipe::Source for RequestBody {
 impl Upload {
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Failure>>> {
         self.is_wanted = true;
-        if let Some(data) = self.kept.as_ref().and_then(|kept| kept.get(self.taken)) {
-            self.taken += 1;
-            return Poll::Ready(Some(Ok(Frame::data(data.clone()))));
+        if let Some(frame) = self.kept.as_mut().and_then(Kept::take) {
+            return Poll::Ready(Some(Ok(frame)));
         }
         if self.is_complete {
             return Poll::Ready(None);
@@ -171,9 +180,7 @@ impl Upload {
             Source::Http1(body) => {
                 (Pin::new(&mut *body).poll_frame(cx).map(|frame| frame.transpose().ok()), body.is_end_stream())
             }
-            Source::Http2(body) => {
-                (pipe::poll_receive(body, cx).map(|frame| frame.transpose().ok()), body.is_end_stream())
-            }
+            Source::Http2(body) => (body.poll_frame(cx).map(|frame| frame.transpose().ok()), body.is_at_end()),
         };
         let Poll::Ready(frame) = frame else {
             self.waits_since.get_or_insert_with(Instant::now);
@@ -192,25 +199,15 @@ impl Upload {
                 (self.kept, self.is_complete, self.bytes_max) = (None, false, u64::MAX);
                 return Poll::Ready(Some(Err(Failure::TooLarge)));
             }
-            self.keep(data);
         }
         if let Some(trailers) = frame.as_mut().and_then(Frame::trailers_mut) {
-            self.kept = None;
             if validate::fields(trailers).is_err() {
-                self.is_complete = false;
+                (self.kept, self.is_complete) = (None, false);
                 return Poll::Ready(Some(Err(Failure::RequestBody)));
             }
             headers::clean_trailers(trailers);
         }
+        self.kept.take_if(|kept| frame.as_ref().is_some_and(|frame| !kept.push(frame)));
         Poll::Ready(frame.map(Ok))
-    }
-
-    fn keep(&mut self, data: &Bytes) {
-        let Some(kept) = &mut self.kept else { return };
-        kept.push(data.clone());
-        self.taken = kept.len();
-        if kept.len() > KEPT_PIECES_MAX || kept.iter().map(Bytes::len).sum::<usize>() > KEPT_BYTES_MAX {
-            self.kept = None;
-        }
     }
 }

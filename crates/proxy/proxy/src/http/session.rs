@@ -23,6 +23,8 @@ pub(super) struct Session {
     pub is_tls: bool,
     /// The common name in the client's certificate.
     pub common_name: Option<Box<str>>,
+    /// Whether its latest request waits for a place at a target.
+    pub is_queued: Cell<bool>,
     owns_connections: Cell<bool>,
     /// The client that the owned connections name, if it is behind a trusted proxy.
     named_client: Cell<Option<Box<SocketAddr>>>,
@@ -45,6 +47,7 @@ impl Session {
             is_tls,
             common_name,
             named_client: Cell::new(None),
+            is_queued: Cell::new(false),
             owns_connections: Cell::new(false),
             in_flight: Cell::new(0),
         })

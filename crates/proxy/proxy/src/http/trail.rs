@@ -59,6 +59,7 @@ pub(super) struct Trail {
 impl Trail {
     pub fn begin(session: &Rc<Session>, head: &Outgoing<'_>) -> Self {
         let request = head.request;
+        session.is_queued.set(true);
         Self {
             session: session.clone(),
             forwarded: head.forwarded_client().map(Box::new),
@@ -86,6 +87,7 @@ impl Trail {
     }
 
     pub fn enter(&self, stage: Stage) {
+        self.session.is_queued.set(matches!(stage, Stage::Queue));
         let mut stopwatch = self.stopwatch.get();
         stopwatch.enter(stage as u8);
         self.stopwatch.set(stopwatch);

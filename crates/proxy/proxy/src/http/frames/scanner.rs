@@ -13,31 +13,18 @@
 
 use std::time::Instant;
 
+use super::{ACK, HEAD_BYTES, HEADERS, PADDED, PREFACE_BYTES, PRIORITY, Peer, RST_STREAM, SETTINGS, stream_id};
+
 /// How many requests in a row a client may cancel.
 const CANCELS_MAX: u32 = 1000;
 /// How many more it may cancel each second. Apart from that, each request that it does not cancel pays for one.
 const CANCELS_PER_SECOND: u32 = 100;
 
-const PREFACE_BYTES: usize = 24;
-const HEAD_BYTES: usize = 9;
 const SETTING_BYTES: usize = 6;
 /// A pad length, a priority, and three bytes of the first field.
 const HEADERS_START_BYTES: usize = 9;
 
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
-const SETTINGS: u8 = 4;
-const ACK: u8 = 0x01;
-const PADDED: u8 = 0x08;
-const PRIORITY: u8 = 0x20;
 const PUSH_ENABLED: [u8; SETTING_BYTES] = [0, 2, 0, 0, 0, 1];
-
-/// The side that sends the frames.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Peer {
-    Client,
-    Target,
-}
 
 /// Why the connection must end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -173,10 +160,6 @@ impl Scanner {
         (self.skipped, self.next) =
             if left < SETTING_BYTES { (left, Piece::Head) } else { (0, Piece::Setting { left }) };
     }
-}
-
-fn stream_id(bytes: [u8; 4]) -> u32 {
-    u32::from_be_bytes(bytes) & (u32::MAX >> 1)
 }
 
 /// Judges the start of the payload of HEADERS. h2 refuses one that is too short for its flags.

@@ -4,6 +4,7 @@
 //! client. Whatever RFC 9112, 6.3 leaves in doubt is therefore refused, or ends the connection.
 
 use std::mem::MaybeUninit;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -23,6 +24,8 @@ pub(super) struct Head {
     pub parts: Parts,
     pub body: Decoder,
     pub keeps_alive: bool,
+    /// For how long the target keeps an idle connection, if it says so.
+    pub idle_timeout: Option<Duration>,
 }
 
 /// What comes next in a body.
@@ -62,7 +65,7 @@ fn interpret(response: &httparse::Response<'_, '_>, input: &Bytes) -> Option<Hea
     let is_http11 = response.version == Some(1);
     let is_switching = parts.status == StatusCode::SWITCHING_PROTOCOLS;
     let (mut length, mut is_chunked, mut says_close, mut says_keep_alive) = (None, false, false, false);
-    let mut options = Vec::new();
+    let (mut options, mut idle_timeout) = (Vec::new(), None);
     for field in &*response.headers {
         let name = HeaderName::from_bytes(field.name.as_bytes()).ok()?;
         match name {
@@ -85,6 +88,7 @@ fn interpret(response: &httparse::Response<'_, '_>, input: &Bytes) -> Option<Hea
                     }
                 }
             }
+            _ if name.as_str() == "keep-alive" => idle_timeout = headers::members(field.value).find_map(timeout),
             _ if headers::is_hop_by_hop(name.as_str()) && !(is_switching && name == header::UPGRADE) => {}
             _ => drop(parts.headers.append(name, value(input, field.value)?)),
         }
@@ -105,7 +109,13 @@ fn interpret(response: &httparse::Response<'_, '_>, input: &Bytes) -> Option<Hea
     };
     let is_in_doubt = is_chunked && length.is_some();
     let keeps_alive = (is_http11 || says_keep_alive) && !says_close && !is_in_doubt && !is_switching;
-    Some(Head { parts, body, keeps_alive })
+    Some(Head { parts, body, keeps_alive, idle_timeout })
+}
+
+/// Reads `timeout=5`, a parameter of `Keep-Alive` (RFC 2068, 19.7.1.1).
+fn timeout(parameter: &[u8]) -> Option<Duration> {
+    let (name, seconds) = parameter.split_at_checked("timeout=".len())?;
+    headers::decimal(seconds).filter(|_| name.eq_ignore_ascii_case(b"timeout=")).map(Duration::from_secs)
 }
 
 /// A field's value that shares the memory of `input`.

@@ -18,13 +18,15 @@ use http::response::Parts;
 use http::{StatusCode, Version, header};
 use http_body::Frame;
 use tokio::io::{AsyncReadExt, AsyncWrite};
+use tokio::time::Instant;
 
 use super::decode::{self, Decoder};
+use super::keep_alive::Rest;
 use super::pool::{Link, Slot};
 use super::{Attempt, Exchange as _, Failure, Reuse};
-use crate::http::headers;
 use crate::http::pipe::Source;
 use crate::http::request_body::RequestBody;
+use crate::http::{headers, spelling};
 use crate::transport::Stream;
 
 /// The most that one read takes.
@@ -42,7 +44,8 @@ thread_local! {
 pub(super) struct Exchange {
     link: Option<Box<Link>>,
     slot: Rc<Slot>,
-    is_reused: bool,
+    /// The connection's time in the pool, unless it is new.
+    rest: Option<Rest>,
     response_head_timeout: Duration,
     body_timeout: Duration,
 
@@ -59,6 +62,9 @@ pub(super) struct Exchange {
     decoder: Decoder,
     /// Whether both the request and the response leave the connection fit for another client.
     keeps_alive: bool,
+    idle_timeout: Option<Duration>,
+    /// `101 Switching Protocols`, while the request's body is still being sent. The tunnel begins behind it.
+    switch: Option<Box<Parts>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,11 +80,10 @@ enum Sending {
 
 impl Exchange {
     pub(super) async fn start(attempt: &Attempt<'_>, slot: Rc<Slot>, reuse: Reuse) -> Result<Box<Self>, Failure> {
-        let pooled = if reuse == Reuse::Allowed { slot.take() } else { None };
-        let is_reused = pooled.is_some();
-        let link = match pooled {
-            Some(link) => link,
-            None => Link::new(Box::pin(attempt.dial()).await?),
+        let can_repeat = attempt.head.is_idempotent() && attempt.body.is_short();
+        let (link, rest) = match slot.take(if reuse == Reuse::Allowed && !can_repeat { Reuse::IfSure } else { reuse }) {
+            Some((link, rest)) => (link, Some(rest)),
+            None => (Link::new(Box::pin(attempt.dial()).await?), None),
         };
         let awaits_continue = !attempt.body.is_empty() && headers::expects_continue(attempt.head.request);
         let mut head = encode_head(attempt);
@@ -87,7 +92,7 @@ impl Exchange {
         Ok(Box::new(Self {
             link: Some(link),
             slot,
-            is_reused,
+            rest,
             response_head_timeout: timeouts.response_head,
             body_timeout: timeouts.body,
             body: attempt.body.clone(),
@@ -99,8 +104,11 @@ impl Exchange {
             has_read: false,
             is_head: attempt.head.is_head(),
             decoder: Decoder::UntilClose,
-            keeps_alive: (attempt.body.is_empty() || attempt.head.usually_has_body())
+            keeps_alive: (attempt.body.is_empty()
+                || (attempt.head.usually_has_body() && attempt.head.upgrade().is_none()))
                 && !attempt.head.authenticates_connection(),
+            idle_timeout: None,
+            switch: None,
         }))
     }
 
@@ -108,6 +116,17 @@ impl Exchange {
         if std::mem::take(&mut self.awaits_continue) {
             self.link().timer.restart();
         }
+    }
+
+    /// The target has closed the connection before the end of a head.
+    fn on_close(&self) -> Failure {
+        if self.has_read {
+            return Failure::Truncated;
+        }
+        if let Some(rest) = self.rest {
+            self.slot.on_close(rest, Instant::now());
+        }
+        if self.has_written { Failure::Closed } else { Failure::NotAccepted }
     }
 
     fn has_output(&self) -> bool {
@@ -187,12 +206,15 @@ impl Exchange {
 
 impl super::Exchange for Exchange {
     fn is_reused(&self) -> bool {
-        self.is_reused
+        self.rest.is_some()
     }
 
     fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, Failure>> {
         loop {
-            while let Some(head) = if self.input.is_empty() { None } else { decode::head(&mut self.input)? } {
+            while self.switch.is_none()
+                && !self.input.is_empty()
+                && let Some(head) = decode::head(&mut self.input)?
+            {
                 let status = head.parts.status;
                 if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
                     if status == StatusCode::CONTINUE {
@@ -202,17 +224,30 @@ impl super::Exchange for Exchange {
                 }
                 self.decoder = if self.is_head { Decoder::Done } else { head.body };
                 self.keeps_alive &= head.keeps_alive;
+                self.idle_timeout = head.idle_timeout;
+                if status == StatusCode::SWITCHING_PROTOCOLS {
+                    self.end_wait_for_continue();
+                    self.switch = Some(Box::new(head.parts));
+                    break;
+                }
                 // A target that accepts the request wants its body.
                 self.awaits_continue &= !status.is_success();
                 self.link().timer.restart();
                 return Poll::Ready(Ok(head.parts));
             }
             self.poll_upload(cx)?;
-            match self.poll_fill(cx) {
+            let filled = match (self.switch.take(), self.sending) {
+                (None, _) => self.poll_fill(cx),
+                (Some(parts), Sending::Done) => return Poll::Ready(Ok(*parts)),
+                (Some(_), Sending::Broken) => return Poll::Ready(Err(Failure::Truncated)),
+                (switch, _) => {
+                    self.switch = switch;
+                    Poll::Pending
+                }
+            };
+            match filled {
                 Poll::Ready(Ok(1..)) => continue,
-                Poll::Ready(_) if !self.has_written => return Poll::Ready(Err(Failure::NotAccepted)),
-                Poll::Ready(_) if !self.has_read => return Poll::Ready(Err(Failure::Closed)),
-                Poll::Ready(_) => return Poll::Ready(Err(Failure::Truncated)),
+                Poll::Ready(_) => return Poll::Ready(Err(self.on_close())),
                 Poll::Pending => {}
             }
             let (limit, failure) = match self.sending {
@@ -299,7 +334,7 @@ impl Drop for Exchange {
         if let Some(link) = self.link.take()
             && (is_sent && self.is_at_end() && self.keeps_alive && self.input.is_empty())
         {
-            self.slot.put(link);
+            self.slot.put(link, self.idle_timeout);
         }
     }
 }
@@ -308,9 +343,9 @@ impl Drop for Exchange {
 fn encode_head(attempt: &Attempt<'_>) -> Vec<u8> {
     let (head, request) = (attempt.head, attempt.head.request);
     let mut output = Vec::with_capacity(1024);
-    let [path, mark, query] = head.path_and_query();
-    for piece in [request.method.as_str(), " ", path, mark, query, " HTTP/1.1\r\n"] {
-        output.extend_from_slice(piece.as_bytes());
+    let [path, mark, query] = spelling::restore(request, head.path_and_query());
+    for piece in [request.method.as_str().as_bytes(), b" ", path, mark, query, b" HTTP/1.1\r\n"] {
+        output.extend_from_slice(piece);
     }
     encode_field(&mut output, "host", &[attempt.host()]);
     let mut is_in_cookie = false;
@@ -325,10 +360,12 @@ fn encode_head(attempt: &Attempt<'_>) -> Vec<u8> {
         is_in_cookie = request.version == Version::HTTP_2 && name == header::COOKIE;
     }
     head.added(|name, pieces| encode_field(&mut output, name.as_str(), pieces));
-    if let Some(protocols) = head.upgrade().filter(|_| attempt.body.is_empty()) {
-        encode_field(&mut output, "connection: upgrade\r\nupgrade", &[protocols.as_bytes()]);
-    } else if !attempt.body.is_empty() && !head.usually_has_body() {
-        // So a target that ignores the body does not go on to read it as a request.
+    // With `close`, a target that ignores the body does not go on to read it as a request.
+    let must_close = !attempt.body.is_empty() && !head.usually_has_body();
+    if let Some(protocols) = head.upgrade() {
+        encode_field(&mut output, "connection", &[if must_close { b"upgrade, close" } else { b"upgrade" }]);
+        encode_field(&mut output, "upgrade", &[protocols.as_bytes()]);
+    } else if must_close {
         output.extend_from_slice(b"connection: close\r\n");
     } else if head.accepts_trailers() {
         output.extend_from_slice(b"connection: te\r\nte: trailers\r\n");

@@ -9,9 +9,11 @@
 //! | yes          | no                     | `response_head` | 504                                    |
 //! | either       | yes                    | `body`          | the response is cut off                |
 
+mod connection;
 mod decode;
 mod http1;
 mod http2;
+mod keep_alive;
 mod pool;
 mod watched;
 
@@ -77,6 +79,8 @@ pub(super) enum Failure {
     RequestBody,
     #[error("the request's body did not arrive in time")]
     ClientTimeout,
+    #[error("the client did not read the response in time")]
+    SlowReader,
     #[error("the request cannot be expressed in the target's version of HTTP")]
     Untranslatable,
     #[error("the request's body is larger than this service allows")]
@@ -86,7 +90,10 @@ pub(super) enum Failure {
 impl Failure {
     /// Whether it is the client's fault.
     pub fn is_of_client(self) -> bool {
-        matches!(self, Self::RequestBody | Self::ClientTimeout | Self::Untranslatable | Self::TooLarge)
+        matches!(
+            self,
+            Self::RequestBody | Self::ClientTimeout | Self::SlowReader | Self::Untranslatable | Self::TooLarge
+        )
     }
 }
 
@@ -94,6 +101,8 @@ impl Failure {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reuse {
     Allowed,
+    /// Only one that the target is sure to keep: the request cannot be sent again if it meets the close.
+    IfSure,
     Never,
 }
 

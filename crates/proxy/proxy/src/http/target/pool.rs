@@ -13,17 +13,16 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, ReadBuf};
+use tokio::time::Instant;
 
-use super::Failure;
-use super::http2::Connection;
+use super::connection::{Connection, Need};
+use super::keep_alive::{KeepAlive, Rest};
+use super::{Failure, Reuse};
 use crate::backend::LiveTarget;
 use crate::http::timer::Timer;
 use crate::transport::Stream;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// An idle HTTP/1 connection is closed before the 5 s after which Apache and Node.js close it: a POST that meets their
-/// close cannot be sent again.
-const HTTP1_IDLE_SWEEPS_MAX: u32 = 4;
 /// HTTP/2 announces its close, so its connections can stay.
 const HTTP2_IDLE_SWEEPS_MAX: u32 = 60;
 /// Idle HTTP/1 connections of one thread, to all targets together.
@@ -49,7 +48,8 @@ struct Key {
 /// The connections that can stand in for one another.
 pub(in crate::http) struct Slot {
     target: Arc<LiveTarget>,
-    idle: RefCell<Vec<(Box<Link>, u32)>>,
+    idle: RefCell<Vec<(Box<Link>, Rest)>>,
+    keep_alive: Cell<KeepAlive>,
     idle_count: Rc<Cell<usize>>,
     shared: RefCell<Vec<Rc<Connection>>>,
     opening: tokio::sync::Mutex<()>,
@@ -71,6 +71,7 @@ impl Pool {
             Rc::new(Slot {
                 target: target.clone(),
                 idle: RefCell::default(),
+                keep_alive: Cell::default(),
                 idle_count: self.idle_count.clone(),
                 shared: RefCell::default(),
                 opening: tokio::sync::Mutex::default(),
@@ -100,29 +101,47 @@ async fn sweep(pool: Weak<Pool>) {
 
 impl Slot {
     /// An idle HTTP/1 connection that is not known to be closed.
-    pub(super) fn take(&self) -> Option<Box<Link>> {
+    pub(super) fn take(&self, reuse: Reuse) -> Option<(Box<Link>, Rest)> {
+        if reuse == Reuse::Never {
+            return None;
+        }
+        let mut idle = self.idle.borrow_mut();
         loop {
-            let (mut link, _) = self.idle.borrow_mut().pop()?;
-            self.idle_count.set(self.idle_count.get() - 1);
-            if link.is_silent() {
-                link.timer.restart();
-                return Some(link);
+            let (link, rest) = idle.last_mut()?;
+            let is_open = link.is_silent();
+            if is_open && reuse == Reuse::IfSure && !self.keep_alive.get().is_sure(*rest, Instant::now()) {
+                return None;
             }
+            let (mut link, rest) = idle.pop()?;
+            self.idle_count.set(self.idle_count.get() - 1);
+            if is_open {
+                link.timer.restart();
+                return Some((link, rest));
+            }
+            self.on_close(rest, Instant::now());
         }
     }
 
-    pub(super) fn put(&self, link: Box<Link>) {
+    /// `announced` is for how long the target has promised to keep the connection.
+    pub(super) fn put(&self, link: Box<Link>, announced: Option<Duration>) {
         if self.idle_count.get() < IDLE_MAX {
             self.idle_count.set(self.idle_count.get() + 1);
-            self.idle.borrow_mut().push((link, 0));
+            self.idle.borrow_mut().push((link, Rest { since: Instant::now(), announced }));
         }
+    }
+
+    /// The target has closed an idle HTTP/1 connection.
+    pub(super) fn on_close(&self, rest: Rest, now: Instant) {
+        let mut keep_alive = self.keep_alive.get();
+        keep_alive.on_close(rest, now);
+        self.keep_alive.set(keep_alive);
     }
 
     /// An HTTP/2 connection with room for one more stream.
-    pub(super) fn share(&self) -> Option<Rc<Connection>> {
+    pub(super) fn share(&self, need: Need) -> Option<Rc<Connection>> {
         let mut shared = self.shared.borrow_mut();
-        shared.retain(|connection| connection.is_usable());
-        let connection = shared.iter().find(|connection| connection.has_room())?;
+        shared.retain(Connection::is_usable);
+        let connection = shared.iter().find(|connection| connection.has_room(need))?;
         connection.idle_sweeps.set(0);
         Some(connection.clone())
     }
@@ -130,10 +149,11 @@ impl Slot {
     /// Opens one connection at a time, so that a burst of requests shares it.
     pub(super) async fn share_or_open(
         &self,
+        need: Need,
         open: impl Future<Output = Result<Connection, Failure>>,
     ) -> Result<Rc<Connection>, Failure> {
-        let _turn = self.opening.lock().await;
-        if let Some(connection) = self.share() {
+        let _turn = if need == Need::Solitude { None } else { Some(self.opening.lock().await) };
+        if let Some(connection) = self.share(need) {
             return Ok(connection);
         }
         let connection = Rc::new(open.await?);
@@ -145,17 +165,20 @@ impl Slot {
     fn sweep(&self) -> bool {
         let (mut idle, mut shared) = (self.idle.borrow_mut(), self.shared.borrow_mut());
         let (before, is_wanted) = (idle.len(), !self.target.is_removed());
-        idle.retain_mut(|(_, sweeps)| {
-            *sweeps += 1;
-            is_wanted && *sweeps < HTTP1_IDLE_SWEEPS_MAX
+        let now = Instant::now();
+        idle.retain_mut(|(link, rest)| {
+            let is_open = link.is_silent();
+            if !is_open {
+                self.on_close(*rest, now);
+            }
+            is_wanted && is_open && !rest.has_expired(now)
         });
         self.idle_count.set(self.idle_count.get() - (before - idle.len()));
         shared.retain(|connection| {
-            let sweeps = if Rc::strong_count(connection) > 1 { 0 } else { connection.idle_sweeps.get() + 1 };
-            connection.idle_sweeps.set(sweeps);
-            is_wanted && connection.is_usable() && sweeps < HTTP2_IDLE_SWEEPS_MAX
+            connection.on_sweep();
+            is_wanted && connection.is_usable() && connection.idle_sweeps.get() < HTTP2_IDLE_SWEEPS_MAX
         });
-        !idle.is_empty() || !shared.is_empty()
+        !idle.is_empty() || !shared.is_empty() || (is_wanted && self.keep_alive.get().has_lesson(now))
     }
 }
 
