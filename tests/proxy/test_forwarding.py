@@ -47,6 +47,7 @@ def test_a_client_cannot_claim_another_address(stage):
     assert re.fullmatch("[0-9a-f]{32}", seen.pop("x-request-id"))
     assert seen == {
         "host": "a:1", "x-forwarded-for": HOST, "x-forwarded-proto": "http", "x-forwarded-host": "a:1", "forwarded": f'for={HOST};proto=http;host="a:1"',
+        "x-real-ip": HOST,
     }, seen
 
 
@@ -55,7 +56,7 @@ def test_a_trusted_proxy_is_believed(stage):
     stage.client(CLAIMS)
     seen = fields(stage.target().read())
     assert seen["x-forwarded-for"] == f"192.0.2.1, 192.0.2.2, {HOST}" and seen["forwarded"].startswith(f"for=192.0.2.1, for={HOST};"), seen
-    assert (seen["x-forwarded-proto"], seen["x-request-id"], seen["x-real-ip"]) == ("https", "mine", "192.0.2.1"), seen
+    assert (seen["x-forwarded-proto"], seen["x-request-id"], seen["x-real-ip"]) == ("https", "mine", "192.0.2.2"), seen
 
 
 def test_hop_by_hop_headers_stay_on_their_connection(stage):

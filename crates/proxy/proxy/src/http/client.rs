@@ -89,3 +89,48 @@ fn read_address(node: &[u8]) -> Option<SocketAddr> {
     };
     Some(SocketAddr::new(ip.parse::<IpAddr>().ok()?.to_canonical(), port.parse().unwrap_or(0)))
 }
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+
+    fn client(name: &'static str, value: &str) -> String {
+        let service = Service { trusted_proxies: vec!["10.0.0.0/8".parse().expect("valid")], ..Service::default() };
+        let mut fields = HeaderMap::new();
+        fields.insert(name, value.parse().expect("the value is valid"));
+        ForwardedClient::find(&fields, &service).map_or("none".to_owned(), |client| client.address.to_string())
+    }
+
+    #[test]
+    fn the_client_is_the_last_address_that_is_not_trusted() {
+        for (name, value, expected) in [
+            ("x-forwarded-for", "192.0.2.6, 192.0.2.1,10.0.0.1", "192.0.2.1:0"),
+            ("x-forwarded-for", "10.0.0.2, 10.0.0.1", "10.0.0.2:0"),
+            ("x-forwarded-for", "192.0.2.6, unknown, 10.0.0.1", "10.0.0.1:0"),
+            ("x-forwarded-for", "192.0.2.1:77, ::ffff:10.0.0.1", "192.0.2.1:77"),
+            ("x-forwarded-for", "2001:db8::1", "[2001:db8::1]:0"),
+            ("x-forwarded-for", "", "none"),
+            ("forwarded", r#"for=192.0.2.6, For="[2001:db8::1]:77";proto=https, for=10.0.0.1"#, "[2001:db8::1]:77"),
+            ("forwarded", r#"for=192.0.2.1;host="a\",for=192.0.2.6;for=192.0.2.6""#, "192.0.2.1:0"),
+            ("forwarded", "for=192.0.2.6, for=_hidden", "none"),
+            ("x-real-ip", "192.0.2.1", "192.0.2.1:0"),
+        ] {
+            assert_eq!(client(name, value), expected, "{name}: {value}");
+        }
+    }
+
+    #[test]
+    fn nothing_that_a_client_sends_hides_what_a_proxy_appends() {
+        let pieces = ["\"", "\\", ",", ";", " ", "for=", "192.0.2.6", "10.0.0.1", "[", "]", ":"];
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..20_000 {
+            let claim: String = (0..random.random_range(0..9)).map(|_| pieces[random.random_range(0..11)]).collect();
+            assert_eq!(client("x-forwarded-for", &format!("{claim}, 192.0.2.1")), "192.0.2.1:0", "{claim}");
+            assert_eq!(client("forwarded", &format!("{claim}, for=192.0.2.1;host=\"a\"")), "192.0.2.1:0", "{claim}");
+            client("forwarded", &claim);
+        }
+    }
+}

@@ -10,6 +10,7 @@ use http::header::{self, HeaderMap};
 use http::request::Parts;
 use http::uri::Scheme;
 use http::{Method, StatusCode, Uri, Version};
+use quorate_service_catalog::rules::is_in_host;
 
 use super::refusal::Refusal;
 
@@ -72,13 +73,10 @@ pub(super) fn is_host(host: &[u8]) -> bool {
     host.iter().all(|&byte| IS_IN_HOST[usize::from(byte)])
 }
 
-/// The bytes of a name, an address and a port. RFC 3986 allows a few more: the comma reads as two hosts, and a target
-/// that decodes `%` would see another host than the routes.
 static IS_IN_HOST: [bool; 256] = {
     let (mut table, mut byte) = ([false; 256], 0_u8);
     while byte < 128 {
-        table[byte as usize] =
-            byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~' | b':' | b'[' | b']');
+        table[byte as usize] = is_in_host(byte);
         byte += 1;
     }
     table

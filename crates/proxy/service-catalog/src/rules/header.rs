@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Matched, Template, UrlTemplate};
+use super::{Matched, Piece, Template, UrlTemplate};
 use crate::text::is_token;
 
 /// The most headers that one table changes, and the most values that one rule adds.
@@ -89,16 +89,30 @@ pub fn is_hop_by_hop(name: &str) -> bool {
     )
 }
 
+/// Whether a byte can be in a name, an address or a port. RFC 3986 allows a few more: the comma reads as two hosts, and a target that
+/// decodes `%` would see another host than the routes.
+pub const fn is_in_host(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~' | b':' | b'[' | b']')
+}
+
 pub(super) fn check_request(rules: &BTreeMap<String, HeaderRule>, matched: Matched) -> Result<(), String> {
     check(rules, matched)?;
     for (name, rule) in rules {
         if name.eq_ignore_ascii_case("expect") {
             return Err(format!("the proxy writes {name} itself: remove the rule"));
         }
-        let is_set = matches!(rule, HeaderRule::Set(value) if !value.pieces().is_empty());
-        if name.eq_ignore_ascii_case("host") && !is_set {
-            return Err(format!("a request has exactly one {name}: write its value"));
+        if name.eq_ignore_ascii_case("host") {
+            check_host(rule)?;
         }
+    }
+    Ok(())
+}
+
+fn check_host(rule: &HeaderRule) -> Result<(), String> {
+    let HeaderRule::Set(host) = rule else { return Err("a request has exactly one Host: write its value".to_owned()) };
+    let is_wrong = |piece: &Piece| matches!(piece, Piece::Text(text) if !text.bytes().all(is_in_host));
+    if host.pieces().is_empty() || host.pieces().iter().any(is_wrong) {
+        return Err(format!("\"{host}\" is not a host: write it like app.internal or app.internal:8080"));
     }
     Ok(())
 }

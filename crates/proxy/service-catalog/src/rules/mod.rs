@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 pub use self::answer::{Answer, ErrorPage, HttpsRedirect, PAGE_BYTES_MAX, Page, Redirect, Statuses};
-pub use self::header::{HeaderRule, is_hop_by_hop};
+pub use self::header::{HeaderRule, is_hop_by_hop, is_in_host};
 pub use self::size::BodyLimit;
 pub use self::template::{Piece, Template, Variable};
 pub use self::url::UrlTemplate;

@@ -17,6 +17,8 @@
 mod chain;
 mod fields;
 mod page;
+#[cfg(test)]
+mod tests;
 mod url;
 mod variables;
 

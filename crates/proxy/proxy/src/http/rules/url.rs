@@ -131,6 +131,9 @@ fn write_tail(tail: &[Piece], values: &impl Values, url: &mut Vec<u8>) -> Result
             return Err(Refusal::new(StatusCode::URI_TOO_LONG, "a rule would make the URI too long"));
         }
     }
+    if tail.last() == Some(&Piece::Variable(Variable::Query)) && values.get(&Variable::Query).is_empty() {
+        url.pop_if(|mark| matches!(mark, b'?' | b'&'));
+    }
     Ok(part)
 }
 
