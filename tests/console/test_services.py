@@ -44,6 +44,8 @@ def test_a_service_leads_from_its_port_to_a_bad_canary_and_each_action_works(ope
     operator.do(f"target add web {dead}")
     port = free_port()
     routes = 'routes = [{ path = "/none", headers = { x-mark = "<b>bold</b>" }, to = "web" }, { to = "web" }]'
+    ruled = '{ host = ["a.test", "b.test"], methods = ["GET"], pattern = "^/old$", rules.redirect = "/" }, '
+    routes = routes.replace("[", f"[{ruled}", 1) + "\nrules.response_headers = { Server = false }"
     operator.do("service create front --file -", text=f'listen = "{HOST}:{port}"\n{routes}')
     operator.proxy()
     expect(tab.row("web")).to_contain_text("1 up 1 down")
@@ -56,6 +58,8 @@ def test_a_service_leads_from_its_port_to_a_bad_canary_and_each_action_works(ope
     expect(tab.card("Services").get_by_role("rowheader")).to_have_text(["front"])
     tab.link("front").click()
     expect(tab.card("Ports and routes")).to_contain_text("/none, x-mark: <b>bold</b>")
+    expect(tab.card("Ports and routes")).to_contain_text("GET, a.test or b.test, ~ ^/old$ the proxy answersredirect /")
+    expect(tab.card("Rules for every request")).to_contain_text("response_headers Server: (removed)")
     tab.link("web").click()
     expect(tab.card("Ports and routes")).to_contain_text(f"{port}http, of front")
     expect(tab.row(dead)).to_contain_text("its health check fails")

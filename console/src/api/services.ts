@@ -48,11 +48,16 @@ export interface LiveServices {
   next?: string;
 }
 
+export type Rules = Record<string, unknown>;
+
 export interface Route {
-  host?: string;
+  host?: string | string[];
+  methods?: string[];
   path?: string;
+  pattern?: string;
   headers?: Record<string, string>;
-  to: string;
+  to?: string;
+  rules?: Rules;
 }
 
 export interface Target {
@@ -74,6 +79,7 @@ export interface Service {
     protocol?: string;
     tls?: unknown;
     routes?: Route[];
+    rules?: Rules;
     policy?: string;
     groups?: Record<string, number>;
   };

@@ -19,6 +19,7 @@ import { useFresh, usePoll } from "../../poll";
 import { link } from "../../route";
 import { Experiment } from "./experiment";
 import { NoFigures, pauseOf } from "./figures";
+import { answers, RuleList } from "./rules";
 import { Targets } from "./targets";
 
 const EVENTS_MAX = 8;
@@ -82,6 +83,13 @@ function Details({ user, service }: View) {
         </Notice>
       )}
       <Ways {...view} />
+      {service.settings.rules && (
+        <Card title="Rules for every request">
+          <div class="rules">
+            <RuleList rules={service.settings.rules} />
+          </div>
+        </Card>
+      )}
       <Targets {...view} />
       <Experiment {...view} />
       {events && events.events.length > 0 && (
@@ -102,6 +110,12 @@ function Ways({ user, service, live }: View) {
     <span>
       <b>{count(targets.length, "target")}</b> <small>{settings.policy ?? "round-robin"}</small>
     </span>
+  );
+  const destination = ({ to = name, rules }: Route, from: Service) => (
+    <div>
+      {answers(rules) || answers(from.settings.rules) ? <b>the proxy answers</b> : to === name ? own : toService(to)}
+      <RuleList rules={rules} />
+    </div>
   );
   const ways = (from: Service) => {
     const isOwn = from === service;
@@ -124,12 +138,12 @@ function Ways({ user, service, live }: View) {
             .filter(({ to }) => isOwn || to === name)
             .map((rule, at) => (
               <li key={at}>
-                <span class="mono">{conditions(rule)}</span> {rule.to === name ? own : toService(rule.to)}
+                <span class="mono">{conditions(rule)}</span> {destination(rule, from)}
               </li>
             ))}
           {isOwn && (
             <li>
-              <span>{routes.length > 0 ? "everything else" : "everything"}</span> {own}
+              <span>{routes.length > 0 ? "everything else" : "everything"}</span> {destination({}, from)}
             </li>
           )}
         </ol>
@@ -153,7 +167,11 @@ function toService(name: string) {
   return <a href={link("services", { name })}>{name}</a>;
 }
 
-function conditions({ host = "", path = "", headers = {} }: Route): string {
+function conditions({ host = "", methods = [], path = "", pattern, headers = {} }: Route): string {
   const named = Object.entries(headers).map(([name, value]) => `${name}: ${value}`);
-  return [host + path, ...named].filter(Boolean).join(", ") || "everything";
+  const places = [host].flat().map((name) => name + path);
+  return (
+    [methods.join(" or "), places.join(" or "), pattern && `~ ${pattern}`, ...named].filter(Boolean).join(", ") ||
+    "everything"
+  );
 }
