@@ -10,7 +10,7 @@
 //! reload
 //! (server table transport http  # one unit: a worker of `server` runs the others, and they use that worker's state
 //!  health dns admin access_log)
-//! backend
+//! backend guard
 //! error events failures
 //! ```
 
@@ -22,6 +22,7 @@ mod dns;
 mod error;
 pub mod events;
 mod failures;
+mod guard;
 mod health;
 mod http;
 mod reload;

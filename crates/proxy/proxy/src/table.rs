@@ -4,12 +4,14 @@
 //! the request path takes no lock. What has to outlive a configuration (counts in flight, health, TLS sessions) is shared between tables.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorate_service_catalog::{Problem, Service};
 
 use crate::Client;
 use crate::backend::Backend;
+use crate::guard::{Denial, Denials};
 use crate::http::{Route, Rules};
 use crate::server::port::Port;
 use crate::transport::{Acceptor, Dialer};
@@ -54,12 +56,30 @@ pub struct Served {
     pub(crate) rules: Option<Box<Rules>>,
     /// Its routes, compiled, in the order of `service.routes`.
     pub(crate) routes: Vec<Route>,
+    pub(crate) denials: Arc<Denials>,
 }
 
 impl Served {
     /// Whether a file that its rules have read has changed. It may block.
     pub(crate) fn is_stale(&self) -> bool {
         self.routes.iter().filter_map(Route::rules).chain(self.rules.as_deref()).any(Rules::is_stale)
+    }
+
+    /// Lets the guards decide on a TCP connection or UDP flow that came to this service, and counts a refusal.
+    pub(crate) fn admit(
+        &self,
+        client: IpAddr,
+        route: Option<&Route>,
+        destination: Option<&Self>,
+    ) -> Result<(), Denial> {
+        let gate = Rules::gate(self.rules.as_deref(), route, destination.and_then(|served| served.rules.as_deref()));
+        gate.admit(client).inspect_err(|denial| self.denials.add(denial.guard()))
+    }
+
+    /// Takes over the files of users that have changed. It may block.
+    pub(crate) fn reload_users(&self) {
+        let all = self.routes.iter().filter_map(Route::rules).chain(self.rules.as_deref());
+        all.flat_map(|rules| &rules.guards).for_each(|guards| guards.reload(&self.name));
     }
 
     pub(crate) fn requires_certificates(&self) -> bool {
@@ -101,6 +121,7 @@ impl Draft {
             }
             None => Backend::new(name, &service),
         };
-        Served { name: name.into(), service, backend, acceptor, dialer, rules, routes }
+        let denials = previous.map(|previous| previous.denials.clone()).unwrap_or_default();
+        Served { name: name.into(), service, backend, acceptor, dialer, rules, routes, denials }
     }
 }

@@ -61,8 +61,18 @@ impl Catalog {
             }
             let wrong_route = service.routes.iter().find_map(|route| self.check_destination(route.to.as_ref()?).err());
             problems.extend(wrong_route.map(|why| Problem::new(name, "routes", why)));
+            let wrong_judge = service.judges().find_map(|judge| self.check_judge(judge).err());
+            problems.extend(wrong_judge.map(|why| Problem::new(name, "rules", format!("forward_auth: {why}"))));
         }
         problems
+    }
+
+    fn check_judge(&self, name: &str) -> Result<(), String> {
+        match self.services.get(name) {
+            Some(service) if service.protocol.is_http() => Ok(()),
+            Some(service) => Err(format!("{name} is a {} service: name an HTTP service", service.protocol)),
+            None => Err(format!("there is no service {name}: add it, with the targets that decide")),
+        }
     }
 
     fn check_destination(&self, name: &str) -> Result<(), String> {

@@ -118,7 +118,7 @@ impl Service {
             ("listen", self.check_listen()),
             ("tls", self.tls.as_ref().map_or(Ok(()), Tls::check)),
             ("routes", at_most(self.routes.len(), ROUTES_MAX).and_then(|()| Route::check_all(&self.routes))),
-            ("rules", self.rules.check(Matched::default())),
+            ("rules", self.rules.check(Matched::default()).and_then(|()| self.check_skips())),
             ("targets", self.check_targets()),
             ("hash_by", refuse(self.hash_by.is_some() && self.policy != Policy::Hash, "it needs policy = \"hash\"")),
             ("groups", self.check_groups()),
@@ -213,7 +213,7 @@ impl Service {
         let reads_requests = |key: &Option<Key>| key.as_ref().is_some_and(|key| *key != Key::Client);
         let keys = [
             ("routes", is_layer_4 && !self.routes.is_empty()),
-            ("rules", is_layer_4 && !self.rules.is_empty()),
+            ("rules", is_layer_4 && self.rules.needs_http()),
             ("hash_by", is_layer_4 && reads_requests(&self.hash_by)),
             ("sticky", is_layer_4 && reads_requests(&self.sticky)),
             ("target_protocol", is_layer_4 && !is_default(&self.target_protocol)),

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use quorate_metrics::{Distribution, Page};
 use quorate_service_catalog::report::{Counts, ServiceReport, TargetReport, TargetState};
+use quorate_service_catalog::rules::Guard;
 
 use crate::Proxy;
+use crate::guard::Denials;
 
 /// Unlike that of a node, which is etcd's, it names no character set.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4";
@@ -21,12 +23,14 @@ pub(super) fn text(proxy: &Proxy) -> String {
     put_process(proxy, &mut page);
     page.headings(|page| {
         put_service(&ServiceReport::default(), page);
+        put_denials(&Denials::default(), page);
         put_group(&Counts::default(), page);
         put_target(&TargetReport::default(), page);
         put_address(&TargetReport::default(), page);
     });
     for (name, served) in &proxy.table().services {
         page.labelled(&[("service", name)], |page| put_service(&served.backend.report(), page));
+        page.labelled(&[("service", name)], |page| put_denials(&served.denials, page));
     }
     page.into_text()
 }
@@ -43,6 +47,8 @@ fn put_process(proxy: &Proxy, page: &mut Page) {
     page.counter("quorate_proxy_accept_errors_total", help, &counters.accept_errors);
     let help = "Lines that the access log lost.";
     page.counter("quorate_proxy_log_lines_dropped_total", help, &counters.log_lines_dropped);
+    let help = "Responses that were not compressed for lack of memory.";
+    page.counter("quorate_proxy_compressions_skipped_total", help, &counters.compressions_skipped);
     let help = "Configurations that were put into force.";
     page.counter("quorate_proxy_configurations_total", help, &counters.configurations);
     let help = "Files that were refused.";
@@ -97,6 +103,13 @@ fn put_address(address: &TargetReport, page: &mut Page) {
         counts.requests,
     );
     page.counter("quorate_proxy_address_errors_total", "Attempts that failed.", counts.errors);
+}
+
+fn put_denials(denials: &Denials, page: &mut Page) {
+    for &guard in Guard::ALL {
+        let (help, count) = ("Requests, connections and flows that a guard refused.", denials.of(guard));
+        page.labelled(&[("rule", guard.as_str())], |page| page.counter("quorate_proxy_denied_total", help, count));
+    }
 }
 
 fn put_group(counts: &Counts, page: &mut Page) {

@@ -69,6 +69,7 @@ async fn refresh(tables: watch::Receiver<Arc<Table>>) {
         let reload = move || {
             for (name, served) in &table.services {
                 served.dialer.reload(name);
+                served.reload_users();
                 served.acceptor.iter().for_each(|acceptor| acceptor.reload(name));
             }
         };

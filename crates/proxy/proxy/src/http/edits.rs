@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use http::HeaderName;
+use http::{HeaderName, HeaderValue};
 
 /// The changes of one request.
 pub(super) struct Edits<'a> {
@@ -12,6 +12,8 @@ pub(super) struct Edits<'a> {
     pub uri: Option<String>,
     /// The host that the target gets.
     pub host: Option<Vec<u8>>,
+    /// The values of `Set-Cookie` that a guard has for the client.
+    pub cookies: Vec<HeaderValue>,
     fields: Vec<Edit<'a>>,
     values: Vec<u8>,
 }
@@ -34,7 +36,13 @@ pub(super) enum Editor {
 
 impl Default for Edits<'_> {
     fn default() -> Self {
-        Self { uri: None, host: None, fields: Vec::with_capacity(8), values: Vec::with_capacity(128) }
+        Self {
+            uri: None,
+            host: None,
+            cookies: Vec::new(),
+            fields: Vec::with_capacity(8),
+            values: Vec::with_capacity(128),
+        }
     }
 }
 

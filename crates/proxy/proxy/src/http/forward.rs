@@ -28,7 +28,7 @@ use super::rules::Chain;
 use super::session::{InFlight, Session};
 use super::target::{self, Attempt, Exchange, Failure, Reuse};
 use super::trail::{Stage, Trail};
-use super::{affinity, route, validate};
+use super::{access, affinity, compress, route, validate};
 use crate::backend::{self, Announcement, Announcer, GroupId, Outcome, Reservation, Wish};
 use crate::failures::Failed;
 use crate::{Served, Table};
@@ -54,7 +54,7 @@ pub(super) async fn answer(
             Ok(served) => served,
             Err(refusal) => break 'refused logged(refusal, &trail),
         };
-        let (mut parts, exchange) = match forward(session, served, &head, body, &mut record, &mut trail).await {
+        let (mut parts, mut exchange) = match forward(session, served, &head, body, &mut record, &mut trail).await {
             Ok(response) => response,
             Err(refusal) => break 'refused refusal,
         };
@@ -63,6 +63,9 @@ pub(super) async fn answer(
                 break 'refused page;
             }
             chain.shape_response(&mut parts.headers, &head);
+            if let Some(compression) = chain.compression() {
+                exchange = compress::apply(compression, request, &mut parts, exchange, &session.worker.counters);
+            }
         }
         trail.enter(Stage::Body);
         (trail.status, trail.has_length) = (Some(parts.status), parts.headers.contains_key(header::CONTENT_LENGTH));
@@ -102,7 +105,7 @@ async fn admit<'a>(
     let served = choose_service(table, entry, chain, head)?;
     if !chain.is_empty() {
         chain.require_https(head)?;
-        chain.guard(head, table).await?;
+        access::pass(chain.gate(), head, table, &entry.denials).await?;
         chain.shape_request(head, body)?;
     }
     served.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "no route matches"))
@@ -143,7 +146,7 @@ fn logged(refusal: Refusal, trail: &Trail) -> Refusal {
 }
 
 /// Leaves the place at the last target in `trail`.
-async fn forward(
+pub(super) async fn forward(
     session: &Session,
     served: &Served,
     head: &Outgoing<'_>,

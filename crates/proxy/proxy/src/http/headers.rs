@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
+use std::rc::Rc;
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
@@ -19,7 +20,7 @@ use super::session::Session;
 
 static FORWARDED: HeaderName = header::FORWARDED;
 pub(super) static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-static X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(super) static X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(super) static X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 pub(super) static X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 pub(super) static X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -32,7 +33,7 @@ pub(super) struct Outgoing<'a> {
     pub request: &'a Parts,
     /// The authority of the URI, or else `Host`. Empty if an HTTP/1.0 client sent neither.
     pub host: &'a [u8],
-    pub session: &'a Session,
+    pub session: &'a Rc<Session>,
     is_trusted: bool,
     forwarded: Option<Box<ForwardedClient>>,
     edits: Option<Box<Edits<'a>>>,
@@ -43,7 +44,7 @@ pub(super) struct Outgoing<'a> {
 
 impl<'a> Outgoing<'a> {
     /// `entry` is the service that the client connected to.
-    pub fn new(request: &'a Parts, session: &'a Session, entry: Option<&Service>) -> Self {
+    pub fn new(request: &'a Parts, session: &'a Rc<Session>, entry: Option<&Service>) -> Self {
         let host = match request.uri.authority() {
             Some(authority) => authority.as_str().as_bytes(),
             None => request.headers.get(header::HOST).map_or(&[][..], HeaderValue::as_bytes),
@@ -85,6 +86,11 @@ impl<'a> Outgoing<'a> {
     /// The way to change what the target gets.
     pub fn edit(&mut self) -> &mut Edits<'a> {
         self.edits.get_or_insert_default()
+    }
+
+    /// The values of `Set-Cookie` that guards have for the client.
+    pub fn owed_cookies(&self) -> &[HeaderValue] {
+        self.edits.as_ref().map_or(&[], |edits| &edits.cookies)
     }
 
     /// The host that the target gets.
@@ -280,19 +286,24 @@ pub(super) fn members(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii).filter(|member| !member.is_empty())
 }
 
-fn tokens(fields: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+pub(super) fn tokens(fields: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
     fields.get_all(name).into_iter().flat_map(|value| members(value.as_bytes()))
 }
 
-fn has_token(fields: &HeaderMap, name: HeaderName, token: &[u8]) -> bool {
+pub(super) fn has_token(fields: &HeaderMap, name: HeaderName, token: &[u8]) -> bool {
     tokens(fields, name).any(|member| member.eq_ignore_ascii_case(token))
 }
 
 /// The value of the first cookie called `name`.
 pub(super) fn cookie<'a>(fields: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+    cookies(fields, name).next()
+}
+
+/// The values of all cookies called `name`.
+pub(super) fn cookies<'a>(fields: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a [u8]> {
     let pairs =
         fields.get_all(header::COOKIE).into_iter().flat_map(|value| value.as_bytes().split(|&byte| byte == b';'));
-    pairs.into_iter().find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+    pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
 }
 
 /// A number of digits only: no sign, no space.

@@ -9,6 +9,8 @@
 //! | `forward`         | one request: validation, route, group, target, retries                |
 //! | `route`, `rules`  | which rules apply to a request, and what they do                      |
 //! | `client`          | the client's address behind trusted proxies                           |
+//! | `access`          | a request's way past its guards                                       |
+//! | `compress`        | compression of responses                                              |
 //! | `headers`         | what the target is told                                               |
 //! | `trail`           | what the log is told of a request that fails or is slow               |
 //! | `target`          | pooled connections to targets, and the exchange on one of them        |
@@ -17,8 +19,10 @@
 //! request to the last byte of its response. In between, the connection is the small task in [`serve`], which holds a
 //! socket, and neither a buffer nor a timer.
 
+mod access;
 mod affinity;
 mod client;
+mod compress;
 mod cork;
 mod departure;
 mod edits;

@@ -120,10 +120,12 @@ impl Refusal {
         let code: u16 = match self.status {
             // UNAVAILABLE: clients take DEADLINE_EXCEEDED for their own deadline, and would not resume a stream.
             StatusCode::REQUEST_TIMEOUT | StatusCode::GATEWAY_TIMEOUT => 14,
-            StatusCode::PAYLOAD_TOO_LARGE => 8, // RESOURCE_EXHAUSTED
-            StatusCode::NOT_FOUND => 12,        // UNIMPLEMENTED
+            StatusCode::UNAUTHORIZED => 16, // UNAUTHENTICATED
+            StatusCode::FORBIDDEN => 7,     // PERMISSION_DENIED
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::PAYLOAD_TOO_LARGE => 8, // RESOURCE_EXHAUSTED
+            StatusCode::NOT_FOUND => 12,    // UNIMPLEMENTED
             StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE => 14, // UNAVAILABLE
-            _ => 13,                            // INTERNAL
+            _ => 13,                        // INTERNAL
         };
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", code.into());

@@ -46,6 +46,10 @@ enum Source {
 }
 
 impl RequestBody {
+    pub fn none() -> Self {
+        Self(None)
+    }
+
     pub fn of_http1(body: Incoming) -> Self {
         let length = body.size_hint().exact();
         if body.is_end_stream() { Self(None) } else { Self::new(Source::Http1(body), length) }

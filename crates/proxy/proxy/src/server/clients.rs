@@ -50,6 +50,8 @@ pub struct Counters {
     pub accept_errors: AtomicU64,
     /// Lines that the access log lost.
     pub log_lines_dropped: AtomicU64,
+    /// Responses that were not compressed, because the encoders had used up their memory.
+    pub compressions_skipped: AtomicU64,
     /// Configurations that were put into force.
     pub configurations: AtomicU64,
     /// Files that were refused while the proxy ran.

@@ -24,7 +24,7 @@ pub struct Worker {
     pub http: crate::http::Shared,
     /// The access log.
     pub log: AccessLog,
-    pub(super) counters: Arc<Counters>,
+    pub(crate) counters: Arc<Counters>,
     tables: RefCell<watch::Receiver<Arc<Table>>>,
     /// In an `Rc`, so that requests do not count references on a cache line that all threads share.
     #[expect(clippy::redundant_allocation, reason = "the `Rc` is local to the thread")]

@@ -58,9 +58,11 @@ async fn connect(
     client: &Client,
     tried: &mut Vec<Arc<LiveTarget>>,
 ) -> Result<(Stream, Reservation), String> {
+    let failed = Failed::connection(&served.name, client.peer);
+    let admitted = served.admit(client.peer.ip(), None, None).inspect_err(|denial| failed.at_client(denial));
+    admitted.map_err(|denial| denial.to_string())?;
     let origin = Origin { peer: client.peer, local: client.local, server_name: stream.server_name() };
     let (mut avoid, mut failure) = (Vec::new(), None);
-    let failed = Failed::connection(&served.name, client.peer);
     loop {
         let mut reservation = tokio::select! {
             biased;

@@ -140,6 +140,14 @@ impl Listener {
         while tasks.try_join_next().is_some() {}
         let served = self.worker.table().services.get(&*self.service).cloned()?;
         let plain = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
+        if let Err(denial) = served.admit(path.peer.ip(), None, None) {
+            if self.worker.log.is_sampled() {
+                let why = denial.to_string();
+                let line = Line { service: &self.service, protocol: "udp", error: Some(&why), ..Line::default() };
+                self.worker.log.write(plain(path.peer), line);
+            }
+            return None;
+        }
         let admit = || self.worker.admit(Arc::clone(&self.service), plain(path.peer), plain(path.local));
         let has_room = self.flows.borrow().len() < FLOWS_MAX;
         let client = match has_room.then(admit).flatten() {

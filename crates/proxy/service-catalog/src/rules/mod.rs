@@ -2,8 +2,11 @@
 //!
 //! This module says what can be written, and refuses what is unsafe or could have no effect. The proxy compiles the rest.
 
+mod access;
 mod answer;
+mod compress;
 mod header;
+mod password_hash;
 mod size;
 mod template;
 mod url;
@@ -13,11 +16,15 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::access::{BasicAuth, ForwardAuth, Guard, Rate, RateLimit};
 pub use self::answer::{Answer, ErrorPage, HttpsRedirect, PAGE_BYTES_MAX, Page, Redirect, Statuses};
+pub use self::compress::{Compress, Compression, Encoding};
 pub use self::header::{HeaderRule, is_hop_by_hop, is_in_host};
+pub use self::password_hash::PasswordHash;
 pub use self::size::BodyLimit;
 pub use self::template::{Piece, Template, Variable};
 pub use self::url::UrlTemplate;
+use crate::Network;
 use crate::text::is_default;
 
 /// The rules of a service or a route.
@@ -27,6 +34,24 @@ pub struct Rules {
     /// Sends a client that came without TLS to the same URL with `https`.
     #[serde(skip_serializing_if = "is_default")]
     pub redirect_to_https: Option<HttpsRedirect>,
+    /// If set, only clients from these networks pass.
+    #[serde(skip_serializing_if = "is_default")]
+    pub allow: Option<Vec<Network>>,
+    /// Clients from these networks do not pass.
+    #[serde(skip_serializing_if = "is_default")]
+    pub deny: Vec<Network>,
+    /// How often a client may come.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rate_limit: Option<RateLimit>,
+    /// Asks for a name and a password.
+    #[serde(skip_serializing_if = "is_default")]
+    pub basic_auth: Option<BasicAuth>,
+    /// Asks another service whether a request may pass.
+    #[serde(skip_serializing_if = "is_default")]
+    pub forward_auth: Option<ForwardAuth>,
+    /// On a route: the guards of its own service that its requests need not pass.
+    #[serde(skip_serializing_if = "is_default")]
+    pub skip: Vec<Guard>,
     /// The largest body of a request.
     #[serde(skip_serializing_if = "is_default")]
     pub body_max: Option<BodyLimit>,
@@ -48,6 +73,9 @@ pub struct Rules {
     /// What the client is shown instead of the proxy's line of text.
     #[serde(skip_serializing_if = "is_default")]
     pub error_pages: BTreeMap<Statuses, ErrorPage>,
+    /// Compresses the responses of targets.
+    #[serde(skip_serializing_if = "is_default")]
+    pub compress: Option<Compress>,
 }
 
 /// The parts of a path that a route has found, and that variables can name.
@@ -81,6 +109,8 @@ impl Rules {
         for (key, check) in checks {
             check.map_err(|why| format!("{key}: {why}"))?;
         }
+        self.check_guards()?;
+        self.compress.as_ref().map_or(Ok(()), Compress::check)?;
         if self.redirect.is_some() && self.answer.is_some() {
             return Err("a request gets a redirect or an answer: remove one of them".to_owned());
         }
@@ -90,7 +120,8 @@ impl Rules {
     /// Every path, so that relative paths can be completed.
     pub(crate) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let of_errors = self.error_pages.values_mut().flat_map(|page| &mut page.file);
-        self.answer.iter_mut().flat_map(|answer| &mut answer.file).chain(of_errors)
+        let of_users = self.basic_auth.iter_mut().flat_map(|basic| &mut basic.file);
+        self.answer.iter_mut().flat_map(|answer| &mut answer.file).chain(of_errors).chain(of_users)
     }
 }
 

@@ -2,17 +2,18 @@
 
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode, response};
-use quorate_service_catalog::rules::{BodyLimit, HttpsRedirect};
+use quorate_service_catalog::rules::{BodyLimit, Compress, Compression, HttpsRedirect};
 
 use super::page::ErrorPage;
 use super::variables::Variables;
 use super::{Reply, Rules, fields, url};
+use crate::Served;
+use crate::guard::Gate;
 use crate::http::headers::Outgoing;
 use crate::http::refusal::{self, Refusal};
 use crate::http::request_body::RequestBody;
 use crate::http::route::Route;
 use crate::http::target::Failure;
-use crate::{Served, Table};
 
 /// The rules of the service that a request came to, of its route, and of the service that the route leads to.
 #[derive(Clone, Copy, Default)]
@@ -60,9 +61,9 @@ impl<'a> Chain<'a> {
         }
     }
 
-    /// Lets every guard decide. A guard may change fields with [`Outgoing::edit`], or refuse. One that waits boxes its future.
-    pub async fn guard(&self, _head: &mut Outgoing<'a>, _table: &'a Table) -> Result<(), Refusal> {
-        Ok(())
+    /// The guards that the request must pass.
+    pub fn gate(&self) -> Gate<'a> {
+        Rules::gate(self.entry, self.route, self.destination)
     }
 
     /// Answers a request that the guards have let in, or prepares it for the target.
@@ -109,6 +110,17 @@ impl<'a> Chain<'a> {
     pub fn shape_response(&self, response: &mut HeaderMap, head: &Outgoing<'_>) {
         for rules in self.all() {
             fields::edit_response(&rules.response_fields, response, head, self.route);
+        }
+        for cookie in head.owed_cookies() {
+            response.append(header::SET_COOKIE, cookie.clone());
+        }
+    }
+
+    /// How a target's response is compressed.
+    pub fn compression(&self) -> Option<&'a Compression> {
+        match self.most_specific(|rules| rules.compress.as_ref())? {
+            Compress::On(compression) => Some(compression),
+            Compress::Off => None,
         }
     }
 

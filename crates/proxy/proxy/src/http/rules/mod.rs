@@ -11,6 +11,7 @@
 //! | `rewrite`, `request_headers`  | all, one after the other    | `url`, `fields` |
 //! | `error_pages`                 | the most specific           | `page`      |
 //! | `response_headers`            | all, one after the other    | `fields`    |
+//! | `compress`                    | the most specific           | `chain`     |
 //!
 //! A request without rules has an empty chain, and runs none of this.
 
@@ -23,21 +24,25 @@ mod url;
 mod variables;
 
 use http::StatusCode;
-use quorate_service_catalog::rules::{self as written, BodyLimit, HttpsRedirect, UrlTemplate};
+use quorate_service_catalog::rules::{self as written, BodyLimit, Compress, HttpsRedirect, UrlTemplate};
 
 pub(super) use self::chain::Chain;
 use self::fields::FieldRule;
 use self::page::{ErrorPage, Page};
+use super::Route;
+use crate::guard::{Gate, Guards};
 
 /// The rules of one service or route.
 pub(crate) struct Rules {
     redirect_to_https: Option<HttpsRedirect>,
+    pub(crate) guards: Option<Guards>,
     body_max: Option<BodyLimit>,
     reply: Option<Reply>,
     rewrite: Option<UrlTemplate>,
     request_fields: Vec<FieldRule>,
     response_fields: Vec<FieldRule>,
     error_pages: Vec<ErrorPage>,
+    compress: Option<Compress>,
 }
 
 /// What stands in for a target's response.
@@ -51,7 +56,7 @@ impl Rules {
     ///
     /// # Errors
     /// When a file cannot be used. The text says what to do.
-    pub(crate) fn new(rules: &written::Rules, _previous: Option<&Self>) -> Result<Option<Box<Self>>, String> {
+    pub(crate) fn new(rules: &written::Rules, previous: Option<&Self>) -> Result<Option<Box<Self>>, String> {
         if rules.is_empty() {
             return Ok(None);
         }
@@ -65,13 +70,25 @@ impl Rules {
         };
         Ok(Some(Box::new(Self {
             redirect_to_https: rules.redirect_to_https,
+            guards: Guards::new(rules, previous.and_then(|previous| previous.guards.as_ref()))?,
             body_max: rules.body_max,
             reply,
             rewrite: rules.rewrite.as_ref().map(UrlTemplate::of_rewrite).transpose()?,
             request_fields: FieldRule::of_request(&rules.request_headers)?,
             response_fields: FieldRule::of_response(&rules.response_headers)?,
             error_pages: rules.error_pages.iter().map(ErrorPage::load).collect::<Result<_, _>>()?,
+            compress: rules.compress.clone(),
         })))
+    }
+
+    /// The guards of the service that a client came to, of its route, and of another service that the route leads to.
+    pub(crate) fn gate<'a>(
+        entry: Option<&'a Self>,
+        route: Option<&'a Route>,
+        destination: Option<&'a Self>,
+    ) -> Gate<'a> {
+        let sets = [entry, route.and_then(Route::rules), destination].map(|rules| rules?.guards.as_ref());
+        Gate { sets, skipped: route.map_or(&[], |route| &route.written.rules.skip) }
     }
 
     /// Whether the file of a page has changed since it was read. It reads files, so it may block.
