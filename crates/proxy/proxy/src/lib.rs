@@ -9,7 +9,7 @@
 //! command
 //! reload
 //! (server table transport http  # one unit: a worker of `server` runs the others, and they use that worker's state
-//!  health dns admin access_log)
+//!  health dns admin access_log fuzz)
 //! backend guard
 //! error events failures
 //! ```
@@ -22,6 +22,7 @@ mod dns;
 mod error;
 pub mod events;
 mod failures;
+pub mod fuzz;
 mod guard;
 mod health;
 mod http;

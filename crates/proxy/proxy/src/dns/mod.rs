@@ -4,6 +4,7 @@
 //! asks another server.
 
 mod answer;
+pub(crate) mod fuzz;
 mod query;
 mod zone;
 

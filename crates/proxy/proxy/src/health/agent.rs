@@ -117,6 +117,19 @@ impl State {
     }
 }
 
+/// For fuzzing: what a line announces. It does not depend on case, a comment, an unknown word, or being said twice.
+pub(crate) fn fuzz(line: &str) -> Announcement {
+    let after = |lines: &[&str]| {
+        let mut state = State::default();
+        lines.iter().for_each(|line| state.apply(line));
+        state
+    };
+    let (state, restated) = (after(&[line]), format!("later {}#down 7%", line.to_ascii_uppercase()));
+    assert_eq!([after(&[line, line]), after(&[&restated])], [state; 2]);
+    assert_ne!(state.limit, Some(0), "`maxconn:0` means no limit");
+    state.announcement()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

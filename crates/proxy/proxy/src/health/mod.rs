@@ -19,6 +19,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 
+pub(crate) use self::agent::fuzz as fuzz_agent_line;
 use crate::backend::{Announcement, Announcer, LiveTarget, Name, TargetId};
 use crate::transport::Dialer;
 use crate::{Served, Table};

@@ -29,6 +29,7 @@ mod edits;
 mod feed;
 mod forward;
 mod frames;
+pub(crate) mod fuzz;
 mod headers;
 mod http1;
 mod http2;

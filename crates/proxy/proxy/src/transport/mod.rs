@@ -18,6 +18,6 @@ pub mod udp;
 pub use accept::{Acceptor, accept, log_refusal};
 pub(crate) use datagram::{DATAGRAM_BYTES_MAX, DatagramListener, Path};
 pub use dial::Dialer;
-pub(crate) use proxy_protocol::Origin;
+pub(crate) use proxy_protocol::{Origin, fuzz as fuzz_proxy_header};
 pub use quorate_tls::Stream;
 pub use relay::{Relayed, relay};

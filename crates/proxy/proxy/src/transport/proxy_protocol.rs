@@ -151,6 +151,23 @@ fn in_one_family((source, destination): Addresses) -> Addresses {
     (convert(source), convert(destination))
 }
 
+/// For fuzzing: a header ends at the same byte however it arrives, and its addresses can be passed on. True if it has some.
+pub(crate) fn fuzz(bytes: &[u8]) -> bool {
+    let Some((cut, verdict)) = (0..=bytes.len()).find_map(|cut| Some((cut, parse(&bytes[..cut]).transpose()?))) else {
+        return false;
+    };
+    assert_eq!(parse(bytes).transpose(), Some(verdict), "later bytes change the verdict");
+    let Ok(Header { len, addresses }) = verdict else { return false };
+    assert_eq!(len, cut, "`read` would have taken bytes behind the header");
+    let Some((peer, local)) = addresses else { return false };
+    for version in [ProxyProtocol::V1, ProxyProtocol::V2] {
+        let written = header(version, Some(Origin { peer, local, server_name: None }), (local, peer));
+        let written = written.expect("it is short");
+        assert_eq!(parse(&written), Ok(Some(Header { len: written.len(), addresses })), "it is not read back");
+    }
+    true
+}
+
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;

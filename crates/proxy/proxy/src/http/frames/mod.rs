@@ -4,6 +4,7 @@
 //! Rejected: a fork of h2, which we would have to keep up with its security fixes.
 
 mod editor;
+pub(super) mod fuzz;
 mod huffman;
 mod paths;
 mod scanner;

@@ -11,6 +11,7 @@
 
 mod connection;
 mod decode;
+pub(super) mod fuzz;
 mod http1;
 mod http2;
 mod keep_alive;
