@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import os
 import socket
@@ -15,7 +16,7 @@ import pytest
 from rig import HOST, free_port
 from rig.pki import Authority
 
-from .harness import PATIENCE_S, Origin, Proxy, Response, service
+from .harness import PATIENCE_S, Nginx, Origin, Proxy, Response, fetch, service
 from .http2_roles import Client
 from .http2_wire import DATA, END_HEADERS, GOAWAY, HEADERS, INITIAL_WINDOW, MAX_FRAME, WHOLE, block, frame, word
 from .stage import GET, OK, Http2, Peer, RawTarget, Stage, fields
@@ -180,6 +181,16 @@ def test_an_upload_that_meets_goaway_is_sent_again_with_its_trailers(stage, size
         assert seen.ended and seen.body == body and seen.blocks[1] == [("sum", "1")]
         target.send(frame(GOAWAY, 0, 0, word(0) + word(0)) if is_refused else frame(HEADERS, WHOLE, 1, block([(":status", "204")])))
     assert client.status() == 204
+
+
+def test_no_post_fails_at_an_nginx_that_takes_fewer_requests_on_a_connection_than_arrive_at_once(binary):
+    port, target = free_port(), free_port()
+    with Origin() as origin, Nginx(f"server {{ listen {HOST}:{target} http2; keepalive_requests 3; location / {{ proxy_pass http://{origin.address}; }} }}"):
+        with Proxy(binary, service("web", port, [f"{HOST}:{target}"], HTTP2 + "retries = 0"), "--threads", 1):
+            with concurrent.futures.ThreadPoolExecutor(16) as clients:
+                statuses = clients.map(lambda number: fetch(port, f"/{number}", "POST", body=bytes([10, 10, 200_000][number % 3])).status, range(96))
+            assert set(statuses) == {200}
+        assert sorted(int(request.path[1:]) for request in origin.requests) == list(range(96))
 
 
 @pytest.mark.parametrize("announcement, pause_s", [(b"", 0.6), (b"Keep-Alive: max=9, Timeout=0\r\n", 0)])

@@ -234,7 +234,11 @@ fn on_failure(failure: Failure, reservation: &mut Reservation, body: &RequestBod
 async fn exchange(attempt: &Attempt<'_>) -> Result<(response::Parts, Box<dyn Exchange>), Failure> {
     let mut stale_count = 0;
     loop {
-        let reuse = if stale_count == 0 { Reuse::Allowed } else { Reuse::Never };
+        let reuse = match stale_count {
+            0 => Reuse::Allowed,
+            1 => Reuse::OnlyHttp2,
+            _ => Reuse::Never,
+        };
         attempt.trail.enter(Stage::Connect);
         let started = target::start(attempt, reuse).await;
         attempt.trail.enter(Stage::FirstByte);

@@ -19,7 +19,7 @@ use http_body::Frame;
 
 use super::connection::{Connection, Need};
 use super::pool::Slot;
-use super::{Attempt, Exchange as _, Failure};
+use super::{Attempt, Exchange as _, Failure, Reuse};
 use crate::http::inbox::Inbox;
 use crate::http::pipe::{Broken, Pipe, Source};
 use crate::http::request_body::RequestBody;
@@ -46,17 +46,18 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    pub(super) async fn start(attempt: &Attempt<'_>, slot: &Slot) -> Result<Box<Self>, Failure> {
+    pub(super) async fn start(attempt: &Attempt<'_>, slot: &Slot, reuse: Reuse) -> Result<Box<Self>, Failure> {
         let request = translate(attempt).ok_or(Failure::Untranslatable)?;
         let timeouts = &attempt.served.service.timeouts;
         let need = need_of(&request, attempt.body);
-        let (connection, is_reused) = match slot.share(need) {
-            Some(connection) => (connection, true),
+        let shared = if reuse == Reuse::Never { None } else { slot.share(need) };
+        let connection = match shared {
+            Some(connection) => connection,
             None => {
-                let opening = Box::pin(slot.share_or_open(need, Connection::open(attempt)));
+                let opening = Box::pin(slot.share_or_open(need, reuse, Connection::open(attempt)));
                 let late =
                     |_| attempt.trail.unreachable("no connection of HTTP/2 in time (timeouts.connect)".to_owned());
-                (tokio::time::timeout(timeouts.connect, opening).await.map_err(late)??, false)
+                tokio::time::timeout(timeouts.connect, opening).await.map_err(late)??
             }
         };
         let sent = connection.sender.clone().send_request(request, attempt.body.is_empty());
@@ -68,7 +69,7 @@ impl Exchange {
         attempt.body.keep_up_to(kept::LONG_BYTES_MAX);
         Ok(Box::new(Self {
             connection,
-            is_reused,
+            is_reused: response.stream_id().as_u32() > 1,
             response_head_timeout: timeouts.response_head,
             body_timeout: timeouts.body,
             timer: Timer::default(),

@@ -38,7 +38,7 @@ use crate::transport::{Origin, Stream};
 
 /// One request to one target, and its response, whose body it is the source of.
 pub(super) trait Exchange: Source {
-    /// Whether the connection was open before. If such a one fails, the target may just have closed it as idle.
+    /// Whether the connection has carried another request. If such a one fails, the target may just have closed it as idle or used up.
     fn is_reused(&self) -> bool;
 
     /// The head of the final response, without the fields that describe the connection.
@@ -98,12 +98,14 @@ impl Failure {
     }
 }
 
-/// Whether an HTTP/1 exchange may use a connection that has been used before.
+/// Whether an exchange may use a connection that has been used before.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reuse {
     Allowed,
     /// Only one that the target is sure to keep: the request cannot be sent again if it meets the close.
     IfSure,
+    /// After a failure: other idle HTTP/1 connections are as old, but all that one GOAWAY has refused can share the next connection.
+    OnlyHttp2,
     Never,
 }
 
@@ -136,7 +138,7 @@ pub(super) async fn start(attempt: &Attempt<'_>, reuse: Reuse) -> Result<Box<dyn
     let slot = attempt.session.slot(attempt.target, &attempt.served.dialer, attempt.head);
     let exchange: Box<dyn Exchange> = match attempt.served.service.target_protocol {
         TargetProtocol::Http1 => http1::Exchange::start(attempt, slot, reuse).await?,
-        TargetProtocol::Http2 => Box::pin(http2::Exchange::start(attempt, &slot)).await?,
+        TargetProtocol::Http2 => Box::pin(http2::Exchange::start(attempt, &slot, reuse)).await?,
     };
     Ok(match attempt.target.downfall() {
         Some(downfall) => Box::new(watched::Watched { exchange, downfall }),

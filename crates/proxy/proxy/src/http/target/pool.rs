@@ -102,7 +102,7 @@ async fn sweep(pool: Weak<Pool>) {
 impl Slot {
     /// An idle HTTP/1 connection that is not known to be closed.
     pub(super) fn take(&self, reuse: Reuse) -> Option<(Box<Link>, Rest)> {
-        if reuse == Reuse::Never {
+        if matches!(reuse, Reuse::OnlyHttp2 | Reuse::Never) {
             return None;
         }
         let mut idle = self.idle.borrow_mut();
@@ -150,10 +150,11 @@ impl Slot {
     pub(super) async fn share_or_open(
         &self,
         need: Need,
+        reuse: Reuse,
         open: impl Future<Output = Result<Connection, Failure>>,
     ) -> Result<Rc<Connection>, Failure> {
-        let _turn = if need == Need::Solitude { None } else { Some(self.opening.lock().await) };
-        if let Some(connection) = self.share(need) {
+        let turn = if need == Need::Solitude || reuse == Reuse::Never { None } else { Some(self.opening.lock().await) };
+        if let Some(connection) = turn.as_ref().and_then(|_| self.share(need)) {
             return Ok(connection);
         }
         let connection = Rc::new(open.await?);
