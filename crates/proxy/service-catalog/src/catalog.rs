@@ -59,7 +59,8 @@ impl Catalog {
                 }
                 users.push((address, name));
             }
-            let wrong_route = service.routes.iter().find_map(|route| self.check_destination(route.to.as_ref()?).err());
+            let wrong_route =
+                service.routes.iter().find_map(|route| self.check_destination(service, route.to.as_ref()?).err());
             problems.extend(wrong_route.map(|why| Problem::new(name, "routes", why)));
             let wrong_judge = service.judges().find_map(|judge| self.check_judge(judge).err());
             problems.extend(wrong_judge.map(|why| Problem::new(name, "rules", format!("forward_auth: {why}"))));
@@ -75,8 +76,9 @@ impl Catalog {
         }
     }
 
-    fn check_destination(&self, name: &str) -> Result<(), String> {
+    fn check_destination(&self, entry: &Service, name: &str) -> Result<(), String> {
         match self.services.get(name) {
+            Some(service) if entry.protocol == Protocol::Tcp => service.check_as_sni_destination(name),
             Some(service) if service.protocol.is_http() => Ok(()),
             Some(service) => Err(format!("{name} is a {} service: route to an HTTP service", service.protocol)),
             None => Err(format!("there is no service {name}: add it, or remove the route")),

@@ -19,6 +19,7 @@ mod route;
 pub mod rules;
 mod service;
 mod settings;
+mod sni;
 pub mod stored;
 mod target;
 mod text;

@@ -117,7 +117,12 @@ impl Service {
             ("", check_name(name)),
             ("listen", self.check_listen()),
             ("tls", self.tls.as_ref().map_or(Ok(()), Tls::check)),
-            ("routes", at_most(self.routes.len(), ROUTES_MAX).and_then(|()| Route::check_all(&self.routes))),
+            (
+                "routes",
+                at_most(self.routes.len(), ROUTES_MAX)
+                    .and_then(|()| Route::check_all(&self.routes))
+                    .and_then(|()| self.check_sni_routes()),
+            ),
             ("rules", self.rules.check(Matched::default()).and_then(|()| self.check_skips())),
             ("targets", self.check_targets()),
             ("hash_by", refuse(self.hash_by.is_some() && self.policy != Policy::Hash, "it needs policy = \"hash\"")),
@@ -212,7 +217,7 @@ impl Service {
         let (is_layer_4, is_udp) = (!self.protocol.is_http(), self.protocol == Protocol::Udp);
         let reads_requests = |key: &Option<Key>| key.as_ref().is_some_and(|key| *key != Key::Client);
         let keys = [
-            ("routes", is_layer_4 && !self.routes.is_empty()),
+            ("routes", is_udp && !self.routes.is_empty()),
             ("rules", is_layer_4 && self.rules.needs_http()),
             ("hash_by", is_layer_4 && reads_requests(&self.hash_by)),
             ("sticky", is_layer_4 && reads_requests(&self.sticky)),

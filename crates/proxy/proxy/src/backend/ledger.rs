@@ -63,9 +63,11 @@ impl Ledger {
                     && &*target.group == wanted.group()
                     && target.endpoint.is_same_as(&member.endpoint)
             };
+            let predecessor =
+                previous.get(slot.index()).and_then(|account| Some(Arc::clone(&account.as_ref()?.target)));
             let account = previous.get_mut(slot.index()).and_then(|account| account.take_if(is_same));
             let mut account = account.unwrap_or_else(|| Account {
-                target: Arc::new(LiveTarget::new(member, slot, backend.clone())),
+                target: Arc::new(LiveTarget::new(member, slot, predecessor.as_deref(), backend.clone())),
                 has_share: true,
                 is_backup: false,
                 counts: Counts::default(),

@@ -57,7 +57,8 @@ impl Downfall {
 }
 
 impl LiveTarget {
-    pub(super) fn new(member: &Member<'_>, slot: Slot, backend: Weak<Backend>) -> Self {
+    /// `predecessor` is the same target in another group. Its connections still end when this one is marked down.
+    pub(super) fn new(member: &Member<'_>, slot: Slot, predecessor: Option<&Self>, backend: Weak<Backend>) -> Self {
         static SERIALS: AtomicU64 = AtomicU64::new(0);
         Self {
             id: TargetId(SERIALS.fetch_add(1, Ordering::Relaxed)),
@@ -70,7 +71,7 @@ impl LiveTarget {
             weight: AtomicU32::default(),
             health_port: AtomicU16::default(),
             closes_on_down: AtomicBool::default(),
-            on_down: Arc::default(),
+            on_down: predecessor.map_or_else(Arc::default, |target| Arc::clone(&target.on_down)),
             is_removed: AtomicBool::new(false),
             backend,
         }

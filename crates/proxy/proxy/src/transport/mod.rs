@@ -12,6 +12,7 @@ mod datagram;
 mod dial;
 mod proxy_protocol;
 mod relay;
+mod sni;
 pub mod tcp;
 pub mod udp;
 
