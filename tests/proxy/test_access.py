@@ -16,7 +16,7 @@ from rig import HOST, free_port
 
 from .harness import PATIENCE_S, Origin, Proxy, Response, fetch, service, until
 from .layer4 import TcpServer, UdpEcho, ask, connect, echo, exchange, logged
-from .stage import Http2, Peer
+from .stage import Http2, Peer, Stage
 
 #: Of the password `secret`, from `htpasswd` with -m, -B, -s, -2, -5, and -B -C 10.
 HASHES = {
@@ -200,6 +200,13 @@ def test_every_format_of_htpasswd_works_and_the_file_is_followed(site, folder):
     file.unlink()
     until("nobody passes", lambda: site.login("jörg") == 401)
     assert "hunter2" not in site.proxy.said()
+
+
+def test_a_client_cannot_name_a_user_in_its_trailers(site):
+    stage = Stage(site, site.binary, f'rules.basic_auth = {{ users = {{ ann = "{HASHES["sha1"]}" }}, user_header = "X-User" }}')
+    head = f"POST / HTTP/1.1\r\nHost: a\r\nAuthorization: {basic('ann', 'secret')}\r\nTransfer-Encoding: chunked\r\n\r\n"
+    _, target = stage.begin(head.encode() + b"1\r\na\r\n0\r\nX-User: root\r\n\r\n")
+    assert target.read() == b"1\r\na\r\n0\r\n\r\n"
 
 
 def test_wrong_passwords_hold_up_neither_other_requests_nor_other_clients(site):

@@ -149,16 +149,17 @@ def test_trailers_follow_the_compressed_body(stage):
 
 
 def test_open_streams_cannot_take_all_memory_and_give_it_back(stage):
-    def begin(head):
-        client, target = stage.begin(GET % b"br")
+    def begin(head, accepted=b"br"):
+        client, target = stage.begin(GET % accepted)
         target.send(head)
         return client, target, fields(client.read()).get("content-encoding")
 
-    streams = [begin(STREAM) for _ in range(43)]
-    assert [encoding for _, _, encoding in streams] == ["br"] * 42 + [None]
+    streams = [begin(STREAM) for _ in range(17)]
+    assert [encoding for _, _, encoding in streams] == ["br"] * 16 + [None]
+    assert begin(STREAM, b"br, gzip")[2] == "gzip"
     assert begin(b"HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: 5000\r\n\r\n")[2] == "br"
     assert b"quorate_proxy_compressions_skipped_total 1\n" in fetch(stage.admin, "/metrics").body
-    for client, target, _ in streams[:2]:
+    for client, target, _ in streams[:3]:
         target.send(chunk(b"") + b"not to be used again")
         client.read(b"\r\n0\r\n\r\n")
     assert begin(STREAM)[2] == "br"

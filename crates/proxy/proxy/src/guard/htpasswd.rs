@@ -87,6 +87,9 @@ pub(super) struct File {
 impl File {
     pub fn open(path: &Path) -> Result<(Self, Users), String> {
         let content = read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        if content.trim_ascii().is_empty() {
+            warn!("{} is empty, so no password is accepted", path.display());
+        }
         let stamp = Some(xxh3_64(&content));
         match Users::parse(&content) {
             (users, None) => {

@@ -105,7 +105,7 @@ async fn admit<'a>(
     let served = choose_service(table, entry, chain, head)?;
     if !chain.is_empty() {
         chain.require_https(head)?;
-        access::pass(chain.gate(), head, table, &entry.denials).await?;
+        access::pass(chain.gate(), head, body, table, &entry.denials).await?;
         chain.shape_request(head, body)?;
     }
     served.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "no route matches"))

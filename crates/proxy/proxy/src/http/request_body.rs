@@ -33,6 +33,7 @@ struct Upload {
     kept: Option<Kept>,
     received_bytes: u64,
     bytes_max: u64,
+    drops_trailers: bool,
     is_wanted: bool,
     is_complete: bool,
     /// For how long the current exchange has waited for the client, and since when it waits now.
@@ -70,6 +71,7 @@ impl RequestBody {
             kept: Some(Kept::new()),
             received_bytes: 0,
             bytes_max: u64::MAX,
+            drops_trailers: false,
             is_wanted: false,
             is_complete: false,
             waited: Duration::ZERO,
@@ -85,6 +87,13 @@ impl RequestBody {
     /// The length in bytes, if the client has declared it.
     pub fn length(&self) -> Option<u64> {
         self.0.as_ref().map_or(Some(0), |upload| upload.borrow().length)
+    }
+
+    /// Passes on no trailers.
+    pub fn drop_trailers(&self) {
+        if let Some(upload) = &self.0 {
+            upload.borrow_mut().drops_trailers = true;
+        }
     }
 
     /// Lets the body fail once it is larger than `bytes_max`. False if it is known to be.
@@ -211,6 +220,7 @@ impl Upload {
             }
             headers::clean_trailers(trailers);
         }
+        frame.take_if(|frame| self.drops_trailers && frame.is_trailers());
         self.kept.take_if(|kept| frame.as_ref().is_some_and(|frame| !kept.push(frame)));
         Poll::Ready(frame.map(Ok))
     }

@@ -14,6 +14,7 @@ use quorate_service_catalog::rules::Guard;
 use super::edits::Editor;
 use super::headers::{self, Outgoing};
 use super::refusal::Refusal;
+use super::request_body::RequestBody;
 use super::route::without_port;
 use crate::Table;
 use crate::guard::{Counted, Denial, Denials, Gate};
@@ -22,6 +23,7 @@ use crate::guard::{Counted, Denial, Denials, Gate};
 pub(super) async fn pass<'a>(
     gate: Gate<'a>,
     head: &mut Outgoing<'a>,
+    body: &RequestBody,
     table: &Table,
     denials: &Denials,
 ) -> Result<(), Refusal> {
@@ -34,6 +36,8 @@ pub(super) async fn pass<'a>(
     gate.count(client, counted).map_err(|denial| refuse(denial, denials))?;
     for name in gate.vouched() {
         head.edit().remove(name, Editor::Guard);
+        // Some targets merge trailers into the head.
+        body.drop_trailers();
     }
     if gate.basic_auths().next().is_some() || gate.judges().next().is_some() {
         Box::pin(authenticate(gate, head, table, denials)).await?;

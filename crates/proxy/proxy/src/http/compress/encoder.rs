@@ -24,10 +24,9 @@ static MEMORY_BYTES: AtomicUsize = AtomicUsize::new(0);
 /// How long a response is expected to last.
 #[derive(Clone, Copy)]
 pub(super) enum Life {
-    /// It has so many bytes.
-    Declared(u64),
-    /// It may be a stream that stays open for hours. Such responses leave half of the memory to the others.
-    Open,
+    Short,
+    /// It is a stream of events, which may stay open for hours.
+    Long,
 }
 
 /// Compresses one body.
@@ -44,9 +43,8 @@ enum Writer {
 
 impl Encoder {
     /// None if the encoders have used up their memory.
-    pub fn new(encoding: Encoding, life: Life) -> Option<Self> {
+    pub fn new(encoding: Encoding, length: Option<u64>, life: Life) -> Option<Self> {
         let share = Share::take(encoding, life)?;
-        let length = if let Life::Declared(length) = life { Some(length) } else { None };
         let writer = match encoding {
             Encoding::Gzip => {
                 Writer::Gzip(Box::new(flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(GZIP_LEVEL))))
@@ -100,12 +98,13 @@ struct Share(usize);
 
 impl Share {
     fn take(encoding: Encoding, life: Life) -> Option<Self> {
-        let bytes = match encoding {
-            Encoding::Gzip => 512 << 10,
-            Encoding::Zstd => 2 << 20,
-            Encoding::Brotli => 3 << 20,
+        // The large encoders leave room for many small ones, and streams of events leave room for pages.
+        let (bytes, limit) = match encoding {
+            Encoding::Gzip => (512 << 10, MEMORY_BYTES_MAX),
+            Encoding::Zstd => (2 << 20, MEMORY_BYTES_MAX / 2),
+            Encoding::Brotli => (4 << 20, MEMORY_BYTES_MAX / 2),
         };
-        let limit = if matches!(life, Life::Open) { MEMORY_BYTES_MAX / 2 } else { MEMORY_BYTES_MAX };
+        let limit = if matches!(life, Life::Long) { limit / 2 } else { limit };
         MEMORY_BYTES.fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|used| *used <= limit)).ok()?;
         Some(Self(bytes))
     }

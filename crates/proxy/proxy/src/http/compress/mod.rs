@@ -65,11 +65,12 @@ pub(super) fn apply(
     if exchange.is_at_end() || !may_transform(request) {
         return exchange;
     }
-    let life = length.map_or(Life::Open, Life::Declared);
-    let Some(encoding) = negotiate(settings.encodings.as_deref().unwrap_or(Encoding::ALL), &request.headers) else {
-        return exchange;
-    };
-    let Some(encoder) = Encoder::new(encoding, life) else {
+    let offered = settings.encodings.as_deref().unwrap_or(Encoding::ALL);
+    let Some(best) = negotiate(offered, &request.headers) else { return exchange };
+    let life = if is_type("text/event-stream", media_type(fields)) { Life::Long } else { Life::Short };
+    let start = |encoding| Some((encoding, Encoder::new(encoding, length, life)?));
+    let smallest = || negotiate(&[Encoding::Gzip], &request.headers).filter(|gzip| offered.contains(gzip));
+    let Some((encoding, encoder)) = start(best).or_else(|| start(smallest()?)) else {
         counters.compressions_skipped.fetch_add(1, Relaxed);
         return exchange;
     };
@@ -84,18 +85,23 @@ pub(super) fn apply(
 }
 
 fn is_compressible(settings: &Compression, status: StatusCode, fields: &HeaderMap) -> bool {
-    let Some(content_type) = fields.get(header::CONTENT_TYPE) else { return false };
-    let media_type = content_type.as_bytes().split(|&byte| byte == b';').next().unwrap_or_default().trim_ascii();
+    let media_type = media_type(fields);
     let is_listed = match &settings.types {
         Some(patterns) => patterns.iter().any(|pattern| is_type(pattern, media_type)),
         None => DEFAULT_TYPES.iter().any(|pattern| is_type(pattern, media_type)),
     };
     is_listed
+        && !media_type.is_empty()
         && !is_type("application/grpc*", media_type)
         && !matches!(status.as_u16(), ..200 | 204..=206)
         && !fields.contains_key(header::CONTENT_RANGE)
         && tokens(fields, header::CONTENT_ENCODING).all(|coding| coding.eq_ignore_ascii_case(b"identity"))
         && !has_token(fields, header::CACHE_CONTROL, b"no-transform")
+}
+
+fn media_type(fields: &HeaderMap) -> &[u8] {
+    let content_type = fields.get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+    content_type.split(|&byte| byte == b';').next().unwrap_or_default().trim_ascii()
 }
 
 fn is_type(pattern: &str, media_type: &[u8]) -> bool {
