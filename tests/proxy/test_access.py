@@ -12,11 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import h2.events
 import pytest
-from rig import HOST, free_port
+from rig import HOST, Cluster, free_port
 
 from .harness import PATIENCE_S, Origin, Proxy, Response, fetch, service, until
 from .layer4 import TcpServer, UdpEcho, ask, connect, echo, exchange, logged
 from .stage import Http2, Peer, Stage
+from .test_services import Operator
 
 #: Of the password `secret`, from `htpasswd` with -m, -B, -s, -2, -5, and -B -C 10.
 HASHES = {
@@ -302,6 +303,20 @@ def test_a_stranger_is_sent_to_sign_in_and_an_open_path_takes_no_claims(site):
 
 
 # -- settings -------------------------------------------------------------------------------------------------------------
+
+
+def test_guards_work_in_a_cluster_which_keeps_the_judge(binary, folder):
+    with Operator(Cluster(binary, folder, 1).up()) as operator:
+        auth, port = operator.enter_context(Origin(answer=judge)), operator.web(Origin())
+        operator.refuses("service update web --set rules.forward_auth.service=auth", "there is no service auth")
+        operator.do(f"service create auth --to {auth.address}")
+        settings = ["rules.forward_auth.service=auth", 'rules.rate_limit={rate="2/h"}', "rules.compress=true"]
+        operator.do("service update web", *(f"--set={setting}" for setting in settings))
+        assert operator.api("DELETE /v1/services/auth")[0] // 100 == 4
+        operator.proxy().wait_for_port(port)
+        assert [fetch(port, headers={"Cookie": f"session={name}"}).status for name in ("ann", "bob", "ann")] == [200, 401, 429]
+        operator.do("service update web --unset rules.rate_limit")
+        until("the limit is gone", lambda: fetch(port).status == 401)
 
 
 def test_a_guard_that_cannot_work_is_refused_with_advice(binary, folder):
