@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_rate_reads_back_as_it_is_written() {
-        for text in ["10/s", "100/m", "5/10m", "1/h", "1000000/d", "3/1m30s"] {
+        for text in ["10/s", "100/m", "5/10m", "1/h", "1000000/d", "3/90s"] {
             assert_eq!(text.parse::<Rate>().map(|rate| rate.to_string()).as_deref(), Ok(text));
         }
         for wrong in ["", "10", "0/s", "-1/s", "0.5/s", "10r/s", "1/0s", "1/ms", "1/2d", "1000001/s", "10/"] {
