@@ -31,7 +31,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure() -> None:
     # The user's own cluster and credentials must not reach a test.
     for variable in list(os.environ):
-        if variable.startswith(("AWS_", "ETCD", "QUORATE_")):
+        if variable.startswith(("AWS_", "ETCD", "QUORATE_", "STATE_DIRECTORY")):
             del os.environ[variable]
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -144,10 +144,13 @@ def workspace() -> Iterator[Path]:
     folder = Path(tempfile.mkdtemp(prefix="quorate-"))
     folder.chmod(0o755)  # nginx and PostgreSQL give up root
     folders.append(folder)
+    os.environ["XDG_STATE_HOME"] = str(folder / "state")  # where proxies store their services
     try:
         yield folder
     finally:
         folders.remove(folder)
+        if folders:
+            os.environ["XDG_STATE_HOME"] = str(folders[-1] / "state")
         while len(processes) > earlier_processes:
             processes.pop().kill()
         while len(ports.claims) > earlier_claims:

@@ -10,17 +10,20 @@ use futures_util::future::LocalBoxFuture;
 use quorate_cluster_client::{Cluster, EventSender, Lease};
 use quorate_events::{self as events, Backlog, Kind, Notice, Source};
 use quorate_meter::host;
-use quorate_proxy::Proxy;
-use quorate_service_catalog::stored::{PROXIES_PREFIX, RunningProxy};
+use quorate_proxy::{Following, Proxy};
+use quorate_service_catalog::stored::{PROXIES_PREFIX, RunningProxy, SERVICES_PREFIX};
 use quorate_service_catalog::{ListenAddress, Problem, ProxySettings};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::follow::{ServiceFollower, View};
+use crate::follow::{Origin, ServiceFollower, View};
+use crate::last_known::LastKnown;
 
 /// How long a proxy that has died stays in the list of proxies.
 const LEASE_TTL: Duration = Duration::from_secs(10);
+/// How long a proxy that has stored services waits for the cluster before it serves them.
+const FIRST_ANSWER_WITHIN: Duration = Duration::from_millis(500);
 /// Changes that come within this time are put into force together.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a service with a problem is tried again, since a port may have become free or a file may have arrived.
@@ -45,23 +48,53 @@ impl Daemon {
     pub fn run(mut self) -> LocalBoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             self.settings.admin.get_or_insert(ListenAddress { ip: Some(Ipv4Addr::LOCALHOST.into()), port: 0 });
-            let (follower, views) = ServiceFollower::start(&self.cluster).await?;
-            let proxy = Proxy::start(self.settings.clone()).await?;
-            let backlog = quorate_proxy::events::backlog();
-            let source = Source { daemon: events::Daemon::Proxy, name: name(&proxy) };
-            let sender = EventSender::new(&self.cluster, source, backlog.clone());
-            let updater =
-                Updater { proxy: &proxy, views, problems: BTreeSet::new(), refused: BTreeMap::new(), backlog };
-            let outcome = tokio::select! {
-                outcome = self.serve(follower, updater) => outcome,
-                never = sender.run() => match never {},
-            };
-            sender.flush().await;
-            outcome
+            let file = LastKnown::open(&self.settings, &self.cluster)?;
+            let (follower, views) = ServiceFollower::new(&self.cluster, file.as_ref().and_then(LastKnown::read));
+            tokio::select! {
+                outcome = self.start(views, file) => outcome,
+                never = follower.run() => match never {},
+            }
         })
     }
 
-    async fn serve(&self, follower: ServiceFollower, mut updater: Updater<'_>) -> anyhow::Result<()> {
+    async fn start(&self, mut views: watch::Receiver<View>, file: Option<LastKnown>) -> anyhow::Result<()> {
+        let is_stored = views.borrow().origin == Origin::Stored;
+        if is_stored {
+            timeout(FIRST_ANSWER_WITHIN, until_answered(&mut views, Duration::MAX)).await.unwrap_or(Ok(()))?;
+        } else {
+            until_answered(&mut views, self.cluster.timeout()).await?;
+        }
+        let proxy = Proxy::start(self.settings.clone()).await?;
+        // The running proxy may know more than it could store.
+        if is_stored && proxy.is_successor().await {
+            let answered = until_answered(&mut views, self.cluster.timeout()).await;
+            answered.context("cannot take over, so the running proxy goes on")?;
+        }
+        let backlog = quorate_proxy::events::backlog();
+        let source = Source { daemon: events::Daemon::Proxy, name: name(&proxy) };
+        let sender = EventSender::new(&self.cluster, source, backlog.clone());
+        let updater = Updater {
+            proxy: &proxy,
+            views: views.clone(),
+            problems: BTreeSet::new(),
+            refused: BTreeMap::new(),
+            is_from_state: false,
+            backlog,
+        };
+        let stored = async {
+            let Some(file) = &file else { return std::future::pending().await };
+            file.keep(views.clone(), proxy.counters()).await
+        };
+        let outcome = tokio::select! {
+            outcome = self.serve(updater) => outcome,
+            never = sender.run() => match never {},
+            never = stored => match never {},
+        };
+        sender.flush().await;
+        outcome
+    }
+
+    async fn serve(&self, mut updater: Updater<'_>) -> anyhow::Result<()> {
         let proxy = updater.proxy;
         updater.check_takeover().await?;
         updater.apply().await;
@@ -76,7 +109,6 @@ impl Daemon {
         let mut lease = Lease::new(&self.cluster, LEASE_TTL);
         tokio::select! {
             () = proxy.clone().until_drained() => {}
-            never = follower.run() => match never {},
             never = updater.run() => match never {},
             never = self.stay_registered(proxy, &mut lease) => match never {},
         }
@@ -111,6 +143,22 @@ impl Daemon {
     }
 }
 
+/// Waits until the cluster has listed the services. Fails if it refuses that, or at a failure after `patience`.
+async fn until_answered(views: &mut watch::Receiver<View>, patience: Duration) -> anyhow::Result<()> {
+    let is_answered = |view: &View| view.origin == Origin::Cluster || view.is_refused;
+    let _ = timeout(patience, views.wait_for(is_answered)).await;
+    // A long list may still be arriving.
+    let view = views.wait_for(|view| is_answered(view) || view.outage.is_some()).await?;
+    match &view.outage {
+        _ if view.origin == Origin::Cluster => Ok(()),
+        Some(why) if view.is_refused => bail!("cannot read the keys with the prefix {SERVICES_PREFIX}: {why}"),
+        why => bail!(
+            "cannot read the services: {}. Without a cluster, say --to or --config",
+            why.as_deref().unwrap_or_default()
+        ),
+    }
+}
+
 /// Processes in containers may have the same host name and process id.
 fn name(proxy: &Proxy) -> String {
     format!("{}-{}", host(), proxy.admin().instance)
@@ -124,6 +172,8 @@ struct Updater<'a> {
     problems: BTreeSet<String>,
     /// The first problem of each service that has one.
     refused: BTreeMap<String, Problem>,
+    /// Whether the services in force come from the state folder.
+    is_from_state: bool,
     backlog: Backlog,
 }
 
@@ -150,11 +200,13 @@ impl Updater<'_> {
 
     /// Gives the newest view to the proxy, and logs the problems that are new.
     async fn apply(&mut self) {
-        let ((catalog, unreadable), outage) = {
+        let ((catalog, unreadable), outage, is_from_state) = {
             let view = self.views.borrow_and_update();
-            (view.mirror.catalog(), view.outage.clone())
+            (view.mirror.catalog(), outage_of(&view), view.origin == Origin::Stored)
         };
-        let outage = outage.map(|why| format!("it has lost the cluster, and serves what it read last: {why}"));
+        if std::mem::replace(&mut self.is_from_state, is_from_state) && !is_from_state {
+            tracing::info!("the cluster has answered, and its services replace the stored ones");
+        }
         let refused = self.proxy.apply(catalog).await;
         let mut problems: BTreeSet<_> = unreadable.iter().chain(&refused).map(Problem::to_string).collect();
         problems.extend(outage.clone());
@@ -163,7 +215,7 @@ impl Updater<'_> {
         }
         self.problems = problems;
         self.record_refusals(unreadable.iter().chain(&refused));
-        self.proxy.admin().on_cluster(unreadable, outage);
+        self.proxy.admin().on_cluster(Following { unreadable, outage, is_from_state });
     }
 
     fn record_refusals<'p>(&mut self, problems: impl Iterator<Item = &'p Problem>) {
@@ -184,6 +236,16 @@ impl Updater<'_> {
             add(Kind::ServiceAccepted, service, "is in force", "its problem is gone");
         }
         self.refused = refused;
+    }
+}
+
+/// Why the services of a view may be out of date.
+fn outage_of(view: &View) -> Option<String> {
+    let stored = "the cluster has not answered since the start, so it serves the stored services that it knew last";
+    match (view.origin, &view.outage) {
+        (Origin::Stored, None) => Some(stored.to_owned()),
+        (Origin::Stored, Some(why)) => Some(format!("{stored}: {why}")),
+        (_, why) => Some(format!("it has lost the cluster, and serves what it read last: {}", why.as_ref()?)),
     }
 }
 

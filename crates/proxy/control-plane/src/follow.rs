@@ -2,12 +2,10 @@
 
 use std::convert::Infallible;
 
-use anyhow::bail;
 use quorate_cluster_client::{Cluster, Error, Follower, Update};
 use quorate_etcd_messages::mvccpb::{Event, KeyValue, event::EventType};
 use quorate_service_catalog::stored::{Mirror, SERVICES_PREFIX};
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 /// What a proxy knows of the cluster.
 #[derive(Default)]
@@ -15,6 +13,22 @@ pub(crate) struct View {
     pub mirror: Mirror,
     /// Why the copy may be out of date.
     pub outage: Option<String>,
+    /// Whether the outage is a refusal, which waiting does not end.
+    pub is_refused: bool,
+    pub origin: Origin,
+    /// How many lists and changes the cluster has sent.
+    pub updates: u64,
+}
+
+/// Where the services of a [`View`] come from.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Origin {
+    /// The cluster has not answered yet, and nothing is stored.
+    #[default]
+    Nowhere,
+    /// The cluster has not answered yet.
+    Stored,
+    Cluster,
 }
 
 /// Keeps a [`View`] current.
@@ -26,32 +40,23 @@ pub(crate) struct ServiceFollower {
 }
 
 impl ServiceFollower {
-    /// Reads all services, and tries until the cluster's timeout.
-    pub async fn start(cluster: &Cluster) -> anyhow::Result<(Self, watch::Receiver<View>)> {
-        let (view, views) = watch::channel(View::default());
+    /// A follower whose view has the `stored` services until the cluster answers.
+    pub fn new(cluster: &Cluster, stored: Option<Mirror>) -> (Self, watch::Receiver<View>) {
+        let first = stored.map(|mirror| View { mirror, origin: Origin::Stored, ..View::default() });
+        let (view, views) = watch::channel(first.unwrap_or_default());
         let keys = Follower::prefix(cluster, SERVICES_PREFIX.into());
-        let mut follower = Self { keys, view, listing: Mirror::default() };
-        let until = Instant::now() + cluster.timeout();
-        loop {
-            match follower.advance().await {
-                Ok(Some(_)) => return Ok((follower, views)),
-                Err(error) if error.is_lasting() => {
-                    bail!("cannot read the keys with the prefix {SERVICES_PREFIX}: {error}")
-                }
-                Err(error) if Instant::now() >= until => {
-                    bail!("cannot read the services: {error}. Without a cluster, say --to or --config")
-                }
-                Ok(None) | Err(_) => {}
-            }
-        }
+        (Self { keys, view, listing: Mirror::default() }, views)
     }
 
     /// Follows the cluster for ever.
     pub async fn run(mut self) -> Infallible {
         loop {
+            let had_failed = self.view.borrow().outage.is_some();
             match self.advance().await {
-                Ok(Some(revision)) => tracing::info!("following the cluster again, from revision {revision}"),
-                Ok(None) => {}
+                Ok(Some(revision)) if had_failed => {
+                    tracing::info!("following the cluster again, from revision {revision}");
+                }
+                Ok(_) => {}
                 Err(error) => self.on_outage(&error),
             }
         }
@@ -64,8 +69,12 @@ impl ServiceFollower {
             Ok(Update::Listed { last, revision }) => {
                 self.on_page(&last);
                 let mut mirror = std::mem::take(&mut self.listing);
-                mirror.inherit(&self.view.borrow().mirror);
-                self.view.send_replace(View { mirror, outage: None });
+                // Nothing of the file outlasts the first answer: it may be old, or of an earlier cluster at these addresses.
+                if self.view.borrow().origin == Origin::Cluster {
+                    mirror.inherit(&self.view.borrow().mirror);
+                }
+                let updates = self.view.borrow().updates + 1;
+                self.view.send_replace(View { mirror, origin: Origin::Cluster, updates, ..View::default() });
                 return Ok(Some(revision));
             }
             Ok(Update::Changed(events)) => self.on_changes(&events),
@@ -93,6 +102,7 @@ impl ServiceFollower {
                     (_, None) => {}
                 }
             }
+            view.updates += u64::from(!events.is_empty());
             !events.is_empty()
         });
         let has_deleted = events.iter().any(|event| event.r#type() == EventType::Delete);
@@ -103,8 +113,10 @@ impl ServiceFollower {
 
     fn on_outage(&self, error: &Error) {
         self.view.send_if_modified(|view| {
-            let is_news = view.outage.is_none();
-            view.outage.get_or_insert_with(|| error.to_string());
+            let is_news = view.outage.is_none() || (error.is_lasting() && !view.is_refused);
+            if is_news {
+                (view.outage, view.is_refused) = (Some(error.to_string()), error.is_lasting());
+            }
             is_news
         });
     }

@@ -4,6 +4,7 @@
 //! |--------------|------------------------------------------------------------------------------------------|
 //! | [`register`] | writes a target's key, and keeps it for as long as the target's process runs             |
 //! | `follow`     | keeps a copy of all keys of services current: here a proxy learns of a new target        |
+//! | `last_known` | keeps that copy in a file, for a start while the cluster is away                          |
 //! | [`daemon`]   | runs a proxy, puts each change of that copy into force, and tells the cluster where it is |
 //! | [`reports`]  | finds the running proxies, and gets their reports for a command                          |
 //!
@@ -11,6 +12,7 @@
 
 pub mod daemon;
 mod follow;
+mod last_known;
 pub mod register;
 pub mod reports;
 

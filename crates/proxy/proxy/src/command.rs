@@ -68,6 +68,9 @@ pub struct Options {
     /// The folders below which Unix sockets may be targets, separated by commas [default: none with a cluster, otherwise all].
     #[arg(long, value_name = "FOLDER", value_delimiter = ',')]
     socket_dirs: Vec<PathBuf>,
+    /// A folder for what the proxy needs after a restart [default: $STATE_DIRECTORY, or ~/.local/state/quorate/proxy].
+    #[arg(long, value_name = "FOLDER")]
+    state: Option<PathBuf>,
 }
 
 impl Options {
@@ -96,6 +99,7 @@ impl Options {
             clients_max: self.clients_max.or(file.clients_max),
             drain_timeout: self.drain_timeout.unwrap_or(file.drain_timeout),
             takeover: self.takeover.clone().or(file.takeover),
+            state: self.state.clone().or(file.state),
         }
     }
 

@@ -11,7 +11,7 @@
 //! (server table transport http  # one unit: a worker of `server` runs the others, and they use that worker's state
 //!  health dns admin access_log fuzz)
 //! backend guard
-//! error events failures
+//! error events failures state
 //! ```
 
 pub mod access_log;
@@ -28,11 +28,13 @@ mod health;
 mod http;
 mod reload;
 mod server;
+mod state;
 mod table;
 pub mod transport;
 
-pub use admin::Admin;
+pub use admin::{Admin, Following};
 pub use command::{Options, run};
 pub use error::Error;
 pub use server::{Client, Counters, Proxy, Worker};
+pub use state::StateFolder;
 pub use table::{Served, Table};

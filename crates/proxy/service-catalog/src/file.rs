@@ -90,7 +90,7 @@ impl File {
             let of_rules = service.rules.paths().chain(of_routes);
             towards_clients.chain(service.target_tls.iter_mut().flat_map(|tls| tls.paths())).chain(of_rules)
         });
-        for path in log.chain(&mut self.settings.takeover).chain(of_services) {
+        for path in log.chain(&mut self.settings.takeover).chain(&mut self.settings.state).chain(of_services) {
             *path = directory.join(&path);
         }
     }

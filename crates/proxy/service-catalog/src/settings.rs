@@ -38,6 +38,8 @@ pub struct ProxySettings {
     pub takeover: Option<PathBuf>,
     /// The folders below which Unix sockets may be targets. Default: none for the services of a cluster, and all for those of a file.
     pub socket_dirs: Vec<PathBuf>,
+    /// The folder for what a proxy needs after a restart. Default: that of its systemd unit, or one in the user's state folder.
+    pub state: Option<PathBuf>,
 }
 
 impl Default for ProxySettings {
@@ -53,6 +55,7 @@ impl Default for ProxySettings {
             drain_timeout: Duration::from_secs(30),
             takeover: None,
             socket_dirs: Vec::new(),
+            state: None,
         }
     }
 }

@@ -239,6 +239,19 @@ impl Mirror {
         }
     }
 
+    /// Each key with the last value that could be read. [`Self::put`] makes the same services of them.
+    pub fn readable_keys(&self) -> BTreeMap<String, String> {
+        let mut readable = BTreeMap::new();
+        for (name, keys) in &self.services {
+            let Some(service) = keys.settings.as_ref().and_then(|entry| entry.value.as_ref()) else { continue };
+            readable.insert(settings_key(name), serde_json::to_string(service).expect("plain fields can be written"));
+            for target in keys.targets.values().filter_map(|entry| entry.value.as_ref()) {
+                readable.insert(target_key(name, &target.address), write_target(target));
+            }
+        }
+        readable
+    }
+
     /// Whether a key was left out because of a limit.
     pub fn has_left_out(&self) -> bool {
         self.left_out.is_some()

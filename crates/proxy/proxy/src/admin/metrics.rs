@@ -58,6 +58,11 @@ fn put_process(proxy: &Proxy, page: &mut Page) {
     if let Some(following) = proxy.admin().following() {
         let help = "Whether changes arrive from the cluster.";
         page.gauge("quorate_proxy_follows_cluster", help, following.outage.is_none());
+        let help =
+            "Whether the services come from the state folder, because the cluster has not answered since the start.";
+        page.gauge("quorate_proxy_serves_stored_services", help, following.is_from_state);
+        let help = "How often the services could not be written to the state folder.";
+        page.counter("quorate_proxy_state_errors_total", help, &counters.state_errors);
         problems += following.unreadable.len();
     }
     page.gauge("quorate_proxy_problems", "Reasons why services are not served as they are stored.", problems);

@@ -54,9 +54,13 @@ pub struct Admin {
 
 /// How well a proxy follows its cluster.
 #[derive(Clone, Default)]
-struct Following {
-    unreadable: Vec<Problem>,
-    outage: Option<String>,
+pub struct Following {
+    /// The keys that cannot be read.
+    pub unreadable: Vec<Problem>,
+    /// Why changes do not arrive.
+    pub outage: Option<String>,
+    /// Whether the services come from the state folder, because the cluster has not answered since the start.
+    pub is_from_state: bool,
 }
 
 impl Admin {
@@ -66,9 +70,9 @@ impl Admin {
         Self { instance: format!("{:08x}", rand::random::<u32>()), token, cluster: Mutex::default() }
     }
 
-    /// Notes which keys of the cluster cannot be read, and why the cluster cannot be followed.
-    pub fn on_cluster(&self, unreadable: Vec<Problem>, outage: Option<String>) {
-        *self.cluster.lock().unwrap_or_else(PoisonError::into_inner) = Some(Following { unreadable, outage });
+    /// Notes how well the proxy follows its cluster.
+    pub fn on_cluster(&self, following: Following) {
+        *self.cluster.lock().unwrap_or_else(PoisonError::into_inner) = Some(following);
     }
 
     fn following(&self) -> Option<Following> {
@@ -122,6 +126,9 @@ fn answer(proxy: &Proxy, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         "/health" if proxy.is_draining() => {
             response(StatusCode::SERVICE_UNAVAILABLE, "text/plain", "draining\n".into())
         }
+        "/health" if proxy.admin().following().is_some_and(|following| following.is_from_state) => {
+            response(StatusCode::OK, "text/plain", "ok, with stored services: the cluster has not answered\n".into())
+        }
         "/health" => response(StatusCode::OK, "text/plain", "ok\n".into()),
         "/metrics" => response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::text(proxy)),
         "/report" if !proxy.admin().admits(proxy.admin_address(), request.headers()) => {
@@ -141,7 +148,7 @@ fn answer(proxy: &Proxy, request: &Request<Incoming>) -> Response<Full<Bytes>> {
 }
 
 fn report(proxy: &Proxy, only: Option<&str>) -> ProxyReport {
-    let (table, Following { unreadable, outage }) = (proxy.table(), proxy.admin().following().unwrap_or_default());
+    let (table, Following { unreadable, outage, .. }) = (proxy.table(), proxy.admin().following().unwrap_or_default());
     let is_wanted = |name: &str| only.is_none_or(|only| only == name);
     let services = table.services.iter().filter(|(name, _)| is_wanted(name)).map(|(name, served)| {
         let (weights, is_sticky) =

@@ -56,6 +56,8 @@ pub struct Counters {
     pub configurations: AtomicU64,
     /// Files that were refused while the proxy ran.
     pub configurations_refused: AtomicU64,
+    /// How often the services could not be written to the state folder.
+    pub state_errors: AtomicU64,
 }
 
 impl Counters {

@@ -51,6 +51,8 @@ pub struct Demo {
     pub gate: TcpListener,
     /// The folder with the way back, while the fleet runs.
     tunnel: RefCell<Option<TempDir>>,
+    /// The state folder of the proxy, which ends with the shop.
+    proxy_state: RefCell<Option<TempDir>>,
     /// Where the proxy serves the shop, once all is running.
     shop: RefCell<Option<SocketAddr>>,
     tasks: RefCell<JoinSet<()>>,
@@ -65,6 +67,7 @@ impl Demo {
             program: Program::new(&endpoints)?,
             gate: TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("cannot listen on loopback")?,
             tunnel: RefCell::default(),
+            proxy_state: RefCell::default(),
             shop: RefCell::default(),
             tasks: RefCell::default(),
             processes: RefCell::default(),
@@ -113,6 +116,7 @@ impl Demo {
         for process in &mut processes {
             let _ = timeout(STOP_TIMEOUT, process.wait()).await; // else it is killed
         }
+        self.proxy_state.take();
         fleet::forget(self).await;
     }
 
@@ -122,7 +126,9 @@ impl Demo {
 
     fn start_proxy(&self) -> anyhow::Result<()> {
         let mut command = self.program.command(&["proxy", "--threads", "1"]);
-        command.envs(log::variables()).stdout(Stdio::null());
+        let state = TempDir::new().context("cannot make a folder for the proxy")?;
+        command.arg("--state").arg(state.path()).envs(log::variables()).stdout(Stdio::null());
+        self.proxy_state.replace(Some(state));
         let mut child = command.spawn().context("cannot start the proxy")?;
         let log = child.stderr.take().expect("it is piped");
         tokio::spawn(print_log(log, "proxy".to_owned(), Default::default()));

@@ -1,0 +1,177 @@
+//! The services that a proxy read last, in a file, for a start while the cluster is away.
+//!
+//! The file has a line with a checksum, and then the keys of the services as one JSON object. They are read like the cluster's own, so a
+//! setting of a later release costs one service, and not the file. Its name follows from the endpoints: proxies of one cluster write the
+//! same, and those of different clusters never read each other's.
+//!
+//! Rejected: storing who leads an election. That is true only for as long as a lease lasts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use quorate_cluster_client::Cluster;
+use quorate_proxy::backend::hash;
+use quorate_proxy::{Counters, StateFolder};
+use quorate_service_catalog::ProxySettings;
+use quorate_service_catalog::stored::Mirror;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::follow::View;
+
+/// More than the longest settings of all services and all targets together.
+const FILE_BYTES_MAX: usize = 512 << 20;
+/// The shortest pause between two writes.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// The pause after a write that failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The file of one cluster.
+#[derive(Clone)]
+pub(crate) struct LastKnown {
+    folder: StateFolder,
+    name: String,
+}
+
+impl LastKnown {
+    /// `None`, after a warning, if there is no folder.
+    ///
+    /// # Errors
+    /// When the folder that the settings name cannot be written. The default folder may not stop a proxy.
+    pub fn open(settings: &ProxySettings, cluster: &Cluster) -> anyhow::Result<Option<Self>> {
+        let Some(folder) = StateFolder::of(settings) else {
+            tracing::warn!(
+                "there is no folder for a copy of the services, so this proxy cannot start while the cluster is away. Name one with --state"
+            );
+            return Ok(None);
+        };
+        if settings.state.is_some() {
+            let path = folder.path().display();
+            folder.create().with_context(|| format!("--state: name a folder that this user may write, not {path}"))?;
+        }
+        Ok(Some(Self { folder, name: name_for(cluster.endpoints()) }))
+    }
+
+    /// The stored services. A file that cannot be used counts as none, and the next write replaces it.
+    pub fn read(&self) -> Option<Mirror> {
+        let read = || self.folder.read(&self.name, FILE_BYTES_MAX)?.as_deref().map(decode).transpose();
+        read().unwrap_or_else(|why: anyhow::Error| {
+            tracing::warn!("the stored services in {self} are not used: {why:#}");
+            None
+        })
+    }
+
+    /// Writes each view that comes from the cluster. Views that follow each other quickly are skipped, but never the newest.
+    pub async fn keep(&self, mut views: watch::Receiver<View>, counters: &Counters) -> Infallible {
+        let (mut written, mut is_failing) = (0, false);
+        loop {
+            let newest = views.wait_for(|view| view.updates > written).await;
+            let Ok((mirror, updates)) = newest.map(|view| (view.mirror.clone(), view.updates)) else {
+                return std::future::pending().await; // the proxy ends
+            };
+            let began = Instant::now();
+            let pause = match self.write(mirror).await {
+                Ok(()) => {
+                    written = updates;
+                    if std::mem::take(&mut is_failing) {
+                        tracing::info!("the services are stored in {self} again");
+                    }
+                    // A large catalog that changes all the time must not keep a core and the disk busy.
+                    began.elapsed().clamp(PAUSE_MIN, RETRY_PAUSE)
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => PAUSE_MIN * 4,
+                Err(error) => {
+                    counters.state_errors.fetch_add(1, Relaxed);
+                    if !std::mem::replace(&mut is_failing, true) {
+                        tracing::warn!(
+                            "cannot store the services in {self}: {error}. This proxy cannot start with them while the cluster is away. \
+                             Name a folder that it may write with --state"
+                        );
+                    }
+                    RETRY_PAUSE
+                }
+            };
+            sleep(pause).await;
+        }
+    }
+
+    async fn write(&self, mirror: Mirror) -> io::Result<()> {
+        let Self { folder, name } = self.clone();
+        spawn_blocking(move || folder.replace(&name, &encode(&mirror))).await?
+    }
+}
+
+impl std::fmt::Display for LastKnown {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.folder.path().join(&self.name).display())
+    }
+}
+
+fn name_for(endpoints: &[String]) -> String {
+    let address =
+        |endpoint: &'_ String| endpoint.rsplit("://").next().unwrap_or_default().trim_end_matches('/').to_owned();
+    let sorted: BTreeSet<_> = endpoints.iter().map(address).collect();
+    format!("services-{:016x}", hash(Vec::from_iter(sorted).join(",").as_bytes()))
+}
+
+fn first_line(keys: &[u8]) -> String {
+    format!("quorate services 1 {:016x}\n", hash(keys))
+}
+
+fn encode(mirror: &Mirror) -> Vec<u8> {
+    let keys = serde_json::to_vec(&mirror.readable_keys()).expect("texts can be written");
+    [first_line(&keys).as_bytes(), &keys].concat()
+}
+
+fn decode(file: &[u8]) -> anyhow::Result<Mirror> {
+    let (line, keys) = file.split_at(file.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1));
+    ensure!(line == first_line(keys).as_bytes(), "the file is damaged, or of a later release");
+    let mut mirror = Mirror::default();
+    for (key, value) in serde_json::from_slice::<BTreeMap<String, String>>(keys)? {
+        mirror.put(key.as_bytes(), value.as_bytes(), 0, 0);
+    }
+    Ok(mirror)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn example() -> Mirror {
+        let mut mirror = Mirror::default();
+        mirror.put(b"quorate/services/web/settings", br#"{"listen": ":80", "retries": 1}"#, 1, 0);
+        mirror.put(b"quorate/services/web/settings", br#"{"later": 1}"#, 2, 0);
+        mirror.put(b"quorate/services/web/targets/a:1", br#"{"weight": 3}"#, 3, 7);
+        mirror
+    }
+
+    #[test]
+    fn the_file_has_what_the_proxy_serves() -> anyhow::Result<()> {
+        let (catalog, problems) = decode(&encode(&example()))?.catalog();
+        assert_eq!((catalog.services["web"].targets.len(), problems.len()), (1, 0));
+        assert_eq!(catalog, example().catalog().0);
+        Ok(())
+    }
+
+    #[test]
+    fn every_cut_and_every_changed_byte_is_noticed() {
+        let file = encode(&example());
+        for at in 0..file.len() {
+            let mut changed = file.clone();
+            changed[at] ^= 1;
+            assert!(decode(&file[..at]).is_err() && decode(&changed).is_err(), "{at}");
+        }
+    }
+
+    #[test]
+    fn the_name_depends_on_the_nodes_and_not_on_their_order() {
+        let name = |endpoints: &[&str]| name_for(&Vec::from_iter(endpoints.iter().map(|&one| one.to_owned())));
+        assert_eq!(name(&["a:1", "b:1"]), name(&["http://b:1/", "a:1"]));
+        assert_ne!(name(&["a:1", "b:1"]), name(&["a:1", "b:2"]));
+    }
+}
