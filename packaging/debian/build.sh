@@ -34,7 +34,7 @@ END
 install -D --strip "$binary" $root/usr/bin/quorate
 put $root/lib/systemd/system/quorate.service <"$here/quorate.service"
 install -D -m 600 "$here/default" $root/etc/default/quorate # it may get secrets
-install -D -m 644 -t $share/quorate "$here/../quorate.toml" "$here"/../monitoring/{rules.yml,dashboard.json}
+install -D -m 644 -t $share/quorate "$here/../quorate.toml" "$here"/../monitoring/{,proxy-}{rules.yml,dashboard.json}
 put $share/doc/quorate/copyright <"$here/copyright"
 put $share/doc/quorate/console-licenses.txt <"$here/../../crates/api/console/dist/licenses.txt"
 gzip -9n <debian/changelog | put $share/doc/quorate/changelog.gz

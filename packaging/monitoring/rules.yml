@@ -1,9 +1,9 @@
-# Alerts for Prometheus. They apply to all jobs whose name begins with `quorate`.
+# Alerts for Prometheus. They apply to all jobs whose name begins with `quorate`, except those of proxies: see proxy-rules.yml.
 groups:
   - name: quorate
     rules:
       - alert: QuorateNodeDown
-        expr: up{job=~"quorate.*"} == 0
+        expr: up{job=~"quorate.*", job!~"quorate-proxy.*"} == 0
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -129,7 +129,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has made no backup for two intervals. Its log says why."
       - alert: QuorateNoBackups
-        expr: count by (job) (up{job=~"quorate.*"}) unless count by (job) (quorate_backup_interval_seconds)
+        expr: count by (job) (up{job=~"quorate.*", job!~"quorate-proxy.*"}) unless count by (job) (quorate_backup_interval_seconds)
         for: 1h
         labels: { severity: warning }
         annotations:

@@ -109,6 +109,7 @@ kinds! {
     TargetDown "target.down" Warning;
     TargetWithdrawn "target.withdrawn" Info;
     TargetBack "target.back" Info;
+    TargetElected "target.elected" Info;
     ServiceUnavailable "service.unavailable" Error;
     ServiceAvailable "service.available" Info;
     ServiceRefused "service.refused" Error;

@@ -140,6 +140,7 @@ impl Balancer {
                 target.last_turn = 0;
             }
             target.settings = wanted;
+            target.needs_lead = settings.is_elected;
             if !settings.is_checked {
                 target.on_health(Health::Unknown, *now);
             }
@@ -190,7 +191,10 @@ impl Balancer {
     /// [`Refusal::NoTarget`] and [`Refusal::Full`].
     pub fn acquire(&mut self, wish: &Wish, now: Duration) -> Result<Admitted, Refusal> {
         match self.try_acquire(wish, now) {
-            Err(Refusal::Full { .. }) if self.queue.len() < self.settings.queue.length_max as usize => {
+            Err(refusal)
+                if (refusal != Refusal::NoTarget || self.settings.is_elected)
+                    && self.queue.len() < self.settings.queue.length_max as usize =>
+            {
                 // A retry forgets what it avoids, so its tie would lead it back to the target that has failed it.
                 let tie = if wish.avoid.is_empty() { wish.tie } else { Tie::None };
                 let wish = Wish { group: wish.group, hash: wish.hash, tie, avoid: &[] };
@@ -227,7 +231,7 @@ impl Balancer {
     /// Refuses a request whose time is up, if it still waits. `advance` does that too, but only once the older requests are gone.
     pub fn expire(&mut self, waiter: Waiter) {
         if self.queue.remove(waiter).is_some() {
-            self.decisions.push_back((waiter, Err(Refusal::TimedOut)));
+            self.decisions.push_back((waiter, Err(self.lateness())));
             self.serve_queue();
         }
     }
@@ -261,6 +265,16 @@ impl Balancer {
                 target.on_health(health, now);
             }
         });
+    }
+
+    /// The election has a leader, with one slot for each of its addresses, or none. Its predecessor gets no further place.
+    pub fn on_leader(&mut self, slots: &[Slot], now: Duration) {
+        self.now = self.now.max(now);
+        for (slot, target) in (0..).map(Slot).zip(&mut self.targets) {
+            target.is_leader = slots.contains(&slot);
+        }
+        self.refresh_all();
+        self.serve_queue();
     }
 
     /// A target has announced itself. This replaces what it announced before in the same way. A header comes before the outcome of its
@@ -406,7 +420,7 @@ impl Balancer {
         {
             let lane = self.lane(&waiting.wish);
             let decision =
-                if waiting.deadline <= self.now { Err(Refusal::TimedOut) } else { self.place(lane, &waiting.wish) };
+                if waiting.deadline <= self.now { Err(self.lateness()) } else { self.place(lane, &waiting.wish) };
             match decision.transpose() {
                 Some(decision) => self.decisions.push_back((waiter, decision)),
                 None => {
@@ -415,6 +429,12 @@ impl Balancer {
                 }
             }
         }
+    }
+
+    /// Why a request has waited in vain.
+    fn lateness(&self) -> Refusal {
+        let lacks_leader = self.settings.is_elected && !self.pools.iter().any(Pool::has_targets);
+        if lacks_leader { Refusal::NoTarget } else { Refusal::TimedOut }
     }
 
     /// The oldest request that is the first of its lane, and need not wait there any longer.
@@ -427,7 +447,9 @@ impl Balancer {
             }
             let is_decidable = match lane {
                 _ if deadline <= self.now || lane != self.lane(&wish) => true,
-                Lane::Group(group) => self.pool_for(group).is_none_or(|pool| self.pools[pool].has_free_place()),
+                Lane::Group(group) => {
+                    self.pool_for(group).map_or(!self.settings.is_elected, |pool| self.pools[pool].has_free_place())
+                }
                 Lane::Target(slot) => self.targets[slot.index()].has_room(&self.settings, self.now),
             };
             if is_decidable {

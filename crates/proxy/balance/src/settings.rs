@@ -26,6 +26,8 @@ pub struct Settings {
     pub requires_check: bool,
     /// Whether requests can have a [`crate::Tie`].
     pub has_affinity: bool,
+    /// Whether only a leader gets requests. They wait in the queue while there is none.
+    pub is_elected: bool,
     /// Whether agents are asked. If not, what they announced is forgotten.
     pub has_agent: bool,
 }

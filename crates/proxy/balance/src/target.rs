@@ -85,6 +85,9 @@ pub(crate) struct TrackedTarget {
     pub settings: TargetSettings,
     /// The index of its pool, and its position there. `None` when it was removed, and only finishes its requests.
     pub seat: Option<(usize, usize)>,
+    /// Whether its service follows an election, and whether it leads that.
+    pub needs_lead: bool,
+    pub is_leader: bool,
     pub in_flight: u32,
     /// Those in flight that have no outcome yet.
     pub unanswered: u32,
@@ -140,8 +143,13 @@ impl TrackedTarget {
         self.settings.is_draining || self.settings.weight == 0
     }
 
+    fn is_standby(&self) -> bool {
+        self.needs_lead && !self.is_leader
+    }
+
     pub fn standing(&self) -> Standing {
         match self.ejection.ejected() {
+            _ if self.is_standby() => Standing::Out,
             _ if self.is_draining() || self.health == Health::Down || self.admission.is_withdrawn() => Standing::Out,
             None if self.awaits_check => Standing::Unchecked,
             None => Standing::Good,
@@ -220,6 +228,7 @@ impl TrackedTarget {
         let state = match self.standing() {
             _ if self.is_draining() || self.seat.is_none() => TargetState::Draining,
             _ if self.health == Health::Down => TargetState::Down,
+            _ if self.is_standby() => TargetState::Standby,
             Standing::Out => TargetState::NotReady,
             _ if self.admission.paused_until().is_some() => TargetState::NotReady,
             Standing::Failing | Standing::Unreachable => TargetState::Ejected,

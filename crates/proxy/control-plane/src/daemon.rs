@@ -89,6 +89,7 @@ impl Daemon {
             outcome = self.serve(updater) => outcome,
             never = sender.run() => match never {},
             never = stored => match never {},
+            never = crate::elections::follow(&self.cluster, &proxy) => match never {},
         };
         sender.flush().await;
         outcome

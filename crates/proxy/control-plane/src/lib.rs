@@ -5,12 +5,14 @@
 //! | [`register`] | writes a target's key, and keeps it for as long as the target's process runs             |
 //! | `follow`     | keeps a copy of all keys of services current: here a proxy learns of a new target        |
 //! | `last_known` | keeps that copy in a file, for a start while the cluster is away                          |
+//! | `elections`  | follows the elections that services name, and tells the proxy who leads                   |
 //! | [`daemon`]   | runs a proxy, puts each change of that copy into force, and tells the cluster where it is |
 //! | [`reports`]  | finds the running proxies, and gets their reports for a command                          |
 //!
 //! The cluster is not on the path of a request. While it is away, a proxy serves what it read last.
 
 pub mod daemon;
+mod elections;
 mod follow;
 mod last_known;
 pub mod register;

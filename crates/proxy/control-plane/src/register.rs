@@ -3,6 +3,8 @@
 //! After each renewal the process looks at its key. If the key is gone, it writes the key again as it saw it last, so that a weight or a
 //! drain that an operator has set survives a lost lease. If the key has another lease, a successor has taken the address, and keeps it.
 //!
+//! A candidate also has a place in the election of its service, under the same lease, while it has the address and is not drained.
+//!
 //! A command joins late and leaves early: it is registered when its address accepts connections, and it is told to end only after the
 //! proxies have had time to stop sending to it.
 
@@ -14,6 +16,7 @@ use anyhow::{Context, bail};
 use futures_util::future::LocalBoxFuture;
 use http::Method;
 use quorate_cluster_client::{Cluster, Lease};
+use quorate_service_catalog::election::candidate_key;
 use quorate_service_catalog::stored::{Changed, ServiceRow, target_key};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
@@ -40,6 +43,8 @@ pub struct Registration<'a> {
     pub address: &'a str,
     /// The target's settings, as `/v1` takes them.
     pub fields: Value,
+    /// Whether it campaigns in the election of its service.
+    pub campaigns: bool,
     /// How long the target stays when the cluster hears nothing from this process.
     pub ttl: Duration,
     /// How long the command goes on after the target has left.
@@ -67,6 +72,13 @@ impl<'a> Registration<'a> {
             };
             let service: ServiceRow = self.cluster.get_json(&service_path(self.service)).await?;
             let is_probed = command.is_some() && service.settings["protocol"] != "udp";
+            let election = service.settings["election"].as_str().filter(|_| self.campaigns);
+            if self.campaigns && election.is_none() {
+                bail!(
+                    "{0} follows no election: `quorate service update {0} --election NAME` gives it one",
+                    self.service
+                );
+            }
             // A refusal is better heard before the command starts.
             let path = format!("{}?lease=1&dry_run=true", target_path(self.service, self.address));
             self.cluster.json::<Value>(Method::PUT, &path, Some(&self.fields)).await?;
@@ -77,7 +89,7 @@ impl<'a> Registration<'a> {
                 if is_probed {
                     until_listening(self.address).await;
                 }
-                self.stay_registered(&mut lease).await
+                self.stay_registered(&mut lease, election).await
             };
             let exited = async {
                 match &mut child {
@@ -102,24 +114,54 @@ impl<'a> Registration<'a> {
         })
     }
 
-    async fn stay_registered(&mut self, lease: &mut Lease) -> Infallible {
+    async fn stay_registered(&mut self, lease: &mut Lease, election: Option<&str>) -> Infallible {
         let key = target_key(self.service, self.address);
         let mut was_registered = false;
         loop {
-            let outcome = match lease.renew(&key).await {
+            // The lease, and whether the address is its own.
+            let registered = match lease.renew(&key).await {
                 Err(error) => Err(error.into()),
                 Ok((id, Some(stored))) if stored.lease == id => {
                     if let Ok(seen) = serde_json::from_slice(&stored.value) {
                         self.fields = seen;
                     }
-                    Ok(())
+                    Ok((id, true))
                 }
-                Ok((_, Some(_))) if was_registered => Ok(()), // a successor has the address
-                Ok((id, _)) => self.write(&lease.node(), id).await,
+                Ok((id, Some(_))) if was_registered => Ok((id, false)), // a successor has the address
+                Ok((id, _)) => self.write(&lease.node(), id).await.map(|()| (id, true)),
             };
-            was_registered |= outcome.is_ok();
+            was_registered |= registered.is_ok();
+            let outcome = match (registered, election) {
+                (Ok((id, is_own)), Some(election)) => {
+                    let is_willing = is_own && self.fields["draining"] != true && self.fields["weight"] != 0;
+                    let key = candidate_key(election, id);
+                    let done =
+                        if is_willing { self.campaign(lease, &key, id).await } else { self.resign(lease, &key).await };
+                    done.with_context(|| format!("in the election {election}"))
+                }
+                (registered, _) => registered.map(drop),
+            };
             lease.pause(outcome.err().map(|why| format!("{why:#}"))).await;
         }
+    }
+
+    /// Joins the queue of the election, unless the lease `id` has its place there.
+    async fn campaign(&self, lease: &mut Lease, key: &str, id: i64) -> anyhow::Result<()> {
+        if matches!(lease.renew(key).await?, (renewed, None) if renewed == id) {
+            lease.put(key, self.address.to_owned()).await?;
+            tracing::info!("campaigning as {key}");
+        }
+        Ok(())
+    }
+
+    async fn resign(&self, lease: &mut Lease, key: &str) -> anyhow::Result<()> {
+        if let (_, Some(_)) = lease.renew(key).await? {
+            let (node, path) = (lease.node(), format!("/v1/kv/{}", quorate_client::api::encoded(key)));
+            let answer = timeout(self.ttl / 2, node.json::<Value>(Method::DELETE, &path, None::<&Value>)).await;
+            answer.context("the node does not answer")??;
+            tracing::info!("left the election");
+        }
+        Ok(())
     }
 
     /// Writes the target's key through `/v1`, which validates it.

@@ -51,6 +51,9 @@ pub struct TargetLine {
     pub draining: bool,
     /// Whether it is a backup.
     pub backup: bool,
+    /// Its fence, if a proxy sees it as the leader of the service's election.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence: Option<u64>,
     /// The lease that it disappears with, in hexadecimal.
     pub lease: Option<String>,
     /// How many proxies see the target in each state.
@@ -71,6 +74,7 @@ impl TargetLine {
     /// Adds what one proxy reports.
     fn add(&mut self, target: &TargetReport) {
         (self.group, self.weight, self.backup) = (target.group.clone(), target.weight, target.backup);
+        self.fence = self.fence.max(target.fence);
         self.in_flight = self.in_flight.saturating_add(target.in_flight);
         *self.states.entry(target.state.to_string()).or_default() += 1;
         if !target.reason.is_empty() {

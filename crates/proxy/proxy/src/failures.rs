@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 
 /// Why a request or a connection was ended.
-pub(crate) const TARGET_IS_DOWN: &str = "the target fails its health check (close_on_down)";
+pub(crate) const TARGET_IS_DOWN: &str = "the target fails its health check (close_on_down), or has lost the lead";
 
 /// Whose request or connection has failed.
 #[derive(Clone, Copy)]

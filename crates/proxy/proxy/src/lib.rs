@@ -11,7 +11,7 @@
 //! (server table transport http  # one unit: a worker of `server` runs the others, and they use that worker's state
 //!  health dns admin access_log fuzz)
 //! backend guard
-//! error events failures state
+//! error events failures responses state
 //! ```
 
 pub mod access_log;
@@ -27,6 +27,7 @@ mod guard;
 mod health;
 mod http;
 mod reload;
+mod responses;
 mod server;
 mod state;
 mod table;

@@ -13,6 +13,7 @@ use crate::Client;
 use crate::backend::Backend;
 use crate::guard::{Denial, Denials};
 use crate::http::{Route, Rules};
+use crate::responses::Responses;
 use crate::server::port::Port;
 use crate::transport::{Acceptor, Dialer};
 
@@ -49,6 +50,7 @@ pub struct Served {
     pub service: Service,
     /// The live state of its targets.
     pub backend: Arc<Backend>,
+    pub(crate) responses: Arc<Responses>,
     /// TLS towards clients.
     pub acceptor: Option<Acceptor>,
     /// Makes connections to its targets.
@@ -121,7 +123,8 @@ impl Draft {
             }
             None => Backend::new(name, &service),
         };
+        let responses = previous.map(|previous| previous.responses.clone()).unwrap_or_default();
         let denials = previous.map(|previous| previous.denials.clone()).unwrap_or_default();
-        Served { name: name.into(), service, backend, acceptor, dialer, rules, routes, denials }
+        Served { name: name.into(), service, backend, responses, acceptor, dialer, rules, routes, denials }
     }
 }

@@ -72,6 +72,10 @@ impl File {
     fn clashes_with_settings(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         for (name, service) in &self.catalog.services {
+            if service.election.is_some() {
+                let why = "it needs a cluster: create the service there, with `quorate service create`";
+                problems.push(Problem::new(name, "election", why));
+            }
             let admin = self.settings.admin.filter(|_| service.protocol != Protocol::Udp);
             for (key, taken) in [("admin", admin), ("dns", self.settings.dns)] {
                 if let Some(taken) = taken.filter(|taken| service.listen.iter().any(|own| own.overlaps(*taken))) {

@@ -76,6 +76,9 @@ pub struct TargetReport {
     pub ejections: u64,
     /// What it has answered.
     pub counts: Counts,
+    /// Its fence, while it leads the election of its service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence: Option<u64>,
     /// Whether it is a backup.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backup: bool,
@@ -102,6 +105,7 @@ impl TargetReport {
             self.reason.clone_from(&other.reason);
         }
         self.limit = self.limit.zip(other.limit).map(|(one, other)| one.saturating_add(other));
+        self.fence = self.fence.max(other.fence);
         add(&mut self.in_flight, other.in_flight);
         add(&mut self.ejections, other.ejections);
         merge_targets(&mut self.addresses, &other.addresses);
@@ -122,6 +126,8 @@ pub enum TargetState {
     Unchecked,
     /// It only finishes what it has.
     Draining,
+    /// Its service follows an election, which it does not lead.
+    Standby,
     /// It has announced that it takes nothing.
     NotReady,
     /// It failed too many requests in a row.
@@ -137,6 +143,7 @@ impl std::fmt::Display for TargetState {
             Self::Starting => "starting",
             Self::Unchecked => "unchecked",
             Self::Draining => "draining",
+            Self::Standby => "standby",
             Self::NotReady => "not-ready",
             Self::Ejected => "ejected",
             Self::Down => "down",

@@ -49,6 +49,9 @@ pub struct Service {
     /// The servers.
     #[serde(skip_serializing_if = "is_default")]
     pub targets: Vec<Target>,
+    /// The election whose leader is the only target that gets requests. It needs a cluster.
+    #[serde(skip_serializing_if = "is_default")]
+    pub election: Option<String>,
     /// How a target is chosen.
     #[serde(skip_serializing_if = "is_default")]
     pub policy: Policy,
@@ -127,6 +130,7 @@ impl Service {
             ("targets", self.check_targets()),
             ("hash_by", refuse(self.hash_by.is_some() && self.policy != Policy::Hash, "it needs policy = \"hash\"")),
             ("groups", self.check_groups()),
+            ("election", crate::election::check(self)),
             ("affinity", self.check_affinity()),
             ("close_on_down", refuse(self.close_on_down && self.health.is_none(), "it needs a check: add `health`")),
             (

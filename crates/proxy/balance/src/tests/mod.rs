@@ -2,6 +2,7 @@
 
 mod affinity;
 mod backups;
+mod elections;
 mod failures;
 mod histories;
 mod policies;

@@ -10,8 +10,8 @@ use quorate_metrics::{Distribution, Page};
 use quorate_service_catalog::report::{Counts, ServiceReport, TargetReport, TargetState};
 use quorate_service_catalog::rules::Guard;
 
-use crate::Proxy;
 use crate::guard::Denials;
+use crate::{Proxy, Served};
 
 /// Unlike that of a node, which is etcd's, it names no character set.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4";
@@ -29,7 +29,7 @@ pub(super) fn text(proxy: &Proxy) -> String {
         put_address(&TargetReport::default(), page);
     });
     for (name, served) in &proxy.table().services {
-        page.labelled(&[("service", name)], |page| put_service(&served.backend.report(), page));
+        page.labelled(&[("service", name)], |page| put_served(served, page));
         page.labelled(&[("service", name)], |page| put_denials(&served.denials, page));
     }
     page.into_text()
@@ -66,6 +66,19 @@ fn put_process(proxy: &Proxy, page: &mut Page) {
         problems += following.unreadable.len();
     }
     page.gauge("quorate_proxy_problems", "Reasons why services are not served as they are stored.", problems);
+}
+
+fn put_served(served: &Served, page: &mut Page) {
+    let report = served.backend.report();
+    put_service(&report, page);
+    for (code, count) in served.responses.counts().filter(|_| served.service.protocol.is_http()) {
+        let help = "Responses to clients, from a target or from the proxy itself.";
+        page.labelled(&[("code", &code)], |page| page.counter("quorate_proxy_responses_total", help, count));
+    }
+    if served.service.election.is_some() {
+        let fence = report.targets.iter().find_map(|target| target.fence).unwrap_or(0);
+        page.gauge("quorate_proxy_election_fence", "The fence of the target that leads, or 0.", fence);
+    }
 }
 
 fn put_service(report: &ServiceReport, page: &mut Page) {
@@ -134,6 +147,8 @@ fn put_group(counts: &Counts, page: &mut Page) {
 
 fn put_target(target: &TargetReport, page: &mut Page) {
     page.gauge("quorate_proxy_target_up", "Whether the target gets requests.", target.state <= TargetState::Starting);
+    let help = "Whether the target is down or ejected.";
+    page.gauge("quorate_proxy_target_failing", help, target.state >= TargetState::Ejected);
     page.gauge("quorate_proxy_target_in_flight", "Requests or connections in flight.", target.in_flight);
     page.counter("quorate_proxy_target_ejections_total", "How often the target was ejected.", target.ejections);
 

@@ -164,9 +164,11 @@ impl Ledger {
         for Account { target, is_backup, counts, why, failure, .. } in self.in_order() {
             let status = balancer.status(target.slot);
             let reason = match status.state {
-                TargetState::Up | TargetState::Starting | TargetState::Unchecked | TargetState::Draining => {
-                    String::new()
-                }
+                TargetState::Up
+                | TargetState::Starting
+                | TargetState::Unchecked
+                | TargetState::Draining
+                | TargetState::Standby => String::new(),
                 TargetState::NotReady => "it announced that it takes no requests".to_owned(),
                 TargetState::Ejected => format!("too many requests in a row failed; the last: {failure}"),
                 TargetState::Down => why.clone(),
@@ -184,6 +186,7 @@ impl Ledger {
                 limit: status.limit.map(u64::from),
                 ejections: status.ejections,
                 counts: counts.clone(),
+                fence: None,
                 backup: *is_backup,
                 addresses: Vec::new(),
             };

@@ -7,6 +7,7 @@
 //! wait on one thread while another has a free place, and each thread would have to find out for itself that a target fails.
 
 mod availability;
+mod election;
 mod endpoint;
 mod ledger;
 mod reservation;
@@ -26,6 +27,8 @@ use quorate_service_catalog::report::ServiceReport;
 use quorate_service_catalog::{DEFAULT_GROUP, Service};
 
 use self::availability::Availability;
+use self::election::Election;
+pub use self::election::{Lead, Term};
 pub(crate) use self::endpoint::{Endpoint, Found, Machine, Name};
 use self::ledger::Ledger;
 pub use self::reservation::Reservation;
@@ -51,6 +54,8 @@ pub struct Backend {
     /// Lets a service without an experiment name its group without the lock.
     has_groups: AtomicBool,
     first_group: AtomicU64,
+    /// Lets a service without an election skip the look at its term.
+    has_election: AtomicBool,
     start: Instant,
     this: Weak<Self>,
 }
@@ -61,6 +66,7 @@ struct State {
     ledger: Ledger,
     availability: Availability,
     mailboxes: Mailboxes,
+    election: Option<Election>,
     /// The groups that have a weight.
     groups: Vec<(GroupId, Arc<str>)>,
 }
@@ -90,6 +96,7 @@ impl Backend {
             ledger: Ledger::default(),
             availability: Availability::default(),
             mailboxes: Mailboxes::default(),
+            election: None,
             groups: Vec::new(),
         };
         let backend = Arc::new_cyclic(|this| Self {
@@ -98,6 +105,7 @@ impl Backend {
             state: Mutex::new(state),
             has_groups: AtomicBool::new(false),
             first_group: AtomicU64::new(0),
+            has_election: AtomicBool::new(false),
             start: Instant::now(),
             this: this.clone(),
         });
@@ -137,6 +145,8 @@ impl Backend {
         self.with_state(|state| {
             let slots = state.balancer.configure(settings, now);
             state.ledger.configure(service, members, &slots, &state.balancer, &self.this);
+            state.configure_election(service.election.as_deref(), now);
+            self.has_election.store(state.election.is_some(), Ordering::Relaxed);
             state.groups = groups.iter().map(|&(name, _)| (group_id(name), name.into())).collect();
             self.first_group.store(state.groups[0].0.0, Ordering::Relaxed);
             self.has_groups.store(groups.len() > 1, Ordering::Relaxed);
@@ -163,25 +173,30 @@ impl Backend {
     /// # Errors
     /// Why no target takes the request.
     pub async fn acquire(self: &Arc<Self>, wish: Wish<'_>) -> Result<Reservation, Refusal> {
-        let now = self.now();
-        let admitted = self.with_state(|state| {
-            state.budget.on_attempt(now);
-            let admitted =
-                state.balancer.acquire(&wish, now).inspect_err(|&refusal| state.on_refusal(&self.name, refusal));
-            admitted.map(|admitted| match admitted {
-                Admitted::Placed(place) => Ok(state.ledger.grant(place)),
-                Admitted::Queued(waiter) => {
-                    state.mailboxes.open(waiter);
-                    Err((waiter, state.balancer.now().saturating_add(state.balancer.settings().queue.wait_max)))
-                }
-            })
-        })?;
-        let grant = match admitted {
-            Ok(grant) => grant,
-            // On the heap, so that the futures of requests that do not wait have no room for a timer.
-            Err((waiter, deadline)) => Box::pin(Waiting::new(self, waiter).decision(deadline)).await?,
-        };
-        Ok(Reservation::new(self, grant))
+        loop {
+            let now = self.now();
+            let admitted = self.with_state(|state| {
+                state.budget.on_attempt(now);
+                let admitted =
+                    state.balancer.acquire(&wish, now).inspect_err(|&refusal| state.on_refusal(&self.name, refusal));
+                admitted.map(|admitted| match admitted {
+                    Admitted::Placed(place) => Ok(state.ledger.grant(place)),
+                    Admitted::Queued(waiter) => {
+                        state.mailboxes.open(waiter);
+                        Err((waiter, state.balancer.now().saturating_add(state.balancer.settings().queue.wait_max)))
+                    }
+                })
+            })?;
+            let grant = match admitted {
+                Ok(grant) => grant,
+                // On the heap, so that the futures of requests that do not wait have no room for a timer.
+                Err((waiter, deadline)) => Box::pin(Waiting::new(self, waiter).decision(deadline)).await?,
+            };
+            let mut reservation = Reservation::new(self, grant);
+            if !self.has_election.load(Ordering::Relaxed) || self.enter_term(&mut reservation) {
+                return Ok(reservation);
+            }
+        }
     }
 
     /// Takes one retry from the budget, if it has one.
@@ -205,7 +220,9 @@ impl Backend {
         let now = self.now();
         self.with_state(|state| {
             state.balancer.advance(now);
-            state.ledger.report(&state.balancer)
+            let mut report = state.ledger.report(&state.balancer);
+            state.election.iter().for_each(|election| election.explain(&mut report));
+            report
         })
     }
 
@@ -257,6 +274,7 @@ fn settings(service: &Service, members: &[Member<'_>], groups: &[(&str, u32)]) -
         is_checked: service.health.is_some(),
         requires_check: service.close_on_down,
         has_affinity: service.affinity.is_some(),
+        is_elected: service.election.is_some(),
         has_agent: service.agent.is_some(),
     }
 }

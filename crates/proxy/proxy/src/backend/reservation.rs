@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_balance::{Outcome, Place};
 use quorate_events::Kind;
 
-use super::{Backend, Grant, LiveTarget, State};
+use super::{Backend, Grant, LiveTarget, State, Term};
 use crate::events;
 
 /// A place on a target. A reservation that is dropped without an outcome says nothing about the target: the client has left.
@@ -15,11 +15,13 @@ pub struct Reservation {
     target: Arc<LiveTarget>,
     /// `None` only while the reservation is dropped.
     place: Option<Place>,
+    /// The term of the target, if the service follows an election.
+    pub(super) term: Option<Arc<Term>>,
 }
 
 impl Reservation {
     pub(super) fn new(backend: &Arc<Backend>, (place, target): Grant) -> Self {
-        Self { backend: Arc::clone(backend), target, place: Some(place) }
+        Self { backend: Arc::clone(backend), target, place: Some(place), term: None }
     }
 
     /// Where the request goes.

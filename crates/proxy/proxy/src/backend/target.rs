@@ -13,7 +13,6 @@ use std::time::Duration;
 use quorate_balance::{Announcement, Announcer, Health, Slot, Status};
 use quorate_service_catalog::Service;
 use tokio::sync::Notify;
-use tokio::sync::futures::OwnedNotified;
 
 use super::{Backend, Endpoint, Member, State};
 
@@ -45,8 +44,8 @@ pub struct LiveTarget {
     backend: Weak<Backend>,
 }
 
-/// Tells a request or a connection that its target has been marked down. `None` once that has happened.
-pub struct Downfall(Option<Pin<Box<OwnedNotified>>>);
+/// Tells a request or a connection that its target has been marked down, or has lost the lead. `None` once that has happened.
+pub struct Downfall(pub(super) Option<Pin<Box<dyn Future<Output = ()> + Send>>>);
 
 impl Downfall {
     /// If not, the task is woken when it happens.
@@ -111,7 +110,8 @@ impl LiveTarget {
     pub fn downfall(&self) -> Option<Downfall> {
         self.closes_on_down.load(Ordering::Relaxed).then(|| {
             // In this order, no verdict falls between the two.
-            let notified = Box::pin(Arc::clone(&self.on_down).notified_owned());
+            let notified: Pin<Box<dyn Future<Output = ()> + Send>> =
+                Box::pin(Arc::clone(&self.on_down).notified_owned());
             Downfall((self.health() != Health::Down).then_some(notified))
         })
     }

@@ -9,6 +9,8 @@
 //! | no connection, or a new one did not accept it   | all                       | another target  | yes    |
 //! | a new connection closed, or the stream is reset | idempotent, body not read | another target  | yes    |
 //!
+//! With an election, the third row needs no budget, and waits for the next leader (`backend/election`).
+//!
 //! In each case, all of the body that was read must still be here. The first two rows are no fault of the target,
 //! which may close an idle connection at any time. A response, even a 503, is the target's word and is passed on. A
 //! timeout is not retried, since the target may still be at work, and more work makes an overload worse.
@@ -49,12 +51,14 @@ pub(super) async fn answer(
     let mut record = Record::begin(session, &head, body);
     let mut trail = Trail::begin(session, &head);
     let mut chain = Chain::of(entry);
+    let mut counted = entry;
     let mut refusal = 'refused: {
         let served = match admit(&table, entry, &mut chain, &mut head, body).await {
             Ok(served) => served,
             Err(refusal) => break 'refused logged(refusal, &trail),
         };
-        let (mut parts, mut exchange) = match forward(session, served, &head, body, &mut record, &mut trail).await {
+        counted = Some(served);
+        let (mut parts, mut exchange) = match forward(session, served, &mut head, body, &mut record, &mut trail).await {
             Ok(response) => response,
             Err(refusal) => break 'refused refusal,
         };
@@ -67,6 +71,7 @@ pub(super) async fn answer(
                 exchange = compress::apply(compression, request, &mut parts, exchange, &session.worker.counters);
             }
         }
+        served.responses.count(parts.status);
         trail.enter(Stage::Body);
         (trail.status, trail.has_length) = (Some(parts.status), parts.headers.contains_key(header::CONTENT_LENGTH));
         if let Some(record) = &mut record {
@@ -81,6 +86,7 @@ pub(super) async fn answer(
         (record.status, record.error) = (Some(refusal.status), refusal.is_error().then(|| refusal.why.clone()));
     }
     (trail.status, trail.is_settled) = (Some(refusal.status), true);
+    counted.inspect(|served| served.responses.count(refusal.status));
     chain.illustrate(&mut refusal);
     let mut response = refusal.response(request);
     if let Ok(id) = HeaderValue::from_bytes(head.id()) {
@@ -149,7 +155,7 @@ fn logged(refusal: Refusal, trail: &Trail) -> Refusal {
 pub(super) async fn forward(
     session: &Session,
     served: &Served,
-    head: &Outgoing<'_>,
+    head: &mut Outgoing<'_>,
     body: &RequestBody,
     record: &mut Option<Box<Record>>,
     trail: &mut Trail,
@@ -166,7 +172,7 @@ pub(super) async fn forward(
         }
         _ => 0,
     };
-    let mut tried = Vec::new();
+    let (mut tried, mut leaderless_since) = (Vec::new(), None);
     let mut wish = Wish { group, hash, ..Wish::default() };
     if served.service.affinity.is_some() {
         affinity::tie(&mut wish, served, &head.request.headers, |key| value_of(key, head));
@@ -176,6 +182,9 @@ pub(super) async fn forward(
     loop {
         if let Some(record) = record {
             (record.target, record.retries) = (Some(reservation.target().clone()), tried.len() as u32);
+        }
+        if let Some(term) = reservation.term() {
+            head.set_fence(&term.lead.token);
         }
         // The trail has the place meanwhile, so that it can name the target if the client leaves.
         trail.reservation = Some(reservation);
@@ -203,6 +212,15 @@ pub(super) async fn forward(
             Failure::Closed | Failure::Reset | Failure::Down => head.is_idempotent() && !body.is_consumed(),
             _ => false,
         };
+        if let (Failure::Unreachable | Failure::NotAccepted, Some(term)) = (failure, reservation.term())
+            && body.rewind()
+            && Box::pin(served.backend.awaits_leader(term, &mut leaderless_since)).await
+        {
+            drop(reservation);
+            trail.enter(Stage::Queue);
+            reservation = served.backend.acquire(wish).await?;
+            continue;
+        }
         tried.push(reservation.target().slot);
         if !(is_safe && tried.len() <= served.service.retries.0 as usize && body.rewind() && served.backend.may_retry())
         {

@@ -15,9 +15,10 @@ use quorate_service_catalog::Service;
 pub(super) use quorate_service_catalog::rules::is_hop_by_hop;
 
 use super::client::{self, ForwardedClient};
-use super::edits::Edits;
+use super::edits::{Editor, Edits};
 use super::session::Session;
 
+static QUORATE_FENCE: HeaderName = HeaderName::from_static("quorate-fence");
 static FORWARDED: HeaderName = header::FORWARDED;
 pub(super) static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(super) static X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -91,6 +92,12 @@ impl<'a> Outgoing<'a> {
     /// The values of `Set-Cookie` that guards have for the client.
     pub fn owed_cookies(&self) -> &[HeaderValue] {
         self.edits.as_ref().map_or(&[], |edits| &edits.cookies)
+    }
+
+    /// Makes this the only fence that the target gets, whatever the client, a rule or an earlier attempt has said.
+    pub fn set_fence(&mut self, token: &str) {
+        self.edit().remove(&QUORATE_FENCE, Editor::Guard);
+        self.edit().add(&QUORATE_FENCE, token.as_bytes(), Editor::Guard);
     }
 
     /// The host that the target gets.
@@ -274,8 +281,11 @@ fn describes_client(name: &str) -> bool {
 
 /// Removes what must not hide in trailers: some receivers merge them into the head.
 pub(super) fn clean_trailers(trailers: &mut HeaderMap) {
-    let is_forbidden =
-        |name: &str| is_hop_by_hop(name) || describes_client(name) || matches!(name, "host" | "content-length");
+    let is_forbidden = |name: &str| {
+        is_hop_by_hop(name)
+            || describes_client(name)
+            || matches!(name, "host" | "content-length" | "quorate-fence" | "quorate_fence")
+    };
     for name in trailers.keys().filter(|name| is_forbidden(name.as_str())).cloned().collect::<Vec<_>>() {
         trailers.remove(name);
     }

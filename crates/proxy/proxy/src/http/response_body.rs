@@ -94,7 +94,7 @@ impl ResponseBody {
 
     /// What ends a tunnel to a target that goes down.
     pub fn downfall(&self) -> Option<Downfall> {
-        self.trail.as_ref()?.reservation.as_ref()?.target().downfall()
+        self.trail.as_ref()?.reservation.as_ref()?.downfall(Duration::ZERO)
     }
 
     pub fn end_tunnel(mut self, bytes_in: u64, bytes_out: u64, error: Option<io::Error>) {

@@ -274,6 +274,11 @@ impl Proxy {
         self.0.tables.borrow().clone()
     }
 
+    /// Tells of each change of the services in force.
+    pub fn tables(&self) -> watch::Receiver<Arc<Table>> {
+        self.0.tables.subscribe()
+    }
+
     fn is_starting(&self) -> bool {
         *self.0.phase.borrow() == Phase::Starting
     }

@@ -4,8 +4,10 @@
 //! touch a connection, since only the protocol inside knows a good moment to end it; it lasts until `drain_timeout`.
 
 use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::time::{Instant, timeout};
@@ -40,7 +42,7 @@ pub async fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) {
     drop((entry, hello.bytes)); // a connection can outlive many configurations
     let (bytes_in, bytes_out, error) = match connected {
         Ok((mut target, reservation)) => {
-            let relayed = relay(&mut stream, &mut target, idle, reservation.target().downfall()).await;
+            let relayed = relay(&mut stream, &mut target, idle, reservation.downfall(Duration::ZERO)).await;
             let error = relayed.error.as_ref().map(failures::of_relay);
             if let Some(cause) = &error {
                 Failed::connection(&service, client.peer).in_relay(&reservation.target().address, cause);
@@ -88,7 +90,7 @@ async fn connect(
     let failed = Failed::connection(&served.name, client.peer);
     let server_name = stream.server_name().or(hello.server_name.as_deref());
     let origin = Origin { peer: client.peer, local: client.local, server_name };
-    let (mut avoid, mut failure) = (Vec::new(), None);
+    let (mut avoid, mut failure, mut leaderless_since) = (Vec::new(), None, None);
     loop {
         let mut reservation = tokio::select! {
             biased;
@@ -101,7 +103,8 @@ async fn connect(
         };
         avoid.push(reservation.target().slot);
         tried.push(Arc::clone(reservation.target()));
-        let why = match open(served, reservation.target(), origin, hello).await {
+        let opened = reservation.while_leading(pin!(open(served, reservation.target(), origin, hello))).await;
+        let why = match opened {
             Ok(target) => {
                 reservation.succeeded();
                 return Ok((target, reservation));
@@ -110,6 +113,14 @@ async fn connect(
         };
         failed.at_target(&reservation.target().address, &why);
         reservation.failed(Outcome::Unreachable, &why);
+        if let Some(term) = reservation.term()
+            && served.backend.awaits_leader(term, &mut leaderless_since).await
+        {
+            avoid.pop();
+            tried.pop();
+            failure = Some(why);
+            continue;
+        }
         if tried.len() > served.service.retries.0 as usize || !served.backend.may_retry() {
             return Err(why);
         }

@@ -33,7 +33,7 @@ use tracing::warn;
 use super::choice::choose;
 use super::{DATAGRAM_BYTES_MAX, DatagramListener, Path};
 use crate::access_log::Line;
-use crate::backend::{Health, LiveTarget, Outcome, Reservation};
+use crate::backend::{Health, LiveTarget, Outcome, Reservation, Term};
 use crate::failures::Failed;
 use crate::{Client, Served, Worker};
 
@@ -104,6 +104,7 @@ struct Flow {
 struct Link {
     socket: UdpSocket,
     target: Arc<LiveTarget>,
+    term: Option<Arc<Term>>,
     health_read_at: Cell<Instant>,
 }
 
@@ -291,7 +292,7 @@ async fn link(served: Arc<Served>, peer: SocketAddr, reservation: &mut Option<Re
     let socket = socket.inspect_err(|why| failed.in_proxy(why))?;
     let connected = socket.connect(address).await.map_err(|error| format!("cannot reach the target: {error}"));
     connected.inspect_err(|why| on_unreachable(failed, reservation, why))?;
-    Ok(Link { socket, target, health_read_at: Cell::new(Instant::now()) })
+    Ok(Link { socket, target, term: reservation.term().cloned(), health_read_at: Cell::new(Instant::now()) })
 }
 
 fn on_unreachable(failed: Failed<'_>, reservation: &mut Reservation, cause: &str) {
@@ -315,6 +316,9 @@ impl Flow {
 impl Link {
     /// A target that only drains keeps its flows.
     fn is_gone(&self, now: Instant) -> bool {
+        if self.term.as_ref().is_some_and(|term| term.is_over()) {
+            return true;
+        }
         if now < self.health_read_at.get() + HEALTH_INTERVAL {
             return self.target.is_removed();
         }

@@ -55,6 +55,7 @@ fn target_cells(target: &TargetLine) -> [String; 9] {
         [(state, _)] => state.clone(),
         ref several => Vec::from_iter(several.iter().map(|(state, count)| format!("{state} at {count}"))).join(", "),
     };
+    let state = if let Some(fence) = target.fence { format!("{state}, leads with fence {fence}") } else { state };
     let state = if target.backup { state + " (backup)" } else { state };
     let state = if target.lease.is_some() { state + " (lease)" } else { state };
     let [rate, errors, p50, p99] = figure_cells(&target.figures);

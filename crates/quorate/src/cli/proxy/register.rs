@@ -17,6 +17,7 @@ use crate::cli::shared::{Remote, end_like, guarded_command};
 #[command(after_help = "Examples:
   quorate target register web 10.0.0.5:8000                 until Ctrl-C
   quorate target register web 10.0.0.5:8000 --limit 8 -- ./server --port 8000
+  quorate target register ledger 10.0.0.5:8000 --campaign --ttl 3s -- ./ledger --port 8000
 
 A command is registered once its address accepts connections, and leaves when it ends. On SIGTERM or Ctrl-C the target leaves first,
 and the command gets SIGTERM after --grace; a second signal kills it.")]
@@ -25,6 +26,9 @@ pub struct RegisterArgs {
     name: TargetName,
     #[command(flatten)]
     settings: TargetSettings,
+    /// Campaign in the election of the service. The target gets requests while it leads, and is a standby otherwise.
+    #[arg(long)]
+    campaign: bool,
     /// How long the target stays when the cluster hears nothing from this process; in whole seconds, at least 2.
     #[arg(long, default_value = "10s", value_parser = some_seconds)]
     ttl: Duration,
@@ -50,6 +54,7 @@ pub(super) async fn register(remote: &Remote, args: RegisterArgs) -> anyhow::Res
         service,
         address,
         fields: args.settings.fields(),
+        campaigns: args.campaign,
         ttl: args.ttl,
         grace: args.grace,
         on_registered: &on_registered,

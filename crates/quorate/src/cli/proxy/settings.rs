@@ -51,6 +51,9 @@ pub struct Settings {
     /// What keeps a client in its group: cookie:NAME or header:NAME.
     #[arg(long, value_name = "KEY")]
     sticky: Option<String>,
+    /// Send all requests to the target that leads this election: see `quorate target register --campaign`.
+    #[arg(long, value_name = "NAME")]
+    election: Option<String>,
     /// Any setting, like queue.length_max=0, slow_start=30s or 'routes=[{path="/api",to="api"}]'; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = assignment)]
     set: Vec<(String, Value)>,
@@ -76,6 +79,7 @@ impl Settings {
             ("connections_max", json!(self.limit)),
             ("tls.certificates", json!(self.certificate)),
             ("sticky", json!(self.sticky)),
+            ("election", json!(self.election)),
         ];
         for (key, value) in flags.into_iter().filter(|(_, value)| !value.is_null() && *value != json!([])) {
             assign(&mut fields, key, value)?;

@@ -60,7 +60,8 @@ pub(super) async fn ask<'a>(judge: &'a Judge, head: &mut Outgoing<'a>, table: &T
     let mut trail = Trail::begin(head.session, &question);
     // `forward` logs a failed attempt, and the original request's trail has the rest.
     trail.is_settled = true;
-    let answered = forward::forward(head.session, served, &question, &RequestBody::none(), &mut None, &mut trail).await;
+    let answered =
+        forward::forward(head.session, served, &mut question, &RequestBody::none(), &mut None, &mut trail).await;
     let (answer, mut exchange) = answered.map_err(unanswered)?;
     if answer.status.is_success() {
         // The connection can be used again if the body is here already. It is not worth a wait.

@@ -18,6 +18,7 @@ mod keep_alive;
 mod pool;
 mod watched;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -31,7 +32,7 @@ use super::pipe::Source;
 use super::request_body::RequestBody;
 use super::session::Session;
 use super::trail::Trail;
-use crate::backend::LiveTarget;
+use crate::backend::{LiveTarget, Reservation};
 use crate::failures;
 use crate::table::Served;
 use crate::transport::{Origin, Stream};
@@ -123,8 +124,13 @@ impl Attempt<'_> {
     async fn dial(&self) -> Result<Stream, Failure> {
         let (client, dialer) = (&self.session.client, &self.served.dialer);
         let origin = Origin { peer: self.head.client(), local: client.local, server_name: None };
-        let stream = dialer.open(self.target, Some(origin), dialer.speaks()).await;
+        let opening = pin!(dialer.open(self.target, Some(origin), dialer.speaks()));
+        let stream = self.reservation().while_leading(opening).await;
         stream.map_err(|error| self.trail.unreachable(failures::of_dial(&error)))
+    }
+
+    fn reservation(&self) -> &Reservation {
+        self.trail.reservation.as_ref().expect("the trail has the place during an attempt")
     }
 
     fn host(&self) -> &[u8] {
@@ -140,7 +146,7 @@ pub(super) async fn start(attempt: &Attempt<'_>, reuse: Reuse) -> Result<Box<dyn
         TargetProtocol::Http1 => http1::Exchange::start(attempt, slot, reuse).await?,
         TargetProtocol::Http2 => Box::pin(http2::Exchange::start(attempt, &slot, reuse)).await?,
     };
-    Ok(match attempt.target.downfall() {
+    Ok(match attempt.reservation().downfall(attempt.served.service.queue.wait_max) {
         Some(downfall) => Box::new(watched::Watched { exchange, downfall }),
         None => exchange,
     })

@@ -1,4 +1,5 @@
 //! An exchange of a service with `close_on_down`: it fails as soon as the health check marks its target down.
+//! With an election, it also fails a while after its target has lost the lead.
 
 use std::task::{Context, Poll};
 
