@@ -165,3 +165,15 @@ def test_a_thousand_services_are_usable_within_a_second(operator, visit):
     took_ms["the list, beside nine tabs"] = tab.page.evaluate(MEASURE, ["All services", "shop-098", "3 up"])
     print(took_ms)
     assert max(took_ms.values()) < 1000, took_ms
+
+
+def test_a_service_shows_its_leader_and_its_warnings(operator, visit):
+    leader, standby = Origin("a"), Origin("b")
+    operator.web(leader, standby, flags="--election primary --sticky client")
+    operator.proxy()
+    tab = visit(f"{operator.cluster[0].url}/console/#/services?name=web")
+    tab.shows("nobody leads the election primary")
+    tab.shows("services.web.sticky")
+    operator.background(f"elect primary {leader.address}")
+    tab.shows("leads with fence")
+    tab.shows("standby")

@@ -81,16 +81,19 @@ export interface Service {
     routes?: Route[];
     rules?: Rules;
     policy?: string;
+    election?: string;
     groups?: Record<string, number>;
   };
   targets: Target[];
   problems?: string[];
+  warnings?: string[];
 }
 
 export interface LiveTarget extends Figures {
   address: string;
   states: States;
   reason: string | null;
+  fence?: Int;
   in_flight: Int;
   /** Of a name. */
   addresses?: LiveTarget[];

@@ -68,6 +68,7 @@ function Details({ user, service }: View) {
     service.problems ?? [],
     live && !live.pending && live.proxies.length === 0 ? "No proxy runs. Start one with “quorate proxy”." : [],
     live?.proxies.flatMap((proxy) => proxy.problems.map((problem) => `Proxy ${proxy.name}: ${problem}`)) ?? [],
+    service.warnings ?? [],
   ].flat();
   const isAwaited = hasFigures && !polled.value && !polled.failure;
   const isMeasuring = live ? live.pending || (!live.seconds && live.proxies.some((proxy) => proxy.serves)) : isAwaited;
@@ -108,7 +109,8 @@ function Ways({ user, service, live }: View) {
   const others = usePoll(name, 10_000, user.mayReadPrefix(SERVICES_PREFIX) ? loadOthers : undefined).value?.services;
   const own = (
     <span>
-      <b>{count(targets.length, "target")}</b> <small>{settings.policy ?? "round-robin"}</small>
+      <b>{count(targets.length, "target")}</b>{" "}
+      <small>{settings.election ? `the leader of ${settings.election}` : (settings.policy ?? "round-robin")}</small>
     </span>
   );
   const destination = ({ to = name, rules }: Route, from: Service) => (

@@ -77,6 +77,7 @@ function TargetRow({ user, service, live, target, seen }: View & { target: Targe
       </th>
       <td class="wraps wide">
         <StateBadges states={states} text={(state, amount) => (stateCount > 1 ? `${state} at ${amount}` : state)} />
+        {seen?.fence !== undefined && <Badge tone="info">{`leads with fence ${seen.fence}`}</Badge>}
         {stateCount === 0 && (draining ? <Badge>draining</Badge> : "–")}
         {seen?.reason && <small class="why">{seen.reason}</small>}
         {seen?.addresses?.map((each) => (

@@ -11,6 +11,7 @@ use quorate_cluster_client::{Cluster, EventSender, Lease};
 use quorate_events::{self as events, Backlog, Kind, Notice, Source};
 use quorate_meter::host;
 use quorate_proxy::{Following, Proxy};
+use quorate_service_catalog::effect::Scope;
 use quorate_service_catalog::stored::{PROXIES_PREFIX, RunningProxy, SERVICES_PREFIX};
 use quorate_service_catalog::{ListenAddress, Problem, ProxySettings};
 use tokio::net::UdpSocket;
@@ -48,6 +49,7 @@ impl Daemon {
     pub fn run(mut self) -> LocalBoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             self.settings.admin.get_or_insert(ListenAddress { ip: Some(Ipv4Addr::LOCALHOST.into()), port: 0 });
+            quorate_proxy::warnings_of_flags(&self.settings).iter().for_each(|warning| tracing::warn!("{warning}"));
             let file = LastKnown::open(&self.settings, &self.cluster)?;
             let (follower, views) = ServiceFollower::new(&self.cluster, file.as_ref().and_then(LastKnown::read));
             tokio::select! {
@@ -208,8 +210,10 @@ impl Updater<'_> {
         if std::mem::replace(&mut self.is_from_state, is_from_state) && !is_from_state {
             tracing::info!("the cluster has answered, and its services replace the stored ones");
         }
+        let warnings = catalog.findings(Scope::Cluster).all();
         let refused = self.proxy.apply(catalog).await;
-        let mut problems: BTreeSet<_> = unreadable.iter().chain(&refused).map(Problem::to_string).collect();
+        let mut problems: BTreeSet<_> =
+            unreadable.iter().chain(&refused).chain(&warnings).map(Problem::to_string).collect();
         problems.extend(outage.clone());
         for problem in problems.difference(&self.problems) {
             tracing::warn!("{problem}");

@@ -36,6 +36,9 @@ pub struct Overview {
     pub proxies: Vec<ProxyLine>,
     /// What is wrong with its keys, or with the measurement.
     pub problems: Vec<String>,
+    /// See [`ServiceRow::warnings`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// One target, at all proxies together.
@@ -170,6 +173,7 @@ impl Overview {
             experiment,
             proxies: sample.reports.iter().map(proxy).collect(),
             problems: stored.iter().flat_map(|row| &row.problems).cloned().collect(),
+            warnings: stored.iter().flat_map(|row| &row.warnings).cloned().collect(),
         })
     }
 }

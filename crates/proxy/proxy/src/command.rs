@@ -139,6 +139,10 @@ async fn serve(options: Options) -> Result<(), Error> {
             let why = format!("access_log: there is no folder {}. Create it, or choose another", folder.display());
             return Err(Error::configuration(why));
         }
+        for warning in source.as_ref().map_or_else(|| warnings_of_flags(&settings), |source| source.warnings(&settings))
+        {
+            let _ = writeln!(std::io::stderr(), "warning: {warning}"); // a warning changes no outcome
+        }
         return match &source {
             Some(source) => check(&source.file.catalog, &settings).map_err(|problems| source.explain(&problems)),
             None => check(&options.catalog(), &settings).map_err(of_flags),
@@ -150,7 +154,10 @@ async fn serve(options: Options) -> Result<(), Error> {
             source.begin(&proxy).await?;
             tokio::spawn(source.follow(proxy.clone(), of_file, hangup));
         }
-        None => proxy.apply_whole(options.catalog()).await.map_err(of_flags)?,
+        None => {
+            warnings_of_flags(proxy.settings()).iter().for_each(|warning| tracing::warn!("{warning}"));
+            proxy.apply_whole(options.catalog()).await.map_err(of_flags)?;
+        }
     }
     proxy.until_drained().await;
     Ok(())
@@ -166,6 +173,11 @@ fn check(catalog: &Catalog, settings: &ProxySettings) -> Result<(), Vec<Problem>
     }
     let _ = writeln!(std::io::stdout(), "the configuration is valid"); // the exit status says the same
     Ok(())
+}
+
+/// The flags of the process that have no effect.
+pub fn warnings_of_flags(settings: &ProxySettings) -> Vec<String> {
+    settings.warnings().into_iter().map(|(key, why)| format!("--{}: {why}", key.replace('_', "-"))).collect()
 }
 
 /// Names the flags that the problems come from.

@@ -34,7 +34,7 @@ mod table;
 pub mod transport;
 
 pub use admin::{Admin, Following};
-pub use command::{Options, run};
+pub use command::{Options, run, warnings_of_flags};
 pub use error::Error;
 pub use server::{Client, Counters, Proxy, Worker};
 pub use state::StateFolder;

@@ -96,7 +96,14 @@ impl Source {
     }
 
     async fn apply(&self, proxy: &Proxy) -> Result<(), Error> {
-        proxy.apply_whole(self.file.catalog.clone()).await.map_err(|problems| self.explain(&problems))
+        proxy.apply_whole(self.file.catalog.clone()).await.map_err(|problems| self.explain(&problems))?;
+        self.warnings(proxy.settings()).iter().for_each(|warning| tracing::warn!("{warning}"));
+        Ok(())
+    }
+
+    /// The settings that have no effect, each with its place in the file.
+    pub(crate) fn warnings(&self, settings: &ProxySettings) -> Vec<String> {
+        self.file.warnings(settings).iter().map(|warning| warning.in_file(self.path.display())).collect()
     }
 
     pub(crate) fn explain(&self, problems: &[Problem]) -> Error {

@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 use quorate_kv::{Compare, Comparison, Delete, KeyValue, LeaseId, Op, Operand, Put, Span, Txn};
 use serde_json::{Map, Value};
 
+use crate::effect::{Findings, Scope};
 use crate::removal::check_removals;
 use crate::stored::{
     Mirror, SERVICES_PREFIX, SETTINGS_BYTES_MAX, merge, read_target, read_value, service_prefix, settings_key,
     target_key, write_target,
 };
-use crate::{SERVICES_MAX, Service, TARGETS_MAX, Target};
+use crate::{Catalog, SERVICES_MAX, Service, TARGETS_MAX, Target};
 
 /// A change of one service or one target.
 #[derive(Clone, Debug)]
@@ -132,25 +133,39 @@ pub fn plan_target(name: &str, address: &str, change: &Change, keys: &StoredKeys
     Ok(Txn { compare, success, failure: Vec::new() })
 }
 
-/// Refuses a change that gives this or another service a problem that it does not have now. `service` is what [`plan_service`] returned.
+/// Refuses a change that gives this or another service a problem that it does not have now, and returns the warnings of the change.
+/// `service` is what [`plan_service`] returned. `known` has the keys of all services, unless `scope` is [`Scope::Part`].
 ///
 /// # Errors
 /// [`Rejected::Conflict`] with the first new problem.
-pub fn check_among_others(name: &str, service: Option<Service>, all: &StoredKeys) -> Result<(), Rejected> {
-    let mirror = all.mirror();
+pub fn check_among_others(
+    name: &str,
+    service: Option<Service>,
+    known: &StoredKeys,
+    scope: Scope,
+) -> Result<Vec<String>, Rejected> {
+    let mirror = known.mirror();
     if service.is_some() && !mirror.has_room(name, None) {
         return Err(Rejected::Conflict(format!("there are {SERVICES_MAX} services already: delete one first")));
     }
+    let judge = |catalog: &Catalog| {
+        let Findings { hazards, warnings } = catalog.findings(scope);
+        let between = if scope == Scope::Part { Vec::new() } else { catalog.problems() };
+        ([between, hazards].concat(), warnings)
+    };
     let mut catalog = mirror.catalog().0;
-    let before = catalog.problems();
+    let (problems_before, warnings_before) = judge(&catalog);
     match service {
         Some(service) => catalog.services.insert(name.to_owned(), service),
         None => catalog.services.remove(name),
     };
-    let new = catalog.problems().into_iter().find(|problem| !before.contains(problem));
-    new.map_or(Ok(()), |problem| {
-        Err(Rejected::Conflict(format!("nothing was changed, since it would lead to this: {problem}")))
-    })
+    let (problems, warnings) = judge(&catalog);
+    if let Some(problem) = problems.iter().find(|problem| !problems_before.contains(problem)) {
+        return Err(Rejected::Conflict(format!("nothing was changed, since it would lead to this: {problem}")));
+    }
+    let before: BTreeSet<_> =
+        warnings_before.iter().filter(|old| old.service != name).map(ToString::to_string).collect();
+    Ok(warnings.iter().map(ToString::to_string).filter(|warning| !before.contains(warning)).collect())
 }
 
 /// A transaction that does nothing, and needs the same permissions as `txn`: they are checked also for a branch that cannot be taken.

@@ -7,8 +7,9 @@ use std::fmt;
 use std::path::Path;
 
 use serde::Deserialize;
-use toml::de::DeTable;
+use toml::de::{DeArray, DeTable};
 
+use crate::effect::Scope;
 use crate::{Catalog, Problem, Protocol, ProxySettings, Service};
 
 /// The largest file.
@@ -45,10 +46,13 @@ impl File {
             vec![FileError { line, message: error.message().replace(char::is_control, " ") }]
         })?;
         let mut file = Self { settings: proxy, catalog: Catalog { services }, text: text.to_owned() };
-        let mut errors = file.locate(&[file.catalog.problems(), file.clashes_with_settings()].concat());
+        let mut problems = [file.catalog.problems(), file.clashes_with_settings()].concat();
+        if problems.is_empty() {
+            problems = file.catalog.findings(Scope::of_file(&file.settings)).hazards;
+        }
+        let mut errors = file.locate(&problems);
         if let Err((key, why)) = file.settings.check() {
-            let line = DeTable::parse(text).ok().and_then(|root| line_of(text, root.get_ref(), &["proxy", key]));
-            errors.insert(0, FileError { line, message: format!("proxy.{key}: {why}") });
+            errors.insert(0, file.in_settings(key, &why));
         }
         // An editor may empty a file before it writes the new text. Obeying that would close every port.
         if file.catalog.services.is_empty() {
@@ -63,10 +67,27 @@ impl File {
     pub fn locate(&self, problems: &[Problem]) -> Vec<FileError> {
         let root = problems.first().and_then(|_| DeTable::parse(&self.text).ok());
         let line = |problem: &Problem| {
-            line_of(&self.text, root.as_ref()?.get_ref(), &["services", &problem.service, &problem.key])
+            let keys: Vec<_> = ["services", &problem.service].into_iter().chain(problem.key.split('.')).collect();
+            line_of(&self.text, root.as_ref()?.get_ref(), &keys)
         };
         let located = problems.iter().map(|problem| FileError { line: line(problem), message: problem.to_string() });
         located.take(ERRORS_MAX).collect()
+    }
+
+    /// What has no effect when the file is served with `settings`, which flags may have changed.
+    pub fn warnings(&self, settings: &ProxySettings) -> Vec<FileError> {
+        let problems = self.catalog.findings(Scope::of_file(settings)).all();
+        let of_settings = settings.warnings().into_iter().map(|(key, why)| self.in_settings(key, why));
+        let more = problems.len().saturating_sub(ERRORS_MAX);
+        let rest =
+            (more > 0).then(|| FileError { line: None, message: format!("{more} further settings have no effect") });
+        of_settings.chain(self.locate(&problems)).chain(rest).collect()
+    }
+
+    fn in_settings(&self, key: &str, why: &str) -> FileError {
+        let line =
+            DeTable::parse(&self.text).ok().and_then(|root| line_of(&self.text, root.get_ref(), &["proxy", key]));
+        FileError { line, message: format!("proxy.{key}: {why}") }
     }
 
     fn clashes_with_settings(&self) -> Vec<Problem> {
@@ -131,14 +152,15 @@ fn decode(bytes: &[u8]) -> Result<&str, FileError> {
     Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
 }
 
-/// The line of the last of these nested keys that the file has.
+/// The line of the last of these nested keys that the file has. In a list, a key is a number from 1.
 fn line_of(text: &str, root: &DeTable<'_>, keys: &[&str]) -> Option<usize> {
-    let (mut table, mut offset) = (Some(root), None);
+    let (mut table, mut list, mut offset) = (Some(root), None::<&DeArray<'_>>, None);
     for wanted in keys {
-        let Some((key, value)) = table.and_then(|table| table.iter().find(|(key, _)| key.get_ref() == wanted)) else {
-            break;
-        };
-        (table, offset) = (value.get_ref().as_table(), Some(key.span().start));
+        let entry = table.and_then(|table| table.iter().find(|(key, _)| key.get_ref() == wanted));
+        let item = || list?.get(wanted.parse::<usize>().ok()?.checked_sub(1)?);
+        let found = entry.map(|(key, value)| (key.span(), value)).or_else(|| item().map(|item| (item.span(), item)));
+        let Some((span, value)) = found else { break };
+        (table, list, offset) = (value.get_ref().as_table(), value.get_ref().as_array(), Some(span.start));
     }
     offset.map(|offset| line_at(text.as_bytes(), offset))
 }

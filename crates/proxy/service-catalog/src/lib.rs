@@ -8,6 +8,7 @@ mod affinity;
 mod balancing;
 mod catalog;
 pub mod change;
+pub mod effect;
 pub mod election;
 pub mod experiment;
 mod file;

@@ -1,6 +1,7 @@
 //! A service: where clients reach it, and how their requests get to its targets.
 //!
-//! A setting that could have no effect is refused, because whoever wrote it expects something that would not happen.
+//! A setting that could have no effect is refused, because its author expects something that would not happen. `effect` finds those
+//! that depend on other services, and those that are only warned of.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -127,6 +128,7 @@ impl Service {
                     .and_then(|()| self.check_sni_routes()),
             ),
             ("rules", self.rules.check(Matched::default()).and_then(|()| self.check_skips())),
+            ("routes", crate::effect::check_shadows(&self.routes[..self.routes.len().min(ROUTES_MAX)])),
             ("targets", self.check_targets()),
             ("hash_by", refuse(self.hash_by.is_some() && self.policy != Policy::Hash, "it needs policy = \"hash\"")),
             ("groups", self.check_groups()),

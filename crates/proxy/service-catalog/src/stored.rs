@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::effect::Scope;
 use crate::{Catalog, Problem, SERVICES_MAX, Service, TARGETS_MAX, Target, check_name, check_target_address};
 
 /// How the keys of all services begin.
@@ -276,6 +277,15 @@ impl Mirror {
         (catalog, problems)
     }
 
+    /// Like [`Self::rows`], with the settings that have no effect.
+    pub fn rows_with_warnings(&self, scope: Scope) -> impl Iterator<Item = ServiceRow> {
+        let mut warnings = BTreeMap::<String, Vec<String>>::new();
+        for warning in self.catalog().0.findings(scope).all() {
+            warnings.entry(warning.service.clone()).or_default().push(warning.to_string());
+        }
+        self.rows().map(move |row| ServiceRow { warnings: warnings.remove(&row.name).unwrap_or_default(), ..row })
+    }
+
     /// All services, as `/v1/services` shows them.
     pub fn rows(&self) -> impl Iterator<Item = ServiceRow> {
         self.services.iter().filter_map(|(name, keys)| {
@@ -303,6 +313,7 @@ impl Mirror {
                 settings: readable.unwrap_or_else(|| Map::new().into()),
                 targets: targets.collect(),
                 problems: keys.assemble(name).1.into_iter().map(|problem| problem.message).collect(),
+                warnings: Vec::new(),
             })
         })
     }
@@ -329,6 +340,9 @@ pub struct ServiceRow {
     /// What is wrong with its keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
+    /// Its settings that have no effect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A target in an answer of `/v1/services`.
@@ -366,6 +380,9 @@ pub struct Changed {
     pub revision: u64,
     /// False after a dry run, and if there was nothing to delete.
     pub changed: bool,
+    /// The settings that have no effect after the change: those of its service, and those of others that had one before.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Where a running proxy gives its report.

@@ -106,8 +106,7 @@ pub(super) async fn reports(services: &Services, name: &str, head: &Parts) -> Re
 pub(super) async fn live_service(services: &Services, name: &str, head: &Parts) -> Result<String, Refused> {
     let query = Query::of(head, &["baseline"])?;
     check_name(name).map_err(Refused::bad_request)?;
-    let (mut stored, proxies) = try_join(stored_rows(services, change::span_of(name)), registered(services)).await?;
-    let stored = stored.pop().ok_or_else(|| change::no_service(name))?;
+    let (stored, proxies) = try_join(super::services::read_row(services, name), registered(services)).await?;
     let meter = meters::read(Subject::Service(name.to_owned()), proxies).await?;
     let baseline = query.get("baseline").map(|group| text(group));
     let encode = move || {

@@ -8,6 +8,7 @@ use http::{HeaderName, Method, Response, StatusCode, header};
 use quorate_frontend::offload_message;
 use quorate_kv::{LeaseId, Range, Revision, Span, Txn};
 use quorate_service_catalog::change::{self, Change, Edit, Rejected, Revisions, StoredKeys};
+use quorate_service_catalog::effect::Scope;
 use quorate_service_catalog::stored::{Changed, SETTINGS_BYTES_MAX, ServiceList, ServiceRow};
 use quorate_service_catalog::{check_name, check_target_address};
 use serde_json::Map;
@@ -28,7 +29,7 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Re
     let (_, keys) = read_keys(services, change::span_of_all()).await?;
     let encode = move || {
         let is_wanted = |row: &ServiceRow| to.as_ref().is_none_or(|to| has_route_to(row, to));
-        to_json(&ServiceList { services: keys.mirror().rows().filter(is_wanted).collect() })
+        to_json(&ServiceList { services: keys.mirror().rows_with_warnings(Scope::Cluster).filter(is_wanted).collect() })
     };
     Ok(offload_message(encode).await?)
 }
@@ -41,9 +42,23 @@ fn has_route_to(row: &ServiceRow, service: &str) -> bool {
 pub(super) async fn show(services: &Services, name: &str, head: &Parts) -> Result<Response<Body>, Refused> {
     Query::of(head, &[])?;
     check_name(name).map_err(Refused::bad_request)?;
-    let (_, keys) = read_keys(services, change::span_of(name)).await?;
-    let row = keys.mirror().rows().next().ok_or_else(|| change::no_service(name))?;
+    let row = read_row(services, name).await?;
     Ok(tagged(to_json(&row), Revision(row.revision)))
+}
+
+/// One service, with its warnings.
+pub(super) async fn read_row(services: &Services, name: &str) -> Result<ServiceRow, Refused> {
+    let (_, keys) = read_keys(services, change::span_of(name)).await?;
+    let mut row = keys.mirror().rows_with_warnings(Scope::Part).next().ok_or_else(|| change::no_service(name))?;
+    // What a plain service with a port of its own does depends on no other, and all keys may be many.
+    let is_plain = row.settings.get("listen").is_some() && row.settings.get("routes").is_none();
+    if !is_plain && let Some(all) = read_all(services).await? {
+        let name = name.to_owned();
+        let found =
+            offload_message(move || all.mirror().rows_with_warnings(Scope::Cluster).find(|row| row.name == name));
+        row = found.await?.unwrap_or(row);
+    }
+    Ok(row)
 }
 
 /// Writes, patches or deletes a service.
@@ -123,8 +138,8 @@ async fn commit(
 ) -> Result<Response<Body>, Refused> {
     for _ in 0..ATTEMPTS_MAX {
         let (read_at, keys) = read_keys(services, change::span_of(name)).await?;
-        let txn = match address {
-            Some(address) => change::plan_target(name, address, change, &keys)?,
+        let (txn, warnings) = match address {
+            Some(address) => (change::plan_target(name, address, change, &keys)?, Vec::new()),
             None => plan_service(services, name, change, &keys).await?,
         };
         let ops_max = services.frontend().limits.txn_ops_max;
@@ -132,7 +147,9 @@ async fn commit(
             let why = format!("one request changes at most {} targets: add or remove them in parts", ops_max - 1);
             return Err(Refused::bad_request(why));
         }
-        let unchanged = || json_response(StatusCode::OK, &Changed { revision: read_at.0, changed: false });
+        let unchanged = || {
+            json_response(StatusCode::OK, &Changed { revision: read_at.0, changed: false, warnings: warnings.clone() })
+        };
         if mode == Mode::DryRun {
             txn_of(services, &services.call(), change::dry_run(txn)).await?;
             return Ok(unchanged());
@@ -142,20 +159,40 @@ async fn commit(
         }
         let reply = txn_of(services, &services.call(), txn).await?;
         if reply.done.succeeded {
-            return Ok(tagged(to_json(&Changed { revision: reply.revision.0, changed: true }), reply.revision));
+            return Ok(tagged(
+                to_json(&Changed { revision: reply.revision.0, changed: true, warnings }),
+                reply.revision,
+            ));
         }
     }
     Err(Refused::unavailable("nothing was changed: others change the service all the time. Try again"))
 }
 
-async fn plan_service(services: &Services, name: &str, change: &Change, keys: &StoredKeys) -> Result<Txn, Refused> {
+/// The transaction of a change, and its warnings.
+async fn plan_service(
+    services: &Services,
+    name: &str,
+    change: &Change,
+    keys: &StoredKeys,
+) -> Result<(Txn, Vec<String>), Refused> {
     let (txn, service) = change::plan_service(name, change, keys)?;
+    let warnings = match read_all(services).await? {
+        Some(all) => {
+            let name = name.to_owned();
+            offload_message(move || change::check_among_others(&name, service, &all, Scope::Cluster)).await??
+        }
+        None => change::check_among_others(name, service, keys, Scope::Part)?,
+    };
+    Ok((txn, warnings))
+}
+
+/// The keys of all services, if the sender may read them.
+async fn read_all(services: &Services) -> Result<Option<StoredKeys>, Refused> {
     match read_keys(services, change::span_of_all()).await {
-        Ok((_, all)) => change::check_among_others(name, service, &all)?,
-        Err(Refused(StatusCode::FORBIDDEN, _)) => {}
-        Err(refused) => return Err(refused),
+        Ok((_, all)) => Ok(Some(all)),
+        Err(Refused(StatusCode::FORBIDDEN, _)) => Ok(None),
+        Err(refused) => Err(refused),
     }
-    Ok(txn)
 }
 
 impl From<Rejected> for Refused {

@@ -137,6 +137,9 @@ fn choose_service<'a>(
         return Ok(Some(entry));
     };
     let served = table.services.get(to).map(|served| &**served).filter(|served| served.service.protocol.is_http());
+    if let Some(served) = served {
+        served.service.admits_from(to, &entry.service).map_err(|bypass| Refusal::new(StatusCode::FORBIDDEN, bypass))?;
+    }
     chain.follow(route, served);
     Ok(Some(served.ok_or(backend::Refusal::NoTarget)?))
 }

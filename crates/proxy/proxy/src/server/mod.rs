@@ -279,6 +279,11 @@ impl Proxy {
         self.0.tables.subscribe()
     }
 
+    /// The settings with which it has started.
+    pub fn settings(&self) -> &ProxySettings {
+        &self.0.settings
+    }
+
     fn is_starting(&self) -> bool {
         *self.0.phase.borrow() == Phase::Starting
     }

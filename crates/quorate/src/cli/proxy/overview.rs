@@ -23,6 +23,7 @@ pub(super) fn lines(overview: &Overview) -> Vec<Line> {
     let targets = overview.targets.iter().flat_map(|line| std::iter::once(line).chain(&line.addresses));
     let reasons = targets.filter_map(|line| Some(format!("{}: {}", line.address, line.reason.as_ref()?)));
     let problems = overview.problems.iter().map(|problem| format!("problem: {problem}"));
+    let problems = problems.chain(overview.warnings.iter().map(|warning| format!("warning: {warning}")));
     let of_proxies = overview.proxies.iter().flat_map(|proxy| {
         proxy.problems.iter().map(|problem| format!("problem of the proxy {}: {problem}", proxy.name))
     });

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::settings::Settings;
 use super::show;
-use crate::cli::shared::{Consent, Line, Remote, Table, left, right};
+use crate::cli::shared::{Consent, Line, Remote, Table, aside, left, right};
 
 /// The examples of `quorate service --help`.
 pub const STORY: &str = "Example:
@@ -119,6 +119,7 @@ pub(super) async fn change(remote: &Remote, method: Method, path: &str, fields: 
 
 pub(super) fn say_changed(remote: &Remote, changed: &Changed, done: &str) -> anyhow::Result<()> {
     let line = if changed.changed { done } else { "the change is valid; nothing was written" };
+    changed.warnings.iter().for_each(|warning| aside(&format!("warning: {warning}")));
     remote.output.say(changed, line)
 }
 
@@ -136,6 +137,8 @@ fn list_lines(list: &ServiceList) -> Vec<Line> {
     let mut lines = table.lines();
     let problems = list.services.iter().flat_map(|row| &row.problems);
     lines.extend(problems.map(|problem| format!("problem: {problem}").into()));
+    let warnings = list.services.iter().flat_map(|row| &row.warnings);
+    lines.extend(warnings.map(|warning| format!("warning: {warning}").into()));
     lines
 }
 

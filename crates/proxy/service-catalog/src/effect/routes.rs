@@ -1,0 +1,184 @@
+//! Routes that never match, and routes that lead round a restriction.
+
+use std::path::Path;
+
+use super::{Notes, Scope};
+use crate::rules::{Guard, Rules};
+use crate::{Catalog, Route, Service};
+
+pub(super) const GUARDS: [Guard; 5] =
+    [Guard::Allow, Guard::Deny, Guard::RateLimit, Guard::BasicAuth, Guard::ForwardAuth];
+
+/// A restriction of a service that a route from another service would get round. A proxy refuses the clients of such a route.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Bypass {
+    /// A certificate is asked for in the handshake, before any route is known.
+    #[error("the service needs a client certificate, and this port does not ask for it")]
+    ClientCertificate,
+    /// Only one route is followed, so those of the destination do not see the request.
+    #[error("the service has routes with guards, and cannot be reached through this port")]
+    GuardedRoutes,
+}
+
+impl Service {
+    /// The authorities of which each client needs a certificate.
+    pub fn client_ca(&self) -> Option<&Path> {
+        self.tls.as_ref()?.client_ca.as_deref()
+    }
+
+    /// Whether the clients of another service, `entry`, may reach the targets of this one, which is called `name`.
+    ///
+    /// # Errors
+    /// What they would get round.
+    pub fn admits_from(&self, name: &str, entry: &Self) -> Result<(), Bypass> {
+        if self.client_ca().is_some_and(|own| entry.client_ca() != Some(own)) {
+            return Err(Bypass::ClientCertificate);
+        }
+        let guards_targets = |route: &Route| route.to.as_ref().is_none_or(|to| to == name) && restricts(&route.rules);
+        if self.routes.iter().any(guards_targets) { Err(Bypass::GuardedRoutes) } else { Ok(()) }
+    }
+}
+
+/// Refuses a route that restricts requests which an earlier route lets through.
+pub(crate) fn check_shadows(routes: &[Route]) -> Result<(), String> {
+    for (at, route) in routes.iter().enumerate().filter(|(_, route)| restricts(&route.rules)) {
+        if let Some((earlier, what)) = shadow(routes, at)
+            && !is_as_strict(&routes[earlier].rules, &route.rules)
+        {
+            let (earlier, own) = (earlier + 1, at + 1);
+            return Err(format!(
+                "the rules of route {own} would keep nobody out, since route {earlier} takes {what}, and the first match wins: \
+                 move route {own} before route {earlier}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope: Scope, notes: &mut Notes<'_>) {
+    if service.listen.is_empty() {
+        return; // none of its routes is followed, which has a warning of its own
+    }
+    for (at, route) in service.routes.iter().enumerate() {
+        let key = format!("routes.{}", at + 1);
+        let other = route.to.as_ref().filter(|to| *to != name).and_then(|to| catalog.services.get_key_value(to));
+        let is_answered = route.rules.always_answers() || other.is_some_and(|(_, other)| other.rules.always_answers());
+        if let Some((earlier, what)) = shadow(&service.routes, at) {
+            notes.warn(
+                &key,
+                format!("route {} takes {what}, and the first match wins: move this one up, or remove it", earlier + 1),
+            );
+        } else if let Some(header) = route.headers.keys().find(|header| is_forwarded(header))
+            && service.trusted_proxies.is_empty()
+        {
+            let why = format!("it never matches, since {header} is believed only from `trusted_proxies`: list them");
+            if restricts(&route.rules) { notes.refuse(&key, why) } else { notes.warn(&key, why) }
+        } else if service.rules.always_answers() && !is_answered && route.to.is_some() {
+            let why =
+                "it reaches no target, since this service's rules answer every request: move them to a last route";
+            notes.warn(&key, why);
+        }
+        if let Some((to, other)) = other {
+            of_destination(&key, service, (to, other), scope, notes);
+        }
+    }
+}
+
+fn of_destination(key: &str, entry: &Service, (to, other): (&str, &Service), scope: Scope, notes: &mut Notes<'_>) {
+    match other.admits_from(to, entry) {
+        Err(Bypass::ClientCertificate) => notes.warn(
+            key,
+            format!(
+                "each client of this route is refused, since {to} has tls.client_ca, and certificates are asked for where clients \
+                 connect: give this service the same tls.client_ca, or give {to} a port of its own and remove the route"
+            ),
+        ),
+        Err(Bypass::GuardedRoutes) => notes.refuse(
+            key,
+            format!(
+                "it would lead round the guards on the routes of {to}, since only one route is followed: move the targets of {to} \
+                 to a service without routes, and give each port its own guarded routes to that"
+            ),
+        ),
+        Ok(()) => {}
+    }
+    // In a cluster, the targets for which it is meant may still come.
+    if scope.is_file() && entry.targets.is_empty() && entry.target_tls.is_some() && other.target_tls.is_none() {
+        let why =
+            format!("requests would reach the targets of {to} without TLS: move this service's target_tls to {to}");
+        notes.refuse(key, why);
+    }
+}
+
+/// Of a service whose targets only its own port leads to.
+pub(super) fn of_own_targets(name: &str, service: &Service, notes: &mut Notes<'_>) {
+    let leads_away = |route: &Route| route.to.as_ref().is_some_and(|to| to != name) || route.rules.always_answers();
+    let takes_all =
+        |route: &Route| route.host.is_empty() && route.methods.is_empty() && covers(route, &Route::default());
+    if let Some(at) = service.routes.iter().position(takes_all)
+        && !service.targets.is_empty()
+        && service.routes[..=at].iter().all(leads_away)
+    {
+        notes.warn("targets", format!("they get no request, since route {} takes all that are left", at + 1));
+    }
+}
+
+/// The first earlier route that takes all requests of the route at `at`, or all for one of the hosts or methods that it lists.
+fn shadow(routes: &[Route], at: usize) -> Option<(usize, String)> {
+    let route = &routes[at];
+    let mut earlier = routes[..at].iter().enumerate().filter(|(_, earlier)| covers(earlier, route));
+    earlier.find_map(|(at, earlier)| {
+        // As a name, `*.a.test` is below the same wildcards as all the names that it stands for.
+        let host = taken(&route.host, earlier.host.is_empty(), |host| earlier.has_host(host.as_bytes()))?;
+        let has_method = |method: &str| earlier.methods.iter().any(|known| known.eq_ignore_ascii_case(method));
+        let method = taken(&route.methods, earlier.methods.is_empty(), has_method)?;
+        let part = Vec::from_iter([method, host].into_iter().flatten()).join(" and ");
+        Some((at, if part.is_empty() { "all its requests".to_owned() } else { format!("its requests for {part}") }))
+    })
+}
+
+/// What an earlier route takes of a list, of which an empty one stands for all: nothing, the whole (`Some(None)`), or some entry.
+#[expect(clippy::option_option, reason = "the caller passes the outer one on")]
+fn taken(list: &[String], takes_all: bool, takes: impl Fn(&str) -> bool) -> Option<Option<&str>> {
+    if takes_all {
+        return Some(None);
+    }
+    let first = list.iter().find(|entry| takes(entry))?;
+    Some((!list.iter().all(|entry| takes(entry))).then_some(first))
+}
+
+/// Whether each path and each set of headers that `later` matches is matched by `earlier`.
+fn covers(earlier: &Route, later: &Route) -> bool {
+    let [outer, inner] = [earlier, later].map(|route| route.path.as_deref().unwrap_or_default().trim_end_matches('/'));
+    let has_header = |(name, value): (&String, &String)| {
+        later.headers.iter().any(|(own, own_value)| own.eq_ignore_ascii_case(name) && own_value == value)
+    };
+    let matches_all =
+        |pattern: &str| matches!(pattern, "" | "^" | "/" | "^/" | ".*" | "^.*" | "^.*$" | "^/.*" | "^/.*$");
+    inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        && (earlier.pattern.as_deref().is_none_or(matches_all) || earlier.pattern == later.pattern)
+        && earlier.headers.iter().all(has_header)
+}
+
+/// Whether these rules keep some requests from the targets.
+fn restricts(rules: &Rules) -> bool {
+    GUARDS.iter().any(|&guard| rules.has(guard)) || rules.answer.as_ref().is_some_and(|answer| answer.status >= 400)
+}
+
+/// Whether `earlier` lets nothing through to a target that `later` would keep out.
+fn is_as_strict(earlier: &Rules, later: &Rules) -> bool {
+    let has_the_same = |guard: &Guard| match guard {
+        Guard::Allow => earlier.allow == later.allow,
+        Guard::Deny => earlier.deny == later.deny,
+        Guard::RateLimit => earlier.rate_limit == later.rate_limit,
+        Guard::BasicAuth => earlier.basic_auth == later.basic_auth,
+        Guard::ForwardAuth => earlier.forward_auth == later.forward_auth,
+    };
+    let mut guards = GUARDS.iter().filter(|guard| later.has(**guard));
+    earlier.always_answers() || (!later.always_answers() && guards.all(has_the_same))
+}
+
+fn is_forwarded(header: &str) -> bool {
+    let header = header.to_ascii_lowercase().replace('_', "-");
+    header.starts_with("x-forwarded-") || matches!(&*header, "forwarded" | "x-real-ip" | "x-request-id")
+}
