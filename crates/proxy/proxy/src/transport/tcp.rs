@@ -75,6 +75,10 @@ fn admit(entry: &Arc<Served>, hello: &Hello, client: &Client, worker: &Worker) -
     let (table, failed) = (worker.table(), Failed::connection(&entry.name, client.peer));
     let (served, number) = hello.route(&table, entry).inspect_err(|why| failed.at_client(why))?;
     let destination = Some(&**served).filter(|served| served.name != entry.name);
+    if let Some(Err(bypass)) = destination.map(|served| served.service.admits_from(&served.name, &entry.service)) {
+        failed.at_client(&bypass);
+        return Err(bypass.to_string());
+    }
     let admitted = entry.admit(client.peer.ip(), number.map(|number| &entry.routes[number]), destination);
     admitted.inspect_err(|denial| failed.at_client(denial)).map_err(|denial| denial.to_string())?;
     Ok(Arc::clone(served))
