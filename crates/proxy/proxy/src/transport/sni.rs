@@ -35,12 +35,13 @@ impl Hello {
     /// # Errors
     /// When the client leaves before that, sends too much, or takes longer than `patience`.
     pub async fn read(client: &mut (impl AsyncRead + Unpin), patience: Duration) -> io::Result<Self> {
+        let too_long = || io::Error::other("its ClientHello is longer than 64 KiB");
         let reading = async {
             let (mut bytes, mut acceptor) = (Vec::new(), rustls::server::Acceptor::default());
             loop {
                 let known = bytes.len();
                 if known == HELLO_BYTES_MAX {
-                    return Err(io::Error::other("its ClientHello is longer than 64 KiB"));
+                    return Err(too_long());
                 }
                 bytes.reserve(READ_BYTES);
                 if (&mut *client).take((HELLO_BYTES_MAX - known) as u64).read_buf(&mut bytes).await? == 0 {
@@ -48,7 +49,8 @@ impl Hello {
                 }
                 let mut unread = &bytes[known..];
                 while !unread.is_empty() {
-                    let is_tls = bytes[0] == HANDSHAKE && acceptor.read_tls(&mut unread).is_ok_and(|len| len > 0);
+                    // Reading from memory fails only when the acceptor's buffer is full.
+                    let is_tls = bytes[0] == HANDSHAKE && acceptor.read_tls(&mut unread).map_err(|_| too_long())? > 0;
                     let server_name = match acceptor.accept() {
                         Ok(None) if is_tls => continue,
                         Ok(Some(accepted)) => accepted.client_hello().server_name().map(str::to_owned),
