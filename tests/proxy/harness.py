@@ -34,6 +34,7 @@ from rig.programs import from_debian
 #: Shorter than the rig's, or one of the proxy's default timeouts of a minute could do what a test expects of something else.
 PATIENCE_S = 30
 DEBIAN_PACKAGES = {"dig": "bind9-dnsutils", "h2load": "nghttp2-client", "haproxy": "haproxy", "nginx": "nginx", "varnishtest": "varnish"}
+DEBIAN_PACKAGES |= {"pebble": "pebble", "pebble-challtestsrv": "pebble"}
 until = functools.partial(rig.until, patience_s=PATIENCE_S)
 
 

@@ -112,6 +112,17 @@ export interface Group extends Figures {
   } | null;
 }
 
+/** An automatic certificate, as some proxies report it. */
+export interface LiveCertificate {
+  proxies: string[];
+  state: "missing" | "valid" | "expired";
+  domains: string[];
+  expires: string | null;
+  is_ordering: boolean;
+  next_order: string | null;
+  problem: string | null;
+}
+
 export interface LiveService {
   pending: boolean;
   seconds: number;
@@ -119,6 +130,7 @@ export interface LiveService {
   queued: Int;
   refused: Int;
   experiment: { seconds: number; baseline: string; sticky: boolean; groups: Group[] } | null;
+  certificates?: LiveCertificate[];
   proxies: { name: string; serves: boolean; problems: string[] }[];
 }
 

@@ -17,6 +17,7 @@ import { Card, Empty, Loaded, Notice, Page } from "../../parts/basics";
 import { EventList } from "../../parts/events";
 import { useFresh, usePoll } from "../../poll";
 import { link } from "../../route";
+import { Certificates } from "./certificates";
 import { Experiment } from "./experiment";
 import { NoFigures, pauseOf } from "./figures";
 import { answers, RuleList } from "./rules";
@@ -91,6 +92,7 @@ function Details({ user, service }: View) {
           </div>
         </Card>
       )}
+      <Certificates {...view} />
       <Targets {...view} />
       <Experiment {...view} />
       {events && events.events.length > 0 && (

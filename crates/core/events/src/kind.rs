@@ -114,6 +114,8 @@ kinds! {
     ServiceAvailable "service.available" Info;
     ServiceRefused "service.refused" Error;
     ServiceAccepted "service.accepted" Info;
+    ServiceCertified "service.certified" Info;
+    ServiceUncertified "service.uncertified" Warning;
     JlbJoined "jlb.joined" Info;
     JlbRejoined "jlb.rejoined" Warning;
     JlbRemoved "jlb.removed" Warning;

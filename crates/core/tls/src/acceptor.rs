@@ -1,6 +1,7 @@
 //! The server's side of a handshake.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use rustls::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{FallibleAccept, TlsAcceptor};
 use webpki::KeyUsage;
 
 use crate::chain::{self, Chain};
@@ -82,6 +83,10 @@ impl Acceptor {
     /// When it fails. The kind is `InvalidData` if one side refused the other, and the text then says what to do.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
         let handshake = Box::pin(TlsAcceptor::from(Arc::clone(&self.config)).accept(socket).into_fallible());
+        Self::finish(handshake).await
+    }
+
+    pub(crate) async fn finish(handshake: Pin<Box<FallibleAccept<TcpStream>>>) -> io::Result<Stream> {
         match timeout(HANDSHAKE_TIMEOUT, handshake).await? {
             Ok(tls) => {
                 let is_resumed = tls.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);

@@ -187,7 +187,8 @@ fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 /// Seconds since 1970 in RFC 3339.
-pub(crate) fn date(seconds: u64) -> String {
+#[must_use]
+pub fn date(seconds: u64) -> String {
     let date = OffsetDateTime::from_unix_timestamp(seconds.cast_signed()).ok();
     date.and_then(|date| date.format(&Rfc3339).ok()).unwrap_or_else(|| seconds.to_string())
 }

@@ -23,6 +23,17 @@ pub fn read(path: &Path) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
+/// Refuses a pipe or a terminal, which a process that must not wait for ever cannot read. A missing file passes.
+///
+/// # Errors
+/// When the path leads to something else than a file.
+pub fn check_regular(path: &Path) -> Result<(), Error> {
+    if path.metadata().is_ok_and(|found| !found.is_file()) {
+        return Err(Error::Invalid(format!("{} is not a regular file: name a PEM file", path.display())));
+    }
+    Ok(())
+}
+
 /// Replaces a file in one step, durably, so that only its owner may read it. Missing folders are created.
 ///
 /// # Errors

@@ -29,6 +29,24 @@ impl Key {
         KeyPair::generate().map(Self).map_err(cannot_issue)
     }
 
+    /// Reads what [`Key::pem`] returned.
+    ///
+    /// # Errors
+    /// When the text is no such key.
+    pub fn from_pem(pem: &str) -> Result<Self, Error> {
+        KeyPair::from_pem(pem).map(Self).map_err(cannot_issue)
+    }
+
+    /// Asks a CA for a certificate with this key and these host names: a request of PKCS #10 in DER.
+    ///
+    /// # Errors
+    /// When a name is not ASCII.
+    pub fn request(&self, hosts: Vec<String>) -> Result<Vec<u8>, Error> {
+        let mut parameters = CertificateParams::new(hosts).map_err(cannot_issue)?;
+        parameters.distinguished_name = DistinguishedName::new();
+        Ok(parameters.serialize_request(&self.0).map_err(cannot_issue)?.der().to_vec())
+    }
+
     /// The private key in PEM.
     #[must_use]
     pub fn pem(&self) -> String {
@@ -137,6 +155,6 @@ impl Authority {
     }
 }
 
-fn cannot_issue(cause: impl std::fmt::Display) -> Error {
+pub(crate) fn cannot_issue(cause: impl std::fmt::Display) -> Error {
     Error::Invalid(format!("cannot make a certificate: {cause}"))
 }

@@ -8,6 +8,7 @@
 //! | [`Policy`]      | the allowed versions and cipher suites                  |
 //! | [`Acceptor`]    | the server's side of a handshake                        |
 //! | [`Connector`]   | the client's side of a handshake                        |
+//! | [`Proofs`]      | the answers to ACME's challenge in a handshake          |
 //! | [`Rehearsal`]   | a handshake in memory, which checks settings            |
 //! | [`Stream`]      | a connection with or without TLS                        |
 //! | [`Authority`]   | a CA that issues certificates                           |
@@ -16,6 +17,7 @@
 mod acceptor;
 mod certificate;
 mod chain;
+mod challenge;
 mod connector;
 mod ecdsa;
 mod error;
@@ -31,7 +33,8 @@ mod stream;
 mod trust;
 
 pub use acceptor::{Acceptor, Clients, HANDSHAKE_TIMEOUT, starts_with_tls};
-pub use certificate::Certificate;
+pub use certificate::{Certificate, date};
+pub use challenge::Proofs;
 pub use connector::{ClientOptions, Connector, Servers, host_of};
 pub use error::Error;
 pub use identity::Identity;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -18,6 +19,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::certificates::ClusterStore;
 use crate::follow::{Origin, ServiceFollower, View};
 use crate::last_known::LastKnown;
 
@@ -72,6 +74,7 @@ impl Daemon {
             let answered = until_answered(&mut views, self.cluster.timeout()).await;
             answered.context("cannot take over, so the running proxy goes on")?;
         }
+        proxy.share_certificates(Arc::new(ClusterStore { cluster: self.cluster.clone(), proxy: name(&proxy) })).await;
         let backlog = quorate_proxy::events::backlog();
         let source = Source { daemon: events::Daemon::Proxy, name: name(&proxy) };
         let sender = EventSender::new(&self.cluster, source, backlog.clone());

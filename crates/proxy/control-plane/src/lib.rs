@@ -7,10 +7,12 @@
 //! | `last_known` | keeps that copy in a file, for a start while the cluster is away                          |
 //! | `elections`  | follows the elections that services name, and tells the proxy who leads                   |
 //! | [`daemon`]   | runs a proxy, puts each change of that copy into force, and tells the cluster where it is |
+//! | `certificates` | keeps automatic certificates in keys, which one proxy at a time writes under a lock    |
 //! | [`reports`]  | finds the running proxies, and gets their reports for a command                          |
 //!
 //! The cluster is not on the path of a request. While it is away, a proxy serves what it read last.
 
+mod certificates;
 pub mod daemon;
 mod elections;
 mod follow;

@@ -15,7 +15,7 @@ mod sample;
 mod summary;
 
 pub use meter::Meter;
-pub use overview::{Experiment, Figures, GroupLine, Overview, ProxyLine, TargetLine};
+pub use overview::{CertificateLine, Experiment, Figures, GroupLine, Overview, ProxyLine, TargetLine};
 pub use proxies::{PROXIES_MAX, Proxies, ProxyList, ProxyRow, host, named, registered};
 pub use sample::{Limits, ReportList, Reports, Sample, Subject};
 pub use summary::Summary;

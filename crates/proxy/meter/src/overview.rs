@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_service_catalog::DEFAULT_GROUP;
 use quorate_service_catalog::experiment::{Comparison, compare};
 use quorate_service_catalog::live::{ProxyReport, Window};
 use quorate_service_catalog::report::{Counts, TargetReport};
 use quorate_service_catalog::stored::ServiceRow;
+use quorate_service_catalog::{CertificateReport, DEFAULT_GROUP};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -32,6 +32,9 @@ pub struct Overview {
     pub refused: u64,
     /// If it has several groups.
     pub experiment: Option<Experiment>,
+    /// Its automatic certificate: one line for each state in which some proxy has it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub certificates: Vec<CertificateLine>,
     /// The proxies that were asked.
     pub proxies: Vec<ProxyLine>,
     /// What is wrong with its keys, or with the measurement.
@@ -95,6 +98,16 @@ pub struct ProxyLine {
     pub serves: bool,
     /// What is wrong with the service there, or why there is no report.
     pub problems: Vec<String>,
+}
+
+/// An automatic certificate, as some proxies report it.
+#[derive(Serialize, Debug)]
+pub struct CertificateLine {
+    /// The names of those proxies.
+    pub proxies: Vec<String>,
+    /// What they say.
+    #[serde(flatten)]
+    pub report: CertificateReport,
 }
 
 /// The groups of a service, each compared with one of them.
@@ -171,6 +184,7 @@ impl Overview {
             queued: sample.served(name).values().fold(0, |sum, served| sum.saturating_add(served.counters.queued)),
             refused: window.refused,
             experiment,
+            certificates: certificates(meter, name),
             proxies: sample.reports.iter().map(proxy).collect(),
             problems: stored.iter().flat_map(|row| &row.problems).cloned().collect(),
             warnings: stored.iter().flat_map(|row| &row.warnings).cloned().collect(),
@@ -204,6 +218,19 @@ fn targets(meter: &Meter, service: &str, stored: Option<&ServiceRow>, window: &W
         ..line
     };
     lines.into_iter().map(complete).collect()
+}
+
+fn certificates(meter: &Meter, service: &str) -> Vec<CertificateLine> {
+    let mut lines = Vec::<CertificateLine>::new();
+    for (proxy, report) in &meter.sample().reports {
+        let served = report.as_ref().ok().and_then(|report| report.services.get(service));
+        let Some(report) = served.and_then(|served| served.certificate.as_ref()) else { continue };
+        match lines.iter_mut().find(|line| line.report == *report) {
+            Some(line) => line.proxies.push(proxy.clone()),
+            None => lines.push(CertificateLine { proxies: vec![proxy.clone()], report: report.clone() }),
+        }
+    }
+    lines
 }
 
 fn experiment(meter: &Meter, service: &str, baseline: Option<&str>) -> Result<Option<Experiment>, String> {

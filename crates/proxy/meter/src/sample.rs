@@ -220,7 +220,11 @@ fn memory_bytes(report: &ProxyReport) -> usize {
         longest.map_or(0, |(latency, _)| DOUBLING_BYTES * (latency.as_micros() + 1).ilog2() as usize)
     };
     let mut bytes = report.problems.iter().map(entry).sum();
-    for (name, ServedReport { weights, counters, .. }) in &report.services {
+    for (name, ServedReport { weights, counters, certificate, .. }) in &report.services {
+        if let Some(its) = certificate {
+            let texts = its.domains.iter().chain([&its.state]).chain(&its.expires).chain(&its.next_order);
+            bytes += texts.chain(&its.problem).map(entry).sum::<usize>();
+        }
         bytes += entry(name) + weights.keys().map(entry).sum::<usize>();
         for (name, counts) in &counters.groups {
             bytes += entry(name) + histogram(counts);

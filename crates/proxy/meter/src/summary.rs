@@ -82,6 +82,8 @@ impl Summary {
             Some("no target works".to_owned())
         } else if !stored.problems.is_empty() {
             Some("its keys have a problem".to_owned())
+        } else if meter.sample().served(&self.name).values().any(|served| has_certificate_problem(served)) {
+            Some("its certificate has a problem".to_owned())
         } else if lacking > 0 {
             Some(format!("missing at {lacking} of {} proxies", reports().count()))
         } else if self.refused > 0 {
@@ -94,6 +96,10 @@ impl Summary {
             None
         }
     }
+}
+
+fn has_certificate_problem(served: &ServedReport) -> bool {
+    served.certificate.as_ref().is_some_and(|certificate| certificate.problem.is_some())
 }
 
 fn is_unavailable(ServedReport { weights, counters, .. }: &ServedReport, refused: u64) -> bool {

@@ -166,6 +166,7 @@ async fn serve(options: Options) -> Result<(), Error> {
 fn check(catalog: &Catalog, settings: &ProxySettings) -> Result<(), Vec<Problem>> {
     let mut problems = catalog.problems();
     problems.extend(crate::server::sockets::confine(&mut catalog.clone(), settings));
+    problems.extend(crate::certificates::without_folder(catalog, settings));
     problems
         .extend(catalog.services.iter().filter_map(|(name, service)| Draft::new(name, service.clone(), None).err()));
     if !problems.is_empty() {

@@ -9,7 +9,7 @@
 //! command
 //! reload
 //! (server table transport http  # one unit: a worker of `server` runs the others, and they use that worker's state
-//!  health dns admin access_log fuzz)
+//!  health dns admin access_log certificates fuzz)
 //! backend guard
 //! error events failures responses state
 //! ```
@@ -17,6 +17,7 @@
 pub mod access_log;
 mod admin;
 pub mod backend;
+mod certificates;
 mod command;
 mod dns;
 mod error;

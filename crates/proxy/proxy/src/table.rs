@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use quorate_acme::LiveCertificate;
 use quorate_service_catalog::{Problem, Service};
 
 use crate::Client;
@@ -26,12 +27,16 @@ pub struct Table {
     pub problems: Vec<Problem>,
     /// Which service listens where.
     pub(crate) ports: BTreeMap<Port, Arc<Served>>,
+    /// The automatic certificates, whose challenges every port without TLS answers.
+    pub(crate) certificates: Vec<Arc<LiveCertificate>>,
 }
 
 impl Table {
     pub(crate) fn new(services: BTreeMap<String, Arc<Served>>, problems: Vec<Problem>) -> Self {
         let ports = services.values().flat_map(|served| Port::of(&served.service).map(|port| (port, served.clone())));
-        Self { ports: ports.collect(), services, problems }
+        let automatic = services.values().filter_map(|served| served.acceptor.as_ref()?.automatic());
+        let certificates = automatic.map(|(_, certificate)| certificate.clone()).collect();
+        Self { ports: ports.collect(), certificates, services, problems }
     }
 
     /// The service of an open connection: the one that now has its port, which may have been renamed, or else the one that accepted it.

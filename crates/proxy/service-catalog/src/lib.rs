@@ -3,6 +3,7 @@
 //! The same types are a section of `proxy.toml`, the JSON of `/v1/services`, and the values of the cluster's keys. They are plain data
 //! without I/O. Reading refuses unknown keys, so that a misspelt key is noticed, and writing leaves out what has its default.
 
+mod acme;
 mod address;
 mod affinity;
 mod balancing;
@@ -28,6 +29,7 @@ mod text;
 mod timeouts;
 mod tls;
 
+pub use acme::{Acme, CertificateReport, Challenge, ExternalAccount};
 pub use address::{ListenAddress, Network, check_target_address, socket_path, split_address};
 pub use affinity::Affinity;
 pub use balancing::{Outliers, Policy, Queue};

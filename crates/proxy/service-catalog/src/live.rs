@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::CertificateReport;
 use crate::report::{Counts, ServiceReport};
 
 /// The environment variable with the token that `/report` demands.
@@ -35,6 +36,9 @@ pub struct ServedReport {
     pub is_sticky: bool,
     /// Its counters.
     pub counters: ServiceReport,
+    /// The certificate that the proxy orders for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<CertificateReport>,
 }
 
 /// What happened within some time, at all proxies together.

@@ -120,7 +120,7 @@ impl Service {
         let checks = [
             ("", check_name(name)),
             ("listen", self.check_listen()),
-            ("tls", self.tls.as_ref().map_or(Ok(()), Tls::check)),
+            ("tls", self.tls.as_ref().map_or(Ok(()), |tls| tls.check(&self.listen))),
             (
                 "routes",
                 at_most(self.routes.len(), ROUTES_MAX)

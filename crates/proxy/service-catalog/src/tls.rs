@@ -5,29 +5,40 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::text::is_default;
+use crate::{Acme, ListenAddress};
 
 /// TLS towards clients.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 #[serde(deny_unknown_fields)]
 pub struct Tls {
     /// The certificates, of which the client's server name chooses one.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub certificates: Vec<Certificate>,
+    /// One more certificate, which the proxy orders and renews.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub acme: Option<Box<Acme>>,
     /// If set, each client needs a certificate from one of these authorities.
     #[serde(default, skip_serializing_if = "is_default")]
     pub client_ca: Option<PathBuf>,
 }
 
 impl Tls {
-    pub(crate) fn check(&self) -> Result<(), String> {
-        if self.certificates.is_empty() {
-            return Err("certificates is empty: add { cert = \"FILE\", key = \"FILE\" }".to_owned());
+    pub(crate) fn check(&self, listen: &[ListenAddress]) -> Result<(), String> {
+        if self.acme.is_some() && listen.is_empty() {
+            return Err(
+                "acme needs `listen`: add the domains to the service that has the port and the route".to_owned()
+            );
         }
-        Ok(())
+        if self.certificates.is_empty() && self.acme.is_none() {
+            return Err("certificates is empty: add { cert = \"FILE\", key = \"FILE\" }, or set `acme`".to_owned());
+        }
+        self.acme.as_deref().map_or(Ok(()), Acme::check)
     }
 
     /// Every path, so that relative paths can be completed.
     pub(crate) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        self.certificates.iter_mut().flat_map(|pair| [&mut pair.cert, &mut pair.key]).chain(&mut self.client_ca)
+        let pairs = self.certificates.iter_mut().flat_map(|pair| [&mut pair.cert, &mut pair.key]);
+        pairs.chain(&mut self.client_ca).chain(self.acme.iter_mut().flat_map(|acme| acme.paths()))
     }
 }
 

@@ -6,11 +6,13 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use quorate_acme::LiveCertificate;
 use quorate_metrics::{Distribution, Page};
 use quorate_service_catalog::report::{Counts, ServiceReport, TargetReport, TargetState};
 use quorate_service_catalog::rules::Guard;
 
 use crate::guard::Denials;
+use crate::transport::Acceptor;
 use crate::{Proxy, Served};
 
 /// Unlike that of a node, which is etcd's, it names no character set.
@@ -32,7 +34,25 @@ pub(super) fn text(proxy: &Proxy) -> String {
         page.labelled(&[("service", name)], |page| put_served(served, page));
         page.labelled(&[("service", name)], |page| put_denials(&served.denials, page));
     }
+    page.headings(|page| put_certificate(&LiveCertificate::default(), page));
+    for (name, served) in &proxy.table().services {
+        if let Some((_, certificate)) = served.acceptor.as_ref().and_then(Acceptor::automatic) {
+            page.labelled(&[("service", name)], |page| put_certificate(certificate, page));
+        }
+    }
     page.into_text()
+}
+
+fn put_certificate(certificate: &LiveCertificate, page: &mut Page) {
+    let expiry = certificate.identity().map_or(0, |identity| identity.certificate().not_after);
+    let help = "When the automatic certificate expires, in seconds since 1970; 0 without one.";
+    page.gauge("quorate_proxy_certificate_expiry_seconds", help, expiry);
+    let help = "Whether the last attempt to get it has failed, or its record cannot be read.";
+    page.gauge("quorate_proxy_certificate_failing", help, certificate.problem().is_some());
+    let help = "Certificates that this process has received from a CA.";
+    page.counter("quorate_proxy_certificates_received_total", help, &certificate.received);
+    let help = "Attempts of this process to get one that have failed.";
+    page.counter("quorate_proxy_certificate_failures_total", help, &certificate.failures);
 }
 
 fn put_process(proxy: &Proxy, page: &mut Page) {

@@ -32,6 +32,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::Proxy;
+use crate::transport::Acceptor;
 
 /// How many connections are open at once. One more closes the oldest, so that silent clients cannot keep a health check out.
 const CONNECTIONS_MAX: usize = 64;
@@ -153,7 +154,8 @@ fn report(proxy: &Proxy, only: Option<&str>) -> ProxyReport {
     let services = table.services.iter().filter(|(name, _)| is_wanted(name)).map(|(name, served)| {
         let (weights, is_sticky) =
             (served.service.groups.clone(), served.service.sticky.is_some() || served.service.affinity.is_some());
-        (name.clone(), ServedReport { weights, is_sticky, counters: served.backend.report() })
+        let certificate = served.acceptor.as_ref().and_then(Acceptor::automatic).map(|(acme, live)| live.report(acme));
+        (name.clone(), ServedReport { weights, is_sticky, counters: served.backend.report(), certificate })
     });
     let problems = table.problems.iter().chain(&unreadable).filter(|problem| is_wanted(&problem.service));
     let draining = proxy.is_draining().then(|| "it drains, and accepts no new clients".to_owned());

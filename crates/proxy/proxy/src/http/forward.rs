@@ -30,7 +30,7 @@ use super::rules::Chain;
 use super::session::{InFlight, Session};
 use super::target::{self, Attempt, Exchange, Failure, Reuse};
 use super::trail::{Stage, Trail};
-use super::{access, affinity, compress, route, validate};
+use super::{access, affinity, challenge, compress, route, validate};
 use crate::backend::{self, Announcement, Announcer, GroupId, Outcome, Reservation, Wish};
 use crate::failures::Failed;
 use crate::{Served, Table};
@@ -105,6 +105,7 @@ async fn admit<'a>(
     body: &RequestBody,
 ) -> Result<&'a Served, Refusal> {
     validate::request(head.request)?;
+    challenge::answer(table, head.session, head.request)?;
     // The connection may be older than the configuration. Closing it sends the client to whoever listens now.
     let removed = || Refusal::closing(StatusCode::SERVICE_UNAVAILABLE, "the service has been removed");
     let entry = entry.filter(|entry| entry.service.protocol.is_http()).ok_or_else(removed)?;

@@ -21,6 +21,7 @@
 
 mod access;
 mod affinity;
+mod challenge;
 mod client;
 mod compress;
 mod cork;

@@ -117,6 +117,7 @@ impl Proxy {
         let mut state = self.0.state.lock().await;
         state.sockets.clear();
         state.reserved.clear();
+        state.keepers.stop();
         state.workers.drain().await;
         state.dns_task.take().inspect(|task| task.abort());
         match successor {

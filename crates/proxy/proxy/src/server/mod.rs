@@ -23,6 +23,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use quorate_acme::Store;
 use quorate_service_catalog::{Catalog, Problem, ProxySettings, Service};
 use socket2::Socket;
 use tokio::net::{TcpListener, UdpSocket, UnixListener};
@@ -39,6 +40,7 @@ pub use self::worker::Worker;
 use self::worker::Workers;
 use crate::access_log::LogWriter;
 use crate::backend::{Health, LiveTarget};
+use crate::certificates::{self, Keepers};
 use crate::{Admin, Error, Table};
 
 /// How long a successor waits for the first health check of each target.
@@ -71,6 +73,7 @@ enum Phase {
 
 struct State {
     workers: Workers,
+    keepers: Keepers,
     /// The sockets of services; while starting, those of the predecessor.
     sockets: Sockets,
     /// The sockets of admin and DNS.
@@ -148,6 +151,7 @@ impl Proxy {
         let signals_and_door = Some((signals, door));
         let state = State {
             workers,
+            keepers: Keepers::new(&settings),
             sockets,
             reserved,
             predecessor,
@@ -168,6 +172,11 @@ impl Proxy {
             admin: Admin::new(),
             state,
         })))
+    }
+
+    /// Makes the proxy keep automatic certificates where other proxies have them too. Call it before the first catalog.
+    pub async fn share_certificates(&self, store: Arc<dyn Store>) {
+        self.0.state.lock().await.keepers.shared = Some(store);
     }
 
     /// Puts a catalog into force. A service with a problem stays as it was, and the others change.
@@ -206,9 +215,11 @@ impl Proxy {
         if self.is_draining() {
             return Ok(());
         }
+        let homeless = certificates::without_folder(&catalog, &self.0.settings);
         let forbidden = sockets::confine(&mut catalog, &self.0.settings);
         let mut change = Change::prepare(catalog, &self.table(), &state.sockets, &state.reserved);
         change.problems.extend(forbidden);
+        change.problems.extend(homeless);
         if !change.problems.is_empty() {
             return Err(change.problems);
         }
@@ -220,10 +231,12 @@ impl Proxy {
         let (table, mut sockets) = change.commit(&self.table(), &state.sockets);
         let table = Arc::new(table);
         self.0.tables.send_replace(table.clone());
+        state.keepers.follow(&table);
         if self.is_starting() {
             tokio::spawn(crate::health::run(self.0.tables.subscribe()));
             let _ =
                 timeout(FIRST_LOOKUPS_MAX, until_no_target(&table, |_, target| target.endpoint.is_provisional())).await;
+            state.keepers.until_loaded().await;
         }
         if state.predecessor.is_some() {
             // The predecessor knows which targets are down, so it serves until this process knows that too.
@@ -257,6 +270,7 @@ impl Proxy {
         state.dns_task = state.dns.take().map(|(udp, tcp)| {
             tokio::spawn(crate::dns::run(udp, tcp, self.0.settings.dns_domain.clone(), self.0.tables.subscribe()))
         });
+        state.keepers.on_listening();
         lifecycle::notify_ready().await;
         if let Some(predecessor) = state.predecessor.take() {
             predecessor.relieve().await;

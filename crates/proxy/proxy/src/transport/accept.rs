@@ -5,7 +5,8 @@
 use std::io;
 use std::sync::Arc;
 
-use quorate_service_catalog::{Protocol, Service, Tls};
+use quorate_acme::LiveCertificate;
+use quorate_service_catalog::{Acme, Protocol, Service, Tls};
 use quorate_tls::{Clients, H2, HTTP1, Policy};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -32,7 +33,7 @@ pub async fn accept(mut socket: TcpStream, client: &mut Client, served: &Served)
             (client.peer, client.local) = addresses;
         }
         match &served.acceptor {
-            Some(acceptor) => acceptor.credentials.current().accept(socket).await,
+            Some(acceptor) => acceptor.handshake(socket).await,
             None => Ok(Stream::Plain(socket)),
         }
     };
@@ -58,7 +59,9 @@ pub fn log_refusal(worker: &Worker, client: &Client, served: &Served, error: &io
 #[derive(Clone)]
 pub struct Acceptor {
     settings: (Tls, Protocol),
-    credentials: Arc<Credentials<quorate_tls::Acceptor>>,
+    /// `None` while the service waits for its first certificate from a CA.
+    credentials: Arc<Credentials<Option<quorate_tls::Acceptor>>>,
+    automatic: Option<Arc<LiveCertificate>>,
 }
 
 impl Acceptor {
@@ -77,16 +80,48 @@ impl Acceptor {
             Protocol::Http2 => &[H2],
             Protocol::Tcp | Protocol::Udp => &[],
         };
+        tls.acme.as_deref().map_or(Ok(()), quorate_acme::check_files)?;
+        let automatic = tls.acme.as_ref().map(|_| previous.and_then(|its| its.automatic.clone()).unwrap_or_default());
+        let ordered = automatic.clone();
         let pairs = tls.certificates.iter().map(|files| (files.cert.as_ref(), files.key.as_ref()));
         let credentials =
             Credentials::new(pairs, tls.client_ca.as_ref().map(AsRef::as_ref), move |identities, trust| {
-                let first = identities.first().ok_or("tls has no certificate: add one to tls.certificates")?;
+                let ordered = ordered.as_deref().and_then(LiveCertificate::identity);
+                let identities = Vec::from_iter(identities.iter().cloned().chain(ordered));
+                let Some(first) = identities.first() else { return Ok(None) };
                 let clients = trust.map_or(Clients::Any, Clients::Trusted);
                 let policy = Policy { omits_p384: true, ..Policy::default() };
                 let acceptor = quorate_tls::Acceptor::new(first, clients, &policy, alpn);
-                Ok(acceptor.map_err(|error| error.to_string())?.with_identities(identities))
+                Ok(Some(acceptor.map_err(|error| error.to_string())?.with_identities(&identities)))
             })?;
-        Ok(Some(Self { settings, credentials: Arc::new(credentials) }))
+        Ok(Some(Self { settings, credentials: Arc::new(credentials), automatic }))
+    }
+
+    async fn handshake(&self, socket: TcpStream) -> io::Result<Stream> {
+        let current = self.credentials.current();
+        let accepted = match (self.automatic.as_ref().and_then(|automatic| automatic.proofs()), current.as_ref()) {
+            (None, Some(acceptor)) => return acceptor.accept(socket).await,
+            (Some(proofs), others) => Box::pin(proofs.accept(socket, others.as_ref())).await?,
+            (None, None) => None,
+        };
+        // The keeper logs why there is no certificate, so these are like clients that only connect and leave.
+        let why = "it was a CA's check, or the service has no certificate yet";
+        accepted.ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, why))
+    }
+
+    /// The settings and the state of the certificate that the proxy orders.
+    pub(crate) fn automatic(&self) -> Option<(&Acme, &Arc<LiveCertificate>)> {
+        self.settings.0.acme.as_deref().zip(self.automatic.as_ref())
+    }
+
+    /// Whether one is a clone of the other.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.credentials, &other.credentials)
+    }
+
+    /// Takes over the certificate that the proxy has ordered. It may block.
+    pub(crate) fn rebuild(&self, service: &str) {
+        self.credentials.rebuild(service);
     }
 
     /// Takes over certificates that have changed. It reads files, so it may block.

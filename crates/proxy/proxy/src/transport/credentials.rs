@@ -44,9 +44,17 @@ impl<T> Credentials<T> {
     /// Reads the files again. A change counts once two calls in a row have seen it.
     pub(super) fn reload(&self, service: &str) {
         let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
-        if !sources.poll(service) {
-            return;
+        if sources.poll(service) {
+            self.replace(&sources, service);
         }
+    }
+
+    /// Builds the value again, since something has changed that `build` reads besides the files. It waits for a reload.
+    pub(super) fn rebuild(&self, service: &str) {
+        self.replace(&self.sources.lock().unwrap_or_else(PoisonError::into_inner), service);
+    }
+
+    fn replace(&self, sources: &Sources, service: &str) {
         match (self.build)(&sources.identities(), sources.trust()) {
             Ok(built) => *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(built),
             Err(why) => warn!("service {service} keeps its old certificates: {why}"),
@@ -148,8 +156,7 @@ impl Source<Identity> {
 
 /// Reading a pipe or a terminal would wait for ever, and with it health checks, changes and signals. A missing file is reported later.
 fn check_regular(files: &[PathBuf]) -> Result<(), Error> {
-    let odd = files.iter().find(|file| file.metadata().is_ok_and(|found| !found.is_file()));
-    odd.map_or(Ok(()), |file| Err(Error::Invalid(format!("{} is not a regular file: name a PEM file", file.display()))))
+    files.iter().try_for_each(|file| quorate_tls::file::check_regular(file))
 }
 
 fn warning_days(certificate: &Certificate) -> f64 {

@@ -1,6 +1,6 @@
 //! What `quorate service show` prints for people.
 
-use quorate_meter::{Experiment, Figures, Overview, TargetLine};
+use quorate_meter::{CertificateLine, Experiment, Figures, Overview, TargetLine};
 use quorate_service_catalog::experiment::{Difference, REQUESTS_MIN, Verdict};
 
 use super::service::summary;
@@ -28,8 +28,18 @@ pub(super) fn lines(overview: &Overview) -> Vec<Line> {
         proxy.problems.iter().map(|problem| format!("problem of the proxy {}: {problem}", proxy.name))
     });
     lines.extend(reasons.chain(problems).chain(of_proxies).map(Line::from));
+    lines.extend(overview.certificates.iter().map(certificate_line));
     lines.extend(overview.experiment.iter().flat_map(experiment_lines));
     lines
+}
+
+fn certificate_line(CertificateLine { proxies, report }: &CertificateLine) -> Line {
+    let mut parts = vec![format!("{} at {} proxies", report.state, proxies.len())];
+    parts.extend(report.expires.as_ref().map(|time| format!("expires {time}")));
+    parts.extend(report.is_ordering.then(|| "an order is under way".to_owned()));
+    parts.extend(report.next_order.as_ref().map(|time| format!("next order {time}")));
+    parts.extend(report.problem.as_ref().map(|problem| format!("problem: {problem}")));
+    format!("certificate for {}: {}", report.domains.join(", "), parts.join("; ")).into()
 }
 
 fn target_table(overview: &Overview) -> Vec<Line> {
