@@ -42,6 +42,10 @@ tests:
       - { series: 'quorate_proxy_election_fence{job="quorate-proxy-bad", instance="a", service="web"}', values: 5+1x60 }
       - { series: 'quorate_proxy_log_lines_dropped_total{job="quorate-proxy-good", instance="a"}', values: 0+0x60 }
       - { series: 'quorate_proxy_log_lines_dropped_total{job="quorate-proxy-bad", instance="a"}', values: 0+1x60 }
+      - { series: 'quorate_proxy_certificate_expiry_seconds{job="quorate-proxy-good", instance="a", service="web"}', values: 400000+0x60 }
+      - { series: 'quorate_proxy_certificate_expiry_seconds{job="quorate-proxy-bad", instance="a", service="web"}', values: 50000+0x60 }
+      - { series: 'quorate_proxy_certificate_failing{job="quorate-proxy-good", instance="a", service="web"}', values: 0+0x60 }
+      - { series: 'quorate_proxy_certificate_failing{job="quorate-proxy-bad", instance="a", service="web"}', values: 1+0x60 }
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 1h
@@ -59,6 +63,8 @@ tests:
           - { labels: '{alertname="QuorateProxyFileRefused", job="quorate-proxy-bad"}', value: 1 }
           - { labels: '{alertname="QuorateProxyLeaderFlapping", job="quorate-proxy-bad"}', value: 1 }
           - { labels: '{alertname="QuorateProxyLogLinesDropped", job="quorate-proxy-bad"}', value: 1 }
+          - { labels: '{alertname="QuorateProxyCertificateExpiresSoon", job="quorate-proxy-bad"}', value: 1 }
+          - { labels: '{alertname="QuorateProxyCertificateExpires", job="quorate-proxy-bad"}', value: 1 }
   # A service that has lost all its registered targets has no series of targets.
   - interval: 1m
     input_series:

@@ -80,3 +80,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} dropped lines of its access log. Check its disk, or lower access_log_sample."
+      - alert: QuorateProxyCertificateExpiresSoon
+        expr: (quorate_proxy_certificate_expiry_seconds{job=~"quorate-proxy.*"} > 0) - time() < 14 * 86400 and quorate_proxy_certificate_failing{job=~"quorate-proxy.*"} == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.service }} at {{ $labels.instance }} expires within 14 days, and its renewal fails. quorate service show {{ $labels.service }} says why."
+      - alert: QuorateProxyCertificateExpires
+        expr: quorate_proxy_certificate_expiry_seconds{job=~"quorate-proxy.*"} - time() < 86400
+        for: 30m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.service }} has no certificate at {{ $labels.instance }}, or one that expires within a day. quorate service show {{ $labels.service }} says why."

@@ -19,7 +19,8 @@ QUERIES = [target["expr"] for panel in json.loads((FILES / "proxy-dashboard.json
 def admin(operator, ca):
     """The admin port of a proxy that uses each feature with metrics of its own."""
     port, admin = operator.web(Origin()), free_port()
-    operator.do(f"service create leader --election leader --listen {HOST}:{free_port()} --certificate {ca.cert('server')},{ca.key('server')}")
+    acme = f'tls.acme = {{ domains = ["a.test"], directory = "https://{HOST}:{free_port()}/dir", ca = "{ca.cert()}" }}'
+    operator.do(f"service create leader --election leader --listen {HOST}:{free_port()} --file -", text=acme)
     operator.proxy("--admin", f"{HOST}:{admin}")
     assert fetch(port).status == 200
     return admin
