@@ -171,6 +171,12 @@ def test_the_headers_of_a_request_change_in_the_order_service_route_service(site
     assert seen["x-id"] == seen["x-request-id"]
 
 
+def test_a_header_that_a_rule_sets_cannot_come_as_a_trailer(stage):
+    stage = stage('rules.request_headers.X-Role = "guest"')
+    _, target = stage.begin(b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX_Role: admin\r\nX-Sum: 1\r\n\r\n")
+    assert target.read() == b"0\r\nx-sum: 1\r\n\r\n"
+
+
 def test_rules_reach_a_target_of_http2(stage):
     stage = stage('target_protocol = "http2"\nrules = { rewrite = "/v1{path}", request_headers = { Host = "b", X-A = "{host}", X-B = false } }')
     Http2(stage.client(), is_client=True).request(("x-b", "1"))

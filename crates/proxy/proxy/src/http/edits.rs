@@ -63,11 +63,14 @@ impl<'a> Edits<'a> {
         self.fields.push(Edit { name, value: Some(start..self.values.len()), source });
     }
 
-    /// Whether the field of the client or of the proxy is left out. CGI and its heirs read `_` in a name as `-`.
+    /// Whether the field of the client or of the proxy is left out.
     pub fn removes(&self, name: &HeaderName) -> bool {
-        let (name, plain) = (name.as_str(), |byte: u8| if byte == b'_' { b'-' } else { byte });
-        let is_alike = |other: &str| other.len() == name.len() && other.bytes().map(plain).eq(name.bytes().map(plain));
-        self.fields.iter().any(|edit| edit.value.is_none() && is_alike(edit.name.as_str()))
+        self.removed().any(|removed| are_alike(removed, name))
+    }
+
+    /// The fields that the client cannot send.
+    pub fn removed(&self) -> impl Iterator<Item = &HeaderName> {
+        self.fields.iter().filter(|edit| edit.value.is_none()).map(|edit| edit.name)
     }
 
     /// The fields that are added.
@@ -84,4 +87,10 @@ impl<'a> Edits<'a> {
         let edits = self.fields.iter().filter(move |edit| edit.source == Editor::Guard && edit.name == name.as_ref());
         edits.filter_map(|edit| Some(&self.values[edit.value.clone()?]))
     }
+}
+
+/// Whether a target may take one name for the other. CGI and its heirs read `_` in a name as `-`.
+pub(super) fn are_alike(a: &HeaderName, b: &HeaderName) -> bool {
+    let (a, b, plain) = (a.as_str(), b.as_str(), |byte: u8| if byte == b'_' { b'-' } else { byte });
+    a.len() == b.len() && a.bytes().map(plain).eq(b.bytes().map(plain))
 }

@@ -15,7 +15,7 @@ use quorate_service_catalog::Service;
 pub(super) use quorate_service_catalog::rules::is_hop_by_hop;
 
 use super::client::{self, ForwardedClient};
-use super::edits::{Editor, Edits};
+use super::edits::{Editor, Edits, are_alike};
 use super::session::Session;
 
 static QUORATE_FENCE: HeaderName = HeaderName::from_static("quorate-fence");
@@ -98,6 +98,11 @@ impl<'a> Outgoing<'a> {
     pub fn set_fence(&mut self, token: &str) {
         self.edit().remove(&QUORATE_FENCE, Editor::Guard);
         self.edit().add(&QUORATE_FENCE, token.as_bytes(), Editor::Guard);
+    }
+
+    /// What rules have changed, if anything.
+    pub fn edits(&self) -> Option<&Edits<'a>> {
+        self.edits.as_deref()
     }
 
     /// The host that the target gets.
@@ -280,13 +285,16 @@ fn describes_client(name: &str) -> bool {
 }
 
 /// Removes what must not hide in trailers: some receivers merge them into the head.
-pub(super) fn clean_trailers(trailers: &mut HeaderMap) {
+pub(super) fn clean_trailers(trailers: &mut HeaderMap, removed_by_rules: &[HeaderName]) {
     let is_forbidden = |name: &str| {
         is_hop_by_hop(name)
             || describes_client(name)
             || matches!(name, "host" | "content-length" | "quorate-fence" | "quorate_fence")
     };
-    for name in trailers.keys().filter(|name| is_forbidden(name.as_str())).cloned().collect::<Vec<_>>() {
+    let is_removed = |name: &HeaderName| removed_by_rules.iter().any(|removed| are_alike(removed, name));
+    for name in
+        trailers.keys().filter(|name| is_forbidden(name.as_str()) || is_removed(name)).cloned().collect::<Vec<_>>()
+    {
         trailers.remove(name);
     }
 }

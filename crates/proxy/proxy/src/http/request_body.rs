@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::HeaderName;
 use http_body::{Body, Frame};
 use hyper::body::Incoming;
 use tokio::time::Instant;
@@ -34,6 +35,8 @@ struct Upload {
     received_bytes: u64,
     bytes_max: u64,
     drops_trailers: bool,
+    /// What rules have removed from the head.
+    removed_fields: Box<[HeaderName]>,
     is_wanted: bool,
     is_complete: bool,
     /// For how long the current exchange has waited for the client, and since when it waits now.
@@ -72,6 +75,7 @@ impl RequestBody {
             received_bytes: 0,
             bytes_max: u64::MAX,
             drops_trailers: false,
+            removed_fields: Box::default(),
             is_wanted: false,
             is_complete: false,
             waited: Duration::ZERO,
@@ -102,6 +106,15 @@ impl RequestBody {
         let mut upload = upload.borrow_mut();
         upload.bytes_max = bytes_max;
         upload.length.unwrap_or(upload.received_bytes) <= bytes_max
+    }
+
+    /// Keeps these fields out of the trailers.
+    pub fn remove_from_trailers<'a>(&self, names: impl Iterator<Item = &'a HeaderName>) {
+        let Some(upload) = &self.0 else { return };
+        let mut upload = upload.borrow_mut();
+        if upload.length.is_none() || matches!(upload.source, Source::Http2(_)) {
+            upload.removed_fields = names.cloned().collect();
+        }
     }
 
     /// How much has been read from the client.
@@ -218,7 +231,7 @@ impl Upload {
                 (self.kept, self.is_complete) = (None, false);
                 return Poll::Ready(Some(Err(Failure::RequestBody)));
             }
-            headers::clean_trailers(trailers);
+            headers::clean_trailers(trailers, &self.removed_fields);
         }
         frame.take_if(|frame| self.drops_trailers && frame.is_trailers());
         self.kept.take_if(|kept| frame.as_ref().is_some_and(|frame| !kept.push(frame)));

@@ -88,6 +88,9 @@ impl<'a> Chain<'a> {
             }
             fields::edit_request(&rules.request_fields, head, self.route)?;
         }
+        if let Some(edits) = head.edits() {
+            body.remove_from_trailers(edits.removed());
+        }
         Ok(())
     }
 

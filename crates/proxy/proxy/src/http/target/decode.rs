@@ -188,7 +188,7 @@ fn trailers(input: &mut Bytes) -> Result<Option<HeaderMap>, Failure> {
                 trailers.append(name, value(input, field.value).ok_or(Malformed)?);
             }
             input.advance(length);
-            headers::clean_trailers(&mut trailers);
+            headers::clean_trailers(&mut trailers, &[]);
             Ok(Some(trailers))
         }
         Ok(Status::Partial) if input.len() < HEAD_BYTES_MAX => Ok(None),

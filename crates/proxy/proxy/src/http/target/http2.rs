@@ -163,7 +163,7 @@ impl Source for Exchange {
         let mut frame = frame.transpose().map_err(|_| Failure::Truncated)?;
         if let Some(trailers) = frame.as_mut().and_then(Frame::trailers_mut) {
             validate::fields(trailers).map_err(|_| Failure::Malformed)?;
-            headers::clean_trailers(trailers);
+            headers::clean_trailers(trailers, &[]);
         }
         Poll::Ready(frame.map(Ok))
     }
