@@ -4,6 +4,7 @@
 | part | what it measures |
 | --- | --- |
 | speed | CPU for a request, requests a second, p50 and p99, after a warm-up that opens all connections |
+| rules | CPU for a request with typical rules, next to nginx with the same |
 | idle | memory with idle HTTP/1.1 connections, each of which has made one request |
 | failing | client errors when one of ten targets answers 500 at once, and the others 200 after 10 ms |
 
@@ -37,7 +38,7 @@ from proxy.harness import Nginx, Server, program
 from rig import HOST, Authority, free_port, workspace
 
 PROTOCOLS = {"h1": "HTTP/1.1", "h2": "HTTP/2", "h1-tls": "HTTP/1.1, TLS", "h2-tls": "HTTP/2, TLS"}
-NAMES = {"quorate": "Quorate", "haproxy": "HAProxy", "nginx": "nginx", "envoy": "Envoy"}
+NAMES = {"quorate": "Quorate", "before": "Quorate before", "haproxy": "HAProxy", "nginx": "nginx", "envoy": "Envoy"}
 #: The same algorithms for all proxies, whatever they prefer.
 TLS = ["--tls13-ciphers=TLS_AES_128_GCM_SHA256", "--groups=X25519"]
 CORES = sorted(os.sched_getaffinity(0))
@@ -61,12 +62,13 @@ class Bench:
         self.ca.issue("proxy")
         self.starters: dict[str, Callable[..., Server]] = {
             "quorate": functools.partial(proxies.quorate, args.binary), "haproxy": proxies.haproxy, "nginx": proxies.nginx, "envoy": proxies.envoy,
+            "before": functools.partial(proxies.quorate, args.before),
         }
         self.proxy_cores, self.other_cores = CORES[-args.threads:], CORES[:-args.threads] or CORES
         os.sched_setaffinity(0, self.other_cores)
 
-    def proxy(self, name: str, targets: list[str], connections: int, protocol: str = "h1", *options: str) -> tuple[Server, Setup]:
-        setup = Setup(targets, self.args.threads, connections, self.ca, protocol, not self.args.bare)
+    def proxy(self, name: str, targets: list[str], connections: int, protocol: str = "h1", *options: str, has_rules: bool = False) -> tuple[Server, Setup]:
+        setup = Setup(targets, self.args.threads, connections, self.ca, protocol, not self.args.bare, has_rules)
         os.sched_setaffinity(0, self.proxy_cores)
         try:
             return self.starters[name](setup, *options), setup
@@ -89,7 +91,7 @@ class Bench:
 
     def h2load(self, setup: Setup, path: object, *flags: object) -> subprocess.Popen[str]:
         version = ["--h1"] if setup.protocol.startswith("h1") else ["-m", self.args.streams]
-        url = f"{'https' if setup.is_tls else 'http'}://{HOST}:{setup.port}/{path}"
+        url = f"{'https' if setup.is_tls else 'http'}://{HOST}:{setup.port}{'/api' if setup.has_rules else ''}/{path}"
         words = [program("h2load"), *version, "-c", setup.connections, *TLS, *flags, url]
         return start(list(map(str, words)), text=True)
 
@@ -104,7 +106,7 @@ class Bench:
         summary, details = [], []
         for protocol, size, connections in itertools.product(self.args.protocols, self.args.sizes, self.args.connections):
             case = [PROTOCOLS[protocol], f"{size // 1000} KB" if size >= 1000 else f"{size} B", f"{connections:,}"]
-            found = self.compare(protocol, size, connections)
+            found = self.compare(self.args.proxies, protocol, size, connections)
             cpu = {name: statistics.median(run.cpu_us for run in runs) for name, runs in found.items()}
             best = min((cpu[name] for name in ("haproxy", "nginx") if name in cpu), default=None)
             summary.append([*case, *map(short, cpu.values()), f"{cpu['quorate'] / best:.2f}" if best and "quorate" in cpu else ""])
@@ -120,14 +122,24 @@ class Bench:
             table([*heads, "proxy", "CPU, us", "requests a second", "p50, ms", "p99, ms", "errors"], details),
         ])
 
-    def compare(self, protocol: str, size: int, connections: int) -> dict[str, list[Measurement]]:
-        found: dict[str, list[Measurement]] = {name: [] for name in self.args.proxies}
+    def rules(self) -> str:
+        rows = []
+        for protocol in self.args.protocols:
+            found = self.compare(["quorate", "nginx"], protocol, self.args.sizes[0], self.args.connections[0], has_rules=True)
+            ours, theirs = ([run.cpu_us for run in runs] for runs in found.values())
+            errors = sum(run.errors for runs in found.values() for run in runs)
+            rows.append([PROTOCOLS[protocol], spread(ours), spread(theirs), f"{statistics.median(ours) / statistics.median(theirs):.2f}", errors])
+        text = f"CPU for a request in us with the rules of `proxies.py`, for {self.args.sizes[0]} B on {self.args.connections[0]} connections:"
+        return f"{text}\n\n{table(['protocol', 'Quorate', 'nginx', 'Quorate / nginx', 'errors'], rows)}"
+
+    def compare(self, names: list[str], protocol: str, size: int, connections: int, has_rules: bool = False) -> dict[str, list[Measurement]]:
+        found: dict[str, list[Measurement]] = {name: [] for name in names}
         with contextlib.ExitStack() as stack:
             origin, running = stack.enter_context(self.origin()), {}
             for name in found:
-                running[name] = self.proxy(name, [origin], connections, protocol)
+                running[name] = self.proxy(name, [origin], connections, protocol, has_rules=has_rules)
                 stack.enter_context(running[name][0])
-            for name in self.by_turns(self.args.proxies):
+            for name in self.by_turns(names):
                 found[name].append(self.measure(*running[name], size))
         return found
 
@@ -234,7 +246,7 @@ def is_open(client: socket.socket) -> bool:
 def versions(names: list[str]) -> str:
     found = []
     for name in names:
-        if name != "quorate":
+        if name not in ("quorate", "before"):
             command = [proxies.envoy_program(), "--version"] if name == "envoy" else [program(name), "-v"]
             said = subprocess.check_output(command, stderr=subprocess.STDOUT, text=True)
             found.append(NAMES[name] + " " + re.findall(r"\d+\.\d+\.\d+", said)[0])
@@ -244,8 +256,9 @@ def versions(names: list[str]) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", nargs="?", type=os.path.abspath, default=str(ROOT / "target/release/quorate"))
-    parser.add_argument("--parts", nargs="+", choices=["speed", "idle", "failing"], default=["speed", "idle", "failing"])
-    parser.add_argument("--proxies", nargs="+", choices=NAMES, default=list(NAMES))
+    parser.add_argument("--parts", nargs="+", choices=["speed", "rules", "idle", "failing"], default=["speed", "rules", "idle", "failing"])
+    parser.add_argument("--proxies", nargs="+", choices=NAMES, default=[name for name in NAMES if name != "before"])
+    parser.add_argument("--before", type=os.path.abspath, help="another build of Quorate, which runs as the proxy `before`")
     parser.add_argument("--protocols", nargs="+", choices=PROTOCOLS, default=["h1", "h2", "h1-tls"], help="between clients and the proxy")
     parser.add_argument("--sizes", nargs="+", type=int, default=[100, 100_000], help="of the response's body, in bytes")
     parser.add_argument("--connections", nargs="+", type=int, default=[64, 1000])
@@ -258,6 +271,8 @@ def main() -> None:
     parser.add_argument("--bare", action="store_true", help="the other proxies add no headers, while Quorate still does")
     parser.add_argument("--out", type=pathlib.Path)
     args = parser.parse_args()
+    if ("before" in args.proxies) != bool(args.before):
+        parser.error("--before BINARY and the name `before` in --proxies belong together")
 
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     heading = f"Threads of each proxy: {args.threads}. Next to: {versions(args.proxies) or 'nothing'}."

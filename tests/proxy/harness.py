@@ -170,14 +170,15 @@ class Origin(socketserver.ThreadingTCPServer):
     request_queue_size = 1024
 
     def __init__(
-        self, name: str = "origin", answer: Callable[[Request], Response | None] | None = None, port: int = 0, tls: ssl.SSLContext | None = None
+        self, name: str = "origin", answer: Callable[[Request], Response | None] | None = None, port: int = 0, tls: ssl.SSLContext | None = None,
+        host: str = HOST,
     ) -> None:
         self.name, self.port, self.tls = name, port or free_port(), tls
-        self.address = f"{HOST}:{self.port}"
+        self.address = f"{host}:{self.port}"
         self.answer = answer or (lambda _: Response(body=name.encode()))
         self.requests: list[Request] = []
         self.connections: list[socket.socket] = []
-        super().__init__((HOST, self.port), _Handler)
+        super().__init__((host, self.port), _Handler)
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def get_request(self) -> tuple[socket.socket, Any]:
