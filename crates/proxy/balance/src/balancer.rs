@@ -14,7 +14,6 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 use core::time::Duration;
 use core::{iter, mem};
 
@@ -24,6 +23,7 @@ use rand::{Rng, SeedableRng};
 use crate::pool::Pool;
 use crate::queue::{Lane, SurgeQueue, Waiting};
 use crate::rendezvous::winner;
+use crate::stand_in::{self, TRIES_IN_GROUP_MAX};
 use crate::target::{TrackedTarget, Trust};
 use crate::{Admitted, Announcement, Announcer, Health, Outcome, Policy, Refusal, Settings, Status, Tie, Waiter, Wish};
 
@@ -360,12 +360,7 @@ impl Balancer {
 
     /// The pool that serves a group.
     fn pool_for(&self, group: GroupId) -> Option<usize> {
-        let is_usable = |&at: &usize| {
-            let pool = &self.pools[at];
-            pool.weight > 0 && (pool.has_targets() || pool.has_free_place())
-        };
-        let own = self.pools.binary_search_by_key(&group, |pool| pool.group).ok().filter(is_usable);
-        own.or_else(|| (0..self.pools.len()).filter(is_usable).min_by_key(|&at| Reverse(self.pools[at].weight)))
+        stand_in::pool_for(&self.pools, group)
     }
 
     /// The places that a request can take: those of the target that it is tied to, if that can be used, or else those of its group.
@@ -390,8 +385,13 @@ impl Balancer {
             Lane::Target(slot) => self.targets[slot.index()].has_room(&self.settings, self.now).then_some(slot),
             Lane::Group(group) => {
                 let pool = self.pool_for(group).ok_or(Refusal::NoTarget)?;
-                self.choose(pool, wish)
+                let other = if wish.avoid.is_empty() { None } else { stand_in::pool_after(&self.pools, pool) };
+                let leaves_at_once = other.filter(|_| wish.avoid.len() >= TRIES_IN_GROUP_MAX);
+                leaves_at_once
+                    .and_then(|other| self.choose(other, wish))
+                    .or_else(|| self.choose(pool, wish))
                     .or_else(|| self.pools[pool].spare(wish.avoid, &self.targets, &self.settings, self.now))
+                    .or_else(|| self.choose(other?, wish))
                     .or_else(|| self.choose(pool, &Wish { avoid: &[], ..*wish }))
             }
         };
@@ -414,6 +414,9 @@ impl Balancer {
     }
 
     fn serve_queue(&mut self) {
+        if self.pools.len() > 1 {
+            stand_in::review(&mut self.pools, &self.targets, &self.settings, self.now);
+        }
         while !self.queue.is_empty()
             && let Some(waiter) = self.oldest_decidable()
             && let Some(waiting) = self.queue.remove(waiter)

@@ -10,6 +10,7 @@
 //! | `wish`         | what a request asks for, and the answers                          |
 //! | `queue`        | the surge queue, with a lane for each group and each tied target  |
 //! | `pool`         | one group: the policies, backups and the panic threshold          |
+//! | `stand_in`     | when one group takes the requests of another                      |
 //! | `target`       | one target: whether it may have a request, and its slow start     |
 //! | `ejection`     | takes a target out that keeps failing, and tries it again         |
 //! | `admission`    | what a target announces about itself                              |
@@ -31,6 +32,7 @@ mod rendezvous;
 mod retry_budget;
 mod settings;
 pub mod simulation;
+mod stand_in;
 mod target;
 #[cfg(test)]
 mod tests;

@@ -60,6 +60,8 @@ pub(crate) struct Pool {
     /// That of the members that are no backups, and that of the backups.
     census: [Census; 2],
     pub trust: Trust,
+    /// Whether its requests have a better place to go than a target that refuses connections.
+    pub has_stand_in: bool,
     /// The sums over the members that are used.
     used: Load,
     /// The latest turn that was taken.
@@ -92,6 +94,7 @@ impl Pool {
             owners: Owners::default(),
             census: Default::default(),
             trust: Trust::default(),
+            has_stand_in: false,
             used: Load::default(),
             virtual_time: ROUND.into(),
         }
@@ -100,6 +103,11 @@ impl Pool {
     /// Whether it is worth waiting for a place here.
     pub fn has_targets(&self) -> bool {
         self.used.weight > 0
+    }
+
+    /// Whether it has a target that is not known to refuse connections.
+    pub fn is_reachable(&self) -> bool {
+        self.census.iter().any(|census| census[..Standing::Unreachable as usize].iter().any(|&count| count > 0))
     }
 
     pub fn has_free_place(&self) -> bool {
@@ -141,19 +149,19 @@ impl Pool {
         let awaits_check = !self.trust.uses_backups && others[Standing::Unchecked as usize] > 0;
         let uses_backups = best(backups) < best(others) && !awaits_check;
         Trust {
-            worst: Self::affordable_standing(if uses_backups { backups } else { others }, panic_percent),
+            worst: self.affordable_standing(if uses_backups { backups } else { others }, panic_percent),
             uses_backups,
             needs_backups: best(backups) < Standing::Out as usize && others[Standing::Good as usize] == 0,
         }
     }
 
-    fn affordable_standing(census: Census, panic_percent: u32) -> Standing {
+    fn affordable_standing(&self, census: Census, panic_percent: u32) -> Standing {
         let [good, failing, unchecked, ..] = census.map(|count| count as u64);
         if good * 100 < (good + failing) * u64::from(panic_percent) {
             Standing::Failing
         } else if good + failing == 0 && unchecked > 0 {
             Standing::Unchecked
-        } else if good + failing == 0 && panic_percent > 0 {
+        } else if good + failing == 0 && panic_percent > 0 && !self.has_stand_in {
             Standing::Unreachable
         } else {
             Standing::Good

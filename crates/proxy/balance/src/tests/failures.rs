@@ -118,6 +118,37 @@ fn requests_of_a_group_without_targets_queue_in_turn_with_those_of_the_group_tha
 }
 
 #[test]
+fn a_group_whose_targets_refuse_connections_costs_no_request_and_is_tried_again() {
+    for policy in POLICIES {
+        let mut settings = settings(policy, &[1; 4]);
+        settings.targets[3].group = GroupId(1);
+        settings.groups.push((GroupId(1), 1));
+        let mut bench = Bench::new(settings);
+        let mut retries = 0;
+        for hash in 0..1000 {
+            let mut avoid = Vec::new();
+            loop {
+                bench.now += millis(1);
+                let wish = Wish { hash, avoid: &avoid, ..Wish::default() };
+                let mut place = bench.balancer.try_acquire(&wish, bench.now).expect("a place is free");
+                let outcome = first_ones(3, Outcome::Unreachable)(bench.position(&place));
+                avoid.push(place.slot());
+                bench.balancer.on_outcome(&mut place, outcome, bench.now);
+                bench.balancer.release(place, bench.now);
+                if outcome == Outcome::Success {
+                    break;
+                }
+                retries += 1;
+                assert!(avoid.len() <= 2, "{policy:?}: the last retry goes to the other group");
+            }
+        }
+        assert!(retries <= 20, "{policy:?}: {retries} retries exceed the budget");
+        bench.now += millis(5000);
+        assert_eq!(bench.shares(100, success)[3], 0, "{policy:?}: the group has healed");
+    }
+}
+
+#[test]
 fn a_header_is_a_dictionary() {
     let parse = |text: &str| Announcement::parse(text.as_bytes());
     let all = Announcement { limit: Some(8), ready: false, weight_percent: 50 };
