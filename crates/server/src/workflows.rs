@@ -1,8 +1,11 @@
 //! Gives a node its workflow engine.
 
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use quorate_jsonata::Sandbox;
 use quorate_node::config::Config;
+use quorate_service_tasks::Services;
 use quorate_workflow_host::Workflows;
 
 use crate::gateway::GatewayParts;
@@ -19,7 +22,8 @@ pub(crate) fn start(
         if running.exists() { running } else { std::env::current_exe().context("cannot find this program")? };
     let sandbox = Sandbox::new(program, jsonata_arguments);
     let for_engine = parts.clone();
-    let workflows = Workflows::new(config.workflows.clone(), sandbox, move || for_engine.frontend());
+    let workflows =
+        Workflows::new(config.workflows.clone(), sandbox, Arc::new(Services), move || for_engine.frontend());
     let measured = workflows.clone();
     parts.metrics.also(move |page| measured.put_metrics(page));
     tokio::task::spawn_local(workflows.clone().start_when_used(parts.frontend()));

@@ -203,6 +203,14 @@ pub struct Invocation {
     pub role_arn: Option<String>,
 }
 
+impl Invocation {
+    /// Whether it comes from the test of one state, which has no execution, and whose one operation stands for its run.
+    #[must_use]
+    pub fn is_of_test(&self) -> bool {
+        self.run == self.operation_id
+    }
+}
+
 /// A state that holds a lock, or waits for it.
 #[derive(Clone, Debug)]
 pub struct LockHolder {

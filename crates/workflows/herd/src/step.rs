@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_kv::{Compare, Comparison, Op, Revision, Span};
-use quorate_states_language::execution::{Execution, Input, Needs, Refusal, SKIP, Start, Status, Step, Version};
+use quorate_states_language::execution::{Call, Execution, Input, Needs, Refusal, SKIP, Start, Status, Step, Version};
 use quorate_states_language::mock_file::TEST_CASE_BYTES_MAX;
 use quorate_states_language::time::Millis;
 use tokio::sync::OwnedMutexGuard;
@@ -20,7 +20,7 @@ use crate::record::Agenda;
 use crate::record::THIRD_VERSION_LEVEL;
 use crate::store::{Shard, is_at, put, written};
 use crate::time::sleep;
-use crate::{Error, Herd, Program, Record, lock};
+use crate::{Error, Herd, Invocation, Program, Record, lock};
 
 /// How often a step is tried while other nodes change the execution.
 const TRIES_MAX: usize = 200;
@@ -246,6 +246,21 @@ impl Herd {
         let described = record.execution.describe_briefly();
         // After any other end than a success, a redrive may follow.
         Ok(Id::of(described.start.token_prefix).to_string() == run && described.status != Status::Succeeded)
+    }
+
+    /// Whether the execution still waits for the outcome of this operation. A node that was paused or cut off may go on with a call
+    /// that the next head has finished long ago.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn awaits(&self, invocation: &Invocation) -> Result<bool, Error> {
+        let loaded = self.load_with(Id::of(&invocation.execution_arn), Needs::Everything).await?;
+        let Some(Record { execution, .. }) = loaded else { return Ok(false) };
+        let is_same_run = Id::of(execution.describe_briefly().start.token_prefix).to_string() == invocation.run;
+        let mut calls = execution.agenda().calls.into_iter().filter_map(|task| execution.call(task));
+        let is_its =
+            |call| matches!(call, Call::Invoke { operation_id, .. } if operation_id == invocation.operation_id);
+        Ok(is_same_run && calls.any(is_its))
     }
 
     /// Waits until an execution has ended.

@@ -8,7 +8,7 @@
 //! | `dispatch` | hands the engine's calls to the API or to `tasks` |
 //! | `caller` | the permissions of a request or a task |
 //! | `review` | the tasks of a definition that cannot run |
-//! | `tasks` | what tasks call: `web` (HTTP and Lambda), `aws` and `integrations` (AWS's services), `keys` (transactions), `locks`, `commit` (two-phase commit) |
+//! | `tasks` | what tasks call: `web` (HTTP and Lambda), `aws` and `integrations` (AWS's services), `keys` (transactions), `locks`, `commit` (two-phase commit), `services` (the seam to the proxy) |
 //!
 //! The layers of rooms, highest first:
 //!
@@ -44,6 +44,7 @@ pub use quorate_herd::Queue;
 use quorate_jsonata::Sandbox;
 use quorate_metrics::Page;
 use quorate_node::config::WorkflowsConfig;
+pub use quorate_states_language::execution::CallFailure;
 pub use quorate_states_language::time::parse as parse_timestamp;
 use quorate_stepfunctions::Api;
 pub use quorate_stepfunctions::{DEFAULT_ACCOUNT, Exception, Review, read_mock_file};
@@ -56,6 +57,7 @@ pub use caller::exception;
 pub use review::{needs_settings, review};
 pub use shards::{ShardList, ShardRow};
 use tasks::NodeTasks;
+pub use tasks::services::{ServiceTask, ServiceTasks};
 
 /// Every `X-Amz-Target` that is known.
 pub const TARGETS: &[&str] = Api::TARGETS;
@@ -77,6 +79,7 @@ pub struct Workflows(Arc<Shared>);
 struct Shared {
     config: WorkflowsConfig,
     sandbox: Sandbox,
+    services: Arc<dyn ServiceTasks>,
     new_frontend: Box<dyn Fn() -> Frontend + Send + Sync>,
     room: Arc<Semaphore>,
     engine: OnceLock<Result<Engine, String>>,
@@ -110,10 +113,11 @@ impl Workflows {
     pub fn new(
         config: WorkflowsConfig,
         sandbox: Sandbox,
+        services: Arc<dyn ServiceTasks>,
         new_frontend: impl Fn() -> Frontend + Send + Sync + 'static,
     ) -> Self {
         let (room, new_frontend) = (Arc::new(Semaphore::new(REQUESTS_KIB_MAX)), Box::new(new_frontend));
-        Self(Arc::new(Shared { config, sandbox, new_frontend, room, engine: OnceLock::new() }))
+        Self(Arc::new(Shared { config, sandbox, services, new_frontend, room, engine: OnceLock::new() }))
     }
 
     /// Checks the settings as a start of the engine would.
@@ -218,7 +222,7 @@ impl Shared {
         let herd = Herd::new(cluster, Some(self.sandbox.clone()), Duration::from_millis(self.config.retention_ms));
         let mock_file = self.config.mock_file.clone().or_else(|| std::env::var_os(MOCK_FILE_VARIABLE).map(Into::into));
         let api = Api::new(herd.clone()).with_mock_file(mock_file);
-        let tasks = Arc::new(NodeTasks::new(frontend.clone(), &herd, api, &self.config)?);
+        let tasks = Arc::new(NodeTasks::new(frontend.clone(), &herd, api, Arc::clone(&self.services), &self.config)?);
         herd.set_tasks(tasks.clone());
         let (stop, stopped) = oneshot::channel();
         let engine = Engine { runtime: handle, herd: herd.clone(), tasks: Arc::clone(&tasks), _stop: stop };

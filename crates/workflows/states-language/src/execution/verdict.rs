@@ -48,7 +48,7 @@ pub enum Callee {
     Http,
     /// A Lambda function, or the service that runs it.
     Function,
-    /// `quorate:txn`.
+    /// `quorate:txn`, and the tasks on services, which are keys.
     Keys,
     /// `quorate:commit`.
     Commit,
@@ -102,6 +102,9 @@ const TABLE: &[Row] = &[
     (&[Worker], &["Quorate.Worker.InvalidInput"], TurnedAway),
     (&[Function, Worker], &["*"], NotDone),
 
+    // A service remembers no ids, so an earlier request may have found it in another state.
+    (&[Keys], &["Quorate.Service.*"], TurnedAway),
+
     (&[Commit], &["Quorate.Commit.Invalid", "Quorate.Commit.Rejected", "Quorate.Commit.Conflict", "Quorate.Commit.Unavailable"], NotDone),
 
     // A start recognizes its own execution before it finds the name taken.
@@ -135,7 +138,7 @@ impl Callee {
             Resource::Service { service, operation, .. } => match (service.as_str(), operation.as_str()) {
                 ("http", "invoke") => Http,
                 ("lambda", "invoke") => Function,
-                ("quorate", "txn") => Keys,
+                ("quorate", "txn" | "changeService" | "readVerdict") => Keys,
                 ("quorate", "commit") => Commit,
                 ("states", "startExecution") | ("aws-sdk:sfn", _) => Workflows,
                 _ if service.starts_with("arn:") => Self::Other,

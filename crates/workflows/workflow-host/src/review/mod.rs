@@ -18,13 +18,17 @@ use quorate_states_language::{Definition, Diagnostic};
 use quorate_stepfunctions::Review;
 
 use crate::tasks::integrations::table::{SERVICES, Service};
-use crate::tasks::{Need, NodeTasks};
+use crate::tasks::{Need, NodeTasks, OWN_TASKS};
 
 /// The names of AWS's services in `aws-sdk:`, so that none is taken for a misspelling of another. Source: the `serviceId`s of botocore.
 const AWS_SERVICES: &str = include_str!("aws-services.txt");
 /// The services that are not in the table of integrations, with their actions. Each accepts any pattern.
-const OWN: [(&str, &[&str]); 4] =
-    [("http", &["invoke"]), ("lambda", &["invoke"]), ("quorate", &["commit", "txn"]), ("states", &["startExecution"])];
+const OWN: [(&str, &[&str]); 4] = [
+    ("http", &["invoke"]),
+    ("lambda", &["invoke"]),
+    ("quorate", &["changeService", "commit", "readVerdict", "txn"]),
+    ("states", &["startExecution"]),
+];
 /// The names that AWS's command line or IAM has for a service, where those in `aws-sdk:` are quite different.
 const OTHER_NAMES: [(&str, &str); 10] = [
     ("ce", "costexplorer"),
@@ -98,12 +102,16 @@ pub(crate) async fn review_here(definition: &Definition, tasks: &NodeTasks, auth
             quorate_aws::unpack(service).await;
         }
     }
-    let mut review = review(definition);
+    let (mut review, mut knows_level) = (review(definition), false);
     for (resource, location) in &definition.mentions {
         if !review.errors.is_empty() || review.warnings.len() >= FINDINGS_MAX {
             break;
         }
         let Ok(need) = need_of(resource) else { continue };
+        // Each question about the level may wait some seconds for it.
+        if matches!(need, Need::Upgrade) && std::mem::replace(&mut knows_level, true) {
+            continue;
+        }
         let Some(failure) = tasks.obstacle(need, author).await else { continue };
         let code = match failure.error.as_str() {
             UNSUPPORTED => "TASK_NOT_CONFIGURED",
@@ -161,6 +169,7 @@ fn need_of(resource: &Resource) -> Result<Need<'_>, Flaw> {
             _ if !actions.contains(&action) => Err(no_such_action(service, action, actions)),
             "http" => Ok(Need::Origins),
             "lambda" => Ok(Need::Functions),
+            "quorate" if matches!(action, "changeService" | "readVerdict") => Ok(Need::Upgrade),
             _ => Ok(Need::Nothing),
         };
     }
@@ -240,9 +249,7 @@ fn no_such_service(service: &str, action: &str) -> Flaw {
 fn no_such_action(service: &str, action: &str, actions: &[&str]) -> Flaw {
     match nearest(action, actions.iter().copied()) {
         Some(name) => suggestion(&format!("{service}:{name}")),
-        None if service == "quorate" => {
-            Flaw::Wrong("Quorate's own tasks are quorate:txn and quorate:commit".to_owned())
-        }
+        None if service == "quorate" => Flaw::Wrong(OWN_TASKS.to_owned()),
         None => Flaw::Unsupported,
     }
 }

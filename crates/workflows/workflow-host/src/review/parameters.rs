@@ -29,7 +29,7 @@ struct OwnTask {
 
 /// Source: the page of each integration in the developer guide of AWS Step Functions.
 #[rustfmt::skip]
-const OWN: [OwnTask; 5] = [
+const OWN: [OwnTask; 7] = [
     OwnTask {
         name: ("apigateway", "invoke"), required: &["ApiEndpoint", "Method"],
         optional: &["AllowNullValues", "AuthType", "Headers", "Path", "QueryParameters", "RequestBody", "Stage"],
@@ -52,6 +52,11 @@ const OWN: [OwnTask; 5] = [
     OwnTask {
         name: ("lambda", "invoke"), required: &["FunctionName"],
         optional: &["ClientContext", "InvocationType", "LogType", "Payload", "Qualifier", "TenantId"],
+    },
+    OwnTask { name: ("quorate", "changeService"), required: &["Service"], optional: &["IfGroups", "KeepServing", "Settings", "Targets"] },
+    OwnTask {
+        name: ("quorate", "readVerdict"), required: &["Service", "Group", "Seconds"],
+        optional: &["Baseline", "Comparisons", "FailingMax", "IfGroups", "LatencyMarginMs", "RuleOutPoints", "Tally"],
     },
     OwnTask { name: ("states", "startExecution"), required: &["StateMachineArn"], optional: &["Input", "Name", "TraceHeader"] },
 ];

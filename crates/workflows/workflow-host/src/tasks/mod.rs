@@ -6,8 +6,10 @@ mod commit;
 pub(crate) mod integrations;
 mod keys;
 pub(crate) mod locks;
+pub(crate) mod services;
 mod web;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_frontend::auth::Caller;
@@ -25,8 +27,12 @@ use crate::stores::{classified, until_exists};
 use aws::AwsTasks;
 pub(crate) use commit::watch_databases;
 use integrations::table::Service;
+use services::{ServiceTask, ServiceTasks};
 use web::Web;
 
+/// What is said of an unknown task that begins with `quorate:`.
+pub(crate) const OWN_TASKS: &str =
+    "Quorate's own tasks are quorate:txn, quorate:commit, quorate:changeService and quorate:readVerdict";
 /// For how long a task repeats a request that the cluster does not answer, and how long it pauses in between.
 const RETRY_FOR: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -35,6 +41,8 @@ pub(crate) struct NodeTasks {
     pub frontend: Frontend,
     pub api: Api,
     pub aws: AwsTasks,
+    herd: Herd,
+    services: Arc<dyn ServiceTasks>,
     web: Web,
     committer: Committer,
     has_lambda_endpoint: bool,
@@ -47,6 +55,8 @@ pub(crate) enum Need<'a> {
     Nothing,
     Functions,
     Origins,
+    /// That all nodes know the tasks on services.
+    Upgrade,
     /// The service with this name in `[workflows.aws]`.
     Service(&'a str),
 }
@@ -58,12 +68,19 @@ pub(crate) fn check(config: &WorkflowsConfig) -> Result<(), String> {
 }
 
 impl NodeTasks {
-    pub fn new(frontend: Frontend, herd: &Herd, api: Api, config: &WorkflowsConfig) -> Result<Self, String> {
+    pub fn new(
+        frontend: Frontend,
+        herd: &Herd,
+        api: Api,
+        services: Arc<dyn ServiceTasks>,
+        config: &WorkflowsConfig,
+    ) -> Result<Self, String> {
         let committer = commit::committer(&frontend, Some(herd.clone()), config)?;
         let aws = AwsTasks::new(frontend.clone(), config)?;
         let has_lambda_endpoint = config.lambda_endpoint.is_some();
         let has_origins = !config.http_allowed.is_empty() || !config.connections.is_empty();
-        Ok(Self { frontend, api, aws, web: Web::new(config)?, committer, has_lambda_endpoint, has_origins })
+        let (herd, web) = (herd.clone(), Web::new(config)?);
+        Ok(Self { frontend, api, aws, herd, services, web, committer, has_lambda_endpoint, has_origins })
     }
 
     /// How a task of this author that has this need would fail at this node.
@@ -78,6 +95,7 @@ impl NodeTasks {
             Need::Functions if !self.aws.client.is_configured("lambda") => return unset("lambda_endpoint"),
             Need::Functions => "lambda",
             Need::Service(service) => service,
+            Need::Upgrade => return services::check_level(&self.frontend).await.err(),
             Need::Nothing | Need::Origins => return None,
         };
         self.aws.permit(service, author).await.err()
@@ -117,14 +135,19 @@ impl NodeTasks {
             ("lambda", "invoke") => self.web.invoke_lambda(&self.aws, &invocation).await,
             ("quorate", "txn") => keys::run(&self.frontend, &invocation).await,
             ("quorate", "commit") => commit::run(&self.frontend, &self.committer, &invocation).await,
-            ("quorate", _) => {
-                Err(CallFailure::new("Quorate.Unsupported", "Quorate's own tasks are quorate:txn and quorate:commit"))
-            }
+            ("quorate", "changeService") => self.services.change(self.service_task(&invocation).await?).await,
+            ("quorate", "readVerdict") => self.services.read_verdict(self.service_task(&invocation).await?).await,
+            ("quorate", _) => Err(CallFailure::new("Quorate.Unsupported", OWN_TASKS)),
             _ => {
                 let cause = format!("Quorate cannot call {service}:{operation}. Let a worker of an activity do it");
                 Err(CallFailure::new("Quorate.Unsupported", cause))
             }
         }
+    }
+
+    async fn service_task<'t>(&'t self, invocation: &'t Invocation) -> Result<ServiceTask<'t>, CallFailure> {
+        services::check_level(&self.frontend).await?;
+        Ok(ServiceTask::new(&self.frontend, &self.herd, invocation))
     }
 
     /// Does the background work, until the future is dropped.
