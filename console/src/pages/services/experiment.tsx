@@ -7,7 +7,7 @@ import { Badge, Card, Table, type Tone } from "../../parts/basics";
 import { FIGURES, FigureCells, Period } from "./figures";
 import type { View } from "./service";
 
-const VERDICTS: Record<string, Tone> = { worse: "error", better: "good" };
+export const VERDICTS: Record<string, Tone> = { worse: "error", better: "good" };
 
 export function Experiment({ user, service, live, isMeasuring }: View) {
   const { name, settings } = service;

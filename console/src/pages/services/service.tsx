@@ -20,6 +20,7 @@ import { link } from "../../route";
 import { Certificates } from "./certificates";
 import { Experiment } from "./experiment";
 import { NoFigures, pauseOf } from "./figures";
+import { Rollout } from "./rollout";
 import { answers, RuleList } from "./rules";
 import { Targets } from "./targets";
 
@@ -84,6 +85,7 @@ function Details({ user, service }: View) {
           ))}
         </Notice>
       )}
+      <Rollout {...view} />
       <Ways {...view} />
       {service.settings.rules && (
         <Card title="Rules for every request">
