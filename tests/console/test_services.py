@@ -177,3 +177,27 @@ def test_a_service_shows_its_leader_and_its_warnings(operator, visit):
     operator.background(f"elect primary {leader.address}")
     tab.shows("leads with fence")
     tab.shows("standby")
+
+
+def test_a_rollout_shows_its_steps_as_they_happen_and_can_be_aborted(operator, visit):
+    port = operator.web(Origin("old"), flags="--group default=100 --group v2=0")
+    operator.do(f"target add web {operator.enter_context(Origin('new')).address} --group v2")
+    operator.proxy()
+    tab = visit(f"{operator.cluster[0].url}/console/#/services?name=web")
+    expect(tab.card("Experiment")).to_contain_text("v2")
+    operator.do("rollout start web v2 --steps 10,50 --detach")
+    card = tab.card("Rollout")
+    present = card.locator("[aria-current=step]")
+    expect(present).to_contain_text("10 %too few requests")
+    expect(card.get_by_role("row").filter(has_text="100 %")).to_contain_text("not reached")
+    tab.audit()
+    tab.do("Abort", card)
+    expect(card).to_contain_text("went back")
+    expect(card).to_contain_text("it was aborted in the console")
+
+    operator.do("rollout start web v2 --steps 50 --step-time 1s --rule-out 10 --latency-margin 1m --detach")
+    with load(port):
+        expect(card.get_by_text("done", exact=True)).to_be_visible()
+    expect(card.get_by_role("row").filter(has_text="50 %")).to_contain_text("v2 has ")
+    card.get_by_role("link").click()
+    tab.shows("Shift all")

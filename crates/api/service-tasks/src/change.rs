@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use quorate_kv::{LeaseId, Op, Range, Txn};
 use quorate_meter::Sample;
 use quorate_service_catalog::change::{self, Change, Edit, Rejected, StoredKeys};
+use quorate_service_catalog::effect::Scope;
 use quorate_service_catalog::stored::{settings_key, target_key};
 use quorate_service_catalog::{Service, check_name, check_target_address};
 use quorate_workflow_host::{CallFailure, ServiceTask};
@@ -74,14 +75,17 @@ async fn try_once(task: &ServiceTask<'_>, parameters: &Parameters) -> Result<Opt
     Ok(revision.map(|revision| json!({ "Revision": revision, "Groups": service.groups })))
 }
 
-/// As in `/v1`, this needs the right to read all services. Without it, the proxies report what conflicts.
+/// As in `/v1`, an author that may not read all services gets only the checks within this one. The proxies report the rest.
 async fn check_among_others(task: &ServiceTask<'_>, name: &str, service: &Service) -> Result<(), CallFailure> {
-    let kvs = match task.read(Range::of(change::span_of_all())).await {
-        Err(refused) if refused.error == "States.Permissions" => return Ok(()),
-        read => read?,
+    let (kvs, scope) = match task.read(Range::of(change::span_of_all())).await {
+        Err(refused) if refused.error == "States.Permissions" => {
+            (task.read(Range::of(change::span_of(name))).await?, Scope::Part)
+        }
+        read => (read?, Scope::Cluster),
     };
     let (name, service) = (name.to_owned(), service.clone());
-    let checked = spawn_blocking(move || change::check_among_others(&name, Some(service), &StoredKeys { kvs })).await;
+    let checked =
+        spawn_blocking(move || change::check_among_others(&name, Some(service), &StoredKeys { kvs }, scope)).await;
     checked.map_err(|error| CallFailure::new("Quorate.Unavailable", error))?.map(drop).map_err(failure)
 }
 

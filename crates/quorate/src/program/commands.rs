@@ -13,7 +13,7 @@ use crate::cli::operate::{
     alarm, chain, debug, events, import, log_level, node, recover, settings, snapshot, status, time, wal,
 };
 use crate::cli::prove::{self, latency};
-use crate::cli::proxy::{self, proxies, service, targets};
+use crate::cli::proxy::{self, proxies, rollout, service, targets};
 use crate::cli::run::{dev, serve};
 use crate::cli::shared::log::{LogArgs, RequestLogArgs};
 use crate::cli::shared::{Output, Remote, block_on, guarded};
@@ -93,6 +93,9 @@ pub enum Command {
     /// List, add, drain and remove the servers of a service.
     #[command(after_help = service::STORY)]
     Target(WithVerb<targets::TargetCommand>),
+    /// Shift a service to a new group of targets step by step, and go back if that group is worse.
+    #[command(after_help = rollout::STORY)]
+    Rollout(WithVerb<rollout::RolloutCommand>),
     /// Take the packets of clients, and send each to the host of its flow.
     Ingress(Box<Machine>),
     /// Know the host of each flow, and find one for a new flow.
@@ -256,6 +259,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Commit(WithVerb { remote, verb }) => block_on(commit::commit(&remote, verb)),
         Command::Service(WithVerb { remote, verb }) => block_on(service::service(&remote, *verb)),
         Command::Target(WithVerb { remote, verb }) => block_on(targets::target(&remote, verb)),
+        Command::Rollout(WithVerb { remote, verb }) => block_on(rollout::rollout(&remote, verb)),
         Command::Jlb(WithVerb { remote, verb }) => block_on(jlb::jlb(&remote, verb)),
         Command::Chain(WithVerb { remote, verb }) => block_on(chain::chain(&remote, verb)),
         Command::Node(WithVerb { remote, verb }) => block_on(node::node(&remote, verb)),

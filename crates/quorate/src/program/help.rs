@@ -15,7 +15,7 @@ pub const GROUPS: [(&str, &[&str]); 9] = [
         ],
     ),
     ("Workflows", &["workflow", "worker", "commit"]),
-    ("Proxy", &["proxy", "service", "target"]),
+    ("Proxy", &["proxy", "service", "target", "rollout"]),
     ("Packet balancer (JLB)", &["jlb", "ingress", "tracker", "host-agent", "egress"]),
     (
         "Cluster",

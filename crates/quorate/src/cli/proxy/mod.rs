@@ -3,6 +3,7 @@
 mod overview;
 pub mod proxies;
 mod register;
+pub mod rollout;
 pub mod service;
 mod settings;
 mod show;

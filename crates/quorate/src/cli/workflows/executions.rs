@@ -202,7 +202,7 @@ fn children(compensation: &Value) -> String {
 }
 
 /// What to do about a parked execution.
-pub(super) fn advice(name: &str) -> String {
+pub(crate) fn advice(name: &str) -> String {
     format!(
         "Remove the cause, and run `quorate workflow redrive {name}`. Or undo the operation yourself, and run `quorate workflow stop \
          {name} --error Quorate.Skip`"

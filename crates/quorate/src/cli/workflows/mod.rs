@@ -31,8 +31,10 @@ use quorate_states_language::definition::DEFINITION_BYTES_MAX;
 use serde_json::Value;
 
 use crate::cli::shared::{Consent, Line, Remote, Table, left};
+pub(super) use executions::advice as parking_advice;
 use service::{Service, account};
 use source::{DefinitionFile, Substitutions};
+pub(super) use source::{definition_as_json, read_definition};
 
 /// What to do with workflows.
 #[derive(clap::Subcommand, Debug)]
@@ -366,7 +368,7 @@ pub(super) fn date(seconds: &Value) -> String {
 }
 
 /// A name that nobody else has.
-fn unique_name() -> String {
+pub(super) fn unique_name() -> String {
     use quorate_states_language::Host;
     let mut host = quorate_jsonata::Unconfined;
     quorate_states_language::expression::uuid(host.random(), host.random())

@@ -95,6 +95,16 @@ impl Substitutions {
     }
 }
 
+/// Reads a definition without substitutions, as JSON.
+pub(crate) fn read_definition(file: &Path) -> anyhow::Result<String> {
+    Ok(Substitutions { values: Vec::new(), values_file: None }.read(file)?.text)
+}
+
+/// The same for a definition in YAML that is part of this program.
+pub(crate) fn definition_as_json(text: &str) -> anyhow::Result<String> {
+    Ok(printed(&data_in(text)?))
+}
+
 /// Reads a file of JSON or YAML that is not a definition.
 pub(super) fn read_data(file: &Path, bytes_max: usize) -> anyhow::Result<Value> {
     let text = read_text_within(file, bytes_max)?;
