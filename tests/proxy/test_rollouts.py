@@ -352,9 +352,9 @@ def test_a_node_that_wakes_up_in_an_earlier_step_changes_nothing(three):
 
 @pytest.mark.long
 def test_the_tasks_wait_for_an_upgrade_of_all_nodes(binary, folder):
-    with Operator(Cluster(binary, folder, 1, settings="feature_level_max = 9").up()) as operator:
+    with Operator(Cluster(binary, folder, 1, settings="feature_level_max = 10").up()) as operator:
         web(operator, v2=Origin("new"))
         operator.proxy()
-        operator.refuses("rollout start web v2", ": upgrade all nodes")
+        operator.refuses("rollout start web v2", "need feature level 11: upgrade all nodes")
         assert "Quorate.Unsupported" in run_task(operator, "changeService", Service="web", Settings={"groups": {"v2": 1}})
         assert weights(operator) == {"default": 100, "v2": 0}

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::{call_of, insist, parameters};
 
 /// From this feature level on, every node can run these tasks. Below it, a node that cannot undo a change might take the execution over.
-const SERVICES_LEVEL: u32 = 10;
+const SERVICES_LEVEL: u32 = 11;
 /// How long a cluster that has just been founded gets to reach that level. A client that stores a definition waits meanwhile.
 const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);
 
