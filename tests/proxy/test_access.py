@@ -305,6 +305,29 @@ def test_a_stranger_is_sent_to_sign_in_and_an_open_path_takes_no_claims(site):
 # -- settings -------------------------------------------------------------------------------------------------------------
 
 
+def test_a_claim_to_a_header_of_a_guard_chooses_no_route(site):
+    routes = """routes = [
+      { headers = { X-User = "root" }, rules.answer = { status = 201 } },
+      { headers = { X-Other = "root" }, rules.answer = { status = 202 } },
+    ]"""
+    site.start(f'rules.basic_auth = {ANN[:-1]}, user_header = "X-User" }}\n' + routes)
+    assert (site.login("ann", X_User="root"), site.login("ann", X_Other="root")) == (200, 202)
+
+
+def test_the_judge_gets_the_user_of_the_password_and_not_a_claim(site):
+    with Origin() as auth:
+        rules = f'rules.basic_auth = {ANN[:-1]}, user_header = "X-User" }}\nrules.forward_auth.service = "auth"\n'
+        site.start(rules + service("auth", None, [auth.address], ""))
+        assert fetch(site.port, "/", headers={"Authorization": basic("ann", "secret"), "X-User": "root", "X_User": "root"}).status == 200
+        assert (auth.requests[0].headers.get("x-user"), auth.requests[0].headers.get("x_user")) == ("ann", None)
+
+
+def test_a_trusted_proxy_does_not_vouch_for_a_spelling_with_underscores(site):
+    site.start(TRUSTED)
+    assert fetch(site.port, "/", headers={"X_Real_IP": "10.0.0.1", "X_Forwarded_For": "10.0.0.1", "X-Forwarded-Port": "443"}).status == 200
+    assert [site.origin.requests[0].headers.get(name) for name in ("x_real_ip", "x_forwarded_for", "x-forwarded-port")] == [None, None, "443"]
+
+
 def test_guards_work_in_a_cluster_which_keeps_the_judge(binary, folder):
     with Operator(Cluster(binary, folder, 1).up()) as operator:
         auth, port = operator.enter_context(Origin(answer=judge)), operator.web(Origin())

@@ -129,8 +129,8 @@ fn choose_service<'a>(
         return Ok(Some(entry));
     }
     let (method, path) = (head.request.method.as_str(), head.request.uri.path());
-    let Some(route) = route::find(&entry.routes, method, head.host, path, |name, value| head.has_field(name, value))?
-    else {
+    let has_field = |name: &str, value: &str| head.has_field(name, value) && !access::is_vouched(entry, name);
+    let Some(route) = route::find(&entry.routes, method, head.host, path, has_field)? else {
         return Ok(Some(entry).filter(|entry| !entry.service.targets.is_empty()));
     };
     let Some(to) = route.written.to.as_deref().filter(|to| *to != &*entry.name) else {

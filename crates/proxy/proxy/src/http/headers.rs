@@ -185,7 +185,8 @@ impl<'a> Outgoing<'a> {
             "x-real-ip" => false,
             _ if self.is_removed(name) => false,
             name if is_hop_by_hop(name) => false,
-            name if describes_client(name) => self.is_trusted,
+            // Proxies write these names with `-`, and pass on a client's spelling with `_`.
+            name if describes_client(name) => self.is_trusted && !name.contains('_'),
             name => {
                 !(self.has_connection_options && has_token(&self.request.headers, header::CONNECTION, name.as_bytes()))
             }

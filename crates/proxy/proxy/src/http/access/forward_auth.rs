@@ -13,7 +13,7 @@ use http::{Method, StatusCode, request, response};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
 use crate::guard::Judge;
-use crate::http::edits::Editor;
+use crate::http::edits::{Editor, Edits, are_alike};
 use crate::http::headers::{Outgoing, X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO, X_REAL_IP, X_REQUEST_ID};
 use crate::http::refusal::{self, Refusal};
 use crate::http::request_body::RequestBody;
@@ -91,6 +91,14 @@ fn question(judge: &Judge, original: &Outgoing<'_>) -> request::Parts {
     for name in LEFT_OUT {
         question.headers.remove(name);
     }
+    // What earlier guards have found out replaces the client's claims.
+    let found = || original.edits().into_iter().flat_map(Edits::added);
+    for claim in original.request.headers.keys().filter(|claim| found().any(|(name, _)| are_alike(name, claim))) {
+        question.headers.remove(claim);
+    }
+    question
+        .headers
+        .extend(found().filter_map(|(name, value)| Some((name.clone(), HeaderValue::from_bytes(value).ok()?))));
     if let Ok(host) = HeaderValue::from_bytes(original.host) {
         question.headers.insert(header::HOST, host);
     }

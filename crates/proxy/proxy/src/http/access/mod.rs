@@ -16,8 +16,8 @@ use super::headers::{self, Outgoing};
 use super::refusal::Refusal;
 use super::request_body::RequestBody;
 use super::route::without_port;
-use crate::Table;
 use crate::guard::{Counted, Denial, Denials, Gate};
+use crate::{Served, Table};
 
 /// Lets every guard decide, and counts a refusal in `denials`.
 pub(super) async fn pass<'a>(
@@ -48,6 +48,12 @@ pub(super) async fn pass<'a>(
         None => Counted::Not,
     };
     gate.count(client, counted).map_err(|denial| refuse(denial, denials))
+}
+
+/// Whether a guard of `served` writes this field. The client's own is then only a claim, which must not choose a route.
+pub(super) fn is_vouched(served: &Served, name: &str) -> bool {
+    let guards = served.rules.as_ref().and_then(|rules| rules.guards.as_ref());
+    guards.is_some_and(|guards| guards.vouched().any(|vouched| vouched.as_str().eq_ignore_ascii_case(name)))
 }
 
 async fn authenticate<'a>(
