@@ -56,7 +56,7 @@ class Exchange:
     arrivals: list[Arrival]
 
 
-def fields(message, left_out) -> dict[str, list[str]]:
+def fields(message: http.client.HTTPMessage, left_out: set[str]) -> dict[str, list[str]]:
     return {name.lower(): message.get_all(name) for name in message if name.lower() not in left_out}
 
 

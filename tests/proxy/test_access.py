@@ -240,14 +240,12 @@ def test_a_grpc_client_gets_the_status_of_its_refusal(site):
 
 
 def judge(request):
-    match request.headers.get("Cookie"):
-        case "session=ann":
-            return Response(202, b"Authenticated", {"Remote-User": "ann", "X-Other": "1", "Set-Cookie": "session=renewed"})
-        case "session=old":
-            return Response(302, b"log in", {"Location": "https://auth.example.com/", "Set-Cookie": "state=1"})
-        case "session=crash":
-            return None
-    return Response(401, b"who?", {"WWW-Authenticate": "Bearer"})
+    answers = {
+        "session=ann": Response(202, b"Authenticated", {"Remote-User": "ann", "X-Other": "1", "Set-Cookie": "session=renewed"}),
+        "session=old": Response(302, b"log in", {"Location": "https://auth.example.com/", "Set-Cookie": "state=1"}),
+        "session=crash": None,
+    }
+    return answers.get(request.headers.get("Cookie"), Response(401, b"who?", {"WWW-Authenticate": "Bearer"}))
 
 
 def start_with_judge(site, settings="", more=""):
@@ -360,5 +358,5 @@ def test_a_guard_that_cannot_work_is_refused_with_advice(binary, folder):
         ('rules.compress = { types = ["html"] }', "not a type like"),
     ]:
         (folder / "proxy.toml").write_text(service("web", 1, [f"{HOST}:2"], more))
-        done = subprocess.run([binary, "proxy", "--config", folder / "proxy.toml", "--check"], capture_output=True, text=True)
+        done = subprocess.run([binary, "proxy", "--config", folder / "proxy.toml", "--check"], capture_output=True, text=True, check=False)
         assert done.returncode != 0 and advice in done.stderr and "hunter2" not in done.stderr, (more, done.stderr)

@@ -18,7 +18,7 @@ import pytest
 from rig import HOST, free_port
 
 from .harness import PATIENCE_S, Origin, Response, Server, fetch, service, until
-from .test_services import Operator, names, operator  # noqa: F401
+from .test_services import Operator, names
 from .test_state import start, stored
 
 PATIENT = "--election primary --set queue.wait_max=25s"
@@ -183,23 +183,22 @@ def survive(operator: Operator, journal: Path, faults: list[str]) -> None:
         for fault in faults:
             until("both campaign", lambda: len(operator.attempt("get primary/ --prefix --keys-only").stdout.split()) == 2)
             seen = len(lines())
-            own, _, fence = until("the leader works", lambda: lines()[seen:])[-1]
+            own, _, fence = until("the leader works", lambda seen=seen: lines()[seen:])[-1]
             if fault == "node":
                 node = random.choice(operator.cluster)
                 node.kill()
                 node.start()
                 node.wait()
                 continue
-            match fault:
-                case "kill":
-                    processes[int(own)].kill()
-                case "stop":
-                    processes[int(own)].stop()
-                case "drain":
-                    operator.do(f"target drain web {HOST}:{own}")
-                case "break":
-                    operator.do("lock break primary --reason test")
-            until(f"a handover after {fault}", lambda: lines()[-1][2] != fence)
+            if fault == "kill":
+                processes[int(own)].kill()
+            elif fault == "stop":
+                processes[int(own)].stop()
+            elif fault == "drain":
+                operator.do(f"target drain web {HOST}:{own}")
+            else:
+                operator.do("lock break primary --reason test")
+            until(f"a handover after {fault}", lambda fence=fence: lines()[-1][2] != fence)
             if fault == "drain":
                 operator.do(f"target undrain web {HOST}:{own}")
             elif fault != "break":

@@ -18,12 +18,6 @@ from .layer4 import TcpServer
 from .test_services import Operator, load
 
 
-@pytest.fixture
-def operator(binary, folder):
-    with Operator(Cluster(binary, folder, 1, settings="auth.bcrypt_cost = 4").up()) as operator:
-        yield operator
-
-
 def events(operator: Operator, flags: str = "--source proxy") -> list[dict[str, Any]]:
     return json.loads(operator.do(f"events --limit 1000 --output json {flags}"))["events"]
 

@@ -9,7 +9,6 @@ from rig import HOST, ROOT, Client, Process, RefusedError, free_port, run, until
 from rig.programs import from_debian
 
 from .harness import Origin, Proxy, Response, fetch, service
-from .test_services import operator  # noqa: F401
 
 FILES = ROOT / "packaging/monitoring"
 QUERIES = [target["expr"] for panel in json.loads((FILES / "proxy-dashboard.json").read_text())["panels"] for target in panel["targets"]]

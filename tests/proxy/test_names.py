@@ -110,20 +110,22 @@ def test_traffic_follows_a_name_while_a_request_in_flight_finishes(binary, dns):
     port, admin, to, may_answer = free_port(), free_port(), free_port(), threading.Event()
     dns.names["app.test"] = [A]
     slow = lambda request: Response(200 if request.path != "/slow" or may_answer.wait(PATIENCE_S) else 500, A.encode())
-    with Machine(A, to, slow) as old, Machine(B, to) as new, concurrent.futures.ThreadPoolExecutor() as pool:
-        with Proxy(binary, service("web", port, [f"app.test:{to}"]), "--admin", f"{HOST}:{admin}", "--threads", 1):
-            in_flight = pool.submit(fetch, port, "/slow")
-            until("the slow request", lambda: old.requests)
-            with contextlib.closing(http.client.HTTPConnection(HOST, port, timeout=PATIENCE_S)) as client:
-                get = lambda: client.request("GET", "/") or client.getresponse().read().decode()
-                assert get() == A
-                dns.names["app.test"] = [B]
-                until("the move", lambda: get() == B)
-            assert answers(port) == {B: 6}
-            may_answer.set()
-            assert (in_flight.result().status, in_flight.result().body) == (200, A.encode())
-            until("the old connections close", lambda: all(connection.fileno() < 0 for connection in old.connections))
-            assert reported(admin)["counts"]["requests"] == len(old.requests) + len(new.requests)
+    with (
+        Machine(A, to, slow) as old, Machine(B, to) as new, concurrent.futures.ThreadPoolExecutor() as pool,
+        Proxy(binary, service("web", port, [f"app.test:{to}"]), "--admin", f"{HOST}:{admin}", "--threads", 1),
+    ):
+        in_flight = pool.submit(fetch, port, "/slow")
+        until("the slow request", lambda: old.requests)
+        with contextlib.closing(http.client.HTTPConnection(HOST, port, timeout=PATIENCE_S)) as client:
+            get = lambda: client.request("GET", "/") or client.getresponse().read().decode()
+            assert get() == A
+            dns.names["app.test"] = [B]
+            until("the move", lambda: get() == B)
+        assert answers(port) == {B: 6}
+        may_answer.set()
+        assert (in_flight.result().status, in_flight.result().body) == (200, A.encode())
+        until("the old connections close", lambda: all(connection.fileno() < 0 for connection in old.connections))
+        assert reported(admin)["counts"]["requests"] == len(old.requests) + len(new.requests)
 
 
 def test_tcp_and_udp_follow_a_name(binary, dns):
@@ -172,7 +174,7 @@ def test_lookups_follow_the_ttl_between_a_floor_and_a_ceiling(binary, dns):
             while len(times) < 2:
                 time.sleep(0.5)
                 before = dns.asked["app.corp.test"]
-                until("a lookup", lambda: dns.asked["app.corp.test"] > before, patience_s=60)
+                until("a lookup", lambda before=before: dns.asked["app.corp.test"] > before, patience_s=60)
                 times.append(time.monotonic())
         print(f"with a TTL of {ttl_s} s, lookups are {times[1] - times[0]:.1f} s apart")
         assert abs(times[1] - times[0] - pause_s) < 0.9

@@ -27,12 +27,6 @@ QUICK = "--steps 50,70 --step-time 1s --latency-margin 1m"
 TASK = "arn:aws:states:::quorate:"
 
 
-@pytest.fixture
-def operator(binary, folder):
-    with Operator(Cluster(binary, folder, 1, settings="auth.bcrypt_cost = 4").up()) as operator:
-        yield operator
-
-
 def flawed(name: str, every: int) -> Origin:
     """Fails one of so many requests."""
     count = itertools.count(1)

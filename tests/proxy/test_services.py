@@ -66,13 +66,6 @@ class Operator(contextlib.ExitStack):
         return port
 
 
-@pytest.fixture
-def operator(request, binary, folder):
-    """With one node, or as many as an indirect parameter says."""
-    with Operator(Cluster(binary, folder, getattr(request, "param", 1)).up()) as operator:
-        yield operator
-
-
 def names(port: int, count: int = 8) -> dict[str, int]:
     """Which origins answer so many requests."""
     return collections.Counter(fetch(port).body.decode() for _ in range(count))

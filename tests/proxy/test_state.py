@@ -8,7 +8,7 @@ from pathlib import Path
 from rig import HOST, free_port, is_listening
 
 from .harness import Origin, Proxy, fetch, until
-from .test_services import Operator, names, operator  # noqa: F401
+from .test_services import Operator, names
 
 
 def stored(folder: Path, text: str) -> Path:

@@ -20,7 +20,6 @@ from rig.pki import Authority
 from .harness import PATIENCE_S, Origin, Proxy, Response, fetch, service, until
 from .layer4 import TcpServer, ask, connect, echo, exchange, read_all
 from .test_health import health
-from .test_services import operator  # noqa: F401
 from .test_transport import TCP, is_reset
 
 
@@ -167,20 +166,24 @@ def test_a_tied_client_waits_for_its_target(binary, protocol):
     port, admin, may_answer = free_port(), free_port(), threading.Event()
     answer = lambda name: lambda _: Response(body=name if may_answer.wait(PATIENCE_S) else b"")
     more = f'protocol = "{protocol}"\naffinity = "client"\nconnections_max = 1\nqueue.wait_max = "30s"'
-    with Origin(answer=answer(b"a")) as a, Origin(answer=answer(b"b")) as b, concurrent.futures.ThreadPoolExecutor(3) as pool:
-        with Proxy(binary, service("web", port, [a.address, b.address], more), "--admin", f"{HOST}:{admin}"):
-            requests = [pool.submit(fetch, port) for _ in range(3)]
-            until("two wait", lambda: 'quorate_proxy_queued{service="web"} 2' in fetch(admin, "/metrics").body.decode())
-            may_answer.set()
-            assert {request.result().body for request in requests} in ({b"a"}, {b"b"})
+    with (
+        Origin(answer=answer(b"a")) as a, Origin(answer=answer(b"b")) as b, concurrent.futures.ThreadPoolExecutor(3) as pool,
+        Proxy(binary, service("web", port, [a.address, b.address], more), "--admin", f"{HOST}:{admin}"),
+    ):
+        requests = [pool.submit(fetch, port) for _ in range(3)]
+        until("two wait", lambda: 'quorate_proxy_queued{service="web"} 2' in fetch(admin, "/metrics").body.decode())
+        may_answer.set()
+        assert {request.result().body for request in requests} in ({b"a"}, {b"b"})
 
 
 def test_affinity_by_address_uses_the_forwarded_one(binary):
     port = free_port()
-    with Origin("a") as a, Origin("b") as b:
-        with Proxy(binary, service("web", port, [a.address, b.address], f'affinity = "client"\ntrusted_proxies = ["{HOST}"]')):
-            seen = [bodies(port, 2, **{"X-Forwarded-For": f"192.0.2.{number}"}) for number in range(30)]
-            assert all(len(each) == 1 for each in seen) and set.union(*seen) == {b"a", b"b"}
+    with (
+        Origin("a") as a, Origin("b") as b,
+        Proxy(binary, service("web", port, [a.address, b.address], f'affinity = "client"\ntrusted_proxies = ["{HOST}"]')),
+    ):
+        seen = [bodies(port, 2, **{"X-Forwarded-For": f"192.0.2.{number}"}) for number in range(30)]
+        assert all(len(each) == 1 for each in seen) and set.union(*seen) == {b"a", b"b"}
 
 
 # -- backups and failover -------------------------------------------------------------------------------------------------
