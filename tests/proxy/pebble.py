@@ -51,7 +51,7 @@ class Pebble(contextlib.ExitStack):
         self.trust.verify_flags = NO_CHECK_TIME  # type: ignore[assignment]
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(self.ca.cert("server"), self.ca.key("server"))
-        self.relay = self.enter_context(Origin("relay", lambda request: self.intercept(request), tls=context))  # noqa: PLW0108
+        self.relay = self.enter_context(Origin("relay", lambda request: self.intercept(request), tls=context))
 
     def forward(self, request: Request) -> Response:
         """Pebble makes its URLs from `Host`, so they lead to the relay."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import ssl
 
+import pytest
 from rig import HOST, attempt, free_port
 
 from .harness import Origin, Proxy, fetch, service, until
-from .test_services import operator  # noqa: F401
 
 ROUTE = 'routes = [{ path = "/admin", to = "admin" }]\n'
 
@@ -75,6 +75,28 @@ def test_a_redundant_file_loads_with_a_warning_at_the_check_the_start_and_a_relo
             proxy.write(text + 'rules.deny = ["10.0.0.0/8"]')
             proxy.says("the rules of route 2 would keep nobody out")
             assert fetch(port, "/a/b").status == 200
+
+
+ALLOW = 'rules.allow = ["10.0.0.0/8"]'
+JUDGED = 'rules.forward_auth = { service = "auth", copy_headers = ["X-User"] }'
+
+
+@pytest.mark.parametrize(
+    ("routes", "why"),
+    [
+        (
+            f'{{ host = "a.test", path = "/admin", {ALLOW} }}, {{ host = "b.test" }}, {{ host = ["a.test", "b.test"], path = "/admin", {ALLOW} }}',
+            "the rules of route 3 would keep nobody out, since route 2 takes its requests for b.test",
+        ),
+        (f'{{ headers = {{ x-user = "root" }}, {JUDGED} }}', "any client could choose it by sending x-user"),
+        ('{ headers = { x-user = "root" }, to = "app" }', "any client could choose it by sending x-user"),
+    ],
+)
+def test_a_route_whose_condition_misleads_about_access_is_refused(binary, folder, routes, why):
+    others = service("app", None, ["127.0.0.1:2"], JUDGED) + service("auth", None, ["127.0.0.1:3"])
+    (folder / "proxy.toml").write_text(service("web", 1, ["127.0.0.1:2"], f"routes = [{routes}]") + others)
+    checked = attempt(binary, "proxy", "--config", folder / "proxy.toml", "--check")
+    assert checked.returncode == 1 and why in checked.stderr
 
 
 def test_a_change_in_a_cluster_is_answered_with_its_warnings(operator):

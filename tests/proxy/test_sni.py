@@ -110,6 +110,17 @@ def test_the_guards_of_both_services_and_of_the_route_apply(binary):
             assert [exchange(at, hello(name))[:1] for at, name in ways] == [b"a", b"", b"", b""]
 
 
+def test_a_hello_that_cannot_be_read_does_not_get_round_the_guard_of_a_route(binary):
+    guarded, plain, sent = free_port(), free_port(), hello("a.test")
+    odd = in_records(sent[:5] + b"\x63" + sent[6:], len(sent))
+    with mirror(b"own") as own:
+        toml = service("guarded", guarded, [own.address], TCP + f'routes = [{{ host = "a.test", rules.deny = ["{HOST}"] }}]')
+        toml += service("plain", plain, [own.address], TCP + 'routes = [{ host = "a.test", to = "a" }]')
+        with Proxy(binary, toml + service("a", None, [own.address], TCP)):
+            ways = [(guarded, odd), (guarded, hello("b.test")), (guarded, b"SSH-2.0"), (plain, odd)]
+            assert [exchange(port, first)[:3] for port, first in ways] == [b"", b"own", b"own", b"own"]
+
+
 @pytest.mark.parametrize(
     ("route", "other", "why"),
     [

@@ -284,10 +284,15 @@ impl From<Error> for Stop {
     }
 }
 
-/// A CA calls an account that was deactivated `unauthorized` (RFC 8555, section 7.3.6).
+/// A CA calls an account that was deactivated `unauthorized` (RFC 8555, section 7.3.6), but also a name that the account may not order.
+/// Only the text tells them apart. In doubt the account stays, since the key of an external account may open only one.
 fn of_new_order(error: Error) -> Stop {
+    let has_ended = |problem: &Problem| {
+        let detail = problem.detail.as_deref().unwrap_or_default().to_ascii_lowercase();
+        kind_of(problem) == "unauthorized" && ["deactivated", "revoked"].iter().any(|word| detail.contains(word))
+    };
     match error {
-        Error::Api(problem) if kind_of(&problem) == "unauthorized" => Stop::NoAccount(describe(&problem)),
+        Error::Api(problem) if has_ended(&problem) => Stop::NoAccount(describe(&problem)),
         error => error.into(),
     }
 }
@@ -303,4 +308,21 @@ fn kind_of(problem: &Problem) -> &str {
 fn describe(problem: &Problem) -> String {
     let details = problem.detail.iter().chain(problem.subproblems.iter().filter_map(|part| part.detail.as_ref()));
     format!("{} ({})", Vec::from_iter(details.map(String::as_str)).join("; "), kind_of(problem))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_account_is_given_up_only_when_the_ca_says_that_it_has_ended() -> serde_json::Result<()> {
+        for (detail, has_ended) in [("Account has been deactivated", true), ("a.test is not allowed for you", false)] {
+            let problem = json!({ "type": "urn:ietf:params:acme:error:unauthorized", "detail": detail, "status": 403 });
+            let stop = of_new_order(Error::Api(serde_json::from_value(problem)?));
+            assert_eq!(matches!(stop, Stop::NoAccount(_)), has_ended, "{detail}");
+        }
+        Ok(())
+    }
 }

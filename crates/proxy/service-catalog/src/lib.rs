@@ -2,6 +2,19 @@
 //!
 //! The same types are a section of `proxy.toml`, the JSON of `/v1/services`, and the values of the cluster's keys. They are plain data
 //! without I/O. Reading refuses unknown keys, so that a misspelt key is noticed, and writing leaves out what has its default.
+//!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! change live file experiment
+//! removal report
+//! stored
+//! (catalog service effect route rules sni  # one unit: a service holds the others, and each checks itself against that service
+//!  target affinity election health tls acme)
+//! settings balancing key timeouts
+//! address
+//! text
+//! ```
 
 mod acme;
 mod address;

@@ -27,6 +27,8 @@ pub(super) struct Hello {
     pub bytes: Vec<u8>,
     /// `None` if the bytes name no server, or are no ClientHello that rustls understands.
     pub server_name: Option<String>,
+    /// Whether the bytes begin like TLS, and rustls does not understand them. A target may still read a name in them.
+    is_unreadable: bool,
 }
 
 impl Hello {
@@ -51,12 +53,12 @@ impl Hello {
                 while !unread.is_empty() {
                     // Reading from memory fails only when the acceptor's buffer is full.
                     let is_tls = bytes[0] == HANDSHAKE && acceptor.read_tls(&mut unread).map_err(|_| too_long())? > 0;
-                    let server_name = match acceptor.accept() {
+                    let (server_name, is_unreadable) = match acceptor.accept() {
                         Ok(None) if is_tls => continue,
-                        Ok(Some(accepted)) => accepted.client_hello().server_name().map(str::to_owned),
-                        Ok(None) | Err(_) => None,
+                        Ok(Some(accepted)) => (accepted.client_hello().server_name().map(str::to_owned), false),
+                        Ok(None) | Err(_) => (None, bytes[0] == HANDSHAKE),
                     };
-                    return Ok(Self { bytes, server_name });
+                    return Ok(Self { bytes, server_name, is_unreadable });
                 }
             }
         };
@@ -70,6 +72,9 @@ impl Hello {
         entry: &'a Arc<Served>,
     ) -> Result<(&'a Arc<Served>, Option<usize>), String> {
         let (routes, name) = (&entry.service.routes, self.server_name.as_deref());
+        if self.is_unreadable && routes.iter().any(|route| !route.rules.is_empty()) {
+            return Err("its ClientHello cannot be read, so it might pass a route's guards unseen".to_owned());
+        }
         let number =
             name.and_then(|name| routes.iter().position(|route| route.has_host(name.trim_end_matches('.').as_bytes())));
         match (number.map(|number| &routes[number].to), name) {

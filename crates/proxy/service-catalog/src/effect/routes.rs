@@ -42,9 +42,8 @@ impl Service {
 /// Refuses a route that restricts requests which an earlier route lets through.
 pub(crate) fn check_shadows(routes: &[Route]) -> Result<(), String> {
     for (at, route) in routes.iter().enumerate().filter(|(_, route)| restricts(&route.rules)) {
-        if let Some((earlier, what)) = shadow(routes, at)
-            && !is_as_strict(&routes[earlier].rules, &route.rules)
-        {
+        let is_laxer = |(earlier, _): &(usize, String)| !is_as_strict(&routes[*earlier].rules, &route.rules);
+        if let Some((earlier, what)) = shadows(routes, at).find(is_laxer) {
             let (earlier, own) = (earlier + 1, at + 1);
             return Err(format!(
                 "the rules of route {own} would keep nobody out, since route {earlier} takes {what}, and the first match wins: \
@@ -63,7 +62,15 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
         let key = format!("routes.{}", at + 1);
         let other = route.to.as_ref().filter(|to| *to != name).and_then(|to| catalog.services.get_key_value(to));
         let is_answered = route.rules.always_answers() || other.is_some_and(|(_, other)| other.rules.always_answers());
-        if let Some((earlier, what)) = shadow(&service.routes, at) {
+        let written_by = |rules: &Rules| route.headers.keys().find(|header| is_written_by_guard(rules, header));
+        if let Some(header) = written_by(&route.rules).or_else(|| written_by(&other?.1.rules)) {
+            let why =
+                format!("any client could choose it by sending {header}, since routes come before authentication");
+            notes.refuse(&key, format!("{why}: let the target decide by that header"));
+        } else if let Some(header) = written_by(&service.rules) {
+            let why = format!("it never matches, since routes come before the authentication that writes {header}");
+            if restricts(&route.rules) { notes.refuse(&key, why) } else { notes.warn(&key, why) }
+        } else if let Some((earlier, what)) = shadows(&service.routes, at).next() {
             notes.warn(
                 &key,
                 format!("route {} takes {what}, and the first match wins: move this one up, or remove it", earlier + 1),
@@ -123,11 +130,11 @@ pub(super) fn of_own_targets(name: &str, service: &Service, notes: &mut Notes<'_
     }
 }
 
-/// The first earlier route that takes all requests of the route at `at`, or all for one of the hosts or methods that it lists.
-fn shadow(routes: &[Route], at: usize) -> Option<(usize, String)> {
+/// Each earlier route that takes all requests of the route at `at`, or all for one of the hosts or methods that it lists.
+fn shadows(routes: &[Route], at: usize) -> impl Iterator<Item = (usize, String)> {
     let route = &routes[at];
-    let mut earlier = routes[..at].iter().enumerate().filter(|(_, earlier)| covers(earlier, route));
-    earlier.find_map(|(at, earlier)| {
+    let earlier = routes[..at].iter().enumerate().filter(move |(_, earlier)| covers(earlier, route));
+    earlier.filter_map(move |(at, earlier)| {
         // As a name, `*.a.test` is below the same wildcards as all the names that it stands for.
         let host = taken(&route.host, earlier.host.is_empty(), |host| earlier.has_host(host.as_bytes()))?;
         let has_method = |method: &str| earlier.methods.iter().any(|known| known.eq_ignore_ascii_case(method));
@@ -176,6 +183,12 @@ fn is_as_strict(earlier: &Rules, later: &Rules) -> bool {
     };
     let mut guards = GUARDS.iter().filter(|guard| later.has(**guard));
     earlier.always_answers() || (!later.always_answers() && guards.all(has_the_same))
+}
+
+fn is_written_by_guard(rules: &Rules, header: &str) -> bool {
+    let copied = rules.forward_auth.iter().flat_map(|judge| &judge.copy_headers);
+    let mut written = rules.basic_auth.iter().flat_map(|basic| &basic.user_header).chain(copied);
+    written.any(|name| name.eq_ignore_ascii_case(header))
 }
 
 fn is_forwarded(header: &str) -> bool {
