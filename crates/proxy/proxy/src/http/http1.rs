@@ -303,10 +303,13 @@ impl AsyncWrite for Wire<'_, '_> {
         cx: &mut Context<'_>,
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match data.iter().map(|piece| piece.len()).sum() {
-            ..=SHORT_JOINED_BYTES_MAX => self.poll_write(cx, join(data, &mut [0; SHORT_JOINED_BYTES_MAX])),
-            ..=JOINED_BYTES_MAX => self.poll_write(cx, join(data, &mut [0; JOINED_BYTES_MAX])),
-            length => self.note_write(length, |stream| stream.poll_write_vectored(cx, data)),
+        let length = data.iter().map(|piece| piece.len()).sum();
+        if length <= SHORT_JOINED_BYTES_MAX {
+            self.poll_write(cx, join(data, &mut [0; SHORT_JOINED_BYTES_MAX]))
+        } else if length <= JOINED_BYTES_MAX {
+            self.poll_write(cx, join(data, &mut [0; JOINED_BYTES_MAX]))
+        } else {
+            self.note_write(length, |stream| stream.poll_write_vectored(cx, data))
         }
     }
 
