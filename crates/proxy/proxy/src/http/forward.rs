@@ -104,7 +104,7 @@ async fn admit<'a>(
     head: &mut Outgoing<'a>,
     body: &RequestBody,
 ) -> Result<&'a Served, Refusal> {
-    validate::request(head.request)?;
+    validate::request(head)?;
     challenge::answer(table, head.session, head.request)?;
     // The connection may be older than the configuration. Closing it sends the client to whoever listens now.
     let removed = || Refusal::closing(StatusCode::SERVICE_UNAVAILABLE, "the service has been removed");

@@ -40,28 +40,50 @@ pub(super) struct Outgoing<'a> {
     edits: Option<Box<Edits<'a>>>,
     /// Whether `Connection` names fields of the client's own choice.
     has_connection_options: bool,
+    /// Whether the request has `Authorization`, `Content-Length`, `TE` or `Transfer-Encoding`.
+    pub has_rare_fields: bool,
     new_id: [u8; 32],
 }
 
 impl<'a> Outgoing<'a> {
     /// `entry` is the service that the client connected to.
     pub fn new(request: &'a Parts, session: &'a Rc<Session>, entry: Option<&Service>) -> Self {
-        let host = match request.uri.authority() {
-            Some(authority) => authority.as_str().as_bytes(),
-            None => request.headers.get(header::HOST).map_or(&[][..], HeaderValue::as_bytes),
-        };
+        // One pass over the names costs less than looking for each of these, which most requests lack.
+        let (mut host, mut has_connection_options, mut has_rare_fields) = (None, false, false);
+        for (name, value) in &request.headers {
+            match *name {
+                header::HOST => host = host.or(Some(value.as_bytes())),
+                header::CONNECTION => {
+                    has_connection_options |=
+                        members(value.as_bytes()).any(|token| !token.eq_ignore_ascii_case(b"keep-alive"));
+                }
+                header::AUTHORIZATION | header::CONTENT_LENGTH | header::TE | header::TRANSFER_ENCODING => {
+                    has_rare_fields = true;
+                }
+                _ => {}
+            }
+        }
+        let host = request.uri.authority().map(|authority| authority.as_str().as_bytes()).or(host).unwrap_or_default();
         let address = session.client.peer.ip().to_canonical();
         let trusting = entry.filter(|entry| entry.trusted_proxies.iter().any(|network| network.contains(address)));
         let is_trusted = trusting.is_some();
         let forwarded = trusting.and_then(|entry| ForwardedClient::find(&request.headers, entry));
-        let has_connection_options =
-            tokens(&request.headers, header::CONNECTION).any(|token| !token.eq_ignore_ascii_case(b"keep-alive"));
         let mut new_id = [0; 32];
         for (digits, byte) in new_id.chunks_exact_mut(2).zip(rand::random::<u128>().to_le_bytes()) {
             digits[0] = b"0123456789abcdef"[usize::from(byte >> 4)];
             digits[1] = b"0123456789abcdef"[usize::from(byte & 15)];
         }
-        Self { request, host, session, is_trusted, forwarded, edits: None, has_connection_options, new_id }
+        Self {
+            request,
+            host,
+            session,
+            is_trusted,
+            forwarded,
+            edits: None,
+            has_connection_options,
+            has_rare_fields,
+            new_id,
+        }
     }
 
     /// The client's address. Behind trusted proxies it is the one that they name, mostly with port 0.
@@ -166,7 +188,7 @@ impl<'a> Outgoing<'a> {
     }
 
     pub fn accepts_trailers(&self) -> bool {
-        has_token(&self.request.headers, header::TE, b"trailers")
+        self.has_rare_fields && has_token(&self.request.headers, header::TE, b"trailers")
     }
 
     /// Whether sending the request twice has the effect of sending it once (RFC 9110, 9.2.2).
@@ -207,10 +229,11 @@ impl<'a> Outgoing<'a> {
 
     /// Whether the request logs in the connection that carries it, for all later requests.
     pub fn authenticates_connection(&self) -> bool {
-        self.request.headers.get_all(header::AUTHORIZATION).iter().any(|value| {
-            let scheme = value.as_bytes().split(u8::is_ascii_whitespace).next().unwrap_or_default();
-            scheme.eq_ignore_ascii_case(b"ntlm") || scheme.eq_ignore_ascii_case(b"negotiate")
-        })
+        self.has_rare_fields
+            && self.request.headers.get_all(header::AUTHORIZATION).iter().any(|value| {
+                let scheme = value.as_bytes().split(u8::is_ascii_whitespace).next().unwrap_or_default();
+                scheme.eq_ignore_ascii_case(b"ntlm") || scheme.eq_ignore_ascii_case(b"negotiate")
+            })
     }
 
     /// Whether servers expect a body with this method. With any other, many would read it as the next request.

@@ -12,13 +12,19 @@ use http::uri::Scheme;
 use http::{Method, StatusCode, Uri, Version};
 use quorate_service_catalog::rules::is_in_host;
 
+use super::headers::Outgoing;
 use super::refusal::Refusal;
 
 /// Checks the head of a request.
-pub(super) fn request(request: &Parts) -> Result<(), Refusal> {
+pub(super) fn request(head: &Outgoing<'_>) -> Result<(), Refusal> {
+    let request = head.request;
     target(request)?;
     host(request)?;
-    if request.version == Version::HTTP_2 { fields(&request.headers) } else { coding(&request.headers) }
+    match request.version {
+        Version::HTTP_2 => fields(&request.headers),
+        _ if head.has_rare_fields => coding(&request.headers),
+        _ => Ok(()),
+    }
 }
 
 /// Checks fields that came over HTTP/2. HTTP/1 would drop whitespace around a value, and so change it.

@@ -370,8 +370,9 @@ fn encode_head(attempt: &Attempt<'_>) -> Vec<u8> {
     } else if head.accepts_trailers() {
         output.extend_from_slice(b"connection: te\r\nte: trailers\r\n");
     }
+    let has_length = || head.has_rare_fields && request.headers.contains_key(header::CONTENT_LENGTH);
     match attempt.body.length() {
-        Some(0) if !head.usually_has_body() && !request.headers.contains_key(header::CONTENT_LENGTH) => {}
+        Some(0) if !head.usually_has_body() && !has_length() => {}
         Some(length) => write!(output, "content-length: {length}\r\n").expect("a Vec takes every write"),
         None => output.extend_from_slice(b"transfer-encoding: chunked\r\n"),
     }
@@ -382,7 +383,7 @@ fn encode_head(attempt: &Attempt<'_>) -> Vec<u8> {
 fn encode_field(output: &mut Vec<u8>, name: &str, value: &[&[u8]]) {
     output.extend_from_slice(name.as_bytes());
     output.extend_from_slice(b": ");
-    for piece in value {
+    for piece in value.iter().filter(|piece| !piece.is_empty()) {
         output.extend_from_slice(piece);
     }
     output.extend_from_slice(b"\r\n");
