@@ -116,7 +116,7 @@ impl Route {
                 "a route that redirects or answers asks no target: remove to, rewrite and request_headers".into()
             );
         }
-        self.to.as_deref().map_or(Ok(()), check_name)
+        self.to.as_deref().map_or(Ok(()), check_name).map_err(|why| format!("`to` names another service. {why}"))
     }
 }
 

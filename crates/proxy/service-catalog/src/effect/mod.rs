@@ -9,6 +9,7 @@
 //! Rejected: making the last kind a [`Problem`] at the proxy. A service with a problem stays as it was, which is the version without the
 //! restriction.
 
+mod habits;
 mod routes;
 mod settings;
 #[cfg(test)]
@@ -80,6 +81,7 @@ impl Catalog {
                 continue;
             }
             settings::of_service(service, scope, &mut notes);
+            habits::of_service(service, &mut notes);
             routes::of_service(name, service, self, scope, &mut notes);
             if !is_named && matches!(scope, Scope::File | Scope::Cluster) {
                 routes::of_own_targets(name, service, &mut notes);

@@ -168,7 +168,7 @@ fn covers(earlier: &Route, later: &Route) -> bool {
 }
 
 /// Whether these rules keep some requests from the targets.
-fn restricts(rules: &Rules) -> bool {
+pub(super) fn restricts(rules: &Rules) -> bool {
     GUARDS.iter().any(|&guard| rules.has(guard)) || rules.answer.as_ref().is_some_and(|answer| answer.status >= 400)
 }
 

@@ -130,3 +130,22 @@ fn nothing_behind_a_fixed_answer_has_an_effect() {
     );
     assert_eq!(said(&[FRONT, answer, TO_APP, APP]), "4 front.routes.1");
 }
+
+#[test]
+fn habits_from_other_proxies_are_noticed() {
+    for (route, expected) in [
+        ("rules = { allow = ['10.0.0.0/8'], deny = ['0.0.0.0/0'] }", "5 front.routes.1"),
+        ("rules = { allow = ['10.0.0.0/8'], deny = ['10.9.0.0/16'] }", ""),
+        ("rules.request_headers.X-Client = '$remote_addr'", "5 front.routes.1"),
+        ("rules.response_headers.X-Client = '%[src]'", "5 front.routes.1"),
+        ("rules.rewrite = '/v/$1'", "5 front.routes.1"),
+        ("rules.rewrite = '/odata/$metadata'", ""),
+        ("path = '/old', rules.answer.status = 301", "5 front.routes.1"),
+        ("host = '_'", "5 front.routes.1"),
+        ("pattern = '~* php$', rules.answer.status = 403", "refused 5 front.routes.1"),
+        (r"pattern = '^/a\?admin=1', rules.deny = ['::/0']", "refused 5 front.routes.1"),
+        ("pattern = '^/a/?$', rules.deny = ['::/0']", ""),
+    ] {
+        assert_eq!(routes(&[route]), expected, "{route}");
+    }
+}

@@ -109,7 +109,7 @@ impl Service {
 
 /// How many requests, connections or flows each client may begin.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table like { rate = \"10/s\", burst = 20 }")]
 pub struct RateLimit {
     /// How many in the long run.
     pub rate: Rate,

@@ -102,7 +102,7 @@ impl From<Redirect> for WrittenRedirect {
 
 /// A fixed response.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, expecting = "a table like { status = 200, body = \"ok\" }")]
 pub struct Answer {
     /// From 200 to 599. Default: 200.
     pub status: u16,
@@ -140,7 +140,7 @@ impl Answer {
 
 /// The body of an error.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, expecting = "a table like { file = \"sorry.html\" } or { body = \"TEXT\" }")]
 pub struct ErrorPage {
     /// The body, without variables.
     #[serde(skip_serializing_if = "is_default")]
