@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import pytest
 from rig import HOST, free_port, is_listening
 
 from .harness import Origin, Proxy, fetch, until
@@ -45,6 +46,24 @@ def test_a_proxy_that_restarts_without_its_cluster_serves_what_it_knew_and_then_
         until("its word", lambda: fetch(admin, "/health").body == b"ok\n")
         assert b"quorate_proxy_serves_stored_services 0" in fetch(admin, "/metrics").body
         stored(file.parent, c.address)
+
+
+@pytest.mark.parametrize("is_cluster_up", [True, False])
+def test_a_service_whose_change_is_refused_outlasts_a_restart(operator, folder, is_cluster_up):
+    port, page = operator.web(Origin("a")), folder / "503.html"
+    first = operator.proxy()
+    assert names(port) == {"a": 8}
+    operator.do(f"service update web --set rules.error_pages.503.file={page} --set rules.response_headers.X-Version=new")
+    stored(Path(os.environ["XDG_STATE_HOME"]) / "quorate/proxy", "refused_revision")
+    first.kill()
+    if not is_cluster_up:
+        operator.cluster.kill()
+
+    second = start(operator)
+    second.says(page.name)
+    assert names(port) == {"a": 8} and "x-version" not in fetch(port).headers
+    page.write_text("later")
+    until("the change is in force", lambda: "x-version" in fetch(port).headers)
 
 
 def test_stored_services_are_not_for_another_cluster_a_takeover_or_when_damaged(operator, folder):

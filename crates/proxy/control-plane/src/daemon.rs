@@ -14,12 +14,13 @@ use quorate_meter::host;
 use quorate_proxy::{Following, Proxy};
 use quorate_service_catalog::effect::Scope;
 use quorate_service_catalog::stored::{PROXIES_PREFIX, RunningProxy, SERVICES_PREFIX};
-use quorate_service_catalog::{ListenAddress, Problem, ProxySettings};
+use quorate_service_catalog::{Catalog, ListenAddress, Problem, ProxySettings};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::certificates::ClusterStore;
+use crate::fallback::{self, Fallbacks};
 use crate::follow::{Origin, ServiceFollower, View};
 use crate::last_known::LastKnown;
 
@@ -53,15 +54,21 @@ impl Daemon {
             self.settings.admin.get_or_insert(ListenAddress { ip: Some(Ipv4Addr::LOCALHOST.into()), port: 0 });
             quorate_proxy::warnings_of_flags(&self.settings).iter().for_each(|warning| tracing::warn!("{warning}"));
             let file = LastKnown::open(&self.settings, &self.cluster)?;
-            let (follower, views) = ServiceFollower::new(&self.cluster, file.as_ref().and_then(LastKnown::read));
+            let (stored, fallbacks) = file.as_ref().and_then(LastKnown::read).unzip();
+            let (follower, views) = ServiceFollower::new(&self.cluster, stored);
             tokio::select! {
-                outcome = self.start(views, file) => outcome,
+                outcome = self.start(views, file, fallbacks.unwrap_or_default()) => outcome,
                 never = follower.run() => match never {},
             }
         })
     }
 
-    async fn start(&self, mut views: watch::Receiver<View>, file: Option<LastKnown>) -> anyhow::Result<()> {
+    async fn start(
+        &self,
+        mut views: watch::Receiver<View>,
+        file: Option<LastKnown>,
+        fallbacks: Fallbacks,
+    ) -> anyhow::Result<()> {
         let is_stored = views.borrow().origin == Origin::Stored;
         if is_stored {
             timeout(FIRST_ANSWER_WITHIN, until_answered(&mut views, Duration::MAX)).await.unwrap_or(Ok(()))?;
@@ -78,7 +85,9 @@ impl Daemon {
         let backlog = quorate_proxy::events::backlog();
         let source = Source { daemon: events::Daemon::Proxy, name: name(&proxy) };
         let sender = EventSender::new(&self.cluster, source, backlog.clone());
+        let (fallbacks, fallbacks_for_file) = watch::channel(fallbacks);
         let updater = Updater {
+            fallbacks,
             proxy: &proxy,
             views: views.clone(),
             problems: BTreeSet::new(),
@@ -88,7 +97,7 @@ impl Daemon {
         };
         let stored = async {
             let Some(file) = &file else { return std::future::pending().await };
-            file.keep(views.clone(), proxy.counters()).await
+            file.keep(views.clone(), fallbacks_for_file, proxy.counters()).await
         };
         let outcome = tokio::select! {
             outcome = self.serve(updater) => outcome,
@@ -174,6 +183,7 @@ fn name(proxy: &Proxy) -> String {
 struct Updater<'a> {
     proxy: &'a Proxy,
     views: watch::Receiver<View>,
+    fallbacks: watch::Sender<Fallbacks>,
     /// Those that are logged already.
     problems: BTreeSet<String>,
     /// The first problem of each service that has one.
@@ -206,15 +216,21 @@ impl Updater<'_> {
 
     /// Gives the newest view to the proxy, and logs the problems that are new.
     async fn apply(&mut self) {
-        let ((catalog, unreadable), outage, is_from_state) = {
+        let ((catalog, unreadable), revisions, outage, is_from_state) = {
             let view = self.views.borrow_and_update();
-            (view.mirror.catalog(), outage_of(&view), view.origin == Origin::Stored)
+            (view.mirror.catalog(), fallback::revisions(&view.mirror), outage_of(&view), view.origin == Origin::Stored)
         };
         if std::mem::replace(&mut self.is_from_state, is_from_state) && !is_from_state {
             tracing::info!("the cluster has answered, and its services replace the stored ones");
         }
         let warnings = catalog.findings(Scope::Cluster).all();
-        let refused = self.proxy.apply(catalog).await;
+        let mut earlier = self.fallbacks.borrow().clone();
+        earlier.retain(|name, fallback| is_from_state || revisions.get(name) == Some(&fallback.refused_revision));
+        let refused = self.apply_or_keep(catalog, earlier).await;
+        if !is_from_state && self.proxy.is_serving() {
+            let fallbacks = fallback::in_force(&self.proxy.table(), unreadable.iter().chain(&refused), &revisions);
+            self.fallbacks.send_if_modified(|before| std::mem::replace(before, fallbacks.clone()) != fallbacks);
+        }
         let mut problems: BTreeSet<_> =
             unreadable.iter().chain(&refused).chain(&warnings).map(Problem::to_string).collect();
         problems.extend(outage.clone());
@@ -224,6 +240,25 @@ impl Updater<'_> {
         self.problems = problems;
         self.record_refusals(unreadable.iter().chain(&refused));
         self.proxy.admin().on_cluster(Following { unreadable, outage, is_from_state });
+    }
+
+    /// Puts `catalog` into force, and the `earlier` version of each service that would be missing then.
+    async fn apply_or_keep(&self, mut catalog: Catalog, mut earlier: Fallbacks) -> Vec<Problem> {
+        for (name, fallback) in &earlier {
+            catalog.services.entry(name.clone()).or_insert_with(|| fallback.service.clone()); // its settings cannot be read
+        }
+        let is_missing = |name: &String| !self.proxy.table().services.contains_key(name);
+        if earlier.keys().any(is_missing) {
+            let refused = self.proxy.apply(catalog.clone()).await;
+            earlier.retain(|name, _| is_missing(name));
+            if earlier.is_empty() || !self.proxy.is_serving() {
+                return refused;
+            }
+            let mut before = catalog.clone();
+            before.services.extend(earlier.into_iter().map(|(name, fallback)| (name, fallback.service)));
+            self.proxy.apply(before).await;
+        }
+        self.proxy.apply(catalog).await
     }
 
     fn record_refusals<'p>(&mut self, problems: impl Iterator<Item = &'p Problem>) {

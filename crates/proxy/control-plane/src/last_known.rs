@@ -2,7 +2,7 @@
 //!
 //! The file has a line with a checksum, and then the keys of the services as one JSON object. They are read like the cluster's own, so a
 //! setting of a later release costs one service, and not the file. Its name follows from the endpoints: proxies of one cluster write the
-//! same, and those of different clusters never read each other's.
+//! same, and those of different clusters never read each other's. A [fallback](crate::fallback) has a key that the cluster does not use.
 //!
 //! Rejected: storing who leads an election. That is true only for as long as a lease lasts.
 
@@ -17,11 +17,12 @@ use quorate_cluster_client::Cluster;
 use quorate_proxy::backend::hash;
 use quorate_proxy::{Counters, StateFolder};
 use quorate_service_catalog::ProxySettings;
-use quorate_service_catalog::stored::Mirror;
+use quorate_service_catalog::stored::{Mirror, SERVICES_PREFIX, service_prefix};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use crate::fallback::Fallbacks;
 use crate::follow::View;
 
 /// More than the longest settings of all services and all targets together.
@@ -30,6 +31,8 @@ const FILE_BYTES_MAX: usize = 512 << 20;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The pause after a write that failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// How the key of a fallback ends.
+const FALLBACK: &str = "fallback";
 
 /// The file of one cluster.
 #[derive(Clone)]
@@ -58,7 +61,7 @@ impl LastKnown {
     }
 
     /// The stored services. A file that cannot be used counts as none, and the next write replaces it.
-    pub fn read(&self) -> Option<Mirror> {
+    pub fn read(&self) -> Option<(Mirror, Fallbacks)> {
         let read = || self.folder.read(&self.name, FILE_BYTES_MAX)?.as_deref().map(decode).transpose();
         read().unwrap_or_else(|why: anyhow::Error| {
             tracing::warn!("the stored services in {self} are not used: {why:#}");
@@ -67,15 +70,28 @@ impl LastKnown {
     }
 
     /// Writes each view that comes from the cluster. Views that follow each other quickly are skipped, but never the newest.
-    pub async fn keep(&self, mut views: watch::Receiver<View>, counters: &Counters) -> Infallible {
+    pub async fn keep(
+        &self,
+        mut views: watch::Receiver<View>,
+        mut fallbacks: watch::Receiver<Fallbacks>,
+        counters: &Counters,
+    ) -> Infallible {
         let (mut written, mut is_failing) = (0, false);
         loop {
-            let newest = views.wait_for(|view| view.updates > written).await;
-            let Ok((mirror, updates)) = newest.map(|view| (view.mirror.clone(), view.updates)) else {
-                return std::future::pending().await; // the proxy ends
+            let is_running = tokio::select! {
+                newer = views.wait_for(|view| view.updates > written) => newer.is_ok(),
+                changed = fallbacks.changed() => changed.is_ok(),
             };
-            let began = Instant::now();
-            let pause = match self.write(mirror).await {
+            if !is_running {
+                return std::future::pending().await;
+            }
+            let (mirror, updates) = {
+                let view = views.borrow();
+                (view.mirror.clone(), view.updates)
+            };
+            let (began, fallbacks) = (Instant::now(), fallbacks.borrow_and_update().clone());
+            written = 0; // a write that fails is repeated, whatever its cause was
+            let pause = match self.write(mirror, fallbacks).await {
                 Ok(()) => {
                     written = updates;
                     if std::mem::take(&mut is_failing) {
@@ -100,9 +116,9 @@ impl LastKnown {
         }
     }
 
-    async fn write(&self, mirror: Mirror) -> io::Result<()> {
+    async fn write(&self, mirror: Mirror, fallbacks: Fallbacks) -> io::Result<()> {
         let Self { folder, name } = self.clone();
-        spawn_blocking(move || folder.replace(&name, &encode(&mirror))).await?
+        spawn_blocking(move || folder.replace(&name, &encode(&mirror, &fallbacks))).await?
     }
 }
 
@@ -123,19 +139,31 @@ fn first_line(keys: &[u8]) -> String {
     format!("quorate services 1 {:016x}\n", hash(keys))
 }
 
-fn encode(mirror: &Mirror) -> Vec<u8> {
-    let keys = serde_json::to_vec(&mirror.readable_keys()).expect("texts can be written");
+fn encode(mirror: &Mirror, fallbacks: &Fallbacks) -> Vec<u8> {
+    let mut keys = mirror.readable_keys();
+    for (name, fallback) in fallbacks {
+        keys.insert(
+            service_prefix(name) + FALLBACK,
+            serde_json::to_string(fallback).expect("plain fields can be written"),
+        );
+    }
+    let keys = serde_json::to_vec(&keys).expect("texts can be written");
     [first_line(&keys).as_bytes(), &keys].concat()
 }
 
-fn decode(file: &[u8]) -> anyhow::Result<Mirror> {
+fn decode(file: &[u8]) -> anyhow::Result<(Mirror, Fallbacks)> {
     let (line, keys) = file.split_at(file.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1));
     ensure!(line == first_line(keys).as_bytes(), "the file is damaged, or of a later release");
-    let mut mirror = Mirror::default();
+    let (mut mirror, mut fallbacks) = (Mirror::default(), Fallbacks::new());
     for (key, value) in serde_json::from_slice::<BTreeMap<String, String>>(keys)? {
-        mirror.put(key.as_bytes(), value.as_bytes(), 0, 0);
+        match key.strip_prefix(SERVICES_PREFIX).and_then(|rest| rest.split_once('/')) {
+            Some((name, FALLBACK)) => {
+                fallbacks.extend(serde_json::from_str(&value).ok().map(|one| (name.to_owned(), one)))
+            }
+            _ => mirror.put(key.as_bytes(), value.as_bytes(), 0, 0),
+        }
     }
-    Ok(mirror)
+    Ok((mirror, fallbacks))
 }
 
 #[cfg(test)]
@@ -152,7 +180,7 @@ mod tests {
 
     #[test]
     fn the_file_has_what_the_proxy_serves() -> anyhow::Result<()> {
-        let (catalog, problems) = decode(&encode(&example()))?.catalog();
+        let (catalog, problems) = decode(&encode(&example(), &Fallbacks::new()))?.0.catalog();
         assert_eq!((catalog.services["web"].targets.len(), problems.len()), (1, 0));
         assert_eq!(catalog, example().catalog().0);
         Ok(())
@@ -160,7 +188,7 @@ mod tests {
 
     #[test]
     fn every_cut_and_every_changed_byte_is_noticed() {
-        let file = encode(&example());
+        let file = encode(&example(), &Fallbacks::new());
         for at in 0..file.len() {
             let mut changed = file.clone();
             changed[at] ^= 1;

@@ -15,6 +15,7 @@
 mod certificates;
 pub mod daemon;
 mod elections;
+mod fallback;
 mod follow;
 mod last_known;
 pub mod register;

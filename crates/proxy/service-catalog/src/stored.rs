@@ -253,6 +253,11 @@ impl Mirror {
         readable
     }
 
+    /// Each service, and the revision at which its settings were written.
+    pub fn revisions(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.services.iter().filter_map(|(name, keys)| Some((&**name, keys.settings.as_ref()?.revision)))
+    }
+
     /// Whether a key was left out because of a limit.
     pub fn has_left_out(&self) -> bool {
         self.left_out.is_some()
