@@ -126,7 +126,11 @@ impl Parameters {
             return (Verdict::Worse, format!("{failing} of {all} targets of {name} were ejected or down: {named}"));
         }
         let Some(errors) = comparison.errors else {
-            return (Verdict::TooFewRequests, format!("each group needs {REQUESTS_MIN} requests"));
+            let [own, usual] = [group, baseline].map(|side| side.counts.requests);
+            return (
+                Verdict::TooFewRequests,
+                format!("{name} has {own} and {other} {usual}, and each needs {REQUESTS_MIN}"),
+            );
         };
         if errors.low > 0.0 {
             let [own, usual] =

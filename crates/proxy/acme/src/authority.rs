@@ -111,7 +111,8 @@ impl Client {
         let is_post = head.method == http::Method::POST;
 
         let opened = Connection::open(&address, Some(&self.connector)).await;
-        let mut connection = opened.map_err(|error| error.to_string())?;
+        let mut connection =
+            opened.map_err(|error| error.to_string().replace("--cacert for clients", "tls.acme.ca"))?;
         let answer = connection.fetch(Request::from_parts(head, body.to_bytes()), ANSWER_BYTES_MAX).await;
         let answer = answer.map_err(|error| error.to_string())?;
         let wait = answer.headers().get(RETRY_AFTER).and_then(|value| seconds_to_wait(value.to_str().ok()?, now()));

@@ -97,6 +97,9 @@ pub(crate) struct Failure {
     pub reason: String,
 }
 
+/// Separates the reasons of two attempts.
+const BEFORE: &str = ". The attempt before: ";
+
 /// How an attempt has failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Setback {
@@ -170,6 +173,7 @@ impl Record {
         retry_after: Duration,
         now: u64,
     ) -> Duration {
+        let mut reason = reason.to_owned();
         let (mut refusals, mut outages) = self.failure_with(settings).map_or((0, 0), |so| (so.refusals, so.outages));
         let pause = if setback == Setback::Outage {
             outages = outages.saturating_add(1);
@@ -179,6 +183,9 @@ impl Record {
             let tried = self.order.take_if(|_| setback != Setback::Limit).map(|order| order.challenge);
             let has_other = setback == Setback::Unproven && settings.challenge.is_none();
             if has_other {
+                // The challenge that the operator has prepared may be the one before.
+                let before = self.failure_with(settings).and_then(|failure| failure.reason.split(BEFORE).next());
+                reason.extend(before.into_iter().flat_map(|before| [BEFORE, before]));
                 self.challenge = Challenge::ALL.iter().copied().find(|other| Some(*other) != tried);
             }
             // The first failed challenge costs no pause, since the other may work.
@@ -187,7 +194,7 @@ impl Record {
         };
         let pause = pause.max(retry_after).min(Duration::from_secs(PAUSE_MAX_S));
         let (settings, retry_at) = (as_json(settings), now + pause.as_secs());
-        self.failure = Some(Failure { settings, refusals, outages, retry_at, reason: reason.to_owned() });
+        self.failure = Some(Failure { settings, refusals, outages, retry_at, reason });
         pause
     }
 }
