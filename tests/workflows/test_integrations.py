@@ -167,7 +167,7 @@ def test_a_map_reads_a_file_or_a_listing_and_writes_its_results(api, moto, name)
 @pytest.mark.parametrize(
     ("resource", "severity", "words"),
     [
-        ("quorate:tx", "ERROR", "are quorate:txn and"),
+        ("quorate:tx", "ERROR", "are quorate:txn, quorate:commit"),
         ("dynamodb:putitem", "ERROR", "Did you mean dynamodb:putItem?"),
         ("dynamodb:PutItem", "ERROR", "Did you mean dynamodb:putItem?"),
         ("dynamodb:Query", "ERROR", "Did you mean aws-sdk:dynamodb:query?"),
