@@ -13,6 +13,13 @@ export interface Traffic {
 
 export interface Report {
   path: string | null;
+  /** Nodes of earlier releases leave out the optional fields. */
+  path_notes?: string[];
+  weight?: number | null;
+  /** The reason, by service. */
+  unfit?: Record<string, string>;
+  /** By reason. */
+  rejections?: Record<string, Int>;
   /** By role. */
   flows: Record<string, Int>;
   load: number | null;
@@ -33,11 +40,20 @@ export interface Machine {
   report: Report | null;
 }
 
+export interface Service {
+  service: string;
+  hosts: number;
+  fit_hosts?: number | null;
+  announced_by?: number;
+  probe?: { took_us: Int; error: string | null } | null;
+  traffic: Traffic;
+}
+
 export interface Fleet {
   /** 0 if the cluster has no fleet. */
   revision: Int;
   machines: Machine[];
-  services: { service: string; hosts: number; traffic: Traffic }[];
+  services: Service[];
   /** The hosts that are drained and not in the fleet. */
   away: string[];
   problems: string[];

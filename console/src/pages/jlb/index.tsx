@@ -80,8 +80,20 @@ function Services({ fleet: { services, rates } }: { fleet: MeasuredFleet }) {
   if (services.length === 0) return null;
   return (
     <Card title="Services">
-      <Table label="services" columns={["Service", "#Hosts for new flows", "#Packets/s", "#Traffic in", "#Packets in"]}>
-        {shown.map(({ service, hosts, traffic }) => {
+      <Table
+        label="services"
+        columns={[
+          "Service",
+          "#Hosts for new flows",
+          "#Fit",
+          "#Announced by",
+          "#Probe",
+          "#Packets/s",
+          "#Traffic in",
+          "#Packets in",
+        ]}
+      >
+        {shown.map(({ service, hosts, fit_hosts, announced_by, probe, traffic }) => {
           const bytes = rates.get(`bytes ${service}`);
           return (
             <tr key={service}>
@@ -89,6 +101,12 @@ function Services({ fleet: { services, rates } }: { fleet: MeasuredFleet }) {
                 {service}
               </th>
               <td class="number">{hosts || <Badge tone="error">none</Badge>}</td>
+              <td class="number">{fit_hosts === 0 ? <Badge tone="error">none</Badge> : fit_hosts}</td>
+              <td class="number">{announced_by}</td>
+              <td class="number">
+                {probe?.error && <Badge tone="error">{probe.error}</Badge>}
+                {probe && !probe.error && `${rounded(Number(probe.took_us) / 1000)} ms`}
+              </td>
               <td class="number">{perSecond(rates.get(`packets ${service}`))}</td>
               <td class="number">{bytes === undefined ? "–" : `${size(bytes)}/s`}</td>
               <td class="number">{count(traffic.packets)}</td>

@@ -18,6 +18,7 @@ const COLUMNS = [
   "Path",
   "#Flows",
   "#Load",
+  "#Weight",
   "#Rejected",
   "#Packets/s",
   "#Dropped",
@@ -59,6 +60,7 @@ function MachineRow({ machine, rate, lacks }: { machine: Machine; rate?: number;
   const { address, roles, state, report } = machine;
   const tone = { up: "good", "no answer": "error", draining: "info", away: "plain" } as const;
   const dropped = Object.values(report?.dropped ?? {}).reduce<bigint>((sum, one) => sum + BigInt(one), 0n);
+  const rejections = Object.entries(report?.rejections ?? {});
   const flows = Object.entries(report?.flows ?? {});
   return (
     <tr>
@@ -68,9 +70,19 @@ function MachineRow({ machine, rate, lacks }: { machine: Machine; rate?: number;
       <td>
         <Badge tone={tone[state as keyof typeof tone] ?? "warning"}>{state}</Badge>{" "}
         {machine.draining && state !== "draining" && <Badge tone="info">drained</Badge>}
+        {[...new Set(Object.values(report?.unfit ?? {}))].map((reason) => (
+          <Badge key={reason} tone="warning">
+            {reason.replace("_", " ")}
+          </Badge>
+        ))}
       </td>
       <td title={machine.services?.join(", ")}>{roles.join(", ")}</td>
-      <td class="quiet">{report?.path}</td>
+      <td class="quiet">
+        {report?.path}
+        {report?.path_notes?.map((note) => (
+          <div key={note}>{note}</div>
+        ))}
+      </td>
       <td class="number" title={flows.map(([role, some]) => `${count(some)} as ${role}`).join(", ")}>
         {flows.map(([, some]) => count(some)).join(" + ")}
       </td>
@@ -78,7 +90,10 @@ function MachineRow({ machine, rate, lacks }: { machine: Machine; rate?: number;
         {report?.load != null && count(report.load)}
         {report?.limit != null && <span class="quiet"> of {count(report.limit)}</span>}
       </td>
-      <td class="number">{report?.load != null && count(report.rejected)}</td>
+      <td class="number">{report?.weight}</td>
+      <td class="number" title={rejections.map(([reason, some]) => `${count(some)} ${reason}`).join(", ")}>
+        {report?.load != null && count(report.rejected)}
+      </td>
       <td class="number">{report?.path && perSecond(rate)}</td>
       <td class="number">{report && count(dropped)}</td>
       <td class="actions">
@@ -97,7 +112,7 @@ function Actions({ machine: { address, services, draining, report }, lacks }: { 
     <>
       {draining && (
         <Action verb="Undrain" title={`Undrain ${address}?`} {...does(undrain, "gets new flows")}>
-          <p>The host gets new flows again. Make sure that its server listens: JLB does not check that.</p>
+          <p>The host gets new flows again, as soon as its server is fit for them.</p>
         </Action>
       )}
       {!draining && services && (

@@ -1,7 +1,11 @@
 //! JLB: a flow stays at one host under every single and double fault, each rule is needed for that, and large fleets keep their flows.
 
+use std::time::Duration;
+
 use expect_test::expect;
-use quorate_checker::casts::jlb::{self, Crowd, Message, Shape, cast, crowd, drawn, mortals};
+use quorate_checker::casts::jlb::{
+    self, Amended, Crowd, Message, Proof, Shape, amended, cast, crowd, drawn, mortals, stranded,
+};
 use quorate_checker::simulate::{Bounds, Draw};
 use quorate_checker::{Alarms, Faults, Seeds, simulate};
 use quorate_model::{NodeId, Service};
@@ -230,6 +234,96 @@ fn under_every_fault_a_connection_breaks_only_with_its_host() {
         crowd(&Crowd { alter: |options| options.breaking(Mutant::PlacesEarlyClaims), ..drawn(draw) }, draw)
     };
     found("PlacesEarlyClaims", simulate(broken, &seeds(0..MUTANT_SEEDS_MAX)));
+}
+
+/// The deputy (101), the trackers, or the first host may restart from its disk.
+fn restarts(nodes: &[u32]) -> Faults {
+    alarms(0).crashes(1).crash_only(mortals().into_iter().filter(|pid| nodes.contains(&pid.node.0)))
+}
+
+fn touched(proof: Proof) -> Amended {
+    Amended { touch: Some(proof), alter: |options| options }
+}
+
+#[test]
+fn a_flow_stays_at_one_host_while_the_deputy_and_the_control_log_both_change_the_fleet() {
+    holds(&amended(&touched(Proof::Deputy)), alarms(0), expect!["holds: 5760 states, 17809 transitions, depth 22"]);
+    holds(&amended(&touched(Proof::Trackers)), alarms(0), expect!["holds: 11781 states, 39847 transitions, depth 25"]);
+    holds(&amended(&touched(Proof::Recall)), alarms(0), expect!["holds: 26645 states, 86436 transitions, depth 26"]);
+}
+
+#[test]
+fn a_flow_stays_at_one_host_when_the_deputy_admits_a_process_from_its_disk() {
+    let alone = amended(&Amended { touch: None, alter: |options| options });
+    holds(&alone, restarts(&[101, 301]), expect!["holds: 24953 states, 68394 transitions, depth 24"]);
+    holds(&alone, restarts(&[201, 202]), expect!["holds: 7898 states, 20595 transitions, depth 24"]);
+}
+
+#[cfg(feature = "proofs")]
+#[test]
+fn a_flow_stays_at_one_host_when_the_deputy_restarts_from_a_disk_that_is_behind() {
+    holds(
+        &amended(&touched(Proof::Deputy)),
+        restarts(&[101]),
+        expect!["holds: 928183 states, 3517497 transitions, depth 31"],
+    );
+}
+
+#[cfg(feature = "proofs")]
+#[test]
+fn a_flow_stays_at_one_host_when_a_host_restarts_from_a_disk_that_is_behind_the_deputy() {
+    holds(
+        &amended(&touched(Proof::Recall)),
+        restarts(&[301]),
+        expect!["holds: 2615113 states, 12361082 transitions, depth 32"],
+    );
+}
+
+#[cfg(feature = "proofs")]
+#[test]
+fn a_flow_stays_at_one_host_when_a_tracker_restarts_from_a_disk_that_is_behind_the_deputy() {
+    holds(
+        &amended(&touched(Proof::Trackers)),
+        restarts(&[201]),
+        expect!["holds: 877736 states, 3954755 transitions, depth 34"],
+    );
+}
+
+#[test]
+fn each_rule_of_the_deputy_is_needed() {
+    let broken = |proof, alter| amended(&Amended { alter, ..touched(proof) });
+    refuted(
+        &broken(Proof::Deputy, |options| options.breaking(Mutant::NeverDoubts)),
+        alarms(0),
+        expect!["refuted in 11 steps: an informed tracker knows the host of each of its flows"],
+    );
+    refuted(
+        &broken(Proof::Deputy, |options| options.breaking(Mutant::SealsAmended)),
+        alarms(0),
+        expect!["refuted in 14 steps: an informed tracker knows the host of each of its flows"],
+    );
+    refuted(
+        &broken(Proof::Deputy, |options| options.breaking(Mutant::SealsEarly)),
+        restarts(&[101]),
+        expect!["refuted in 17 steps: an informed tracker knows the host of each of its flows"],
+    );
+    #[cfg(feature = "proofs")]
+    refuted(
+        &broken(Proof::Recall, |options| options.breaking(Mutant::RecallsEarly)),
+        restarts(&[301]),
+        expect!["refuted in 20 steps: an informed tracker knows the host of each of its flows"],
+    );
+}
+
+#[test]
+fn connections_open_without_the_control_log_while_a_tracker_is_dead_and_a_path_loses_all() {
+    let seeds = |range| seeds(range).bounds(Bounds { settles_for: Duration::from_secs(40), ..jlb::bounds() });
+    let count = if cfg!(feature = "proofs") { 5_000 } else { 100 };
+    simulated::holds(&simulate(|draw: &mut Draw| stranded(&drawn(draw), draw), &seeds(first(count))));
+    let broken = |draw: &mut Draw| {
+        stranded(&Crowd { alter: |options| options.breaking(Mutant::NeverRelays), ..drawn(draw) }, draw)
+    };
+    found("NeverRelays", simulate(broken, &seeds(0..100)));
 }
 
 #[test]

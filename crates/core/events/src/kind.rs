@@ -122,4 +122,9 @@ kinds! {
     JlbLeft "jlb.left" Info;
     JlbDraining "jlb.draining" Info;
     JlbUndrained "jlb.undrained" Info;
+    JlbSet "jlb.set" Info;
+    JlbUnfit "jlb.unfit" Warning;
+    JlbFit "jlb.fit" Info;
+    JlbWithdrawn "jlb.withdrawn" Warning;
+    JlbAnnounced "jlb.announced" Info;
 }

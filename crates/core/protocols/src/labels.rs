@@ -388,7 +388,15 @@ impl Labelled for two_phase_commit::Timer {
 impl Labelled for jlb::LocalMessage {
     fn label(&self) -> Label {
         match self {
-            Self::Fleet(fleet) => Label::with("Fleet c{}", [fleet.revision()]),
+            Self::Stored(fleet) | Self::Fleet(fleet) => Label::with("Fleet c{}", [fleet.revision().stored]),
+            Self::Remember(_) => Label::new("Remember"),
+            Self::Remembered(_) => Label::new("Remembered"),
+            Self::Floor(floor) => Label::with("Floor c{}", [*floor]),
+            Self::News(_) => Label::new("News").heartbeat(),
+            Self::Heard(node, _) => of_node("Heard node {}", *node).heartbeat(),
+            Self::Dead(node) => of_node("Dead node {}", *node),
+            Self::Health(..) => Label::new("Health").heartbeat(),
+            Self::Lost(packet) => of_flow("Lost :{}", packet.flow),
             Self::Request(packet) => of_flow("Request :{}", packet.flow),
             Self::Reply(packet) => of_flow("Reply :{}", packet.flow),
             Self::Close(flows) => Label::with("Close ×{}", [count(flows)]),
@@ -400,7 +408,7 @@ impl Labelled for jlb::LocalMessage {
 impl Labelled for jlb::PeerMessage {
     fn label(&self) -> Label {
         let offered = |pattern, flow: &jlb::Flow, ballot: &jlb::Ballot| {
-            Label::with(pattern, [flow.client_port.into(), ballot.revision, ballot.sequence])
+            Label::with(pattern, [flow.client_port.into(), ballot.revision.stored, ballot.sequence])
         };
         match self {
             Self::Forward(packet) => of_flow("Forward :{}", packet.flow),
@@ -420,8 +428,15 @@ impl Labelled for jlb::PeerMessage {
             Self::Returned(packet) => of_flow("Returned :{}", packet.flow),
             Self::Audit(flows) => Label::with("Audit ×{}", [count(flows)]).heartbeat(),
             Self::Closed(flows) => Label::with("Closed ×{}", [count(flows)]),
-            Self::Recall { revision, .. } => Label::with("Recall c{}", [*revision]),
-            Self::Recalled { revision, flows, .. } => Label::with("Recalled c{} ×{}", [*revision, count(flows)]),
+            Self::Recall { revision, .. } => Label::with("Recall c{}", [revision.stored]),
+            Self::Recalled { revision, flows, .. } => Label::with("Recalled c{} ×{}", [revision.stored, count(flows)]),
+            Self::Hello { .. } => Label::new("Hello").heartbeat(),
+            Self::Relay { to, .. } => of_node("Relay to node {}", *to),
+            Self::Admit { epoch, .. } => Label::with("Admit epoch {}", [*epoch]),
+            Self::Amended(jlb::Amendment { revision, .. }) => {
+                Label::with("Amended c{}+{}", [revision.stored, revision.step.into()])
+            }
+            Self::Sealed(seal) => Label::with("Sealed c{}", [seal.until]),
         }
     }
 }
@@ -434,6 +449,9 @@ impl Labelled for jlb::Timer {
             Self::Pardon(node) => of_node("Pardon node {}", *node),
             Self::Audit => Label::new("Audit").heartbeat(),
             Self::Claim => Label::new("Claim"),
+            Self::Doubt => Label::new("Doubt"),
+            Self::Round => Label::new("Round").heartbeat(),
+            Self::Amend => Label::new("Amend").heartbeat(),
         }
     }
 }

@@ -6,11 +6,12 @@
 // | hook            | role    | packet                        | verdict                                            |
 // |-----------------|---------|-------------------------------|----------------------------------------------------|
 // | XDP             | ingress | of a known flow               | wrapped, and sent to its host                      |
+// | XDP             | ingress | of a service without flows    | the same, to a host of that service                |
 // | XDP             | ingress | other, to a service's address | passed while the budget lasts, else dropped        |
 // | XDP             | ingress | a dropped SYN, sent again     | passed, on a budget of its own                     |
 // | XDP             | any     | GUE from a stranger           | dropped                                            |
 // | XDP             | host    | of an open flow               | unwrapped. SYN, FIN and RST go to the agent        |
-// | XDP             | host    | an offer, at the limit        | turned back to its tracker, with the load          |
+// | XDP             | host    | an offer, unfit or at limit   | turned back to its tracker, with reason and load   |
 // | XDP             | egress  | a reply                       | unwrapped, and sent to its client                  |
 // | TC, of the TUN  | host    | a reply                       | wrapped and sent to an egress, or sent as it is    |
 //
@@ -27,20 +28,34 @@
 #define MULTIPLIER 0x9e3779b97f4a7c15
 #define SLOTS 1024
 #define EGRESSES_MAX 64
+#define CARDS_MAX 16
+#define SPREAD 1024     // places in the table of a service without flows
+#define REASON_SHIFT 28 // a rejection has its reason above the load
+#define LOOPBACK 1      // routes are looked up as for this machine's own packets, which come from this device
+#define PROBE_BYTES 25  // the datagram of a probe, which the agent answers, with its UDP header
 
 enum role { INGRESS = 1 << 4, HOST = 1 << 6, EGRESS = 1 << 7 };
+enum mode { GENERIC = 1, NATIVE = 2 };
 enum kind { OFFER = 1, TURNED_BACK = 2 };
 // Apart, so that a flood of SYNs starves neither a connection whose route has changed, nor a client that asks twice.
 enum budget { UNKNOWN, NEW, REPEATED, PEAK, BUDGETS };
 // The counters are those of hosts, those of services, and then these.
 enum event { UNKNOWN_SENDER = 2 * SLOTS, FORGED, MALFORMED, OVER_BUDGET, REJECTED, REPLIES, COUNTERS };
 
+enum token { REQUEST, REPLY, CONTROL, TOKENS };
+
+struct tokens {
+    __u64 of[TOKENS];
+};
+
 struct settings {
-    __u64 request_token, reply_token, control_token;
+    struct tokens tokens;
     __be32 address;
-    __u32 roles, ifindex, mtu, egress_count;
+    __u32 roles;
+    __u32 ifindex; // of the default route for IPv6, which a host may not look up here, since it does not forward
+    __u32 mtu, egress_count;
     __u32 spacing_ns; // between the new flows that one core passes to user space
-    __u32 generation; // next hops are looked up again when it changes
+    __u32 generation; // next hops are looked up again when it changes; it has 16 bits
     __u32 limit, load;
     __u32 bucket_mask;
 };
@@ -87,10 +102,24 @@ struct macs {
     __u32 words[3]; // destination and source
 };
 
+struct hop {
+    __u16 generation, ifindex;
+    struct macs macs;
+};
+
 struct host {
     __be32 address;
-    __u32 generation;
-    struct macs macs;
+    struct hop hop;
+};
+
+struct service {
+    struct address address;
+    __u32 port; // as on the wire
+};
+
+// Each host has places by its share.
+struct spread {
+    __u16 service, hosts[SPREAD];
 };
 
 struct counter {
@@ -113,7 +142,8 @@ struct wrapping {
 };
 
 struct note {
-    __u32 kind, load;
+    __u32 kind;
+    __u32 load; // an offer has the number of its service here
 };
 
 MAP(settings, BPF_MAP_TYPE_ARRAY, __u32, struct settings, 1, 0);
@@ -127,6 +157,12 @@ MAP(addresses, BPF_MAP_TYPE_HASH, struct address, __u32, 2 * SLOTS, 0);
 MAP(counters, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct counter, COUNTERS, 0);
 MAP(budgets, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct budgets, 1, 0);
 MAP(marks, BPF_MAP_TYPE_ARRAY, __u32, struct marks, 1 << 18, 0);
+MAP(other_tokens, BPF_MAP_TYPE_ARRAY, __u32, struct tokens, 1, 0); // while the secret changes; else the same as in the settings
+MAP(cards, BPF_MAP_TYPE_HASH, __u32, __u32, CARDS_MAX, 0);         // the mode of each card that has this program
+MAP(detours, BPF_MAP_TYPE_HASH, __be32, __u32, SLOTS, 0);          // hosts that only user space reaches, through another machine
+MAP(verdicts, BPF_MAP_TYPE_HASH, __u32, __u32, SLOTS, 0);          // by the number of a service, why the host is unfit
+MAP(rejections, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, __u64, 8, 0);
+MAP(spreads, BPF_MAP_TYPE_HASH, struct service, struct spread, SLOTS, BPF_F_NO_PREALLOC);
 
 INLINE void count(__u32 at, __u32 bytes) {
     struct counter *counter = bpf_map_lookup_elem(&counters, &at);
@@ -149,7 +185,9 @@ struct packet {
     __u8 is_known; // whether its flow is in the table
     __u32 length, hash;
     __u32 detail; // with the hash, it tells a packet from all but its repetitions
-    __u8 flags; // of TCP
+    __u32 room;   // how long it can be, in this frame
+    __be16 port;  // of a datagram's service; 0 for a probe
+    __u8 flags;   // of TCP
     __u8 is_datagram;
 };
 
@@ -166,7 +204,9 @@ INLINE int has_ports(struct packet *packet, __u8 protocol, __u8 *ports, __u32 le
         packet->flags = ports[13], packet->detail = ((__u32 *)ports)[1]; // the sequence number
         return 1;
     }
-    return packet->is_datagram = protocol == IPPROTO_UDP && (void *)(ports + 8) <= end && length >= 8;
+    if (protocol != IPPROTO_UDP || (void *)(ports + 8) > end || length < 8) return 0;
+    packet->port = length == PROBE_BYTES ? 0 : ((__be16 *)ports)[1];
+    return packet->is_datagram = 1;
 }
 
 // Fragments, options, extension headers and ICMP have no flow here. User space reads those.
@@ -174,7 +214,7 @@ INLINE void read4(struct packet *packet, struct settings *own, struct iphdr *ip,
     __be32 *ports = (void *)(ip + 1);
     packet->length = ntohs(ip->tot_len);
     if (*(__u8 *)ip != 0x45 || ip->frag_off & htons(0x3fff) || packet->length < sizeof *ip ||
-        packet->length > end - (void *)ip || (void *)(ports + 1) > end ||
+        packet->length > packet->room || (void *)(ports + 1) > end ||
         !has_ports(packet, ip->protocol, (void *)ports, packet->length - sizeof *ip, end))
         return;
     struct flow4 flow = {ip->saddr, ip->daddr, *ports, ip->protocol};
@@ -198,7 +238,7 @@ INLINE void read4(struct packet *packet, struct settings *own, struct iphdr *ip,
 INLINE void read6(struct packet *packet, struct ipv6hdr *ip, void *end) {
     __be32 *ports = (void *)(ip + 1);
     packet->length = ntohs(ip->payload_len) + sizeof *ip;
-    if (ip->version != 6 || packet->length > end - (void *)ip || (void *)(ports + 1) > end ||
+    if (ip->version != 6 || packet->length > packet->room || (void *)(ports + 1) > end ||
         !has_ports(packet, ip->nexthdr, (void *)ports, packet->length - sizeof *ip, end))
         return;
     struct flow6 flow = {*(struct address *)&ip->saddr, *(struct address *)&ip->daddr, *ports, ip->nexthdr};
@@ -226,13 +266,22 @@ INLINE void wrap(struct wrapping *out, __be32 from, __be32 to, __u64 token, __u8
     words[9] = token >> 32;
 }
 
-// False if the kernel has yet to ask for the neighbour, or would use another device.
-INLINE int next_hop(struct xdp_md *context, struct bpf_fib_lookup *route, __u32 ifindex, struct macs *macs) {
-    route->ifindex = ifindex;
-    if (bpf_fib_lookup(context, route, sizeof *route, 0) != BPF_FIB_LKUP_RET_SUCCESS || route->ifindex != ifindex) return 0;
-    __builtin_memcpy(macs, route->dmac, ETH_ALEN);
-    __builtin_memcpy((void *)macs + ETH_ALEN, route->smac, ETH_ALEN);
+// False if the kernel has yet to ask for the neighbour.
+INLINE int next_hop(struct xdp_md *context, struct bpf_fib_lookup *route, struct hop *hop) {
+    route->ifindex = LOOPBACK;
+    if (bpf_fib_lookup(context, route, sizeof *route, 0) != BPF_FIB_LKUP_RET_SUCCESS || route->ifindex > 0xffff) return 0;
+    __builtin_memcpy(&hop->macs, route->dmac, ETH_ALEN);
+    __builtin_memcpy((void *)&hop->macs + ETH_ALEN, route->smac, ETH_ALEN);
+    hop->ifindex = route->ifindex;
     return 1;
+}
+
+// The verdict that sends a frame out of this card, or XDP_PASS if none does. A driver takes frames of another one only if it has a program.
+INLINE int leave_by(struct xdp_md *context, __u32 out) {
+    __u32 in = context->ingress_ifindex;
+    if (out == in) return XDP_TX;
+    __u32 keys[2] = {in, out}, *from = bpf_map_lookup_elem(&cards, &keys[0]), *to = bpf_map_lookup_elem(&cards, &keys[1]);
+    return from && to && *to >= *from ? bpf_redirect(out, 0) : XDP_PASS;
 }
 
 // Moves the start of the frame by so many bytes, and writes its Ethernet header.
@@ -253,7 +302,7 @@ INLINE int spend(__u64 *paid, __u64 now, __u32 price) {
 
 // Whether the same packet was dropped a while ago. If not, it leaves its mark, in the place of an older one.
 INLINE int is_repeated(struct settings *own, struct packet *packet, __u64 now) {
-    __u64 mixed = (((__u64)packet->hash << 32 | packet->detail) ^ own->control_token) * MULTIPLIER;
+    __u64 mixed = (((__u64)packet->hash << 32 | packet->detail) ^ own->tokens.of[CONTROL]) * MULTIPLIER;
     mixed = (mixed ^ mixed >> 32) * MULTIPLIER;
     __u32 at = mixed >> 36 & own->bucket_mask, mark = (__u32)mixed & ~0xff;
     __u8 tick = now >> TICK_SHIFT;
@@ -291,41 +340,62 @@ INLINE int forward(struct xdp_md *context, struct settings *own, struct packet *
     __u32 slot = packet->slots.host;
     struct host *host = bpf_map_lookup_elem(&hosts, &slot);
     if (!host || packet->length > own->mtu) return XDP_PASS; // the kernel answers "packet too big"
-    if (host->generation != own->generation) {
+    if (host->hop.generation != own->generation) {
         struct bpf_fib_lookup route = {.family = AF_INET, .ipv4_src = own->address, .ipv4_dst = host->address};
-        if (!next_hop(context, &route, own->ifindex, &host->macs)) return XDP_PASS;
-        host->generation = own->generation;
+        if (bpf_map_lookup_elem(&detours, &route.ipv4_dst) || !next_hop(context, &route, &host->hop)) return XDP_PASS;
+        host->hop.generation = own->generation;
     }
+    int verdict = leave_by(context, host->hop.ifindex);
+    if (verdict == XDP_PASS) return XDP_PASS;
     if (bpf_xdp_adjust_head(context, -(int)sizeof(struct wrapping))) return XDP_PASS;
     struct ethhdr *ethernet = START(context);
     struct wrapping *wrapping = (void *)(ethernet + 1);
     if ((void *)(wrapping + 1) > END(context)) return XDP_DROP;
-    *(struct macs *)ethernet = host->macs;
+    *(struct macs *)ethernet = host->hop.macs;
     ethernet->h_proto = htons(ETH_P_IP);
-    wrap(wrapping, own->address, host->address, own->request_token, protocol, packet->length, packet->hash);
+    wrap(wrapping, own->address, host->address, own->tokens.of[REQUEST], protocol, packet->length, packet->hash);
     count(slot, packet->length);
     count(SLOTS + packet->slots.service, packet->length);
-    return XDP_TX;
+    return verdict;
 }
 
-INLINE int on_request(struct xdp_md *context, struct settings *own, struct ethhdr *ethernet, struct wrapping *wrapping, void *end) {
-    struct packet packet = {};
-    void *inner = wrapping + 1;
+// A datagram of a service without flows counts as known, at the host that its hash draws.
+INLINE int is_spread(struct packet *packet, struct address address) {
+    if (!packet->port) return 0;
+    struct service service = {address, packet->port};
+    struct spread *spread = bpf_map_lookup_elem(&spreads, &service);
+    if (!spread) return 0;
+    packet->slots = (struct slots){spread->hosts[(packet->hash * 0x9e3779b1 >> 16) % SPREAD], spread->service};
+    return 1;
+}
+
+INLINE int on_request(struct xdp_md *context, struct settings *own, struct wrapping *wrapping, void *end, __u32 room) {
+    struct packet packet = {.room = room - sizeof *wrapping};
+    struct ethhdr *ethernet = (void *)wrapping - sizeof *ethernet;
+    struct iphdr *ip4 = (void *)(wrapping + 1);
+    struct ipv6hdr *ip6 = (void *)(wrapping + 1);
     int is_ipv4 = wrapping->gue.protocol == IPPROTO_IPIP;
-    if (is_ipv4 && inner + sizeof(struct iphdr) <= end) read4(&packet, own, inner, end);
-    else if (!is_ipv4 && inner + sizeof(struct ipv6hdr) <= end) read6(&packet, inner, end);
-    if (!packet.is_known || packet.flags & (SYN | FIN | RST)) return XDP_PASS;
+    if (is_ipv4 && (void *)(ip4 + 1) <= end) {
+        read4(&packet, own, ip4, end);
+        if (!packet.is_known && !is_spread(&packet, mapped(ip4->daddr))) return XDP_PASS;
+    } else if (!is_ipv4 && (void *)(ip6 + 1) <= end) {
+        read6(&packet, ip6, end);
+        if (!packet.is_known && !is_spread(&packet, *(struct address *)&ip6->daddr)) return XDP_PASS;
+    } else {
+        return XDP_PASS;
+    }
+    if (packet.flags & (SYN | FIN | RST)) return XDP_PASS;
     count(SLOTS + packet.slots.service, packet.length);
     __be16 type = is_ipv4 ? htons(ETH_P_IP) : htons(ETH_P_IPV6);
     return reframe(context, sizeof *wrapping, *(struct macs *)ethernet, type) ? XDP_PASS : XDP_DROP;
 }
 
-INLINE int on_reply(struct xdp_md *context, struct settings *own, struct wrapping *wrapping, void *end) {
+INLINE int on_reply(struct xdp_md *context, struct wrapping *wrapping, void *end, __u32 room) {
     struct iphdr *ip4 = (void *)(wrapping + 1);
     struct ipv6hdr *ip6 = (void *)(wrapping + 1);
     struct bpf_fib_lookup route = {};
     struct address service;
-    struct macs macs;
+    struct hop hop;
     if (wrapping->gue.protocol == IPPROTO_IPIP && (void *)(ip4 + 1) <= end) {
         service = mapped(ip4->saddr);
         route.family = AF_INET;
@@ -338,25 +408,38 @@ INLINE int on_reply(struct xdp_md *context, struct settings *own, struct wrappin
         return drop(MALFORMED);
     }
     __be16 type = route.family == AF_INET ? htons(ETH_P_IP) : htons(ETH_P_IPV6);
-    if (!bpf_map_lookup_elem(&addresses, &service) || !next_hop(context, &route, own->ifindex, &macs)) return XDP_PASS;
-    count(REPLIES, end - (void *)ip4);
-    return reframe(context, sizeof *wrapping, macs, type) ? XDP_TX : XDP_DROP;
+    if (!bpf_map_lookup_elem(&addresses, &service) || !next_hop(context, &route, &hop)) return XDP_PASS;
+    int verdict = leave_by(context, hop.ifindex);
+    if (verdict == XDP_PASS) return XDP_PASS;
+    count(REPLIES, room - sizeof *wrapping);
+    return reframe(context, sizeof *wrapping, hop.macs, type) ? verdict : XDP_DROP;
 }
 
 // The agent is not even woken. The offer keeps its signature, by which its tracker knows it again.
-INLINE int turn_back(struct settings *own, struct ethhdr *ethernet, struct wrapping *wrapping, struct note *note) {
+INLINE int on_offer(struct settings *own, struct ethhdr *ethernet, struct wrapping *wrapping, struct note *note) {
+    __u32 service = note->load, *verdict = bpf_map_lookup_elem(&verdicts, &service), reason = verdict ? *verdict : 0;
+    if (!verdict && own->load < own->limit) return XDP_PASS;
     struct ethhdr before = *ethernet;
     __builtin_memcpy(ethernet->h_dest, before.h_source, ETH_ALEN);
     __builtin_memcpy(ethernet->h_source, before.h_dest, ETH_ALEN);
     wrapping->ip.daddr = wrapping->ip.saddr;
     wrapping->ip.saddr = own->address;
     wrapping->udp.check = 0;
-    *note = (struct note){TURNED_BACK, own->load};
+    *note = (struct note){TURNED_BACK, reason << REASON_SHIFT | own->load};
+    __u64 *rejected = bpf_map_lookup_elem(&rejections, &reason);
+    if (rejected) ++*rejected;
     count(REJECTED, 0);
     return XDP_TX;
 }
 
-INLINE int on_own_address(struct xdp_md *context, struct settings *own, struct ethhdr *ethernet, void *end) {
+INLINE int has_token(struct settings *own, enum token kind, __u64 token) {
+    if (token == own->tokens.of[kind]) return 1;
+    __u32 zero = 0;
+    struct tokens *other = bpf_map_lookup_elem(&other_tokens, &zero);
+    return other && token == other->of[kind];
+}
+
+INLINE int on_own_address(struct xdp_md *context, struct settings *own, struct ethhdr *ethernet, void *end, __u32 room) {
     struct wrapping *wrapping = (void *)(ethernet + 1);
     if ((void *)&wrapping->gue > end || *(__u8 *)wrapping != 0x45 || wrapping->ip.frag_off & htons(0x3fff) ||
         wrapping->ip.protocol != IPPROTO_UDP || wrapping->udp.dest != htons(PORT))
@@ -365,35 +448,47 @@ INLINE int on_own_address(struct xdp_md *context, struct settings *own, struct e
     if (!bpf_map_lookup_elem(&machines, &sender)) return drop(UNKNOWN_SENDER);
     if ((void *)(wrapping + 1) > end) return drop(MALFORMED);
     __u64 token = wrapping->gue.token;
-    if (wrapping->gue.first == GUE_DATA && token == own->request_token)
-        return own->roles & HOST ? on_request(context, own, ethernet, wrapping, end) : XDP_PASS;
-    if (wrapping->gue.first == GUE_DATA && token == own->reply_token)
-        return own->roles & EGRESS ? on_reply(context, own, wrapping, end) : XDP_PASS;
-    if (wrapping->gue.first != GUE_CONTROL || token != own->control_token) return drop(FORGED);
+    if (wrapping->gue.first == GUE_DATA && has_token(own, REQUEST, token))
+        return own->roles & HOST ? on_request(context, own, wrapping, end, room) : XDP_PASS;
+    if (wrapping->gue.first == GUE_DATA && has_token(own, REPLY, token))
+        return own->roles & EGRESS ? on_reply(context, wrapping, end, room) : XDP_PASS;
+    if (wrapping->gue.first != GUE_CONTROL || !has_token(own, CONTROL, token)) return drop(FORGED);
     struct note *note = (void *)(wrapping + 1);
-    if ((void *)(note + 1) <= end && note->kind == OFFER && own->roles & HOST && own->load >= own->limit)
-        return turn_back(own, ethernet, wrapping, note);
+    if ((void *)(note + 1) <= end && note->kind == OFFER && own->roles & HOST) return on_offer(own, ethernet, wrapping, note);
     return XDP_PASS;
 }
 
-SECTION("xdp") int jlb_receive(struct xdp_md *context) {
+INLINE int receive(struct xdp_md *context, __u32 frame_bytes) {
     __u32 zero = 0;
     struct settings *own = bpf_map_lookup_elem(&settings, &zero);
     struct ethhdr *ethernet = START(context);
     struct iphdr *ip4 = (void *)(ethernet + 1);
     struct ipv6hdr *ip6 = (void *)(ethernet + 1);
     void *end = END(context);
-    struct packet packet = {};
+    struct packet packet = {.room = frame_bytes - sizeof *ethernet};
     if (!own || (void *)(ip4 + 1) > end) return XDP_PASS;
     if (ethernet->h_proto == htons(ETH_P_IP)) {
-        if (ip4->daddr == own->address) return on_own_address(context, own, ethernet, end);
+        if (ip4->daddr == own->address) return on_own_address(context, own, ethernet, end, packet.room);
         if (!(own->roles & INGRESS)) return XDP_PASS;
         read4(&packet, own, ip4, end);
-        return packet.is_known ? forward(context, own, &packet, IPPROTO_IPIP) : hand_over(own, mapped(ip4->daddr), &packet);
+        if (!packet.is_known && !is_spread(&packet, mapped(ip4->daddr))) return hand_over(own, mapped(ip4->daddr), &packet);
+        return forward(context, own, &packet, IPPROTO_IPIP);
     }
     if (ethernet->h_proto != htons(ETH_P_IPV6) || !(own->roles & INGRESS) || (void *)(ip6 + 1) > end) return XDP_PASS;
     read6(&packet, ip6, end);
-    return packet.is_known ? forward(context, own, &packet, IPPROTO_IPV6) : hand_over(own, *(struct address *)&ip6->daddr, &packet);
+    struct address *service = (void *)&ip6->daddr;
+    if (!packet.is_known && !is_spread(&packet, *service)) return hand_over(own, *service, &packet);
+    return forward(context, own, &packet, IPPROTO_IPV6);
+}
+
+SECTION("xdp") int jlb_receive(struct xdp_md *context) { return receive(context, END(context) - START(context)); }
+
+// For a card with jumbo frames, whose driver hands over a frame in pieces. The headers are in the first.
+SECTION("xdp.frags") int jlb_receive_pieces(struct xdp_md *context) { return receive(context, bpf_xdp_get_buff_len(context)); }
+
+// The agent knocks at its servers from 192.0.0.8 and 100::1, and has to get their answers.
+INLINE int is_knock(struct bpf_fib_lookup *route) {
+    return route->family == AF_INET ? route->ipv4_dst == htonl(0xc0000008) : route->ipv6_dst[0] == htonl(0x01000000);
 }
 
 // All that has a service's address as its source is routed to the TUN device. Here it may still be 64 KB that the kernel cuts up later.
@@ -402,20 +497,36 @@ SECTION("classifier") int jlb_reply(struct __sk_buff *buffer) {
     __u8 protocol = buffer->protocol == htons(ETH_P_IP) ? IPPROTO_IPIP : IPPROTO_IPV6;
     struct settings *own = bpf_map_lookup_elem(&settings, &zero);
     if (!own || !(own->roles & HOST)) return TC_ACT_OK;
+    struct bpf_fib_lookup route = {.family = protocol == IPPROTO_IPIP ? AF_INET : AF_INET6, .ifindex = LOOPBACK};
+    if (protocol == IPPROTO_IPIP ? bpf_skb_load_bytes(buffer, 16, &route.ipv4_dst, 4) : bpf_skb_load_bytes(buffer, 24, route.ipv6_dst, 16))
+        return TC_ACT_SHOT;
+    if (is_knock(&route)) return TC_ACT_OK;
     __u32 egress_count = own->egress_count;
-    if (bpf_skb_change_head(buffer, ETH_HLEN, 0)) return TC_ACT_SHOT;
+    __be32 egress = 0;
     if (egress_count) {
         __u32 at = hash % egress_count;
-        __be32 *egress = bpf_map_lookup_elem(&egresses, &at);
+        __be32 *found = bpf_map_lookup_elem(&egresses, &at);
+        if (!found || !(egress = *found)) return TC_ACT_OK; // only user space reaches it
+        route.family = AF_INET, route.ipv4_src = own->address, route.ipv4_dst = egress;
+    }
+    route.sport = hash; // for routes with several next hops
+    long found = bpf_fib_lookup(buffer, &route, sizeof route, 0);
+    int has_route = found == BPF_FIB_LKUP_RET_SUCCESS || found == BPF_FIB_LKUP_RET_NO_NEIGH;
+    if (!has_route && !(found == BPF_FIB_LKUP_RET_FWD_DISABLED && route.family == AF_INET6)) return TC_ACT_OK;
+    if (bpf_skb_change_head(buffer, ETH_HLEN, 0)) return TC_ACT_SHOT;
+    if (egress) {
         __u64 flags = BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP | BPF_F_ADJ_ROOM_FIXED_GSO;
         struct wrapping wrapping;
-        if (!egress || bpf_skb_adjust_room(buffer, sizeof wrapping, BPF_ADJ_ROOM_MAC, flags)) return TC_ACT_SHOT;
-        wrap(&wrapping, own->address, *egress, own->reply_token, protocol, length, hash);
+        if (bpf_skb_adjust_room(buffer, sizeof wrapping, BPF_ADJ_ROOM_MAC, flags)) return TC_ACT_SHOT;
+        wrap(&wrapping, own->address, egress, own->tokens.of[REPLY], protocol, length, hash);
         if (bpf_skb_store_bytes(buffer, ETH_HLEN, &wrapping, sizeof wrapping, 0)) return TC_ACT_SHOT;
     }
     count(REPLIES, length);
     buffer->mark = MARK; // a rule sends it past the one that led here
-    return bpf_redirect_neigh(own->ifindex, 0, 0, 0);
+    if (!has_route) return bpf_redirect_neigh(own->ifindex, 0, 0, 0);
+    struct bpf_redir_neigh hop = {.nh_family = route.family};
+    __builtin_memcpy(hop.ipv6_nh, route.ipv6_dst, sizeof hop.ipv6_nh);
+    return bpf_redirect_neigh(route.ifindex, &hop, sizeof hop, 0);
 }
 
 SECTION("license") char LICENSE[] = "Dual MIT/GPL"; // the kernel lends bpf_fib_lookup only to programs that allow the GPL

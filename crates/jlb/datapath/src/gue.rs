@@ -5,6 +5,9 @@
 //! | a packet for a host, or for an egress | data, IPv4 or IPv6 | a token of 8 bytes for each direction | the packet |
 //! | any other | control, type 255 | a third token, a kind and a load of 4 bytes each | the message, and 16 bytes of its HMAC |
 //!
+//! An offer has the number of its service in the place of the load, by which XDP finds the host's verdict. While the secret changes, a machine
+//! accepts two.
+//!
 //! A token is all that XDP can check at its speed. It stops those who can forge an address but not read the traffic. The signature of a
 //! control message also covers both addresses. Nothing stops a replay, since the protocol allows messages to come late and twice.
 //!
@@ -13,9 +16,10 @@
 use std::net::Ipv4Addr;
 
 use bytes::Bytes;
-use quorate_fleet_catalog::stored::Secret;
+use crc_fast::{CrcAlgorithm, checksum};
+use quorate_fleet_catalog::stored::{Secret, StoredFleet};
 use quorate_model::Wire;
-use quorate_protocols::jlb::{Packet, PeerMessage};
+use quorate_protocols::jlb::{Load, Packet, PeerMessage, ServiceAddress};
 use ring::hmac;
 
 use crate::packet::{self, Direction};
@@ -33,29 +37,67 @@ const OFFER: u32 = 1;
 const TURNED_BACK: u32 = 2;
 
 /// Writes and reads the datagrams of one machine.
-pub(crate) struct Codec {
-    me: Ipv4Addr,
-    key: hmac::Key,
-    /// Of requests, replies and control messages.
-    pub tokens: [[u8; 8]; 3],
+pub(crate) struct Codecs {
+    own: Codec,
+    other: Codec,
 }
 
-impl Codec {
-    pub fn new(me: Ipv4Addr, secret: &Secret) -> Self {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret.derive::<32>("signature"));
-        Self { me, key, tokens: ["request", "reply", "control"].map(|purpose| secret.derive(purpose)) }
+impl Codecs {
+    pub fn new(me: Ipv4Addr, fleet: &StoredFleet) -> Self {
+        let other = fleet.other_secret.as_ref().unwrap_or(&fleet.secret);
+        Self { own: Codec::new(me, &fleet.secret), other: Codec::new(me, other) }
+    }
+
+    pub fn tokens(&self) -> [[[u8; 8]; 3]; 2] {
+        [self.own.tokens, self.other.tokens]
     }
 
     /// Replaces `out` by a datagram. Without a message, it is a heartbeat.
     pub fn encode(&self, to: Ipv4Addr, message: Option<&PeerMessage>, out: &mut Vec<u8>) {
+        self.own.encode(to, message, out);
+    }
+
+    /// The message in a datagram, or `None` for a heartbeat.
+    pub fn decode(&self, from: Ipv4Addr, datagram: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
+        match self.own.decode(from, datagram) {
+            Err(Refusal::Forged) => self.other.decode(from, datagram),
+            read => read,
+        }
+    }
+}
+
+/// Names a service in an offer. It is never 0, which earlier releases send.
+pub(crate) fn service_number(service: &ServiceAddress) -> u32 {
+    (checksum(CrcAlgorithm::Crc32IsoHdlc, &service.to_bytes()) as u32).max(1)
+}
+
+/// For one secret.
+struct Codec {
+    me: Ipv4Addr,
+    key: hmac::Key,
+    /// Of requests, replies and control messages.
+    tokens: [[u8; 8]; 3],
+}
+
+impl Codec {
+    fn new(me: Ipv4Addr, secret: &Secret) -> Self {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret.derive::<32>("signature"));
+        Self { me, key, tokens: ["request", "reply", "control"].map(|purpose| secret.derive(purpose)) }
+    }
+
+    fn encode(&self, to: Ipv4Addr, message: Option<&PeerMessage>, out: &mut Vec<u8>) {
         out.clear();
         let (packet, token) = match message {
             Some(PeerMessage::Forward(packet)) => (packet, self.tokens[0]),
             Some(PeerMessage::Reply(packet)) => (packet, self.tokens[1]),
             _ => {
-                let kind =
-                    if matches!(message, Some(PeerMessage::Offer { is_last: false, .. })) { OFFER } else { PLAIN };
-                out.extend(CONTROL.into_iter().chain(self.tokens[2]).chain(kind.to_le_bytes()).chain([0; 4]));
+                let note = match message {
+                    Some(PeerMessage::Offer { flow, is_last: false, .. }) => [OFFER, service_number(&flow.service)],
+                    _ => [PLAIN, 0],
+                };
+                out.extend(
+                    CONTROL.into_iter().chain(self.tokens[2]).chain(note.into_iter().flat_map(u32::to_le_bytes)),
+                );
                 let start = out.len();
                 message.inspect(|message| message.encode(out));
                 let signature = self.sign(self.me, to, &out[start..]);
@@ -66,8 +108,7 @@ impl Codec {
         out.extend_from_slice(&packet.bytes);
     }
 
-    /// The message in a datagram, or `None` for a heartbeat.
-    pub fn decode(&self, from: Ipv4Addr, datagram: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
+    fn decode(&self, from: Ipv4Addr, datagram: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
         let (header, rest) = datagram.split_first_chunk::<4>().ok_or(Refusal::Malformed)?;
         let (token, rest) = rest.split_first_chunk::<8>().ok_or(Refusal::Malformed)?;
         let packet = |direction| {
@@ -97,7 +138,7 @@ impl Codec {
         }
         match PeerMessage::from_bytes(Bytes::copy_from_slice(body)).map_err(|_| Refusal::Malformed)? {
             PeerMessage::Offer { flow, ballot, is_last: false } if is_turned_back => {
-                Ok(Some(PeerMessage::Rejected { flow, ballot, load: Some(u32::from_le_bytes(*load)) }))
+                Ok(Some(PeerMessage::Rejected { flow, ballot, load: Some(Load::from_bits(u32::from_le_bytes(*load))) }))
             }
             _ if is_turned_back => Err(Refusal::Forged),
             message => Ok(Some(message)),
@@ -113,7 +154,7 @@ impl Codec {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocols::jlb::{Ballot, PAGE_FLOWS_MAX};
+    use quorate_protocols::jlb::{Ballot, PAGE_FLOWS_MAX, Reason, Revision};
 
     use super::*;
     use crate::packet::tests::segment;
@@ -147,18 +188,19 @@ mod tests {
     #[test]
     fn an_offer_that_is_turned_back_is_a_rejection() {
         let (codec, mut datagram) = (Codec::new(A, &Secret::drawn()), Vec::new());
-        let (flow, ballot) = (syn().flow, Ballot { revision: 1, sequence: 2 });
+        let (flow, ballot) = (syn().flow, Ballot { revision: 1.into(), sequence: 2 });
         codec.encode(B, Some(&PeerMessage::Offer { flow, ballot, is_last: false }), &mut datagram);
-        (datagram[12], datagram[16]) = (2, 7);
-        assert_eq!(codec.decode(B, &datagram), Ok(Some(PeerMessage::Rejected { flow, ballot, load: Some(7) })));
+        datagram[12..20].copy_from_slice(&[2, 0, 0, 0, 7, 0, 0, 0x30]);
+        let load = Some(Load { reason: Reason::Queue, flows: 7 });
+        assert_eq!(codec.decode(B, &datagram), Ok(Some(PeerMessage::Rejected { flow, ballot, load })));
     }
 
     #[test]
     fn the_largest_page_is_not_fragmented() {
         let mut flow = syn().flow;
         (flow.client, flow.service.ip) = ([1; 16].into(), [2; 16].into());
-        let (revision, mut datagram) = (u64::MAX, Vec::new());
-        let flows = vec![(flow, Ballot { revision, sequence: revision }); PAGE_FLOWS_MAX];
+        let (revision, mut datagram) = (Revision { stored: u32::MAX.into(), step: (1 << 20) - 1 }, Vec::new());
+        let flows = vec![(flow, Ballot { revision, sequence: u64::MAX }); PAGE_FLOWS_MAX];
         let page = PeerMessage::Recalled { revision, after: Some(flow), flows, next: Some(flow) };
         Codec::new(A, &Secret::drawn()).encode(B, Some(&page), &mut datagram);
         assert!(datagram.len() <= 1400, "{}", datagram.len());

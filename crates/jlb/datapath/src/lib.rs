@@ -8,32 +8,46 @@
 //! ```
 //!
 //! The user-space path is complete by itself, and the programs only take work from it. So machines with and without XDP work together.
+//!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! liveness                      # finds dead machines by gossip
+//! (machine health network probe # one unit: the thread for packets, and the tasks that send it commands
+//!  report programs gue packet fragments answers)
+//! netlink                       # asks the kernel about sockets
+//! ```
 
+mod answers;
+mod fragments;
 mod gue;
+mod health;
 mod liveness;
 mod machine;
+mod netlink;
 mod network;
 mod packet;
+mod probe;
 mod programs;
 mod report;
-mod sockets;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use health::Check;
 pub use liveness::{Evidence, Suspicion, watch_machines};
-pub use machine::{Handle, start};
-pub use network::default_address;
+pub use machine::{Handle, Observers, start};
+pub use network::{default_address, hold_routes};
 use quorate_fleet_catalog::PORT;
 use quorate_protocols::gossip::Roles;
-use quorate_protocols::jlb::{Options, ServiceAddress};
+use quorate_protocols::jlb::{Affinity, Options, ServiceAddress};
 
 /// The UDP port of gossip.
 pub const GOSSIP_PORT: u16 = 6079;
 
 /// How packets are moved.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Path {
     /// By a program in the network card's driver.
     NativeXdp,
@@ -71,6 +85,8 @@ pub struct Settings {
     pub nodes: Vec<IpAddr>,
     /// `None` takes the fastest that works.
     pub path: Option<Path>,
+    /// The network cards that carry its packets. If it is empty, all that have an address do.
+    pub devices: Vec<String>,
     /// The smallest MTU between the machines. `None` takes that of the machine's own device.
     pub mtu: Option<u32>,
     /// A folder on a BPF file system, in which programs and flows outlive the process.
@@ -81,6 +97,27 @@ pub struct Settings {
     pub new_flows_max: u32,
     /// After how long without a client's datagram a host closes a UDP flow.
     pub udp_idle: Duration,
+    /// How a host judges itself.
+    pub host: HostOptions,
+    /// How often an ingress probes each service. `None` is never.
+    pub probe_every: Option<Duration>,
+}
+
+/// How a host judges itself.
+#[derive(Clone, Debug)]
+pub struct HostOptions {
+    /// Its share of new flows, beside that of the other hosts.
+    pub weight: u32,
+    /// For how long its weight grows, if it starts without flows.
+    pub slow_start: Duration,
+    /// From how many percent on, a server has no CPU left. `None` ignores the CPU.
+    pub cpu_max: Option<u32>,
+    /// With so many connections in its accept queue, a server is unfit. So it is with more than half of its backlog.
+    pub queue_max: u32,
+    /// Its health checks.
+    pub checks: Vec<Check>,
+    /// Of all its services.
+    pub affinity: Affinity,
 }
 
 /// Removes what machines have left in the kernel: programs, flows, the TUN device and its routes.

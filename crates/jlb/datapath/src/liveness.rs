@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use quorate_fleet_catalog::address::node_of;
-use quorate_fleet_catalog::stored::{MACHINES_MAX, StoredFleet, Suspect};
+use quorate_fleet_catalog::stored::{MACHINES_MAX, Secret, StoredFleet, Suspect};
 use quorate_model::Pid;
 use quorate_protocols::gossip::{Addresses, LocalMessage, Member, Options, Profile, Roles};
 use quorate_runtime::datagram::{DatagramHost, Datagrams, Key, KeyRing, RecordFile, Seal};
@@ -79,8 +79,7 @@ pub async fn watch_machines(
     let own = SocketAddr::from((me, GOSSIP_PORT));
     let socket = UdpSocket::bind(own).await.with_context(|| format!("cannot use the UDP port {own}"))?;
     let mut fleet = Arc::clone(&fleets.borrow());
-    let ring = KeyRing::new("jlb", &Key::new(fleet.secret.derive("gossip")));
-    let mut datagrams = Datagrams::new(socket, Seal::new(node_of(me), epoch, ring, 4 * MACHINES_MAX)).await?;
+    let mut datagrams = Datagrams::new(socket, Seal::new(node_of(me), epoch, ring(&fleet), 4 * MACHINES_MAX)).await?;
     fleet.machines.keys().for_each(|other| datagrams.set_address(node_of(*other), (*other, GOSSIP_PORT).into()));
     let options = Options { round: ROUND, reply_after: ROUND / 2, exchange_after: 10 * ROUND, ..Options::default() };
     let seeds = fleet.machines.keys().copied().map(node_of).collect();
@@ -95,6 +94,9 @@ pub async fn watch_machines(
             _ = host.turn() => {}
             Ok(()) = fleets.changed() => {
                 let before = std::mem::replace(&mut fleet, Arc::clone(&fleets.borrow()));
+                if !before.secrets().eq(fleet.secrets()) {
+                    host.datagrams_mut().seal_mut().set_ring(ring(&fleet));
+                }
                 for other in fleet.machines.keys().filter(|other| !before.machines.contains_key(other)) {
                     host.datagrams_mut().set_address(node_of(*other), (*other, GOSSIP_PORT).into());
                     host.tell(LocalMessage::Connected(node_of(*other)).into());
@@ -138,4 +140,13 @@ pub async fn watch_machines(
             }
         }
     }
+}
+
+fn ring(fleet: &StoredFleet) -> KeyRing {
+    let key = |secret: &Secret| Key::new(secret.derive("gossip"));
+    let mut ring = KeyRing::new("jlb", &key(&fleet.secret));
+    if let Some(other) = &fleet.other_secret {
+        ring.install(&key(other)).expect("a ring has room for two keys");
+    }
+    ring
 }

@@ -30,12 +30,14 @@ pub(crate) struct Headers {
 pub(crate) fn read(bytes: &[u8], direction: Direction) -> Result<Headers, Refusal> {
     let ip = IpSlice::from_slice(bytes).map_err(|_| Refusal::Malformed)?;
     let (from, to, payload) = (ip.source_addr(), ip.destination_addr(), ip.payload());
-    if payload.fragmented {
-        return Err(Refusal::Fragment);
-    }
     let length = payload.payload.as_ptr_range().end.addr() - bytes.as_ptr().addr();
     let headers = |flow, stage, quic_server_id| Ok(Headers { flow, stage, quic_server_id, length });
     match (payload.ip_number, from, payload.payload) {
+        // A reply needs only its addresses, so the pieces of a large answer pass as a flow without ports.
+        (IpNumber::UDP, ..) if payload.fragmented && direction == Direction::Reply => {
+            headers(flow((from, 0), (to, 0), Transport::Udp, direction), Stage::Continues, None)
+        }
+        _ if payload.fragmented => Err(Refusal::Fragment),
         (IpNumber::TCP, _, segment) => {
             let tcp = TcpHeaderSlice::from_slice(segment).map_err(|_| Refusal::Malformed)?;
             let stage = match (tcp.syn(), tcp.fin() || tcp.rst()) {

@@ -1,6 +1,9 @@
 //! Answers the questions of [`quorate_fleet_catalog::report`] on the machine's TCP port, and names the reasons for drops.
 
-use quorate_fleet_catalog::report::TIMEOUT;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use quorate_fleet_catalog::report::{TIMEOUT, token};
+use quorate_fleet_catalog::stored::StoredFleet;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
@@ -40,14 +43,33 @@ impl Refusal {
     }
 }
 
+/// What a machine is asked.
+#[derive(Default)]
+pub(crate) struct Question {
+    /// `None` for a question of the process itself.
+    token: Option<String>,
+    pub client: Option<SocketAddr>,
+}
+
+impl Question {
+    /// Whether it comes from a reader of the fleet's key.
+    pub fn is_allowed(&self, fleet: &StoredFleet, me: Ipv4Addr) -> bool {
+        let Some(given) = &self.token else { return true };
+        fleet.secrets().map(|secret| token(secret, me)).any(|token| {
+            let difference = given.bytes().zip(token.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
+            difference == 0 && given.len() == token.len()
+        })
+    }
+}
+
 /// Answers questions for ever.
-pub(crate) async fn serve(listener: TcpListener, token: String, commands: mpsc::Sender<Command>) {
+pub(crate) async fn serve(listener: TcpListener, commands: mpsc::Sender<Command>) {
     let mut answering = JoinSet::new();
     loop {
         while answering.try_join_next().is_some() {}
         match listener.accept().await {
             Ok((stream, _)) if answering.len() < QUESTIONS_MAX => {
-                answering.spawn(timeout(TIMEOUT, answer(stream, token.clone(), commands.clone())));
+                answering.spawn(timeout(TIMEOUT, answer(stream, commands.clone())));
             }
             Ok(_) => {}
             Err(_) => sleep(TIMEOUT / 10).await, // out of descriptors
@@ -55,13 +77,12 @@ pub(crate) async fn serve(listener: TcpListener, token: String, commands: mpsc::
     }
 }
 
-async fn answer(mut stream: TcpStream, token: String, commands: mpsc::Sender<Command>) -> Option<()> {
+async fn answer(mut stream: TcpStream, commands: mpsc::Sender<Command>) -> Option<()> {
     let mut question = String::new();
     BufReader::new((&mut stream).take(QUESTION_BYTES_MAX)).read_line(&mut question).await.ok()?;
     let (given, client) = question.split_once(' ')?;
-    let difference = given.bytes().zip(token.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
-    (difference == 0 && given.len() == token.len()).then_some(())?;
     let (reply, report) = oneshot::channel();
-    commands.send(Command::Report(client.trim().parse().ok(), reply)).await.ok()?;
+    let question = Question { token: Some(given.to_owned()), client: client.trim().parse().ok() };
+    commands.send(Command::Report(question, reply)).await.ok()?;
     stream.write_all(&serde_json::to_vec(&report.await.ok()?).ok()?).await.ok()
 }

@@ -5,6 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use quorate_model::NodeId;
 use quorate_protocols::jlb::{ServiceAddress, Transport};
 
+/// The most ports of a range.
+const PORTS_MAX: u16 = 1_000;
+
 /// A machine is named by its address.
 #[must_use]
 pub fn node_of(address: Ipv4Addr) -> NodeId {
@@ -37,6 +40,20 @@ pub fn service(text: &str) -> Result<ServiceAddress, String> {
     Ok(ServiceAddress { ip, port: address.port(), transport })
 }
 
+/// Reads a [`service`], or one with a range of ports such as `203.0.113.1:30000-30099`, which stands for a service on each.
+///
+/// # Errors
+/// What it has to look like.
+pub fn services(text: &str) -> Result<Vec<ServiceAddress>, String> {
+    let Some((first, rest)) = text.split_once('-') else { return service(text).map(|service| vec![service]) };
+    let (last, transport) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let first = service(&format!("{first}{transport}"))?;
+    let last =
+        last.trim().parse().ok().filter(|last| (first.port..=first.port.saturating_add(PORTS_MAX - 1)).contains(last));
+    let last = last.ok_or(format!("a range goes from the lower port to the higher, and has at most {PORTS_MAX}"))?;
+    Ok((first.port..=last).map(|port| ServiceAddress { port, ..first }).collect())
+}
+
 /// Whether the address can belong to one machine of a network.
 #[must_use]
 pub fn is_routable(ip: IpAddr) -> bool {
@@ -60,6 +77,15 @@ mod tests {
         for text in ["", ":80", "203.0.113.1", "203.0.113.1:0", "0.0.0.0:80", "127.0.0.1:80", "a:80", "1.1.1.1:1/quic"]
         {
             assert!(service(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_range_stands_for_each_of_its_ports() {
+        let read = |text| services(text).map(|all| Vec::from_iter(all.iter().map(ToString::to_string)).join(" "));
+        assert_eq!(read("[2001:db8::1]:53-54/udp").as_deref(), Ok("[2001:db8::1]:53/udp [2001:db8::1]:54/udp"));
+        for text in ["203.0.113.1:81-80", "203.0.113.1:1-1001", "203.0.113.1:80-", "203.0.113.1:80-65536", "a-b:80"] {
+            assert!(read(text).is_err(), "{text}");
         }
     }
 }

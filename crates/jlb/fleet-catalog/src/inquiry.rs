@@ -56,6 +56,12 @@ pub(crate) enum Silence {
 pub struct Answers(BTreeMap<Ipv4Addr, Result<Vec<u8>, Silence>>);
 
 impl Answers {
+    /// Whether any machine has taken the question, and so has the fleet's secret.
+    #[must_use]
+    pub fn has_any(self) -> bool {
+        self.reports().any(|(_, report)| report.is_ok())
+    }
+
     /// The reports, by the address of their machines.
     pub(crate) fn reports(self) -> impl Iterator<Item = (Ipv4Addr, Result<Report, Silence>)> {
         let read = |bytes: Vec<u8>| match bytes.as_slice() {

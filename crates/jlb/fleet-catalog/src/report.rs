@@ -1,7 +1,7 @@
 //! What a machine says about itself: one line with a token and a question goes to its TCP port, and JSON comes back.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,8 @@ pub const TIMEOUT: Duration = Duration::from_secs(2);
 const NAME_BYTES_MAX: usize = 64;
 /// The most roles of a machine, and the most reasons for drops.
 const KINDS_MAX: usize = 64;
+/// The longest sentence.
+const SENTENCE_BYTES_MAX: usize = 400;
 
 /// The state of one machine. Counters of XDP go on over a restart, and the others begin at 0.
 #[derive(Serialize, Deserialize, Default, Debug)]
@@ -21,8 +23,22 @@ const KINDS_MAX: usize = 64;
 pub struct Report {
     /// Such as `native-xdp`. `None` for a machine that is only a tracker.
     pub path: Option<String>,
+    /// The path of each network card that has a program.
+    pub devices: BTreeMap<String, String>,
+    /// Why it does not take a faster path.
+    pub path_notes: Vec<String>,
+    /// What it could not set up in the kernel.
+    pub faults: Vec<String>,
     /// Of its fleet.
     pub revision: u64,
+    /// Whether its kernel still lacks routes for that fleet.
+    pub setting_up: bool,
+    /// How often the deputy has amended that fleet.
+    pub amendments: u32,
+    /// The peers that it reaches only through another machine, each with that machine.
+    pub detours: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// The peers that it reaches on no way.
+    pub silent: Vec<Ipv4Addr>,
     /// For each role with a table, how many flows it has.
     pub flows: BTreeMap<String, u64>,
     /// Of a host: the flows that count towards its limit.
@@ -31,6 +47,18 @@ pub struct Report {
     pub limit: Option<u32>,
     /// Of a host: the offers that it has rejected.
     pub rejected: u64,
+    /// Those since its start, by the reason.
+    pub rejections: BTreeMap<String, u64>,
+    /// Of a host: its weight, which is less while it starts slowly.
+    pub weight: Option<u32>,
+    /// Of a host: the services of which it wants no new flows, each with the reason.
+    pub unfit: BTreeMap<String, String>,
+    /// Of an ingress: the addresses for which it has a route that a routing daemon can announce.
+    pub announced: Vec<IpAddr>,
+    /// Of an ingress: its last probe of each service.
+    pub probes: BTreeMap<String, Probe>,
+    /// Of an ingress: the packets that it has answered with a reset or with "port unreachable".
+    pub resets: u64,
     /// Of a host that has restarted or was taken for dead: the flows that it has yet to ask the trackers for.
     pub claiming: u64,
     /// Of a tracker: the hosts whose flows it has not learned yet.
@@ -47,6 +75,22 @@ pub struct Report {
     pub dropped: BTreeMap<String, u64>,
     /// What it knows about the flows of the client that was asked about.
     pub sightings: Vec<Sighting>,
+}
+
+/// What an ingress saw as the client of a service.
+#[derive(Serialize, Deserialize, Clone, Default, Debug)]
+pub struct Probe {
+    /// How long it took, in microseconds.
+    pub took_us: u64,
+    /// `None` if it was answered.
+    pub error: Option<String>,
+}
+
+/// A text as a report may have it: short, and safe for a terminal.
+#[must_use]
+pub fn sentence(text: &str) -> String {
+    let plain = |letter: char| if letter.is_ascii_graphic() { letter } else { ' ' };
+    text.chars().map(plain).take(SENTENCE_BYTES_MAX).collect()
 }
 
 /// An amount of packets.
@@ -89,10 +133,20 @@ impl Report {
         let is_name = |name: &String| name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic());
         let kinds = report.path.iter().chain(report.flows.keys()).chain(report.dropped.keys());
         let of_sightings = report.sightings.iter().flat_map(|sighting| [&sighting.role, &sighting.service]);
-        let has_names = kinds.chain(report.services.keys()).chain(of_sightings).all(is_name);
-        let is_short =
-            report.flows.len().max(report.dropped.len()) <= KINDS_MAX && report.recalling.len() <= MACHINES_MAX;
-        (has_names && is_short).then_some(report)
+        let pairs = report.devices.iter().chain(&report.unfit).flat_map(|(key, value)| [key, value]);
+        let keys = report.services.keys().chain(report.rejections.keys()).chain(report.probes.keys());
+        let has_names = kinds.chain(keys).chain(pairs).chain(of_sightings).all(is_name);
+        let errors = report.probes.values().filter_map(|probe| probe.error.as_ref());
+        let is_plain = report.path_notes.iter().chain(&report.faults).chain(errors).all(|text| *text == sentence(text));
+        let kinds = [report.flows.len(), report.dropped.len(), report.rejections.len(), report.devices.len()];
+        let notes = [report.path_notes.len(), report.faults.len()];
+        let lists = [report.recalling.len(), report.silent.len(), report.detours.len(), report.unfit.len()];
+        let is_short = kinds.into_iter().chain(notes).all(|count| count <= KINDS_MAX)
+            && lists
+                .into_iter()
+                .chain([report.probes.len(), report.announced.len()])
+                .all(|count| count <= MACHINES_MAX);
+        (has_names && is_plain && is_short).then_some(report)
     }
 }
 

@@ -7,15 +7,20 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::Fleet;
+use quorate_runtime::clock;
 use serde::{Deserialize, Serialize};
 
 use crate::PORT;
+use crate::address::address_of;
 use crate::inquiry::Answers;
-use crate::report::{Report, Sighting, Traffic};
-use crate::stored::{MachineProcess, StoredFleet};
+use crate::report::{Probe, Report, Sighting, Traffic};
+use crate::stored::{HostSettings, MachineProcess, StoredFleet};
 
 /// The roles that know a flow, in the order in which its first packet meets them.
 const WAY: [&str; 4] = ["ingress", "primary", "secondary", "host"];
+
+/// How many services or machines a problem names.
+const LISTED_MAX: usize = 3;
 
 /// A whole fleet. The default stands for a cluster without one.
 #[derive(Serialize, Deserialize, Default, Debug)]
@@ -28,6 +33,9 @@ pub struct Status {
     pub services: Vec<ServiceRow>,
     /// The hosts that are drained and not in the fleet. They get no new flows when they return.
     pub away: Vec<Ipv4Addr>,
+    /// The hosts that were taken for dead and may only be cut off. No lost connection is reset meanwhile.
+    #[serde(default)]
+    pub missing: Vec<Ipv4Addr>,
     /// What keeps the fleet from serving, or from surviving a failure.
     pub problems: Vec<String>,
 }
@@ -42,6 +50,12 @@ pub struct MachineRow {
     pub process: MachineProcess,
     /// Whether it gets no new flows.
     pub draining: bool,
+    /// When a drained host ends its flows, in milliseconds since 1970.
+    #[serde(default)]
+    pub deadline_ms: Option<u64>,
+    /// What overrules its flags.
+    #[serde(default)]
+    pub settings: HostSettings,
     /// `up`, `draining`, `claiming`, `recalling`, `behind` or `no answer`. It is text, since a later release may know more.
     pub state: String,
     /// What it says about itself.
@@ -57,6 +71,15 @@ pub struct ServiceRow {
     pub service: String,
     /// How many hosts take new flows.
     pub hosts: usize,
+    /// How many of these do not say that they are unfit for it.
+    #[serde(default)]
+    pub fit_hosts: Option<usize>,
+    /// How many ingresses have a route to announce for its address.
+    #[serde(default)]
+    pub announced_by: usize,
+    /// The worst of the last probes of all ingresses.
+    #[serde(default)]
+    pub probe: Option<Probe>,
     /// What the ingresses that have answered got for it.
     pub traffic: Traffic,
 }
@@ -70,7 +93,7 @@ impl Status {
             let draining = stored.draining.contains(&address);
             let state = match &report {
                 Err(_) => "no answer",
-                Ok(report) if report.revision < stored.revision => "behind",
+                Ok(report) if report.revision < stored.revision || report.setting_up => "behind",
                 Ok(report) if !report.recalling.is_empty() => "recalling",
                 Ok(report) if report.claiming > 0 => "claiming",
                 Ok(_) if draining => "draining",
@@ -80,6 +103,8 @@ impl Status {
                 address,
                 process: machine.process.clone(),
                 draining,
+                deadline_ms: stored.deadline_ms(address),
+                settings: stored.settings.get(&address).cloned().unwrap_or_default(),
                 state: state.to_owned(),
                 error: report.as_ref().err().map(ToString::to_string),
                 report: report.ok(),
@@ -91,6 +116,7 @@ impl Status {
             revision: stored.revision,
             services: services(&fleet, &machines),
             away: stored.draining.iter().copied().filter(|host| !stored.machines.contains_key(host)).collect(),
+            missing: stored.missed(clock::wall_ms()).collect(),
             problems: problems(&fleet, &machines),
             machines,
         }
@@ -104,9 +130,19 @@ fn services(fleet: &Fleet, machines: &[MachineRow]) -> Vec<ServiceRow> {
     for (service, own) in of_ingresses.flat_map(|report| &report.services) {
         traffic.entry(service).or_default().add(own.packets, own.bytes);
     }
-    let rows = fleet.services().iter().map(|(service, hosts)| {
-        let service = service.to_string();
-        ServiceRow { hosts: hosts.len(), traffic: traffic.get(&*service).copied().unwrap_or_default(), service }
+    let report_of = BTreeMap::from_iter(machines.iter().filter_map(|row| Some((row.address, row.report.as_ref()?))));
+    let rows = fleet.services().iter().map(|(address, hosts)| {
+        let service = address.to_string();
+        let is_fit = |host: &&_| report_of.get(&address_of(**host)).is_some_and(|it| !it.unfit.contains_key(&service));
+        let probes = report_of.values().filter_map(|report| report.probes.get(&service));
+        ServiceRow {
+            hosts: hosts.len(),
+            fit_hosts: Some(hosts.iter().filter(is_fit).count()),
+            announced_by: report_of.values().filter(|report| report.announced.contains(&address.ip)).count(),
+            probe: probes.max_by_key(|probe| (probe.error.is_some(), probe.took_us)).cloned(),
+            traffic: traffic.get(&*service).copied().unwrap_or_default(),
+            service,
+        }
     });
     rows.collect()
 }
@@ -130,7 +166,54 @@ fn problems(fleet: &Fleet, machines: &[MachineRow]) -> Vec<String> {
             problems.push(format!("cannot ask {address} on its TCP port {PORT}: {error}. {advice}"));
         }
     }
+    for MachineRow { address, report, .. } in machines {
+        problems.extend(report.iter().flat_map(|report| problems_of(*address, report)));
+    }
     problems
+}
+
+fn problems_of(machine: Ipv4Addr, report: &Report) -> Vec<String> {
+    let mut problems = Vec::from_iter(report.faults.iter().map(|fault| format!("{machine} {fault}")));
+    for (why, services) in grouped(report.unfit.iter().map(|(service, reason)| (explained(reason), service))) {
+        problems.push(format!("{machine} wants no new flows of {services}: {why}"));
+    }
+    let failed = report.probes.iter().filter_map(|(service, probe)| Some((probe.error.as_deref()?, service)));
+    for (why, services) in grouped(failed) {
+        problems.push(format!("the probe of {services} through {machine} has failed: {why}"));
+    }
+    let detours = report.detours.iter().map(|(peer, relay)| format!("{peer} only through {relay}"));
+    let silent = report.silent.iter().map(|peer| format!("{peer} on no way"));
+    let broken = Vec::from_iter(detours.chain(silent));
+    if !broken.is_empty() {
+        problems.push(format!("{machine} reaches {}: check the way for UDP {PORT}", listed(&broken)));
+    }
+    problems
+}
+
+/// What the name of a host's reason means.
+#[must_use]
+pub fn explained(reason: &str) -> &str {
+    match reason {
+        "cpu" => "its server has no CPU left",
+        "stopping" => "its agent is stopping",
+        "queue" => "its server does not accept the connections that wait",
+        "check" => "its health check fails",
+        "not_listening" => "no server listens",
+        other => other,
+    }
+}
+
+fn grouped<'a>(services: impl Iterator<Item = (&'a str, &'a String)>) -> Vec<(&'a str, String)> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    services.for_each(|(why, service)| groups.entry(why).or_default().push(service.clone()));
+    groups.into_iter().map(|(why, services)| (why, listed(&services))).collect()
+}
+
+fn listed(names: &[String]) -> String {
+    match names.split_at_checked(LISTED_MAX).filter(|(_, rest)| !rest.is_empty()) {
+        Some((first, rest)) => format!("{} and {} more", first.join(", "), rest.len()),
+        None => names.join(", "),
+    }
 }
 
 /// What the machines know about the flows from one port of a client.

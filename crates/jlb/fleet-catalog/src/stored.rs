@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::membership::{Tenure, roles_after_removal};
-use quorate_protocols::jlb::{Fleet, FleetMachine};
+use quorate_protocols::jlb::{Affinity, Fleet, FleetMachine, Revision};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -24,6 +25,11 @@ pub const EGRESSES_MAX: usize = 64;
 /// The largest value that is written. A node takes 1.5 MB.
 const VALUE_BYTES_MAX: usize = 1 << 20;
 
+/// The greatest weight of a host.
+pub const WEIGHT_MAX: u32 = 10_000;
+/// For how long a host that was taken for dead may still come back with its connections. Linux gives a connection up after this time.
+const MISSED_FOR: Duration = Duration::from_secs(15 * 60);
+
 /// The roles of JLB.
 const ROLES: [Roles; 4] = [Roles::INGRESS, Roles::TRACKER, Roles::HOST_AGENT, Roles::EGRESS];
 
@@ -34,11 +40,23 @@ pub struct StoredFleet {
     pub revision: u64,
     /// Any user that may read the key can run a machine.
     pub secret: Secret,
+    /// While the secret is being changed: the one that machines accept too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_secret: Option<Secret>,
     /// The machines.
     pub machines: BTreeMap<Ipv4Addr, StoredMachine>,
     /// The hosts that get no new flows. They stay here while they are away, since a host is drained to be rebooted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub draining: BTreeSet<Ipv4Addr>,
+    /// When the flows of drained hosts end, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub deadlines: BTreeMap<Ipv4Addr, u64>,
+    /// What an operator has set for hosts. It outlasts their restarts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<Ipv4Addr, HostSettings>,
+    /// When hosts were taken for dead, in milliseconds since 1970. They may only be cut off.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub missing: BTreeMap<Ipv4Addr, u64>,
     #[serde(flatten)]
     later: Map<String, Value>,
 }
@@ -67,7 +85,35 @@ pub struct MachineProcess {
     /// What the connection ids of its QUIC servers have in their bytes 2 to 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quic_server_id: Option<u32>,
+    /// Of its services: `client` or `none`. Without it, the packets of a flow stay together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<String>,
+    /// Whether its release has links and a deputy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub greets: bool,
+    /// Whether it has stopped or seems dead, while the machine keeps a role. It is then not the deputy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub away: bool,
 }
+
+/// What overrules the flags of a host agent.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[serde(default)]
+pub struct HostSettings {
+    /// In the place of `--weight`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub weight: Option<u32>,
+    /// In the place of `--limit`. The greatest number stands for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
+    /// In the place of `--serve`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub services: Option<Vec<String>>,
+}
+
+/// The name of each affinity, in flags and in the fleet.
+pub const AFFINITIES: [(&str, Affinity); 3] =
+    [("flow", Affinity::Flow), ("client", Affinity::Client), ("none", Affinity::Datagram)];
 
 /// A machine that seems dead, in one epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -88,7 +134,11 @@ impl StoredFleet {
             revision: 0,
             secret: Secret::drawn(),
             machines: BTreeMap::new(),
+            other_secret: None,
             draining: BTreeSet::new(),
+            deadlines: BTreeMap::new(),
+            settings: BTreeMap::new(),
+            missing: BTreeMap::new(),
             later: Map::new(),
         }
     }
@@ -119,7 +169,7 @@ impl StoredFleet {
     }
 
     fn check(&self) -> anyhow::Result<()> {
-        ensure!(self.revision < u64::MAX / 2, "its revision is too large");
+        ensure!(self.revision >> Revision::STORED_BITS == 0, "its revision is too large");
         ensure!(self.machines.len() <= MACHINES_MAX, "a fleet has at most {MACHINES_MAX} machines");
         let mut quic_ids = BTreeSet::new();
         for (name, machine) in &self.machines {
@@ -139,20 +189,59 @@ impl StoredFleet {
         Ok(())
     }
 
+    /// The secrets that machines accept. They send with the first.
+    pub fn secrets(&self) -> impl Iterator<Item = &Secret> {
+        [&self.secret].into_iter().chain(&self.other_secret)
+    }
+
+    /// Whether both have a secret in common.
+    #[must_use]
+    pub fn is_same_fleet(&self, other: &Self) -> bool {
+        self.secrets().any(|own| other.secrets().any(|secret| secret == own))
+    }
+
+    /// When the flows of a host end, if it is drained with a deadline.
+    #[must_use]
+    pub fn deadline_ms(&self, host: Ipv4Addr) -> Option<u64> {
+        self.deadlines.get(&host).copied().filter(|_| self.draining.contains(&host))
+    }
+
+    /// The hosts that were taken for dead, and may still have connections.
+    pub fn missed(&self, now_ms: u64) -> impl Iterator<Item = Ipv4Addr> {
+        let is_back = |host| self.tenure(host).is_some_and(|tenure| tenure.roles.has(Roles::HOST_AGENT));
+        let is_recent = move |since_ms: u64| Duration::from_millis(now_ms.saturating_sub(since_ms)) < MISSED_FOR;
+        self.missing
+            .iter()
+            .filter(move |(host, since_ms)| is_recent(**since_ms) && !is_back(**host))
+            .map(|(host, _)| *host)
+    }
+
+    /// Notes that a host has been taken for dead, and forgets those that are no longer missed.
+    pub fn miss(&mut self, host: Ipv4Addr, now_ms: u64) {
+        let missed: BTreeSet<_> = self.missed(now_ms).collect();
+        self.missing.retain(|host, _| missed.contains(host));
+        self.missing.insert(host, now_ms);
+    }
+
     /// The process that the fleet has at this address.
     #[must_use]
     pub fn tenure(&self, address: Ipv4Addr) -> Option<Tenure> {
         self.machines.get(&address).map(StoredMachine::tenure)
     }
 
-    /// Whether the suspect still has one of the roles that it should lose.
+    /// Whether the suspect still has one of the roles that it should lose, or is not marked as away.
     #[must_use]
     pub fn would_change(&self, suspect: Suspect) -> bool {
+        let is_unmarked = |it: &MachineProcess| it.epoch == suspect.epoch && it.greets && !it.away;
         self.roles_after(suspect).is_some()
+            || self.machines.get(&suspect.address).is_some_and(|it| is_unmarked(&it.process))
     }
 
     /// Takes these roles from the suspect, and returns those that it had. A machine without a role leaves the fleet.
     pub fn dismiss(&mut self, suspect: Suspect) -> Vec<String> {
+        if let Some(machine) = self.machines.get_mut(&suspect.address).filter(|it| it.process.epoch == suspect.epoch) {
+            machine.process.away = machine.process.greets;
+        }
         let Some(kept) = self.roles_after(suspect) else { return Vec::new() };
         let Some(machine) = self.machines.get_mut(&suspect.address) else { return Vec::new() };
         // Roles of later releases stay.
@@ -177,7 +266,10 @@ impl StoredFleet {
             let services: BTreeSet<_> =
                 machine.process.services.iter().flat_map(|text| address::service(text)).collect();
             let services = services.into_iter().collect();
-            (node_of(*name), FleetMachine { epoch, roles, services, is_draining: self.draining.contains(name) })
+            let named = AFFINITIES.into_iter().find(|(name, _)| machine.process.affinity.as_deref() == Some(name));
+            let (affinity, greets) = (named.map(|(_, affinity)| affinity).unwrap_or_default(), machine.process.greets);
+            let (is_draining, is_away) = (self.draining.contains(name), machine.process.away);
+            (node_of(*name), FleetMachine { epoch, roles, services, is_draining, affinity, greets, is_away })
         });
         Fleet::new(self.revision, machines.collect())
     }

@@ -1,6 +1,6 @@
 //! One machine as a member of the fleet. It follows the stored fleet, joins it, and removes dead machines from it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -11,15 +11,18 @@ use quorate_cluster_client::{Cluster, Follower, Update};
 use quorate_datapath::{Handle, Path, Settings, Suspicion};
 use quorate_etcd_messages::mvccpb::{KeyValue, event::EventType};
 use quorate_events::Backlog;
+use quorate_fleet_catalog::address::node_of;
 use quorate_fleet_catalog::stored::{FLEET_KEY, StoredFleet, StoredMachine, Suspect};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::Options;
 use quorate_protocols::jlb::membership::{Standing, may_join, may_remove, standing};
+use quorate_runtime::clock;
 use quorate_timing::Backoff;
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::notices;
+use crate::start::Found;
 use crate::store::{FleetStore, KEY};
 
 /// How long a machine that was removed waits before it joins again. The pause doubles while that happens again and again.
@@ -33,7 +36,7 @@ const QUIET_FAILURES: u64 = 3;
 
 pub(crate) struct Member<'a> {
     address: Ipv4Addr,
-    /// What the fleet should say about this machine.
+    /// What the fleet should say about this machine, unless the operator has set other services.
     entry: StoredMachine,
     options: Options,
     path: Option<Path>,
@@ -43,6 +46,10 @@ pub(crate) struct Member<'a> {
     datapath: Mutex<&'a Handle>,
     /// The last fleet that the data path has acted on.
     heard: watch::Sender<Arc<StoredFleet>>,
+    /// The last stored revision that the disk has.
+    remembered: watch::Receiver<u64>,
+    /// Whether the cluster has been seen to have this fleet. That is not so after a start from the disk.
+    is_confirmed: Cell<bool>,
     /// Rung when the stored fleet lacks this process.
     is_missing: Notify,
 }
@@ -72,7 +79,8 @@ impl<'a> Member<'a> {
         settings: &Settings,
         entry: StoredMachine,
         datapath: &'a Handle,
-        found: Arc<StoredFleet>,
+        found: &Found,
+        remembered: watch::Receiver<u64>,
         backlog: Backlog,
     ) -> Self {
         Self {
@@ -82,7 +90,9 @@ impl<'a> Member<'a> {
             path: datapath.path,
             backlog,
             datapath: Mutex::new(datapath),
-            heard: watch::Sender::new(found),
+            heard: watch::Sender::new(Arc::clone(&found.fleet)),
+            remembered,
+            is_confirmed: Cell::new(found.is_from_cluster),
             is_missing: Notify::new(),
         }
     }
@@ -127,6 +137,9 @@ impl<'a> Member<'a> {
                 return Ok(());
             }
         };
+        if let Some(stored) = &stored {
+            self.confirm(stored)?;
+        }
         // An older fleet was restored from a backup. Like a deleted one, it is replaced by the next join.
         let stored = stored.filter(|stored| stored.revision >= self.last_heard().revision);
         if !stored.as_ref().is_some_and(|stored| self.is_member_of(stored)) {
@@ -138,12 +151,23 @@ impl<'a> Member<'a> {
         }
     }
 
+    /// A fleet from the disk must not replace another one that has been founded since.
+    fn confirm(&self, stored: &StoredFleet) -> anyhow::Result<()> {
+        let heard = self.last_heard();
+        let is_foreign = stored.revision <= heard.revision && !stored.is_same_fleet(&heard);
+        ensure!(
+            self.is_confirmed.get() || !is_foreign,
+            "{FLEET_KEY} is another fleet than the last one: start this role again"
+        );
+        self.is_confirmed.set(true);
+        Ok(())
+    }
+
     /// Tells the data path a fleet, unless it has heard a later one. A host gives up its flows here if the fleet lacks it.
     async fn hear(&self, fleet: StoredFleet) -> anyhow::Result<()> {
         let datapath = self.datapath.lock().await;
         let heard = self.last_heard();
         if fleet.revision > heard.revision {
-            ensure!(fleet.secret == heard.secret, "{FLEET_KEY} has another secret now: start this role again");
             let fleet = Arc::new(fleet);
             datapath.set_fleet(Arc::clone(&fleet)).await?;
             self.heard.send_replace(fleet);
@@ -181,7 +205,7 @@ impl<'a> Member<'a> {
                     forget(&mut dead);
                 }
                 Some(suspicion) = dead.recv() => {
-                    if self.last_heard().would_change(suspicion.suspect) {
+                    if self.is_confirmed.get() && self.last_heard().would_change(suspicion.suspect) {
                         match self.remove(store, suspicion.suspect).await {
                             Ok(removal) => self.on_removed(&suspicion, &removal),
                             Err(_) => forget(&mut dead),
@@ -216,14 +240,25 @@ impl<'a> Member<'a> {
     /// `lacking` is the fleet to which this machine last tried to add itself. It outlasts a failed attempt, whose write may have been done.
     /// The last fleet that was heard cannot tell whether this is a join: it may be older than a removal, or than the last join.
     async fn join(&self, store: &mut FleetStore, lacking: &RefCell<Option<Arc<StoredFleet>>>) -> anyhow::Result<Join> {
+        if !self.is_confirmed.get() {
+            match store.read().await {
+                Ok(stored) => stored.iter().try_for_each(|stored| self.confirm(stored))?,
+                Err(error) => return Ok(Join::Failed(error)),
+            }
+        }
         let heard = self.last_heard();
+        if self.entry.tenure().roles.has(Roles::HOST_AGENT) {
+            // No later process may act on a fleet from before the host's removal.
+            self.remembered.clone().wait_for(|revision| *revision >= heard.revision).await?;
+        }
         let add = |fleet: &mut StoredFleet| {
             let listed = fleet.tenure(self.address);
             if may_join(self.entry.tenure(), listed, fleet.revision, heard.revision, &self.options) {
-                if !self.is_member_of(fleet) {
+                if standing(self.entry.tenure(), listed) != Standing::Member {
                     lacking.replace(Some(Arc::new(fleet.clone())));
                 }
-                fleet.machines.insert(self.address, self.entry.clone());
+                fleet.machines.insert(self.address, self.entry_in(fleet));
+                fleet.missing.remove(&self.address);
             }
             Ok(())
         };
@@ -245,20 +280,24 @@ impl<'a> Member<'a> {
         let lost = RefCell::default();
         let dismiss = |fleet: &mut StoredFleet| {
             ensure!(may_remove(fleet.tenure(me), heard.tenure(me)), "{me} is taken for dead itself");
+            let was_host = |fleet: &StoredFleet| fleet.fleet().is_host(node_of(suspect.address));
+            let may_have_flows = was_host(fleet) && suspect.address != me;
             lost.replace(fleet.dismiss(suspect));
+            if may_have_flows && !was_host(fleet) {
+                fleet.miss(suspect.address, clock::wall_ms());
+            }
             Ok(())
         };
         let fleet = timeout(REMOVAL_TIMEOUT, store.change(&heard, &dismiss)).await??;
         Ok(Removal { lost: lost.take(), revision: fleet.revision })
     }
 
-    /// Gives up the roles that end with the process. The flows of an ingress or a host go on in the kernel, and the next process may come soon.
-    pub async fn leave(&self, store: &mut FleetStore) {
-        let own = Suspect {
-            address: self.address,
-            epoch: self.entry.process.epoch,
-            roles: Roles::TRACKER.and(Roles::EGRESS),
-        };
+    /// Gives up these roles.
+    pub async fn leave(&self, store: &mut FleetStore, roles: Roles) {
+        if !self.is_confirmed.get() {
+            return;
+        }
+        let own = Suspect { address: self.address, epoch: self.entry.process.epoch, roles };
         let Ok(Removal { lost, .. }) = self.remove(store, own).await else { return }; // the others do it
         if !lost.is_empty() {
             self.backlog.add(&self.address.to_string(), notices::left(self.address, &lost));
@@ -266,7 +305,20 @@ impl<'a> Member<'a> {
     }
 
     fn is_member_of(&self, fleet: &StoredFleet) -> bool {
+        let is_current = |listed: &StoredMachine| {
+            !listed.process.away && listed.process.services == self.entry_in(fleet).process.services
+        };
         standing(self.entry.tenure(), fleet.tenure(self.address)) == Standing::Member
+            && fleet.machines.get(&self.address).is_some_and(is_current)
+    }
+
+    fn entry_in(&self, fleet: &StoredFleet) -> StoredMachine {
+        let mut entry = self.entry.clone();
+        let set = fleet.settings.get(&self.address).and_then(|settings| settings.services.clone());
+        if let Some(services) = set.filter(|services| !services.is_empty() && !entry.process.services.is_empty()) {
+            entry.process.services = services;
+        }
+        entry
     }
 
     fn last_heard(&self) -> Arc<StoredFleet> {

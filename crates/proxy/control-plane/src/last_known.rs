@@ -14,10 +14,11 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use quorate_cluster_client::Cluster;
+use quorate_proxy::Counters;
 use quorate_proxy::backend::hash;
-use quorate_proxy::{Counters, StateFolder};
 use quorate_service_catalog::ProxySettings;
 use quorate_service_catalog::stored::{Mirror, SERVICES_PREFIX, service_prefix};
+use quorate_state_folder::StateFolder;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -47,7 +48,7 @@ impl LastKnown {
     /// # Errors
     /// When the folder that the settings name cannot be written. The default folder may not stop a proxy.
     pub fn open(settings: &ProxySettings, cluster: &Cluster) -> anyhow::Result<Option<Self>> {
-        let Some(folder) = StateFolder::of(settings) else {
+        let Some(folder) = StateFolder::of("proxy", settings.state.as_deref()) else {
             tracing::warn!(
                 "there is no folder for a copy of the services, so this proxy cannot start while the cluster is away. Name one with --state"
             );

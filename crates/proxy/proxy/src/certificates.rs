@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use quorate_acme::{Folder, Keeper, Store};
 use quorate_service_catalog::{Catalog, Challenge, Problem, ProxySettings};
+use quorate_state_folder::StateFolder;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::transport::Acceptor;
-use crate::{Served, StateFolder, Table};
+use crate::{Served, Table};
 
 /// How long a proxy that starts waits for its stored certificates.
 const LOADING_MAX: Duration = Duration::from_secs(5);
@@ -37,7 +38,7 @@ struct Running {
 
 impl Keepers {
     pub(crate) fn new(settings: &ProxySettings) -> Self {
-        let folder = StateFolder::of(settings).map(|state| Folder::within(state.path()));
+        let folder = StateFolder::of("proxy", settings.state.as_deref()).map(|state| Folder::within(state.path()));
         Self { folder, shared: None, running: BTreeMap::new(), is_listening: watch::Sender::new(false) }
     }
 
@@ -110,5 +111,8 @@ impl Drop for Running {
 pub(crate) fn without_folder(catalog: &Catalog, settings: &ProxySettings) -> Vec<Problem> {
     let why = "acme needs a folder for its account and certificates: set state = \"DIR\" in [proxy], or give --state";
     let automatic = catalog.services.iter().filter(|(_, its)| its.tls.as_ref().is_some_and(|tls| tls.acme.is_some()));
-    automatic.filter(|_| StateFolder::of(settings).is_none()).map(|(name, _)| Problem::new(name, "tls", why)).collect()
+    automatic
+        .filter(|_| StateFolder::of("proxy", settings.state.as_deref()).is_none())
+        .map(|(name, _)| Problem::new(name, "tls", why))
+        .collect()
 }

@@ -11,7 +11,7 @@
 //! (server table transport http  # one unit: a worker of `server` runs the others, and they use that worker's state
 //!  health dns admin access_log certificates fuzz)
 //! backend guard
-//! error events failures responses state
+//! error events failures responses
 //! ```
 
 pub mod access_log;
@@ -30,7 +30,6 @@ mod http;
 mod reload;
 mod responses;
 mod server;
-mod state;
 mod table;
 pub mod transport;
 
@@ -38,5 +37,4 @@ pub use admin::{Admin, Following};
 pub use command::{Options, run, warnings_of_flags};
 pub use error::Error;
 pub use server::{Client, Counters, Proxy, Worker};
-pub use state::StateFolder;
 pub use table::{Served, Table};

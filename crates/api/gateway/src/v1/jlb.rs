@@ -5,6 +5,7 @@
 //! | `GET /v1/jlb` | asks all machines, and answers with their roles, load and drops |
 //! | `GET /v1/jlb/flows/198.51.100.7:51234` | asks all machines where the flows of this client are |
 //! | `POST /v1/jlb/machines/10.0.0.5/drain`, `…/undrain` | keeps new flows from a host, or ends that |
+//! | `POST /v1/jlb/machines/10.0.0.5/settings?weight=50`, `DELETE …/settings` | overrules the flags of a host, or ends that |
 //! | `DELETE /v1/jlb/machines/10.0.0.5` | removes a machine |
 //!
 //! The fleet is an ordinary key, so the frontend checks each read and write of it. [`inquiry`] says what a node sends to the addresses in
@@ -16,12 +17,14 @@ use bytes::Bytes;
 use http::request::Parts;
 use quorate_events::{Kind, Notice};
 use quorate_fleet_catalog::NO_FLEET;
-use quorate_fleet_catalog::change::{Change, Changed, Rejected};
+use quorate_fleet_catalog::change::{self, Change, Changed, Rejected};
 use quorate_fleet_catalog::inquiry::{self, Answers, INQUIRY_TIMEOUT};
 use quorate_fleet_catalog::status::{Status, Way};
-use quorate_fleet_catalog::stored::{FLEET_KEY, StoredFleet};
+use quorate_fleet_catalog::stored::{FLEET_KEY, HostSettings, StoredFleet};
 use quorate_frontend::{Error, compare_and_set, offload_message};
 use quorate_kv::{Comparison, Op, Put, Range, Revision, Span, Txn};
+use quorate_runtime::clock;
+use quorate_timing::duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -64,7 +67,28 @@ async fn ask(fleet: &StoredFleet, client: Option<SocketAddr>) -> Result<(Answers
     Ok((inquiry::ask_all(fleet, client).await, turn))
 }
 
-/// Drains, undrains or removes a machine.
+/// Drains a host, until a deadline if the request has one.
+pub(super) async fn drain(services: &Services, address: &str, head: &Parts) -> Result<String, Refused> {
+    let within_ms = Query::of(head, &["deadline"])?.parsed("deadline", duration::milliseconds)?;
+    let deadline_ms = within_ms.map(|within_ms| clock::wall_ms().saturating_add(within_ms));
+    write(services, Change::Drain { deadline_ms }, address).await
+}
+
+/// Overrules the flags of a host.
+pub(super) async fn set(services: &Services, address: &str, head: &Parts) -> Result<String, Refused> {
+    let query = Query::of(head, &["weight", "limit", "serve"])?;
+    let settings = HostSettings {
+        weight: query.parsed("weight", change::weight)?,
+        limit: query.parsed("limit", change::limit)?,
+        services: query.parsed("serve", change::services)?,
+    };
+    if settings == HostSettings::default() {
+        return Err(Refused::bad_request("say what to set: weight, limit or serve"));
+    }
+    write(services, Change::Set(settings), address).await
+}
+
+/// Makes a change that has no parameters.
 pub(super) async fn change(
     services: &Services,
     change: Change,
@@ -72,18 +96,23 @@ pub(super) async fn change(
     head: &Parts,
 ) -> Result<String, Refused> {
     Query::of(head, &[])?;
+    write(services, change, address).await
+}
+
+async fn write(services: &Services, change: Change, address: &str) -> Result<String, Refused> {
     let address = address.parse::<Ipv4Addr>();
     let address = address.map_err(|_| Refused::bad_request("a machine is named by its IPv4 address, like 10.0.0.5"))?;
     for _ in 0..ATTEMPTS_MAX {
         let (written_at, fleet) = read(services).await?.ok_or_else(|| Refused::not_found(NO_FLEET))?;
-        let planning = offload_message(move || plan(&fleet, change, address));
+        let planned = change.clone();
+        let planning = offload_message(move || plan(&fleet, &planned, address));
         let (revision, value) = planning.await??;
         let Some(value) = value else { return Ok(to_json(&Changed { revision })) };
         let is_unchanged = compare_and_set::revision(&KEY, Comparison::Equal, written_at.0.cast_signed());
         let txn =
             Txn { compare: vec![is_unchanged], success: vec![Op::Put(Put::new(KEY, value))], failure: Vec::new() };
         if txn_of(services, &services.call(), txn).await?.done.succeeded {
-            notice(change, address, revision, services.client()).record();
+            notice(&change, address, revision, services.client()).record();
             return Ok(to_json(&Changed { revision }));
         }
     }
@@ -91,11 +120,11 @@ pub(super) async fn change(
 }
 
 /// The revision of the fleet that has the change, and the key's next value unless the key has the change already.
-fn plan(fleet: &StoredFleet, change: Change, address: Ipv4Addr) -> Result<(u64, Option<String>), Refused> {
+fn plan(fleet: &StoredFleet, change: &Change, address: Ipv4Addr) -> Result<(u64, Option<String>), Refused> {
     let mut next = fleet.clone();
     change.apply(&mut next, address).map_err(|rejected| match rejected {
         Rejected::NoMachine(_) => Refused::not_found(rejected.to_string()),
-        Rejected::NoHost(_) => Refused::conflict(rejected.to_string()),
+        Rejected::NoHost(_) | Rejected::TooOld(_) | Rejected::Invalid(_) => Refused::conflict(rejected.to_string()),
     })?;
     if next == *fleet {
         return Ok((fleet.revision, None));
@@ -105,9 +134,11 @@ fn plan(fleet: &StoredFleet, change: Change, address: Ipv4Addr) -> Result<(u64, 
     Ok((next.revision, Some(value)))
 }
 
-fn notice(change: Change, address: Ipv4Addr, revision: u64, client: Option<SocketAddr>) -> Notice {
+fn notice(change: &Change, address: Ipv4Addr, revision: u64, client: Option<SocketAddr>) -> Notice {
     let notice = match change {
-        Change::Drain => Notice::new(Kind::JlbDraining, format!("the host {address} of JLB gets no new flows")),
+        Change::Set(_) => Notice::new(Kind::JlbSet, format!("the host {address} of JLB has new settings")),
+        Change::Reset => Notice::new(Kind::JlbSet, format!("the host {address} of JLB goes by its flags again")),
+        Change::Drain { .. } => Notice::new(Kind::JlbDraining, format!("the host {address} of JLB gets no new flows")),
         Change::Undrain => Notice::new(Kind::JlbUndrained, format!("the host {address} of JLB gets new flows again")),
         Change::Remove => Notice::new(Kind::JlbLeft, format!("the machine {address} left the fleet of JLB")),
     };

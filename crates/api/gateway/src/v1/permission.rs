@@ -71,9 +71,13 @@ pub(super) async fn check(
         | Route::PatchTarget
         | Route::DeleteTarget => Action::Use,
         // So is the fleet of JLB.
-        Route::ShowFleet | Route::ShowFlow | Route::DrainHost | Route::UndrainHost | Route::RemoveMachine => {
-            Action::Use
-        }
+        Route::ShowFleet
+        | Route::ShowFlow
+        | Route::DrainHost
+        | Route::UndrainHost
+        | Route::SetHost
+        | Route::ResetHost
+        | Route::RemoveMachine => Action::Use,
         Route::GetVersion | Route::GetLock => Action::ReadBelow(&key),
         Route::PutVersion | Route::ForgetVersions | Route::TakeLock | Route::RenewLock | Route::ReleaseLock => {
             Action::ChangeBelow(&key)

@@ -46,6 +46,8 @@ routes! {
     ShowFlow: GET "/v1/jlb/flows/{client}";
     DrainHost: POST "/v1/jlb/machines/{address}/drain";
     UndrainHost: POST "/v1/jlb/machines/{address}/undrain";
+    SetHost: POST "/v1/jlb/machines/{address}/settings";
+    ResetHost: DELETE "/v1/jlb/machines/{address}/settings";
     RemoveMachine: DELETE "/v1/jlb/machines/{address}";
     ReadClock: GET "/v1/time";
     ShowStatus: GET "/v1/status";

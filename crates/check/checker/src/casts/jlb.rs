@@ -3,6 +3,8 @@
 //! The control log is node 1, and the clients are node 2. Ingresses are the nodes from 101 on, trackers from 201, hosts from 301, and
 //! egresses from 401.
 
+mod aides;
+mod amended;
 mod clients;
 mod control_log;
 mod machine;
@@ -20,6 +22,7 @@ use quorate_protocols::jlb::{
     self, Fleet, Flow, HostAgent, Options, Packet, PeerMessage, ServiceAddress, Stage, Tracker, Transport, pid,
 };
 
+pub use self::amended::{Amended, Proof, amended, stranded};
 use self::clients::Clients;
 use self::control_log::ControlLog;
 use self::machine::{Career, CastMachine, Role};
@@ -92,7 +95,7 @@ pub fn cast(shape: &Shape) -> Cast<JlbRole> {
         limit: shape.limit,
         ..Options::default()
     });
-    let mut cast = fleet_of([2, 2, 2, 0], options, |_, _| Career::Explored);
+    let mut cast = fleet_of([2, 2, 2, 0], options, |_, _| Career::Explored, None);
     let request = |stage| Message::Request(packet(flow(0), stage));
     cast = cast.tells(Pid::outside(101, 1), pid(Service::Ingress, NodeId(101)), [request(Stage::Opens)]);
     // The first ingress has an old fleet. The second one gets the newest together with its packet.
@@ -143,23 +146,29 @@ pub fn drawn(draw: &mut Draw) -> Crowd {
 pub fn crowd(crowd: &Crowd, draw: &mut Draw) -> Cast<JlbRole> {
     let limit = (crowd.flow_count / crowd.counts[2]).max(1) / (1 + draw.below(3) as u32);
     let options = (crowd.alter)(Options { limit, ..Options::default() });
-    let cast = fleet_of(crowd.counts, options, |service, at| {
-        let when = draw.between(&(Duration::ZERO..TURMOIL));
-        match draw.below(8) {
-            _ if at == 0 => Career::Stays,
-            0 | 1 => Career::Joins(when),
-            2 => Career::Dies(when),
-            3 if service == Service::HostAgent => Career::Drains(when),
-            _ => Career::Stays,
-        }
-    });
+    let cast = fleet_of(crowd.counts, options, |service, at| career(service, at, draw), None);
+    with_clients(cast, crowd, draw.below(8) as usize).finally(FREES, is_empty)
+}
+
+fn career(service: Service, at: u32, draw: &mut Draw) -> Career {
+    let when = draw.between(&(Duration::ZERO..TURMOIL));
+    match draw.below(8) {
+        _ if at == 0 => Career::Stays,
+        0 | 1 => Career::Joins(when),
+        2 => Career::Dies(when),
+        3 if service == Service::HostAgent => Career::Drains(when),
+        _ => Career::Stays,
+    }
+}
+
+/// Adds the clients, and so many false suspicions.
+fn with_clients(cast: Cast<JlbRole>, crowd: &Crowd, suspicions: usize) -> Cast<JlbRole> {
     let ingresses = (0..crowd.counts[0]).map(|at| pid(Service::Ingress, NodeId(101 + at))).collect();
     // Only a mutant takes a host for an ingress.
     let cast = (301..301 + crowd.counts[2]).fold(cast, |cast, host| cast.absent(pid(Service::Ingress, NodeId(host))));
     let suspects = (201..201 + crowd.counts[1]).chain(301..301 + crowd.counts[2]).map(NodeId).collect();
     cast.process(CLIENTS, JlbRole::Clients(Clients::new(ingresses, crowd.flow_count)))
-        .tells(Pid::outside(1, 1), CONTROL_LOG, vec![Message::Suspect(suspects); draw.below(8) as usize])
-        .finally(FREES, is_empty)
+        .tells(Pid::outside(1, 1), CONTROL_LOG, vec![Message::Suspect(suspects); suspicions])
         .finally(
             "a connection breaks only if its host dies, or if it starts over while a host is taken for dead",
             |view| {
@@ -190,18 +199,31 @@ pub fn bounds() -> Bounds {
     Bounds { settles_for: Duration::from_secs(200), check_every: 64, ..Bounds::default() }
 }
 
-fn fleet_of(counts: [u32; 4], options: Options, mut career: impl FnMut(Service, u32) -> Career) -> Cast<JlbRole> {
+/// Sets up the aides of a machine.
+type Equip<'a> = dyn Fn(NodeId, &mut aides::Aides) + 'a;
+
+/// Without `equip`, the machines have no aides.
+fn fleet_of(
+    counts: [u32; 4],
+    options: Options,
+    mut career: impl FnMut(Service, u32) -> Career,
+    equip: Option<&Equip<'_>>,
+) -> Cast<JlbRole> {
     let mut all = Vec::new();
     for ((service, roles, first), count) in ROLES.into_iter().zip(counts) {
         let services = if service == Service::HostAgent { vec![SERVICE] } else { Vec::new() };
-        let entry = jlb::FleetMachine { epoch: 1, roles, services, is_draining: false };
+        let entry = jlb::FleetMachine { epoch: 1, roles, services, greets: equip.is_some(), ..Default::default() };
         all.extend((0..count).map(|at| (pid(service, NodeId(first + at)), entry.clone(), career(service, at))));
     }
     let founders = all.iter().filter(|(_, _, career)| !matches!(career, Career::Joins(_)));
     let fleet = Arc::new(Fleet::new(1, founders.map(|(pid, entry, _)| (pid.node, entry.clone())).collect()));
     let mut cast = Cast::new().process(CONTROL_LOG, JlbRole::ControlLog(ControlLog::new(Arc::clone(&fleet), options)));
     for (pid, entry, career) in all {
-        cast = cast.process(pid, JlbRole::Machine(Box::new(CastMachine::new(pid, entry, career, options, &fleet))));
+        let mut machine = CastMachine::new(pid, entry, career, options, &fleet);
+        if let Some((equip, aides)) = equip.zip(machine.aides.as_mut()) {
+            equip(pid.node, aides);
+        }
+        cast = cast.process(pid, JlbRole::Machine(Box::new(machine)));
     }
     cast.reopens(|_, _, crashed, chance| match crashed {
         JlbRole::Machine(machine) => JlbRole::Machine(Box::new(machine.after_crash(chance))),
@@ -212,8 +234,8 @@ fn fleet_of(counts: [u32; 4], options: Options, mut career: impl FnMut(Service, 
         members(view).flat_map(|machine| &machine.sockets).all(|flow| flows.insert(flow))
     })
     .always("an informed tracker knows the host of each of its flows", |view| {
-        let Some(log) = control_log(view) else { return true };
-        trackers(view).filter(|tracker| tracker.revision() == log.revision()).all(|tracker| {
+        let Some(latest) = latest_revision(view) else { return true };
+        trackers(view).filter(|tracker| tracker.revision() == latest).all(|tracker| {
             let knows = |flow, host| tracker.placements().get(flow).is_some_and(|placement| placement.host == host);
             members(view).all(|it| it.sockets.iter().all(|flow| knows(flow, it.node) || !tracker.is_informed(flow)))
         })
@@ -231,6 +253,20 @@ fn machines<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a CastMachin
 fn members<'a>(view: &View<'a, JlbRole>) -> impl Iterator<Item = &'a CastMachine> {
     let log = control_log(view);
     machines(view).filter(move |it| log.is_some_and(|log| log.is_host(it.node) || log.removal(it.node) <= it.absent_in))
+}
+
+/// That of the control log, or the last amendment of it. `None` while the control log or a deputy is down.
+fn latest_revision(view: &View<'_, JlbRole>) -> Option<jlb::Revision> {
+    let log = control_log(view)?;
+    let Some(deputy) = log.deputy() else { return Some(log.revision().into()) };
+    let aides = machines(view).find(|machine| machine.node == deputy)?.aides.as_ref()?;
+    let amended = aides.disk.1.amendment.as_ref().map(|amendment| amendment.revision);
+    Some(amended.filter(|amended| amended.stored == log.revision()).unwrap_or(log.revision().into()))
+}
+
+/// The process of a machine.
+fn pid_of(node: NodeId) -> Pid {
+    pid(ROLES[node.0 as usize / 100 - 1].0, node)
 }
 
 fn control_log<'a>(view: &View<'a, JlbRole>) -> Option<&'a ControlLog> {
@@ -277,17 +313,24 @@ pub enum Message {
     Register(jlb::FleetMachine, u64),
     /// Machine to control log, in place of the failure detector: the machine is gone.
     Dead,
-    /// Outside to control log: remove one of these machines, although it may be alive.
+    /// Outside to control log: remove one of these machines, although it may be alive. To the deputy: dismiss one.
     Suspect(Vec<NodeId>),
     /// Control log to machine.
     Fleet(Arc<Fleet>),
     /// Control log to ingress: both at once, which saves an exploration many orders that differ in nothing.
     FleetAndRequest(Arc<Fleet>, Packet),
+    /// Outside to control log: make a change that concerns no flow.
+    Touch,
+    /// Machine to itself: the write of this process has reached the disk.
+    Written(u64),
+    /// Tracker to itself: it waits no longer for seals.
+    Impatient,
 }
 
 wire_enum! { Message, "message of a fleet",
     1 => Peer(message), 2 => Request(packet), 3 => Reply(packet), 4 => Close(flow), 5 => Register(machine, revision),
     6 => Dead, 7 => Suspect(nodes), 8 => Fleet(fleet), 9 => FleetAndRequest(fleet, packet),
+    10 => Touch, 11 => Written(epoch), 12 => Impatient,
 }
 
 // Short, since traces and diagrams are full of them.
@@ -304,6 +347,9 @@ impl std::fmt::Debug for Message {
                 write!(f, "Request({:?}, {:?}, {fleet:?})", packet.flow, packet.stage)
             }
             Self::Dead => f.write_str("Dead"),
+            Self::Touch => f.write_str("Touch"),
+            Self::Written(_) => f.write_str("Written"),
+            Self::Impatient => f.write_str("Impatient"),
             Self::Suspect(_) => f.write_str("Suspect"),
             Self::Fleet(fleet) => write!(f, "Fleet({fleet:?})"),
         }
@@ -321,8 +367,11 @@ impl Labelled for Message {
             Self::Close(flow) => Label::with("Close :{}", [flow.client_port.into()]),
             Self::Register(..) => Label::new("Register").heartbeat(),
             Self::Dead => Label::new("Dead"),
+            Self::Touch => Label::new("Touch"),
+            Self::Written(_) => Label::new("Written"),
+            Self::Impatient => Label::new("Impatient"),
             Self::Suspect(_) => Label::new("Suspect"),
-            Self::Fleet(fleet) => Label::with("Fleet c{}", [fleet.revision()]),
+            Self::Fleet(fleet) => Label::with("Fleet c{}", [fleet.revision().stored]),
         }
     }
 }
@@ -336,6 +385,8 @@ pub enum Timer {
     Poll,
     /// The machine joins, drains or dies.
     Career,
+    /// A write has reached the disk.
+    Disk,
     /// A socket has been idle for long, or a client sends its next packet.
     Flow(Flow),
 }
@@ -346,6 +397,7 @@ impl Labelled for Timer {
             Self::Role(timer) => timer.label(),
             Self::Poll => Label::new("Poll").heartbeat(),
             Self::Career => Label::new("Career"),
+            Self::Disk => Label::new("Disk"),
             Self::Flow(flow) => jlb::Timer::Flow(*flow).label(),
         }
     }

@@ -23,7 +23,7 @@ impl Process for Egress {
             Message::Local(LocalMessage::Fleet(fleet)) if fleet.revision() > self.fleet.revision() => {
                 self.fleet = fleet
             }
-            Message::Peer(PeerMessage::Reply(packet)) if self.fleet.services().contains_key(&packet.flow.service) => {
+            Message::Peer(PeerMessage::Reply(packet)) if self.fleet.serves(packet.flow.service.ip) => {
                 output(cx, LocalMessage::Reply(packet));
             }
             Message::Peer(PeerMessage::Reply(_)) => output(cx, LocalMessage::Dropped(Dropped::NoService, 1)),

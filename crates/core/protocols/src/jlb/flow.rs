@@ -64,6 +64,14 @@ pub struct Packet {
     pub bytes: Bytes,
 }
 
+impl ServiceAddress {
+    /// Stands for all services of an address. It is less than each of them.
+    #[must_use]
+    pub fn whole(ip: IpAddr) -> Self {
+        Self { ip, port: 0, transport: Transport::Tcp }
+    }
+}
+
 impl Stage {
     /// Whether a flow that has no host gets one for this packet.
     #[must_use]

@@ -1,11 +1,11 @@
-//! The host agent: accepts flows while its host has room, and is the truth about which flows the host has.
+//! The host agent: accepts flows while its host is fit and has room, and is the truth about which flows the host has.
 //!
 //! An accepted flow is first only *reserved*, because the answer may be lost and another host may accept it too. It *opens* when an
 //! ingress shows the ballot. Open flows outlive the process, since their sockets do.
 
 mod claims;
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -15,8 +15,8 @@ use quorate_model::{Context, Event, NodeId, Pid, Process, Service};
 use self::claims::Claims;
 use super::audit::{Pages, after};
 use super::{
-    Ballot, Fleet, Flow, FlowDirectory, LocalMessage, Message, Mutant, Options, PAGE_FLOWS_MAX, Packet, PeerMessage,
-    Record, Rendezvous, Stage, Timer, exactly, output, pid, send,
+    Affinity, Ballot, Fleet, Flow, FlowDirectory, Load, LocalMessage, Message, Mutant, Options, PAGE_FLOWS_MAX, Packet,
+    PeerMessage, Reason, Record, Rendezvous, Revision, ServiceAddress, Stage, Timer, exactly, output, pid, send,
 };
 use crate::gossip::Roles;
 
@@ -33,9 +33,13 @@ pub struct HostAgent<D = Rendezvous> {
     options: Options,
     fleet: Arc<Fleet>,
     /// The first revision that it saw itself in, since it started or was removed. Until then it accepts nothing.
-    joined: Option<u64>,
+    joined: Option<Revision>,
     /// Offers from earlier revisions are refused.
-    fence: u64,
+    fence: Revision,
+    /// What the disk has as [`Memory::floor`](super::Memory::floor).
+    floor: u64,
+    unfit: BTreeMap<ServiceAddress, Reason>,
+    silent_egresses: BTreeSet<NodeId>,
     /// The greatest ballot of each tracker.
     latest: BTreeMap<NodeId, Ballot>,
     reserved: BTreeMap<Flow, Decision>,
@@ -74,7 +78,10 @@ impl<D: FlowDirectory> HostAgent<D> {
             options,
             fleet,
             joined: None,
-            fence: 0,
+            fence: Revision::default(),
+            floor: u64::MAX,
+            unfit: BTreeMap::new(),
+            silent_egresses: BTreeSet::new(),
             latest,
             reserved,
             open,
@@ -103,6 +110,23 @@ impl<D: FlowDirectory> HostAgent<D> {
         self.open.contains_key(flow)
     }
 
+    /// Whether the client of an open flow has finished.
+    pub fn is_ending(&self, flow: &Flow) -> bool {
+        self.open.get(flow).is_some_and(|open| open.is_ending)
+    }
+
+    /// Whether the trackers can know all its flows.
+    pub fn is_settled(&self) -> bool {
+        self.joined.is_some() && self.claims.flows.is_empty()
+    }
+
+    /// The egresses that get its replies: those that are not silent, or else all.
+    pub fn egresses(&self) -> impl Iterator<Item = NodeId> + Clone {
+        let all = self.fleet.egresses();
+        let are_all_silent = self.silent_egresses.len() == all.len();
+        all.iter().copied().filter(move |egress| are_all_silent || !self.silent_egresses.contains(egress))
+    }
+
     /// What brought an open flow here, if that was in this epoch.
     pub fn decision(&self, flow: &Flow) -> Option<Decision> {
         self.open.get(flow)?.decision
@@ -115,10 +139,15 @@ impl<D: FlowDirectory> HostAgent<D> {
 
     /// A flow of an earlier epoch gets a ballot above all that were made before this epoch, and below all later ones.
     fn ballot_of(&self, open: &Open) -> Ballot {
-        open.decision.map_or(Ballot { revision: self.joined.unwrap_or(0), sequence: 0 }, |decision| decision.ballot)
+        open.decision
+            .map_or(Ballot { revision: self.joined.unwrap_or_default(), sequence: 0 }, |decision| decision.ballot)
     }
 
     fn on_fleet(&mut self, fleet: Arc<Fleet>, cx: &mut Context<'_, Self>) {
+        if self.joined.is_some() && !self.takes_part_in(fleet.revision()) {
+            self.leave(cx);
+        }
+        self.silent_egresses.retain(|egress| fleet.egresses().contains(egress));
         self.fleet = fleet;
         match self.fleet.epoch_of(cx.me.node, Roles::HOST_AGENT) {
             None => self.give_up(cx),
@@ -131,6 +160,16 @@ impl<D: FlowDirectory> HostAgent<D> {
         }
     }
 
+    /// (9) An amendment admits a host only to its own stored fleet, since the process before may have taken part in later ones.
+    fn takes_part_in(&self, revision: Revision) -> bool {
+        self.joined.is_some_and(|joined| !joined.is_amended() || revision.stored <= joined.stored)
+    }
+
+    fn leave(&mut self, cx: &mut Context<'_, Self>) {
+        self.joined = None;
+        core::mem::take(&mut self.reserved).into_keys().for_each(|flow| cx.stop(Timer::Flow(flow)));
+    }
+
     fn on_offer(&mut self, flow: Flow, offer: Decision, is_last: bool, cx: &mut Context<'_, Self>) {
         let Decision { tracker, ballot } = offer;
         let latest = self.latest.entry(tracker).or_default();
@@ -139,9 +178,12 @@ impl<D: FlowDirectory> HostAgent<D> {
         *latest = ballot.max(*latest);
         let is_current = (ballot.revision >= self.fence || self.options.breaks(Mutant::AcceptsOldOffers))
             && self.reserved.get(&flow).is_none_or(|reserved| reserved.ballot < ballot);
-        let is_able = self.joined.is_some() && self.reserved.len() + self.open.len() < self.options.room_for(&flow);
-        if !(is_new && is_current && is_able && (is_last || self.load() < self.options.limit)) {
-            let load = is_able.then(|| self.load());
+        let has_room = self.reserved.len() + self.open.len() < self.options.room_for(&flow);
+        let is_able = self.takes_part_in(ballot.revision) && has_room;
+        let verdict = self.unfit.get(&flow.service).copied();
+        let is_willing = is_last || (verdict.is_none() && self.load() < self.options.limit);
+        if !(is_new && is_current && is_able && is_willing) {
+            let load = is_able.then(|| Load { reason: verdict.unwrap_or(Reason::Limit), flows: self.load() });
             return send(cx, Service::Tracker, tracker, PeerMessage::Rejected { flow, ballot, load });
         }
         if let Some(open) = self.open.get_mut(&flow) {
@@ -177,6 +219,9 @@ impl<D: FlowDirectory> HostAgent<D> {
 
     fn on_forward(&mut self, ingress: NodeId, packet: Packet, cx: &mut Context<'_, Self>) {
         let Some(open) = self.open.get_mut(&packet.flow) else {
+            if self.fleet.affinity(&packet.flow.service) == Affinity::Datagram {
+                return output(cx, LocalMessage::Request(packet));
+            }
             return send(cx, Service::Ingress, ingress, PeerMessage::Returned(packet));
         };
         // A client may use the port again before the host has noticed that the last socket is gone.
@@ -187,14 +232,11 @@ impl<D: FlowDirectory> HostAgent<D> {
     }
 
     fn on_reply(&self, packet: Packet, cx: &mut Context<'_, Self>) {
-        match self.fleet.egresses() {
-            egresses if egresses.is_empty() || egresses.contains(&cx.me.node) => {
-                output(cx, LocalMessage::Reply(packet))
-            }
-            egresses => {
-                let egress = egresses[(packet.flow.digest() % egresses.len() as u64) as usize];
-                send(cx, Service::Egress, egress, PeerMessage::Reply(packet));
-            }
+        let count = if self.fleet.egresses().contains(&cx.me.node) { 0 } else { self.egresses().count() as u64 };
+        let at = packet.flow.digest().checked_rem(count);
+        match at.and_then(|at| self.egresses().nth(at as usize)) {
+            Some(egress) => send(cx, Service::Egress, egress, PeerMessage::Reply(packet)),
+            None => output(cx, LocalMessage::Reply(packet)),
         }
     }
 
@@ -236,11 +278,14 @@ impl<D: FlowDirectory> HostAgent<D> {
     fn on_recall(
         &mut self,
         tracker: NodeId,
-        revision: u64,
+        revision: Revision,
         trackers: &[NodeId],
         start: Option<Flow>,
         cx: &mut Context<'_, Self>,
     ) {
+        if revision.stored > self.floor && !self.options.breaks(Mutant::RecallsEarly) {
+            return output(cx, LocalMessage::Floor(revision.stored)); // (9) the tracker asks again
+        }
         if revision > self.fence {
             // (3) The pages show only open flows, so no older reservation may open behind them.
             self.fence = revision;
@@ -270,7 +315,7 @@ impl<D: FlowDirectory> HostAgent<D> {
             }
             PeerMessage::Found { flow, host, ballot, .. } => self.on_found(flow, host, ballot, cx),
             PeerMessage::Audit(flows) => self.on_audit(from, flows, cx),
-            PeerMessage::Recall { revision, trackers, after } if self.joined.is_some() => {
+            PeerMessage::Recall { revision, trackers, after } if self.takes_part_in(revision) => {
                 self.on_recall(from.node, revision, &trackers, after, cx);
             }
             _ => {} // too early, or meant for another role
@@ -290,6 +335,12 @@ impl<D: FlowDirectory> Process for HostAgent<D> {
                 LocalMessage::Fleet(fleet) if fleet.revision() > self.fleet.revision() => self.on_fleet(fleet, cx),
                 LocalMessage::Reply(packet) => self.on_reply(packet, cx),
                 LocalMessage::Close(flows) => self.on_close(flows, cx),
+                LocalMessage::Health(limit, unfit) => (self.options.limit, self.unfit) = (limit, unfit),
+                LocalMessage::Remembered(memory) => self.floor = memory.floor,
+                LocalMessage::Heard(node, Some(_)) => _ = self.silent_egresses.remove(&node),
+                LocalMessage::Heard(node, None) if self.fleet.egresses().contains(&node) => {
+                    self.silent_egresses.insert(node);
+                }
                 _ => {} // an old fleet, or meant for another role
             },
             Event::Alarm(Timer::Flow(flow)) => {

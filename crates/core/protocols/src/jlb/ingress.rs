@@ -14,8 +14,8 @@ use quorate_model::{Context, Event, NodeId, Process, Service};
 use self::window::Windows;
 use super::audit::Audit;
 use super::{
-    Ballot, Dropped, Fleet, Flow, FlowDirectory, LocalMessage, Message, Options, Packet, PeerMessage, Placement,
-    Record, Rendezvous, Stage, Timer, Transport, exactly, output, send,
+    Affinity, Ballot, Dropped, Fleet, Flow, FlowDirectory, LocalMessage, Message, Options, Outlook, Packet,
+    PeerMessage, Placement, Record, Rendezvous, Revision, Stage, Timer, Transport, exactly, output, send,
 };
 
 /// What the held packets may take, each counted with [`PACKET_OVERHEAD_BYTES`]. Packets that open a flow get half of it.
@@ -39,6 +39,7 @@ pub struct Ingress<D = Rendezvous> {
     windows: Windows,
     held_bytes: usize,
     audit: Audit,
+    outlook: Outlook,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -57,8 +58,13 @@ impl Asking {
 impl<D: FlowDirectory> Ingress<D> {
     /// An ingress that knows no fleet yet.
     pub fn new(directory: D, options: Options) -> Self {
-        let (fleet, hosts, asking, windows, audit) = Default::default();
-        Self { directory, options, fleet, hosts, asking, windows, held_bytes: 0, audit }
+        let (fleet, hosts, asking, windows, audit, outlook) = Default::default();
+        Self { directory, options, fleet, hosts, asking, windows, held_bytes: 0, audit, outlook }
+    }
+
+    /// What it has heard about the other machines.
+    pub fn outlook(&self) -> &Outlook {
+        &self.outlook
     }
 
     /// The host of each flow that it knows.
@@ -72,18 +78,28 @@ impl<D: FlowDirectory> Ingress<D> {
     }
 
     fn on_fleet(&mut self, fleet: Arc<Fleet>, cx: &mut Context<'_, Self>) {
-        if self.fleet.revision() == 0 || fleet.has_lost_hosts_of(&self.fleet) {
+        if self.fleet.revision() == Revision::default() || fleet.has_lost_hosts_of(&self.fleet) {
             let lost: Vec<_> =
                 self.hosts.iter().filter(|(_, host)| !fleet.is_host(**host)).map(|(flow, _)| *flow).collect();
             lost.into_iter().for_each(|flow| cx.append(self, Record::Removed(flow)));
         }
+        self.outlook.on_fleet(&fleet);
         self.fleet = fleet;
     }
 
     fn on_request(&mut self, packet: Packet, cx: &mut Context<'_, Self>) {
         match self.hosts.get(&packet.flow) {
             Some(host) => send(cx, Service::HostAgent, *host, PeerMessage::Forward(packet)),
+            None if self.fleet.affinity(&packet.flow.service) == Affinity::Datagram => self.spread(packet, cx),
             None => self.hold(packet, cx),
+        }
+    }
+
+    fn spread(&self, packet: Packet, cx: &mut Context<'_, Self>) {
+        let service = packet.flow.service;
+        match self.outlook.draw(&self.outlook.fittest(self.fleet.hosts_of(&service), &service), packet.flow.digest()) {
+            Some(host) => send(cx, Service::HostAgent, host, PeerMessage::Forward(packet)),
+            None => output(cx, LocalMessage::Dropped(Dropped::Refused, 1)),
         }
     }
 
@@ -98,6 +114,7 @@ impl<D: FlowDirectory> Ingress<D> {
     fn hold(&mut self, packet: Packet, cx: &mut Context<'_, Self>) {
         let Packet { flow, stage, .. } = packet;
         if !self.fleet.services().contains_key(&flow.service) {
+            output(cx, LocalMessage::Lost(packet));
             return output(cx, LocalMessage::Dropped(Dropped::NoService, 1));
         }
         let room = if stage.opens() { HELD_BYTES_MAX / 2 } else { HELD_BYTES_MAX };
@@ -160,8 +177,11 @@ impl<D: FlowDirectory> Ingress<D> {
     }
 
     fn give_up(&mut self, flow: Flow, why: Dropped, cx: &mut Context<'_, Self>) {
-        let count = self.release(flow, cx).len();
-        output(cx, LocalMessage::Dropped(why, count as u32));
+        let mut packets = self.release(flow, cx);
+        output(cx, LocalMessage::Dropped(why, packets.len() as u32));
+        if let Some(last) = packets.pop().filter(|_| why == Dropped::NoFlow) {
+            output(cx, LocalMessage::Lost(last));
+        }
     }
 
     fn release(&mut self, flow: Flow, cx: &mut Context<'_, Self>) -> Vec<Packet> {
@@ -211,6 +231,7 @@ impl<D: FlowDirectory> Process for Ingress<D> {
             Event::Message { message: Message::Local(message), .. } => match message {
                 LocalMessage::Fleet(fleet) if fleet.revision() > self.fleet.revision() => self.on_fleet(fleet, cx),
                 LocalMessage::Request(packet) => self.on_request(packet, cx),
+                LocalMessage::Heard(node, news) => self.outlook.on_heard(&self.fleet, node, news),
                 _ => {} // an old fleet, or meant for another role
             },
             Event::Alarm(Timer::Flow(flow)) => self.ask(flow, cx),

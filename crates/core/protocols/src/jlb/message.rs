@@ -1,12 +1,17 @@
 //! The messages, alarms and records of JLB.
 
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-use quorate_model::NodeId;
+use bytes::Bytes;
+use quorate_model::{NodeId, Service};
 
-use super::{Fleet, Flow, Packet, Stage};
+use super::{
+    Amendment, DEPUTY, Fleet, Flow, Hearing, LINKS, Load, Memory, News, Packet, Reason, Revision, Seal, ServiceAddress,
+    Stage,
+};
 
 /// The most flows in one message. So many fit into a datagram of 1,400 bytes.
 pub const PAGE_FLOWS_MAX: usize = 20;
@@ -15,14 +20,14 @@ pub const PAGE_FLOWS_MAX: usize = 20;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ballot {
     /// The revision of the tracker's fleet.
-    pub revision: u64,
+    pub revision: Revision,
     /// The number of the offer at that tracker, from 1 on.
     pub sequence: u64,
 }
 
 impl fmt::Debug for Ballot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.revision, self.sequence)
+        write!(f, "{:?}.{}", self.revision, self.sequence)
     }
 }
 
@@ -41,8 +46,26 @@ pub type Message = crate::Message<LocalMessage, PeerMessage>;
 /// A message between a process and the rest of its machine.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum LocalMessage {
-    /// To any role: the control log has this fleet.
+    /// To the deputy's process: the control log has this fleet.
+    Stored(Arc<Fleet>),
+    /// From the deputy's process, to all others: act on this fleet.
     Fleet(Arc<Fleet>),
+    /// From the deputy's process: write this to the disk, with the last stored fleet.
+    Remember(Memory),
+    /// To the deputy's process and the host agent: the disk has this.
+    Remembered(Memory),
+    /// From a host agent, to the deputy's process: remember to take no amendment of an earlier stored revision.
+    Floor(u64),
+    /// To the links: tell the peers this from now on.
+    News(Arc<News>),
+    /// From the links, to all others: this peer has news, or is silent.
+    Heard(NodeId, Option<Arc<News>>),
+    /// From the links, to the deputy's process: this tracker has been silent for long.
+    Dead(NodeId),
+    /// To a host agent: its limit, and why it is unfit for some services.
+    Health(u32, BTreeMap<ServiceAddress, Reason>),
+    /// From an ingress: it has dropped this packet, since it knows of no host for it.
+    Lost(Packet),
     /// To an ingress: a client's packet. From a host agent: a packet for a socket.
     Request(Packet),
     /// To a host agent: a socket's packet. From a host agent or an egress: a packet for a client.
@@ -95,7 +118,7 @@ pub enum PeerMessage {
     /// Primary to secondary: the primary knows no placement of this flow.
     Place {
         /// The primary's revision.
-        revision: u64,
+        revision: Revision,
         /// The flow.
         flow: Flow,
         /// Of the packet that the ingress holds.
@@ -108,7 +131,7 @@ pub enum PeerMessage {
     /// Secondary to primary: the flow has this placement.
     Placed {
         /// The secondary's revision.
-        revision: u64,
+        revision: Revision,
         /// The flow.
         flow: Flow,
         /// The placement.
@@ -133,8 +156,8 @@ pub enum PeerMessage {
         flow: Flow,
         /// The name of the offer.
         ballot: Ballot,
-        /// How many flows the host has; `None` if it would reject a last offer too.
-        load: Option<u32>,
+        /// Why, and how many flows the host has; `None` if it would reject a last offer too.
+        load: Option<Load>,
     },
     /// Ingress to host: a packet that was held, and what the tracker said.
     Deliver(Packet, Option<Ballot>),
@@ -147,7 +170,7 @@ pub enum PeerMessage {
     /// Tracker to host: which of your flows are mine?
     Recall {
         /// Reservations of earlier revisions end.
-        revision: u64,
+        revision: Revision,
         /// The trackers at that revision.
         trackers: Vec<NodeId>,
         /// Where the page before ended.
@@ -156,7 +179,7 @@ pub enum PeerMessage {
     /// Host to tracker: a page of open flows.
     Recalled {
         /// As in the recall.
-        revision: u64,
+        revision: Revision,
         /// As in the recall.
         after: Option<Flow>,
         /// The flows.
@@ -164,6 +187,69 @@ pub enum PeerMessage {
         /// Where this page ends, unless it is the last.
         next: Option<Flow>,
     },
+    /// Between the links of two peers.
+    Hello {
+        /// The way on which this message was sent.
+        way: Hearing,
+        /// How the sender hears the receiver.
+        hearing: Hearing,
+        /// Of the sender.
+        news: Arc<News>,
+    },
+    /// To a relay, and from there to `to`: a message that `from` cannot send directly.
+    Relay {
+        /// The sender.
+        from: NodeId,
+        /// The receiver.
+        to: NodeId,
+        /// The message as bytes. Without any, it is a tracker's heartbeat.
+        message: Bytes,
+    },
+    /// To the deputy: the fleet lacks this process.
+    Admit {
+        /// The sender's stored revision.
+        stored: u64,
+        /// The process.
+        epoch: u64,
+    },
+    /// Deputy to all machines.
+    Amended(Amendment),
+    /// Deputy or tracker to trackers.
+    Sealed(Seal),
+}
+
+impl PeerMessage {
+    /// The processes of a machine that take this message.
+    #[must_use]
+    pub fn receivers(&self) -> &'static [Service] {
+        match self {
+            Self::Forward(_) | Self::Deliver(..) | Self::Offer { .. } | Self::Audit(_) | Self::Recall { .. } => {
+                &[Service::HostAgent]
+            }
+            Self::Found { .. } => &[Service::Ingress, Service::HostAgent],
+            Self::NotFound(_) | Self::Refused(_) | Self::Returned(_) => &[Service::Ingress],
+            Self::Reply(_) => &[Service::Egress],
+            Self::Closed(_) => &[Service::Ingress, Service::Tracker],
+            Self::Find(..) | Self::Place { .. } | Self::Placed { .. } | Self::Accepted(..) => &[Service::Tracker],
+            Self::Rejected { .. } | Self::Recalled { .. } | Self::Sealed(_) => &[Service::Tracker],
+            Self::Hello { .. } => &[LINKS],
+            Self::Admit { .. } | Self::Amended(_) => &[DEPUTY],
+            Self::Relay { .. } => &[],
+        }
+    }
+}
+
+impl LocalMessage {
+    /// The processes of a machine that take this message when another one of them sends it.
+    #[must_use]
+    pub fn receivers(&self) -> &'static [Service] {
+        match self {
+            Self::Fleet(_) => &[LINKS, Service::Ingress, Service::Tracker, Service::HostAgent, Service::Egress],
+            Self::Heard(..) => &[DEPUTY, Service::Ingress, Service::Tracker, Service::HostAgent],
+            Self::Floor(_) | Self::Dead(_) => &[DEPUTY],
+            _ => &[], // for the kernel or the disk
+        }
+    }
 }
 
 /// The alarms.
@@ -179,6 +265,12 @@ pub enum Timer {
     Audit,
     /// Claim the next flows.
     Claim,
+    /// No seal has ended the tracker's doubt.
+    Doubt,
+    /// Greet the peers.
+    Round,
+    /// Ask to be admitted, or repeat the amendment.
+    Amend,
 }
 
 /// A change of the flow table in the kernel, which outlives the process.

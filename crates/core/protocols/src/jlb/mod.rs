@@ -19,7 +19,8 @@
 //! | host      | it has been removed        | gives up its flows                     |                                   |
 //! | host      | it has joined again        | claims them                            | primary: Find                     |
 //!
-//! The control log numbers each [`Fleet`] with a revision. In one revision, a flow has one primary and one secondary tracker.
+//! The control log numbers each [`Fleet`] with a revision, and a [`deputy`] stands in while it is away. In one revision, a flow has one
+//! primary and one secondary tracker. [`Links`] carry the messages around a path that loses them.
 //!
 //! **Why a flow is open at one host only.** Call a placement *usable* from the moment a primary tells its ballot to an ingress until its
 //! host has closed or cancelled it.
@@ -34,33 +35,41 @@
 //! 5. Trackers forget the placements of a host that is removed, although it may be alive. It joins again only after it has heard of its
 //!    removal, and has given up its flows ([`membership`]). Until it has heard, it may get packets of flows that have started over elsewhere.
 //!
-//! When one tracker fails, the other one is still informed, so nothing waits for a recall.
+//! When one tracker fails, the other one is still informed, so nothing waits for a recall, unless the deputy has failed too.
 //!
 //! Rejected: consistent hashing with a cache at each ingress (Maglev), which breaks flows when hosts and ingresses change together. Also
 //! rejected: letting the secondary place flows while the primary is silent, since the primary may only be slow.
 
 mod audit;
+pub mod deputy;
 mod directory;
 mod egress;
 mod fleet;
 mod flow;
+mod health;
 mod host_agent;
 mod ingress;
+mod links;
 pub mod membership;
 mod message;
+mod outlook;
 mod tracker;
 mod wire;
 
 use core::ops::Range;
 use core::time::Duration;
 
+pub use deputy::{Amendment, Deputy, Memory, Seal};
 pub use directory::{FlowDirectory, Rendezvous, Trackers};
 pub use egress::Egress;
-pub use fleet::{Fleet, FleetMachine};
+pub use fleet::{Affinity, Fleet, FleetMachine, Revision};
 pub use flow::{Flow, Packet, ServiceAddress, Stage, Transport};
+pub use health::{LOAD_STEPS, Load, News, Reason, WEIGHT};
 pub use host_agent::{Decision, HostAgent};
 pub use ingress::Ingress;
+pub use links::{Hearing, Links};
 pub use message::{Ballot, Dropped, LocalMessage, Message, PAGE_FLOWS_MAX, PeerMessage, Placement, Record, Timer};
+pub use outlook::Outlook;
 use quorate_model::{Context, NodeId, Pid, Process, Service};
 pub use tracker::Tracker;
 
@@ -75,12 +84,14 @@ pub struct Options {
     pub returns_max: u32,
     /// From how many hosts a tracker recalls at a time.
     pub recalls_max: usize,
-    /// How many hosts a flow is offered to. The last offer overrules the host's `limit`.
+    /// How many hosts a flow is offered to. The last offer overrules the host's `limit`. Unfit hosts do not count.
     pub hops_max: u32,
     /// With so many flows, a host rejects all but last offers.
     pub limit: u32,
     /// The size of a flow table. With so many flows, a host rejects every offer, and a tracker makes none.
     pub flows_max: u32,
+    /// How many quarters of a second a process waits for the control log, before it asks the deputy to admit it.
+    pub waits_max: u32,
     /// One rule that is broken on purpose.
     pub mutant: Option<Mutant>,
 }
@@ -96,6 +107,7 @@ impl Default for Options {
             hops_max: 4,
             limit: u32::MAX,
             flows_max: 500_000,
+            waits_max: 3,
             mutant: None,
         }
     }
@@ -143,7 +155,22 @@ pub enum Mutant {
     NoHopLimit,
     /// Nobody asks hosts whether their flows still exist.
     NeverAudits,
+    /// A tracker that follows the stored fleet does not ask whether the one before was amended.
+    NeverDoubts,
+    /// A process seals a fleet although it has acted on an amendment of it.
+    SealsAmended,
+    /// A process seals a fleet before its disk knows.
+    SealsEarly,
+    /// A host answers a recall before its disk knows.
+    RecallsEarly,
+    /// No machine tries another way to a peer.
+    NeverRelays,
 }
+
+/// The address of a machine's [`Links`]. No other gossip runs among these processes.
+pub const LINKS: Service = Service::Gossip;
+/// The address of a machine's [`Deputy`], which is the swami of a fleet.
+pub const DEPUTY: Service = Service::Swami;
 
 /// The process of `service` on a machine.
 #[must_use]

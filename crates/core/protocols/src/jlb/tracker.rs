@@ -1,6 +1,7 @@
 //! The flow tracker: knows the placements of its flows, and tells ingresses. `offers` finds a host for a new flow, and `recall` learns
 //! the flows from the hosts again. A tracker has no durable state.
 
+mod doubts;
 mod offers;
 mod recall;
 
@@ -10,12 +11,13 @@ use alloc::vec::Vec;
 
 use quorate_model::{Context, Event, NodeId, Process, Service};
 
+use self::doubts::Doubts;
 use self::offers::Offers;
 use self::recall::Recall;
 use super::audit::Audit;
 use super::{
-    Fleet, Flow, FlowDirectory, LocalMessage, Message, Mutant, Options, PeerMessage, Placement, Record, Rendezvous,
-    Stage, Timer, Trackers, send,
+    Fleet, Flow, FlowDirectory, LocalMessage, Message, Mutant, Options, Outlook, PeerMessage, Placement, Record,
+    Rendezvous, Revision, Stage, Timer, Trackers, send,
 };
 
 /// The flow tracker.
@@ -27,25 +29,27 @@ pub struct Tracker<D = Rendezvous> {
     options: Options,
     /// The last fleet, if it has this tracker in this epoch. Otherwise the tracker does nothing.
     fleet: Option<Arc<Fleet>>,
-    revision: u64,
+    revision: Revision,
     placements: BTreeMap<Flow, Placement>,
     audit: Audit,
 
     /// The trackers of each fleet since the last complete recall. Empty if there was none.
     informed_among: Vec<Vec<NodeId>>,
     recalls: BTreeMap<NodeId, Recall>,
+    doubts: Doubts,
 
     offers: BTreeMap<Flow, Offers>,
     sequence: u64,
     /// Hosts that were silent or full a moment ago.
     avoided: BTreeSet<NodeId>,
+    outlook: Outlook,
 }
 
 impl<D: FlowDirectory> Tracker<D> {
     /// A tracker that knows no fleet yet. `epoch` must differ from that of each earlier start on this machine.
     pub fn new(me: NodeId, epoch: u64, directory: D, options: Options) -> Self {
         let (placements, audit, informed_among, recalls, offers, avoided) = Default::default();
-        let (fleet, revision, sequence) = (None, 0, 0);
+        let (fleet, revision, sequence, doubts, outlook) = Default::default();
         Self {
             me,
             epoch,
@@ -60,6 +64,8 @@ impl<D: FlowDirectory> Tracker<D> {
             offers,
             sequence,
             avoided,
+            doubts,
+            outlook,
         }
     }
 
@@ -76,7 +82,7 @@ impl<D: FlowDirectory> Tracker<D> {
     }
 
     /// The revision of the last fleet that it has heard of.
-    pub fn revision(&self) -> u64 {
+    pub fn revision(&self) -> Revision {
         self.revision
     }
 
@@ -109,8 +115,9 @@ impl<D: FlowDirectory> Tracker<D> {
         }
         let is_informed = self.is_informed(&flow);
         if let Some(&Placement { host, ballot }) = self.placements.get(&flow) {
-            // (2) A secondary cannot know whether the placement has reached the primary.
-            let ballot = (primary == self.me).then_some(ballot);
+            // (2) A secondary cannot know whether the placement has reached the primary. (8) Nor can a primary in doubt, which may
+            // have been the secondary.
+            let ballot = (primary == self.me && self.doubts.is_empty()).then_some(ballot);
             self.answer(ingress, PeerMessage::Found { flow, host, ballot, is_new: false }, cx);
         } else if is_informed && !stage.opens() {
             self.answer(ingress, PeerMessage::NotFound(flow), cx);
@@ -158,7 +165,7 @@ impl<D: FlowDirectory> Tracker<D> {
     }
 
     fn on_peer(&mut self, from: NodeId, message: PeerMessage, cx: &mut Context<'_, Self>) {
-        let is_current = |revision| self.fleet.is_some() && revision == self.revision;
+        let is_current = |revision| self.fleet.is_some() && revision == self.revision && self.doubts.is_empty();
         match message {
             PeerMessage::Find(flow, stage) => self.on_find(from, flow, stage, cx),
             PeerMessage::Place { revision, flow, stage, ingress, is_informed } if is_current(revision) => {
@@ -180,6 +187,7 @@ impl<D: FlowDirectory> Tracker<D> {
                     }
                 }
             }
+            PeerMessage::Sealed(seal) => self.doubts.on_sealed(from, seal),
             PeerMessage::Recalled { revision, after, flows, next } => {
                 self.on_recalled(from, (revision, after), flows, next, cx);
             }
@@ -201,6 +209,12 @@ impl<D: FlowDirectory> Process for Tracker<D> {
             {
                 self.on_fleet(fleet, cx);
             }
+            Event::Message { message: Message::Local(LocalMessage::Heard(node, news)), .. } => {
+                if let Some(fleet) = &self.fleet {
+                    self.outlook.on_heard(fleet, node, news);
+                }
+            }
+            Event::Alarm(Timer::Doubt) => self.on_doubt(cx),
             Event::Alarm(Timer::Flow(flow)) => self.on_silence(flow, cx),
             Event::Alarm(Timer::Recall(host)) => self.recall(host, cx),
             Event::Alarm(Timer::Pardon(host)) => _ = self.avoided.remove(&host),

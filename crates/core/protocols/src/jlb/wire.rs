@@ -3,9 +3,12 @@
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use quorate_model::{DecodeError, Reader, Wire, decode_count, wire_enum, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 
-use super::{Ballot, Fleet, FleetMachine, Flow, Packet, PeerMessage, Placement, ServiceAddress, Stage, Transport};
+use super::{
+    Affinity, Amendment, Ballot, Fleet, FleetMachine, Flow, Hearing, Load, Memory, News, Packet, PeerMessage,
+    Placement, Reason, Revision, Seal, ServiceAddress, Stage, Transport,
+};
 
 impl Wire for ServiceAddress {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -35,7 +38,39 @@ impl Wire for Flow {
     }
 }
 
-wire_struct!(FleetMachine { epoch, roles, services, is_draining });
+// A stored revision has the bytes of its number, as in releases without a deputy.
+impl Wire for Revision {
+    fn encode(&self, out: &mut Vec<u8>) {
+        (self.stored | u64::from(self.step) << Self::STORED_BITS).encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let bits = u64::decode(input)?;
+        Ok(Self { stored: bits & ((1 << Self::STORED_BITS) - 1), step: (bits >> Self::STORED_BITS) as u32 })
+    }
+}
+
+impl Wire for Load {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.bits().encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        u32::decode(input).map(Self::from_bits)
+    }
+}
+
+wire_enum! { Reason, "reason of a host",
+    0 => Limit, 1 => Cpu, 2 => Stopping, 3 => Queue, 4 => Check, 5 => Silent, 6 => NotListening,
+}
+wire_enum! { Affinity, "affinity", 0 => Flow, 1 => Client, 2 => Datagram, }
+wire_enum! { Hearing, "hearing", 0 => Directly, 1 => Through(relay), 2 => Not, }
+
+wire_struct!(News { revision, reaches_tracker, weight, load, verdicts, is_settled, has_connections });
+wire_struct!(Amendment { revision, dismissed, epochs });
+wire_struct!(Memory { epoch, floor, amendment });
+wire_struct!(Seal { epoch, since, until });
+wire_struct!(FleetMachine { epoch, roles, services, is_draining, affinity, greets, is_away });
 
 impl Wire for Fleet {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -44,7 +79,7 @@ impl Wire for Fleet {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self::new(decode_count(input)?, Wire::decode(input)?))
+        Ok(Self::new(Revision::decode(input)?, Wire::decode(input)?))
     }
 }
 
@@ -74,17 +109,18 @@ wire_enum! { PeerMessage, "message of JLB",
     15 => Closed(flows),
     16 => Recall { revision, trackers, after },
     17 => Recalled { revision, after, flows, next },
+    18 => Hello { way, hearing, news },
+    19 => Relay { from, to, message },
+    20 => Admit { stored, epoch },
+    21 => Amended(amendment),
+    22 => Sealed(seal),
 }
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
-
-    use quorate_model::NodeId;
     use quorate_model::codec::assert_bytes;
 
     use super::*;
-    use crate::gossip::Roles;
 
     fn flow(client: &str, ip: &str) -> Flow {
         let service = ServiceAddress { ip: ip.parse().expect("an address"), port: 443, transport: Transport::Tcp };
@@ -92,16 +128,16 @@ mod tests {
     }
 
     #[test]
-    fn flows_and_fleets_have_the_bytes_that_other_releases_hash_and_store() {
+    fn flows_and_rejections_have_the_bytes_that_other_releases_hash_and_read() {
         let flow_4 = flow("10.0.0.1", "10.0.0.2");
         assert_bytes(&flow_4, "040a0000010201040a000002bb0106");
         assert_bytes(
             &flow("2001:db8::1", "2001:db8::2"),
             "0620010db800000000000000000000000102010620010db8000000000000000000000002bb0106",
         );
-        let services = vec![flow_4.service];
-        let machine = FleetMachine { epoch: 300, roles: Roles::EGRESS, services, is_draining: true };
-        assert_bytes(&Fleet::new(7, [(NodeId(2), machine)].into()), "070102ac02800101040a000002bb010601");
+        let (ballot, load) = (Ballot { revision: 7.into(), sequence: 2 }, Load { reason: Reason::Limit, flows: 300 });
+        let rejected = PeerMessage::Rejected { flow: flow_4, ballot, load: Some(load) };
+        assert_bytes(&rejected, "0b040a0000010201040a000002bb0106070201ac02");
     }
 
     #[test]

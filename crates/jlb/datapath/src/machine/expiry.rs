@@ -3,10 +3,10 @@
 //! XDP tells nobody of the packets that it delivers. So a flow that seems over is first only taken from XDP. Its next packet then comes
 //! through user space and puts it back, and the flow is closed only if none comes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use quorate_protocols::jlb::{Flow, Transport};
+use quorate_protocols::jlb::{Flow, ServiceAddress, Transport};
 
 /// The time between two sweeps.
 pub(super) const SWEEP: Duration = Duration::from_secs(1);
@@ -30,6 +30,8 @@ pub(super) struct Swept {
     /// To be taken from XDP.
     pub doubted: Vec<Flow>,
     pub ended: Vec<Flow>,
+    /// The UDP services that have flows.
+    pub talking: BTreeSet<ServiceAddress>,
 }
 
 impl Expiry {
@@ -41,6 +43,15 @@ impl Expiry {
 
     pub fn add(&mut self, flow: Flow, since_ms: u64) {
         self.flows.insert(flow, Life { since_ms, quiet_sweeps: 0 });
+    }
+
+    pub fn remove(&mut self, flow: &Flow) {
+        self.flows.remove(flow);
+    }
+
+    /// Removes and returns so many flows.
+    pub fn take(&mut self, count: usize) -> Vec<Flow> {
+        self.flows.extract_if(|_, _| true).take(count).map(|(flow, _)| flow).collect()
     }
 
     pub fn since_ms(&self, flow: &Flow) -> Option<u64> {
@@ -57,6 +68,9 @@ impl Expiry {
         let mut swept = Swept::default();
         for (flow, life) in &mut self.flows {
             life.quiet_sweeps += 1;
+            if flow.service.transport == Transport::Udp {
+                swept.talking.insert(flow.service);
+            }
             let limit = limit(flow, self.udp_sweeps);
             swept.doubted.extend((life.quiet_sweeps == limit / 2).then_some(*flow));
             swept.ended.extend((life.quiet_sweeps >= limit).then_some(*flow));
@@ -80,9 +94,9 @@ mod tests {
         let (flow, mut expiry) = (Flow { client: service.ip, client_port: 1, service }, Expiry::new(SWEEP));
         expiry.add(flow, 0);
         for _ in 0..2 {
-            assert_eq!(expiry.sweep(), Swept::default());
+            assert_eq!(expiry.sweep(), Swept { talking: [service].into(), ..Swept::default() });
             assert_eq!(expiry.sweep().doubted, [flow]);
-            assert_eq!(expiry.sweep(), Swept::default());
+            assert_eq!(expiry.sweep(), Swept { talking: [service].into(), ..Swept::default() });
             assert!(expiry.on_life(&flow) && !expiry.on_life(&flow));
         }
         assert_eq!([(); 4].map(|()| expiry.sweep().ended.len()), [0, 0, 0, 1]);

@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn only_a_tracker_that_hears_somebody_suspects_the_silent() {
-        let tracker = FleetMachine { epoch: 1, roles: Roles::TRACKER, services: Vec::new(), is_draining: false };
+        let tracker = FleetMachine { epoch: 1, roles: Roles::TRACKER, ..FleetMachine::default() };
         let mut heartbeats = Heartbeats::default();
         heartbeats.on_fleet(NodeId(1), &Fleet::new(1, [1, 2, 3].map(|node| (NodeId(node), tracker.clone())).into()));
         assert!((0..100).flat_map(|_| heartbeats.beat()).all(|(_, suspect)| suspect.is_none()));

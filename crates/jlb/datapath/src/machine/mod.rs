@@ -1,13 +1,17 @@
 //! The thread that moves a machine's packets. It waits for the UDP socket, the TUN device, alarms and commands, and takes a bounded
 //! number of each in turn. `roles` has what it does with them.
 
+mod commands;
 mod driver;
 mod expiry;
 mod heartbeats;
+mod host;
+mod ingress;
 mod kernel;
 mod roles;
 mod status;
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsFd;
@@ -15,34 +19,50 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use quorate_fleet_catalog::report::{Report, token};
+use quorate_events::{Backlog, Kind, Notice};
+use quorate_fleet_catalog::report::Report;
 use quorate_fleet_catalog::stored::{StoredFleet, Suspect};
-use quorate_protocols::gossip::Roles;
-use quorate_protocols::jlb::{Flow, ServiceAddress};
+use quorate_protocols::jlb::{Memory, ServiceAddress, Transport};
 use quorate_runtime::clock;
 use tokio::net::unix::pipe::Receiver;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 
+pub(crate) use self::commands::Command;
 pub(crate) use self::heartbeats::{BEAT, SILENT_BEATS};
 use self::roles::RunningRoles;
-use crate::{PORT, Path, Settings, report, sockets};
+use crate::health;
+use crate::netlink::{sockets, translated};
+use crate::network;
+use crate::report::{self, Question};
+use crate::{PORT, Path, Settings, probe};
 
 /// How many packets are read in one turn, and how many commands may wait.
 const BATCH_MAX: usize = 64;
 /// How many connections one command names.
 const CONNECTIONS_MAX: usize = 1024;
+/// How often a machine does what no packet causes.
+const TICK: Duration = Duration::from_millis(100);
 
-pub(crate) enum Command {
-    Fleet(Arc<StoredFleet>, oneshot::Sender<()>),
-    /// These flows have a socket.
-    Connections(Vec<Flow>),
-    /// All connections have been named.
-    Sweep,
-    Report(Option<SocketAddr>, oneshot::Sender<Report>),
+/// Where a machine says what its daemon has to act on.
+pub struct Observers {
+    /// Trackers that have fallen silent.
+    pub silent: mpsc::Sender<Suspect>,
+    /// What the disk should have. [`Handle::remembered`] is the answer.
+    pub to_remember: watch::Sender<Option<(Arc<StoredFleet>, Memory)>>,
+    /// Events for the cluster.
+    pub backlog: Backlog,
+}
+
+impl Observers {
+    fn notice(&self, me: Ipv4Addr, kind: Kind, message: String, because: &str) {
+        tracing::info!("{message}: {because}");
+        self.backlog.add(&me.to_string(), Notice::new(kind, message).because(because));
+    }
 }
 
 /// A machine that runs.
+#[derive(Clone)]
 pub struct Handle {
     /// How it moves packets. `None` for a tracker, which moves none.
     pub path: Option<Path>,
@@ -60,43 +80,84 @@ impl Handle {
         is_done.await.context("the thread for packets has ended")
     }
 
+    /// Tells the machine that no later process will know less than this.
+    pub async fn remembered(&self, memory: Memory) {
+        self.commands.send(Command::Remembered(memory)).await.ok();
+    }
+
+    /// From now on a host wants no new flows, and an ingress has no routes to announce.
+    pub async fn wind_down(&self) {
+        self.commands.send(Command::Stop).await.ok();
+    }
+
+    /// `None` if its thread has ended.
+    pub async fn report(&self) -> Option<Report> {
+        let (reply, report) = oneshot::channel();
+        self.commands.send(Command::Report(Question::default(), reply)).await.ok()?;
+        report.await.ok()
+    }
+
     /// Waits until its thread has ended, which only a bug can cause.
     pub async fn ended(&self) {
         self.commands.closed().await;
     }
 }
 
-/// Sets up the kernel, and starts the thread. The machine takes no new flows until it is told a fleet that has it in `epoch`. Trackers
-/// that fall silent are sent to `silent`.
+/// Sets up the kernel, and starts the thread. `known` is the last fleet, and what the disk has of the process before. The machine takes no
+/// new flows until a fleet has it in `epoch`.
 ///
 /// # Errors
 /// When a port is taken, or the kernel refuses.
 pub fn start(
     settings: &Settings,
     epoch: u64,
-    fleet: Arc<StoredFleet>,
-    silent: mpsc::Sender<Suspect>,
+    known: (Arc<StoredFleet>, Memory),
+    observers: Observers,
 ) -> anyhow::Result<Handle> {
     let socket = bind(settings.address)?;
     let own = SocketAddr::from((settings.address, PORT));
     let listener = TcpListener::bind(own).with_context(|| format!("cannot use the TCP port {own}"))?;
     listener.set_nonblocking(true)?;
-    let token = token(&fleet.secret, settings.address);
-    let machine = RunningRoles::new(settings, epoch, fleet, socket, silent)?;
+    let machine = RunningRoles::new(settings, epoch, known, socket, observers)?;
     let (commands, received) = mpsc::channel(BATCH_MAX);
     let handle = Handle { path: machine.kernel.path(), commands: commands.clone() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let services = settings.roles.has(Roles::HOST_AGENT).then(|| settings.services.clone());
     std::thread::Builder::new().name("packets".to_owned()).spawn(move || {
         let outcome = runtime.block_on(async {
-            tokio::spawn(report::serve(listener.try_into()?, token, commands.clone()));
-            services.map(|services| tokio::spawn(sweep(services, commands)));
+            tokio::spawn(report::serve(listener.try_into()?, commands.clone()));
+            spawn_helpers(&machine, &commands);
             run(machine, received).await
         });
         let Err(error) = outcome;
         tracing::error!("cannot wait for packets: {error}");
     })?;
     Ok(handle)
+}
+
+/// The tasks that look at the kernel and the servers. What may block runs on other threads.
+fn spawn_helpers(machine: &RunningRoles, commands: &mpsc::Sender<Command>) {
+    let Settings { address, host: options, probe_every, .. } = &machine.settings;
+    if let Some(network) = &machine.kernel.network {
+        tokio::spawn(network::repair(network.follow_setup(), commands.clone()));
+    }
+    if let Some(host) = &machine.host {
+        tokio::spawn(sweep(host.watched.subscribe(), commands.clone()));
+        tokio::spawn(health::sample(
+            options.clone(),
+            host.watched.subscribe(),
+            Arc::clone(&host.doubt),
+            commands.clone(),
+        ));
+        for (number, check) in options.checks.iter().enumerate() {
+            tokio::spawn(check.clone().run(number, commands.clone()));
+        }
+    }
+    if let Some(edge) = &machine.edge {
+        tokio::spawn(network::announce(edge.wanted.subscribe(), commands.clone()));
+        if let Some(every) = probe_every {
+            tokio::spawn(probe::probe(*address, *every, edge.probed.subscribe(), commands.clone()));
+        }
+    }
 }
 
 pub(crate) fn bind(address: Ipv4Addr) -> anyhow::Result<UdpSocket> {
@@ -116,12 +177,12 @@ async fn run(
     // Tokio waits for any descriptor that it is told is a pipe.
     let tun = machine
         .kernel
-        .tun
+        .network
         .as_ref()
+        .and_then(|network| network.tun.as_ref())
         .map(|tun| Receiver::from_owned_fd_unchecked(tun.as_fd().try_clone_to_owned()?))
         .transpose()?;
-    let mut beats = interval(if machine.tracker.is_some() { BEAT } else { expiry::SWEEP });
-    beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut beats, mut ticks, is_tracker) = (every(BEAT), every(TICK), machine.tracker.is_some());
     let (mut buffer, mut alarm) = (vec![0; 64 << 10], Box::pin(sleep_until(Instant::now())));
     loop {
         let mut is_busy = false;
@@ -149,7 +210,8 @@ async fn run(
                 }
             }
             Some(command) = commands.recv() => machine.on_command(command),
-            _ = beats.tick() => machine.on_beat(),
+            _ = beats.tick(), if is_tracker => machine.on_beat(),
+            _ = ticks.tick() => machine.on_tick(),
             () = &mut alarm => {
                 machine.on_time();
                 alarm.as_mut().reset(Instant::now() + Duration::from_secs(1));
@@ -166,6 +228,12 @@ async fn run(
     }
 }
 
+fn every(period: Duration) -> Interval {
+    let mut ticks = interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
 async fn readable(tun: Option<&Receiver>) -> std::io::Result<&Receiver> {
     match tun {
         Some(tun) => tun.readable().await.map(|()| tun),
@@ -174,18 +242,28 @@ async fn readable(tun: Option<&Receiver>) -> std::io::Result<&Receiver> {
 }
 
 /// Names the host's connections, again and again. The kernel lists them on another thread.
-async fn sweep(services: Vec<ServiceAddress>, commands: mpsc::Sender<Command>) -> Option<()> {
+async fn sweep(services: watch::Receiver<BTreeSet<ServiceAddress>>, commands: mpsc::Sender<Command>) -> Option<()> {
     loop {
         tokio::time::sleep(expiry::SWEEP).await;
-        let services = services.clone();
-        match tokio::task::spawn_blocking(move || sockets::connections(&services)).await.ok()? {
-            Err(error) => tracing::warn!("cannot list the connections, so no flow is closed now: {error}"),
-            Ok(flows) => {
-                for part in flows.chunks(CONNECTIONS_MAX) {
-                    commands.send(Command::Connections(part.to_vec())).await.ok()?;
-                }
-                commands.send(Command::Sweep).await.ok()?;
+        let services = services.borrow().clone();
+        let list = move || (sockets::connections(&services), translated::flows(&services));
+        let (own, behind_dnat) = tokio::task::spawn_blocking(list).await.ok()?;
+        let Ok(mut flows) =
+            own.inspect_err(|error| tracing::warn!("cannot list the connections, so no flow is closed: {error}"))
+        else {
+            continue;
+        };
+        match behind_dnat {
+            Ok(translated) if translated.is_empty() => {}
+            Ok(translated) => {
+                commands.send(Command::Translated(translated.iter().map(|flow| flow.service).collect())).await.ok()?;
+                flows.extend(translated.into_iter().filter(|flow| flow.service.transport == Transport::Tcp));
             }
+            Err(error) => tracing::warn!("cannot ask conntrack, so idle connections into containers are lost: {error}"),
         }
+        for part in flows.chunks(CONNECTIONS_MAX) {
+            commands.send(Command::Connections(part.to_vec())).await.ok()?;
+        }
+        commands.send(Command::Sweep(flows.iter().map(|flow| flow.service).collect())).await.ok()?;
     }
 }

@@ -1,4 +1,4 @@
-//! Gives packets, datagrams and commands to the processes of a machine, and carries out what they decide.
+//! Gives packets, datagrams and fleets to the processes of a machine, and carries out what they decide.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -8,44 +8,55 @@ use anyhow::Context;
 use bytes::Bytes;
 use quorate_fleet_catalog::address::{address_of, node_of};
 use quorate_fleet_catalog::report::Traffic;
-use quorate_fleet_catalog::stored::{StoredFleet, Suspect};
-use quorate_model::{Instant, NodeId, Pid, Process, Service};
+use quorate_fleet_catalog::stored::StoredFleet;
+use quorate_model::{Instant, NodeId, Pid, Process, Service, Wire};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{
-    Dropped, Egress, Fleet, Flow, HostAgent, Ingress, LocalMessage, Message, Packet, PeerMessage, Record, Rendezvous,
-    ServiceAddress, Stage, Tracker, pid,
+    DEPUTY, Deputy, Dropped, Egress, Fleet, Flow, HostAgent, Ingress, LINKS, Links, LocalMessage, Memory, Message,
+    News, Packet, PeerMessage, Reason, Record, Rendezvous, ServiceAddress, Stage, Tracker, Transport, pid,
 };
 use quorate_runtime::clock;
-use tokio::sync::mpsc;
 
-use super::Command;
+use super::Observers;
 use super::driver::{Driver, Effect, Input};
-use super::expiry::{Expiry, SWEEP};
+use super::expiry::Expiry;
 use super::heartbeats::Heartbeats;
+use super::host::Host;
+use super::ingress::Edge;
 use super::kernel::Kernel;
-use crate::gue::Codec;
+use crate::gue::Codecs;
+use crate::health::Knocks;
+use crate::netlink::{sockets, translated};
 use crate::packet::{self, Direction, Headers};
 use crate::report::Refusal;
-use crate::{PORT, Settings, sockets};
+use crate::{PORT, Settings};
 
-const SERVICES: [Service; 4] = [Service::Ingress, Service::Tracker, Service::HostAgent, Service::Egress];
+const SERVICES: [Service; 6] = [Service::Ingress, Service::Tracker, Service::HostAgent, Service::Egress, LINKS, DEPUTY];
+/// After how many ticks XDP looks up its next hops again.
+const NEXT_HOP_TICKS: u64 = 5;
 
 /// One machine.
 pub(super) struct RunningRoles {
     pub settings: Settings,
     pub kernel: Kernel,
+    pub stored: Arc<StoredFleet>,
+    /// The stored one, or an amendment of it.
     pub fleet: Arc<Fleet>,
     pub ingress: Option<Driver<Ingress>>,
     pub tracker: Option<Driver<Tracker>>,
-    pub host: Option<Driver<HostAgent>>,
+    pub agent: Option<Driver<HostAgent>>,
     egress: Option<Driver<Egress>>,
+    pub links: Driver<Links>,
+    deputy: Driver<Deputy>,
+    pub host: Option<Host>,
+    pub edge: Option<Edge>,
     pub expiry: Expiry,
     pub counts: Counts,
-    codec: Codec,
+    pub observers: Observers,
+    pub ticks: u64,
+    codecs: Codecs,
     quic_servers: BTreeMap<([u8; 4], ServiceAddress), NodeId>,
     heartbeats: Heartbeats,
-    silent: mpsc::Sender<Suspect>,
-    next_hops_since: Instant,
     effects: Vec<Effect>,
     datagram: Vec<u8>,
 }
@@ -55,6 +66,7 @@ pub(super) struct RunningRoles {
 pub(super) struct Counts {
     pub packets: u64,
     pub rejected: u64,
+    pub rejections: BTreeMap<Reason, u64>,
     pub services: BTreeMap<ServiceAddress, Traffic>,
     pub hosts: BTreeMap<NodeId, Traffic>,
     pub dropped: BTreeMap<&'static str, u64>,
@@ -64,37 +76,44 @@ impl RunningRoles {
     pub fn new(
         settings: &Settings,
         epoch: u64,
-        stored: Arc<StoredFleet>,
+        (stored, memory): (Arc<StoredFleet>, Memory),
         socket: UdpSocket,
-        silent: mpsc::Sender<Suspect>,
+        observers: Observers,
     ) -> anyhow::Result<Self> {
-        let (me, options, codec) =
-            (node_of(settings.address), settings.options, Codec::new(settings.address, &stored.secret));
+        let (me, options, codecs) =
+            (node_of(settings.address), settings.options, Codecs::new(settings.address, &stored));
         let role = |role, service| settings.roles.has(role).then_some(pid(service, me));
         let mut machine = Self {
             settings: settings.clone(),
-            kernel: Kernel::open(settings, socket, codec.tokens, &stored.fleet())?,
+            kernel: Kernel::open(settings, socket, &codecs, &stored.fleet())?,
+            stored: Arc::clone(&stored),
             fleet: Arc::default(),
             ingress: role(Roles::INGRESS, Service::Ingress)
                 .map(|pid| Driver::new(pid, Ingress::new(Rendezvous, options))),
             tracker: role(Roles::TRACKER, Service::Tracker)
                 .map(|pid| Driver::new(pid, Tracker::new(me, epoch, Rendezvous, options))),
-            host: role(Roles::HOST_AGENT, Service::HostAgent)
+            agent: role(Roles::HOST_AGENT, Service::HostAgent)
                 .map(|pid| Driver::new(pid, HostAgent::new(epoch, Rendezvous, options))),
             egress: role(Roles::EGRESS, Service::Egress).map(|pid| Driver::new(pid, Egress::default())),
+            links: Driver::new(pid(LINKS, me), Links::new(options)),
+            deputy: Driver::new(pid(DEPUTY, me), Deputy::new(epoch, memory.clone(), options)),
+            host: settings.roles.has(Roles::HOST_AGENT).then(|| Host::new(settings)),
+            edge: settings.roles.has(Roles::INGRESS).then(Edge::new),
             expiry: Expiry::new(settings.udp_idle),
             counts: Counts::default(),
-            codec,
+            observers,
+            ticks: 0,
+            codecs,
             quic_servers: BTreeMap::new(),
             heartbeats: Heartbeats::default(),
-            silent,
-            next_hops_since: clock::now(),
             effects: Vec::new(),
             datagram: Vec::new(),
         };
+        machine.follow_settings();
         machine.adopt()?;
         SERVICES.into_iter().for_each(|service| machine.step(service, Input::Start));
-        machine.on_fleet(&stored)?;
+        machine.tell(Service::HostAgent, LocalMessage::Remembered(memory));
+        machine.on_stored(stored);
         Ok(machine)
     }
 
@@ -104,9 +123,13 @@ impl RunningRoles {
         if let Some(ingress) = &mut self.ingress {
             flows.iter().for_each(|(flow, host)| ingress.process.replay(Record::Added(*flow, node_of(*host))));
         }
-        if let Some(host) = &mut self.host {
-            let connections =
-                sockets::connections(&self.settings.services).context("the kernel does not list its connections")?;
+        if let Some((host, own)) = self.agent.as_mut().zip(self.host.as_mut()) {
+            let services = own.watched.borrow().clone();
+            let mut connections =
+                sockets::connections(&services).context("the kernel does not list its connections")?;
+            // Conntrack keeps a UDP flow that has ended here, and may have started over at another host.
+            let behind_dnat = translated::flows(&services).unwrap_or_default();
+            connections.extend(behind_dnat.into_iter().filter(|flow| flow.service.transport == Transport::Tcp));
             let (me, has_table) = (self.settings.address, self.kernel.maps().is_some_and(|maps| maps.is_inherited));
             flows.iter().for_each(|(flow, _)| host.process.replay(Record::Added(*flow, node_of(me))));
             for flow in connections.into_iter().filter(|flow| !host.process.is_open(flow)).collect::<Vec<_>>() {
@@ -117,6 +140,9 @@ impl RunningRoles {
                 }
                 flows.push((flow, me));
             }
+            if !flows.is_empty() {
+                own.skip_slow_start();
+            }
             for (flow, _) in flows {
                 self.expiry.add(flow, clock::wall_ms());
                 self.put_into_xdp(&flow);
@@ -125,11 +151,15 @@ impl RunningRoles {
         Ok(())
     }
 
-    fn on_fleet(&mut self, stored: &StoredFleet) -> anyhow::Result<()> {
-        let fleet = Arc::new(stored.fleet());
-        self.fleet = Arc::clone(&fleet);
-        SERVICES.into_iter().for_each(|service| self.tell(service, LocalMessage::Fleet(Arc::clone(&fleet))));
-        self.heartbeats.on_fleet(node_of(self.settings.address), &fleet);
+    pub(super) fn on_stored(&mut self, stored: Arc<StoredFleet>) {
+        let (me, fleet) = (self.settings.address, Arc::new(stored.fleet()));
+        if !self.stored.secrets().eq(stored.secrets()) {
+            self.codecs = Codecs::new(me, &stored);
+            self.kernel.tell_xdp(|maps| maps.set_tokens(self.codecs.tokens()));
+        }
+        self.stored = Arc::clone(&stored);
+        self.tell(DEPUTY, LocalMessage::Stored(Arc::clone(&fleet)));
+        self.heartbeats.on_fleet(node_of(me), &fleet);
         self.quic_servers.clear();
         for ((node, machine), stored) in fleet.machines().iter().zip(stored.machines.values()) {
             for (id, service) in
@@ -140,40 +170,41 @@ impl RunningRoles {
         }
         self.counts.hosts.retain(|host, _| fleet.is_host(*host));
         self.counts.services.retain(|service, _| fleet.services().contains_key(service));
-        self.kernel.set_fleet(&fleet)
-    }
-
-    pub fn on_command(&mut self, command: Command) {
-        match command {
-            Command::Fleet(stored, done) => {
-                if let Err(error) = self.on_fleet(&stored) {
-                    tracing::error!("the kernel does not follow the fleet: {error:#}");
-                }
-                let _ = done.send(()); // the process may be ending
-            }
-            Command::Connections(flows) => flows.iter().for_each(|flow| self.on_life(flow)),
-            Command::Sweep => {
-                let swept = self.expiry.sweep();
-                for flow in &swept.doubted {
-                    self.kernel.maps().into_iter().for_each(|maps| maps.park(flow));
-                }
-                self.tell(Service::HostAgent, LocalMessage::Close(swept.ended));
-            }
-            Command::Report(client, reply) => drop(reply.send(self.report(client))), // whoever asked may have left
+        self.kernel.tell_xdp(|maps| maps.set_fleet(&fleet));
+        if self.host.is_none() {
+            self.kernel.serve(fleet.services().keys().map(|service| service.ip));
         }
+        self.follow_settings();
+        self.follow_services();
+        self.tell_news();
     }
 
     /// A packet from the TUN device: a client's at an ingress, and a service's at a host.
     pub fn on_packet(&mut self, bytes: &[u8]) {
         let direction = if self.ingress.is_some() { Direction::Request } else { Direction::Reply };
-        let headers = match packet::read(bytes, direction) {
-            Ok(headers) if headers.length > self.kernel.mtu as usize => return self.refuse(Refusal::TooBig),
-            Ok(headers) => headers,
-            Err(refusal) => return self.refuse(refusal),
-        };
-        let stage = self.stage_of(&headers);
-        let packet =
-            Packet { flow: headers.flow, stage, returns: 0, bytes: Bytes::copy_from_slice(&bytes[..headers.length]) };
+        let read = packet::read(bytes, direction);
+        if direction == Direction::Reply && Knocks::is_answer(bytes) {
+            return self.on_knock_answered(bytes);
+        }
+        match (read, &mut self.edge) {
+            (Ok(headers), _) if headers.length > self.kernel.mtu() => self.refuse(Refusal::TooBig),
+            (Ok(headers), _) => self.on_read(&headers, bytes, direction),
+            // The kernel cuts the whole datagram up again, when it is on its way to the host.
+            (Err(Refusal::Fragment), Some(edge)) => match edge.fragments.add(bytes) {
+                Ok(None) => {}
+                Ok(Some(whole)) => match packet::read(&whole, direction) {
+                    Ok(headers) => self.on_read(&headers, &whole, direction),
+                    Err(refusal) => self.refuse(refusal),
+                },
+                Err(refusal) => self.refuse(refusal),
+            },
+            (Err(refusal), _) => self.refuse(refusal),
+        }
+    }
+
+    fn on_read(&mut self, headers: &Headers, bytes: &[u8], direction: Direction) {
+        let (stage, bytes) = (self.stage_of(headers), Bytes::copy_from_slice(&bytes[..headers.length]));
+        let packet = Packet { flow: headers.flow, stage, returns: 0, bytes };
         match direction {
             Direction::Request => self.tell(Service::Ingress, LocalMessage::Request(packet)),
             Direction::Reply => self.tell(Service::HostAgent, LocalMessage::Reply(packet)),
@@ -189,12 +220,36 @@ impl RunningRoles {
         if !self.fleet.machines().contains_key(&node_of(from)) {
             return self.refuse(Refusal::UnknownSender);
         }
-        let message = match self.codec.decode(from, datagram) {
-            Ok(message) => message,
-            Err(refusal) => return self.refuse(refusal),
-        };
-        if from != self.settings.address {
-            self.heartbeats.on_heard(node_of(from));
+        match self.codecs.decode(from, datagram) {
+            Ok(Some(PeerMessage::Relay { from: sender, to, message })) => {
+                self.on_relay(node_of(from), sender, to, message)
+            }
+            Ok(message) => self.on_message(node_of(from), message),
+            Err(refusal) => self.refuse(refusal),
+        }
+    }
+
+    /// A message passes one relay at most, and only between machines of the fleet.
+    fn on_relay(&mut self, last_hop: NodeId, from: NodeId, to: NodeId, message: Bytes) {
+        if ![from, to].iter().all(|node| self.fleet.machines().contains_key(node)) {
+            return self.refuse(Refusal::UnknownSender);
+        }
+        if to != node_of(self.settings.address) {
+            if last_hop == from {
+                self.send_directly(to, Some(&PeerMessage::Relay { from, to, message }));
+            }
+            return;
+        }
+        match (!message.is_empty()).then(|| PeerMessage::from_bytes(message)).transpose() {
+            Ok(message) => self.on_message(from, message),
+            Err(_) => self.refuse(Refusal::Malformed),
+        }
+    }
+
+    /// Without a message, it is a heartbeat.
+    fn on_message(&mut self, from: NodeId, message: Option<PeerMessage>) {
+        if from != node_of(self.settings.address) {
+            self.heartbeats.on_heard(from);
         }
         let Some(mut message) = message else { return };
         if let PeerMessage::Returned(packet) = &mut message {
@@ -202,22 +257,12 @@ impl RunningRoles {
             packet.stage =
                 packet::read(&packet.bytes, Direction::Request).map_or(packet.stage, |headers| self.stage_of(&headers));
         }
+        self.before_agent(&message);
         // Only an audit's answer goes by the sender's role, and both roles that audit take it.
-        let from = pid(Service::Tracker, node_of(from));
-        let service = match &message {
-            PeerMessage::Forward(_) | PeerMessage::Deliver(..) => Service::HostAgent,
-            PeerMessage::Offer { .. } | PeerMessage::Audit(_) | PeerMessage::Recall { .. } => Service::HostAgent,
-            PeerMessage::Found { .. } if self.host.is_some() => Service::HostAgent,
-            PeerMessage::Found { .. } | PeerMessage::NotFound(_) | PeerMessage::Refused(_) => Service::Ingress,
-            PeerMessage::Returned(_) => Service::Ingress,
-            PeerMessage::Reply(_) => Service::Egress,
-            PeerMessage::Closed(_) => {
-                self.step(Service::Ingress, Input::Message(from, Message::Peer(message.clone())));
-                Service::Tracker
-            }
-            _ => Service::Tracker,
-        };
-        self.step(service, Input::Message(from, Message::Peer(message)));
+        let from = pid(Service::Tracker, from);
+        let Some((last, others)) = message.receivers().split_last() else { return };
+        others.iter().for_each(|service| self.step(*service, Input::Message(from, Message::Peer(message.clone()))));
+        self.step(*last, Input::Message(from, Message::Peer(message)));
     }
 
     pub fn on_time(&mut self) {
@@ -225,33 +270,54 @@ impl RunningRoles {
     }
 
     pub fn on_beat(&mut self) {
-        for (tracker, suspect) in self.heartbeats.beat() {
-            self.send(tracker, None);
-            suspect.into_iter().for_each(|suspect| _ = self.silent.try_send(suspect)); // without room, it comes again
+        for (to, suspect) in self.heartbeats.beat() {
+            match self.links.process.relay(to) {
+                None => self.send_directly(to, None),
+                Some(relay) => {
+                    let from = node_of(self.settings.address);
+                    self.send_directly(relay, Some(&PeerMessage::Relay { from, to, message: Bytes::new() }));
+                }
+            }
+            if let Some(suspect) = suspect {
+                let _ = self.observers.silent.try_send(suspect); // without room, it comes again
+            }
         }
-        let now = clock::now();
-        if let Some(maps) = self.kernel.maps().filter(|_| now.since(self.next_hops_since) >= SWEEP / 2) {
-            maps.settings.generation = maps.settings.generation.wrapping_add(1).max(1);
-            self.next_hops_since = now;
+    }
+
+    pub fn on_tick(&mut self) {
+        self.ticks += 1;
+        if let Some(maps) = self.kernel.maps().filter(|_| self.ticks.is_multiple_of(NEXT_HOP_TICKS)) {
+            maps.forget_next_hops();
         }
+        self.on_tick_of_host();
+        self.on_tick_of_ingress();
+        self.tell_news();
+    }
+
+    pub(super) fn tell_news(&mut self) {
+        let (revision, reaches_tracker) = (self.fleet.revision(), self.links.process.reaches_tracker());
+        let news = News { revision, reaches_tracker, ..self.news_of_host().unwrap_or_default() };
+        self.tell(LINKS, LocalMessage::News(Arc::new(news)));
     }
 
     /// Tells XDP the load, and returns when the next alarm is due.
     pub fn end_turn(&mut self) -> Option<Instant> {
-        if let Some(maps) = self.kernel.maps() {
-            let load = self.host.as_ref().filter(|host| !host.process.is_full()).map_or(0, |host| host.process.load());
+        if self.edge.as_ref().is_some_and(|edge| edge.has_news) {
+            self.decide_routes();
+        }
+        let load = self.agent.as_ref().filter(|host| !host.process.is_full()).map_or(0, |host| host.process.load());
+        self.kernel.tell_xdp(|maps| {
             // Below the limit the exact load does not matter. When the table is full, the agent itself has to say so.
             maps.settings.load = if load >= maps.settings.limit { load } else { 0 };
-            if let Err(error) = maps.publish() {
-                tracing::warn!("cannot tell XDP its settings: {error}");
-            }
-        }
+            maps.publish()
+        });
         let ingress = self.ingress.as_mut().and_then(Driver::next_deadline);
         let tracker = self.tracker.as_mut().and_then(Driver::next_deadline);
-        [ingress, tracker, self.host.as_mut().and_then(Driver::next_deadline)].into_iter().flatten().min()
+        let agent = self.agent.as_mut().and_then(Driver::next_deadline);
+        [ingress, tracker, agent, self.links.next_deadline(), self.deputy.next_deadline()].into_iter().flatten().min()
     }
 
-    fn tell(&mut self, service: Service, message: LocalMessage) {
+    pub(super) fn tell(&mut self, service: Service, message: LocalMessage) {
         self.step(service, Input::Message(Pid::outside(0, 0), message.into()));
     }
 
@@ -260,7 +326,9 @@ impl RunningRoles {
         match service {
             Service::Ingress => self.ingress.as_mut().map(|it| it.step(input, now, &mut effects)),
             Service::Tracker => self.tracker.as_mut().map(|it| it.step(input, now, &mut effects)),
-            Service::HostAgent => self.host.as_mut().map(|it| it.step(input, now, &mut effects)),
+            Service::HostAgent => self.agent.as_mut().map(|it| it.step(input, now, &mut effects)),
+            LINKS => Some(&mut self.links).map(|it| it.step(input, now, &mut effects)),
+            DEPUTY => Some(&mut self.deputy).map(|it| it.step(input, now, &mut effects)),
             _ => self.egress.as_mut().map(|it| it.step(input, now, &mut effects)),
         };
         effects.drain(..).for_each(|effect| self.carry_out(effect));
@@ -283,15 +351,18 @@ impl RunningRoles {
                         self.count_request(packet);
                     }
                     PeerMessage::Reply(_) => self.counts.packets += 1,
-                    PeerMessage::Rejected { .. } => self.counts.rejected += 1,
+                    PeerMessage::Rejected { load, .. } => {
+                        self.counts.rejected += 1;
+                        *self.counts.rejections.entry(load.map_or(Reason::Limit, |load| load.reason)).or_default() += 1;
+                    }
                     _ => {}
                 }
-                self.send(to.node, Some(&message));
+                let (to, message) = self.links.process.route(node_of(self.settings.address), to.node, message);
+                self.send_directly(to, Some(&message));
             }
             Effect::Send(_, Message::Local(LocalMessage::Request(packet))) => {
-                self.on_life(&packet.flow);
                 self.count_request(&packet);
-                self.note(self.kernel.send_to_socket(&packet));
+                self.deliver(&packet);
             }
             Effect::Send(_, Message::Local(LocalMessage::Reply(packet))) => {
                 self.counts.packets += 1;
@@ -300,18 +371,40 @@ impl RunningRoles {
             Effect::Send(_, Message::Local(LocalMessage::Dropped(why, count))) => {
                 *self.counts.dropped.entry(name(why)).or_default() += u64::from(count);
             }
-            Effect::Send(..) => {} // no process sends a fleet or a close
+            Effect::Send(_, Message::Local(LocalMessage::Lost(packet))) => self.on_lost(&packet),
+            Effect::Send(_, Message::Local(LocalMessage::Remember(memory))) => {
+                self.observers.to_remember.send_replace(Some((Arc::clone(&self.stored), memory)));
+            }
+            Effect::Send(_, Message::Local(message)) => self.pass_on(&message),
         }
     }
 
-    fn on_life(&mut self, flow: &Flow) {
+    /// From one process of this machine to others.
+    fn pass_on(&mut self, message: &LocalMessage) {
+        match (message, &mut self.edge, &self.ingress) {
+            (LocalMessage::Fleet(fleet), ..) => {
+                if fleet.revision().is_amended() {
+                    tracing::warn!("the cluster has not changed the fleet in time, so the deputy has: {fleet:?}");
+                }
+                self.fleet = Arc::clone(fleet);
+            }
+            (LocalMessage::Heard(node, Some(news)), Some(edge), Some(ingress)) => {
+                let known = ingress.process.outlook().news(*node);
+                edge.has_news |= known.is_none_or(|known| known.verdicts != news.verdicts);
+            }
+            _ => {}
+        }
+        message.receivers().iter().for_each(|service| self.tell(*service, message.clone()));
+    }
+
+    pub(super) fn on_life(&mut self, flow: &Flow) {
         if self.expiry.on_life(flow) {
             self.put_into_xdp(flow);
         }
     }
 
     fn put_into_xdp(&mut self, flow: &Flow) {
-        if self.host.as_ref().is_some_and(|host| host.process.is_open(flow)) {
+        if self.agent.as_ref().is_some_and(|host| host.process.is_open(flow)) {
             self.kernel.maps().into_iter().for_each(|maps| maps.unpark(flow));
             self.kernel.speed_up(flow, self.settings.address);
         }
@@ -322,12 +415,12 @@ impl RunningRoles {
         self.counts.services.entry(packet.flow.service).or_default().add(1, packet.bytes.len() as u64);
     }
 
-    fn send(&mut self, to: NodeId, message: Option<&PeerMessage>) {
-        self.codec.encode(address_of(to), message, &mut self.datagram);
+    fn send_directly(&mut self, to: NodeId, message: Option<&PeerMessage>) {
+        self.codecs.encode(address_of(to), message, &mut self.datagram);
         self.note(self.kernel.socket.send_to(&self.datagram, (address_of(to), PORT)));
     }
 
-    fn note(&mut self, sent: std::io::Result<usize>) {
+    pub(super) fn note(&mut self, sent: std::io::Result<usize>) {
         if sent.is_err() {
             self.refuse(Refusal::NotSent);
         }

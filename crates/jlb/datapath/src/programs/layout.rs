@@ -1,4 +1,5 @@
-//! The keys and values of the maps, as `bpf/jlb.bpf.c` has them. A change of any of them needs a new [`VERSION`].
+//! The keys and values of the maps, as `bpf/jlb.bpf.c` has them. A change of a pinned one needs a new [`VERSION`],
+//! except in the next hop of `struct host`, which each process forgets at its start.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -15,6 +16,11 @@ pub(super) const REFUSALS: [Refusal; 4] =
     [Refusal::UnknownSender, Refusal::Forged, Refusal::Malformed, Refusal::OverBudget];
 pub(super) const REJECTED: u32 = 2 * SLOTS + 4;
 pub(super) const REPLIES: u32 = 2 * SLOTS + 5;
+
+/// How many cards can have a program.
+pub(crate) const CARDS_MAX: usize = 16;
+/// How many places the table of a service without flows has.
+pub(super) const SPREAD: usize = 1024;
 
 /// `struct settings`.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -97,6 +103,11 @@ pub(super) fn address(ip: IpAddr) -> [u8; 16] {
         IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
         IpAddr::V6(ip) => ip.octets(),
     }
+}
+
+/// `struct service`.
+pub(super) fn service(service: &ServiceAddress) -> [u8; 20] {
+    concatenated(&[&address(service.ip), &service.port.to_be_bytes()])
 }
 
 /// `struct host`, whose next hop is not known yet.

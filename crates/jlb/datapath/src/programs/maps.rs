@@ -8,9 +8,11 @@ use aya::maps::{Array, HashMap, MapData, MapError, PerCpuArray};
 use aya::{Ebpf, Pod};
 use quorate_fleet_catalog::address::address_of;
 use quorate_fleet_catalog::report::{Report, Traffic};
-use quorate_protocols::jlb::{Fleet, Flow, ServiceAddress};
+use quorate_protocols::jlb::{Fleet, Flow, Reason, ServiceAddress};
 
-use super::layout::{self, Key, REFUSALS, REJECTED, REPLIES, SLOTS, Settings};
+use super::layout::{self, Key, REFUSALS, REJECTED, REPLIES, SLOTS, SPREAD, Settings};
+use crate::Path;
+use crate::gue::service_number;
 
 /// The maps that outlive the process.
 pub(super) const NAMES: [&str; 9] =
@@ -32,6 +34,16 @@ pub(crate) struct Maps {
     machines: HashMap<MapData, [u8; 4], u32>,
     addresses: HashMap<MapData, [u8; 16], u32>,
     counters: PerCpuArray<MapData, [u64; 2]>,
+    other_tokens: Array<MapData, [[u8; 8]; 3]>,
+    cards: HashMap<MapData, u32, u32>,
+    detours: HashMap<MapData, [u8; 4], u32>,
+    verdicts: HashMap<MapData, u32, u32>,
+    rejections: PerCpuArray<MapData, u64>,
+    spreads: HashMap<MapData, [u8; 20], [u16; SPREAD + 1]>,
+    /// What the maps have, so that only changes are written.
+    written_egresses: Option<Vec<Ipv4Addr>>,
+    written_detours: BTreeSet<Ipv4Addr>,
+    written_spreads: BTreeMap<ServiceAddress, Vec<(Ipv4Addr, u64)>>,
     host_slots: BTreeMap<Ipv4Addr, u32>,
     service_slots: BTreeMap<ServiceAddress, u32>,
 }
@@ -52,6 +64,15 @@ impl Maps {
             machines: take("machines")?.try_into()?,
             addresses: take("addresses")?.try_into()?,
             counters: take("counters")?.try_into()?,
+            other_tokens: take("other_tokens")?.try_into()?,
+            cards: take("cards")?.try_into()?,
+            detours: take("detours")?.try_into()?,
+            verdicts: take("verdicts")?.try_into()?,
+            rejections: take("rejections")?.try_into()?,
+            spreads: take("spreads")?.try_into()?,
+            written_egresses: None,
+            written_detours: BTreeSet::new(),
+            written_spreads: BTreeMap::new(),
             host_slots: BTreeMap::new(),
             service_slots: BTreeMap::new(),
         })
@@ -61,6 +82,8 @@ impl Maps {
     pub fn adopt(&mut self) -> Result<Vec<(Flow, Ipv4Addr)>, MapError> {
         let hosts = self.hosts.iter().map(|host| Ok(Ipv4Addr::from(layout::part(&host?, 0))));
         let hosts: Vec<_> = hosts.collect::<Result<_, MapError>>()?;
+        // Another release may have noted the next hops in another form.
+        (0..).zip(&hosts).try_for_each(|(slot, host)| self.hosts.set(slot, layout::host(*host), 0))?;
         let four = self.flows4.iter().map(|entry| entry.map(|(key, slots)| (Key::V4(key), slots)));
         let six = self.flows6.iter().map(|entry| entry.map(|(key, slots)| (Key::V6(key), slots)));
         let mut flows = Vec::new();
@@ -93,25 +116,91 @@ impl Maps {
             fleet.is_host(quorate_fleet_catalog::address::node_of(*host)) || host.octets() == self.settings.address
         });
         self.service_slots.retain(|service, _| fleet.services().contains_key(service));
-        let egresses: Vec<_> = fleet.egresses().iter().map(|node| address_of(*node).octets()).collect();
-        for (at, egress) in (0..).zip(&egresses) {
-            self.egresses.set(at, egress, 0)?;
-        }
-        self.settings.egress_count = if egresses.contains(&self.settings.address) { 0 } else { egresses.len() as u32 };
         self.publish()
     }
 
+    /// Both sets of tokens are accepted, and the first is sent.
+    pub fn set_tokens(&mut self, [own, other]: [[[u8; 8]; 3]; 2]) -> Result<(), MapError> {
+        // When the two change places, the new one is sent first. So only the old one is refused for a moment, which fewer machines send.
+        self.settings.tokens = own;
+        self.publish()?;
+        self.other_tokens.set(0, other, 0)
+    }
+
+    pub(super) fn set_cards(&mut self, cards: impl Iterator<Item = (u32, Path)>) -> Result<(), MapError> {
+        replace(
+            &mut self.cards,
+            cards.map(|(index, path)| (index, if path == Path::NativeXdp { 2 } else { 1 })).collect(),
+        )
+    }
+
+    /// Without any, a host sends its replies itself. The unspecified address stands for an egress that only user space reaches.
+    pub fn set_egresses(&mut self, egresses: Vec<Ipv4Addr>) -> Result<(), MapError> {
+        if self.written_egresses.as_ref() != Some(&egresses) {
+            (0..).zip(&egresses).try_for_each(|(at, egress)| self.egresses.set(at, egress.octets(), 0))?;
+            self.settings.egress_count = egresses.len() as u32;
+            self.written_egresses = Some(egresses);
+        }
+        self.publish()
+    }
+
+    pub fn set_detours(&mut self, hosts: BTreeSet<Ipv4Addr>) -> Result<(), MapError> {
+        if hosts != self.written_detours {
+            replace_keys(&mut self.detours, hosts.iter().map(Ipv4Addr::octets).collect())?;
+            self.written_detours = hosts;
+            self.forget_next_hops();
+        }
+        Ok(())
+    }
+
+    pub fn forget_next_hops(&mut self) {
+        self.settings.generation = self.settings.generation % u32::from(u16::MAX) + 1;
+    }
+
+    pub fn set_verdicts(&mut self, unfit: &BTreeMap<ServiceAddress, Reason>) -> Result<(), MapError> {
+        replace(&mut self.verdicts, unfit.iter().map(|(service, why)| (service_number(service), *why as u32)).collect())
+    }
+
+    /// The services without flows, each with its hosts and their shares.
+    pub fn set_spreads(&mut self, spreads: BTreeMap<ServiceAddress, Vec<(Ipv4Addr, u64)>>) -> Result<(), MapError> {
+        let before = std::mem::take(&mut self.written_spreads);
+        for gone in before.keys().filter(|service| !spreads.contains_key(service)) {
+            self.spreads.remove(&layout::service(gone))?;
+        }
+        for (service, shares) in spreads.iter().filter(|(service, shares)| before.get(service) != Some(shares)) {
+            let (total, mut sum) = (shares.iter().map(|(_, share)| share).sum::<u64>().max(1), 0);
+            let mut table = [self.service_slot(*service)?; SPREAD + 1];
+            let place = |sum: u64| 1 + (sum * SPREAD as u64 / total) as usize;
+            for (host, share) in shares {
+                table[place(sum)..place(sum + share)].fill(self.host_slot(*host)?);
+                sum += share;
+            }
+            self.spreads.insert(layout::service(service), table, 0)?;
+        }
+        self.written_spreads = spreads;
+        Ok(())
+    }
+
     pub fn add(&mut self, flow: &Flow, host: Ipv4Addr) -> Result<(), MapError> {
-        let (host_slot, is_new_host) = slot(&mut self.host_slots, host);
-        let (service_slot, is_new_service) = slot(&mut self.service_slots, flow.service);
-        if is_new_host {
-            self.hosts.set(host_slot, layout::host(host), 0)?;
-            self.reset(host_slot)?;
+        let slots = [self.host_slot(host)?, self.service_slot(flow.service)?];
+        self.insert(Key::of(flow), slots)
+    }
+
+    fn host_slot(&mut self, host: Ipv4Addr) -> Result<u16, MapError> {
+        let (slot, is_new) = slot(&mut self.host_slots, host);
+        if is_new {
+            self.hosts.set(slot, layout::host(host), 0)?;
+            self.reset(slot)?;
         }
-        if is_new_service {
-            self.reset(SLOTS + service_slot)?;
+        Ok(slot as u16)
+    }
+
+    fn service_slot(&mut self, service: ServiceAddress) -> Result<u16, MapError> {
+        let (slot, is_new) = slot(&mut self.service_slots, service);
+        if is_new {
+            self.reset(SLOTS + slot)?;
         }
-        self.insert(Key::of(flow), [host_slot as u16, service_slot as u16])
+        Ok(slot as u16)
     }
 
     /// Hides a host's flow from XDP, but not from the next process.
@@ -181,6 +270,10 @@ impl Maps {
             *report.dropped.entry(refusal.name().to_owned()).or_default() += self.counter(at).packets;
         }
         report.rejected += self.counter(REJECTED).packets;
+        for reason in Reason::ALL {
+            let count: u64 = self.rejections.get(&(reason as u32), 0).map_or(0, |cores| cores.iter().sum());
+            *report.rejections.entry(reason.name().to_owned()).or_default() += count;
+        }
         report.xdp_packets += self.counter(REPLIES).packets;
     }
 
@@ -213,4 +306,10 @@ fn replace_keys<K: Pod + Ord>(map: &mut HashMap<MapData, K, u32>, wanted: BTreeS
     let present = map.keys().collect::<Result<BTreeSet<_>, _>>()?;
     present.difference(&wanted).try_for_each(|key| map.remove(key))?;
     wanted.difference(&present).try_for_each(|key| map.insert(key, 1, 0))
+}
+
+fn replace(map: &mut HashMap<MapData, u32, u32>, wanted: BTreeMap<u32, u32>) -> Result<(), MapError> {
+    let present = map.keys().collect::<Result<Vec<_>, _>>()?;
+    present.iter().filter(|key| !wanted.contains_key(key)).try_for_each(|key| map.remove(key))?;
+    wanted.iter().try_for_each(|(key, value)| map.insert(key, value, 0))
 }

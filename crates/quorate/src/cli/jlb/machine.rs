@@ -7,12 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Parser, ValueEnum, value_parser};
-use quorate_datapath::{Path, Settings, default_address};
-use quorate_fleet_catalog::address;
+use quorate_datapath::{Check, HostOptions, Path, Settings, default_address};
+use quorate_fleet::DaemonOptions;
+use quorate_fleet_catalog::stored::AFFINITIES;
+use quorate_fleet_catalog::{address, change};
 use quorate_protocols::gossip::Roles;
-use quorate_protocols::jlb::{Options, ServiceAddress};
-use quorate_server::interrupted;
-use quorate_timing::duration::some_seconds;
+use quorate_protocols::jlb::{Affinity, Options, ServiceAddress, WEIGHT};
+use quorate_timing::duration::{self, some_seconds};
 
 use super::PINS;
 use crate::cli::shared::{Remote, block_on};
@@ -47,8 +48,12 @@ impl Role {
   quorate tracker --endpoints 10.0.0.1:2379
   quorate ingress --also tracker,egress
   quorate host-agent --serve 203.0.113.1:80 --serve '[2001:db8::1]:443/udp' --limit 5000
+  quorate host-agent --serve 203.0.113.1:80 --check http://127.0.0.1:80/health --weight 200
+  quorate host-agent --serve 203.0.113.1:53,203.0.113.1:53/udp --affinity none
+  quorate host-agent --serve 203.0.113.1:21,203.0.113.1:30000-30099 --affinity client
 
-A role that stops leaves its flows in the kernel for the next start. `quorate jlb clean` removes them.")]
+SIGTERM drains a host, and withdraws the routes of an ingress. SIGQUIT stops a host at once, for an upgrade.
+A role leaves its flows in the kernel for the next start. `quorate jlb clean` removes them.")]
 pub struct MachineArgs {
     /// Further roles of this machine. An ingress cannot be a host.
     #[arg(long, value_name = "ROLE", value_delimiter = ',')]
@@ -59,6 +64,15 @@ pub struct MachineArgs {
     /// How packets are moved [default: the fastest that works].
     #[arg(long, value_parser = PossibleValuesParser::new(Path::ALL.map(Path::name)).map(path_named))]
     path: Option<Path>,
+    /// The network cards that carry packets of clients or of the fleet [default: all that have an address].
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    devices: Vec<String>,
+    /// The folder for the last known fleet, with which the role starts while the cluster is down [default: ~/.local/state/quorate/jlb].
+    #[arg(long, value_name = "FOLDER")]
+    state: Option<PathBuf>,
+    /// Where to serve /metrics for Prometheus, like 10.0.0.5:6081 [default: nowhere].
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    metrics: Option<SocketAddr>,
     /// The smallest MTU between the machines [default: that of the device].
     #[arg(long)]
     mtu: Option<u32>,
@@ -68,9 +82,30 @@ pub struct MachineArgs {
     /// The size of the flow table.
     #[arg(long, default_value_t = Options::default().flows_max, value_parser = value_parser!(u32).range(16..=100_000_000))]
     flows_max: u32,
-    /// What the host serves, like 203.0.113.1:80 or `[2001:db8::1]:53/udp`; may be repeated.
-    #[arg(long, value_name = "ADDRESS:PORT", value_delimiter = ',', value_parser = address::service, help_heading = "Host agent")]
-    serve: Vec<ServiceAddress>,
+    /// What the host serves, like 203.0.113.1:80 or `[2001:db8::1]:53/udp`, or with a range of ports; may be repeated.
+    #[arg(long, value_name = "ADDRESS:PORT", value_delimiter = ',', value_parser = |text: &str| address::services(text).map(Ports), help_heading = "Host agent")]
+    serve: Vec<Ports>,
+    /// The host's share of new flows, beside that of the others.
+    #[arg(long, default_value_t = WEIGHT, value_parser = change::weight, help_heading = "Host agent")]
+    weight: u32,
+    /// For how long the weight of a host without flows grows from a tenth.
+    #[arg(long, default_value = "10s", value_parser = duration::parse, help_heading = "Host agent")]
+    slow_start: Duration,
+    /// A health check, like `http://127.0.0.1:8080/health` or `tcp://127.0.0.1:5432`. With SERVICE= in front it is for one service only.
+    #[arg(long, value_name = "URL", help_heading = "Host agent")]
+    check: Vec<Check>,
+    /// A server whose cores or quota are used up to so many percent wants no new flows; 0 ignores the CPU.
+    #[arg(long, value_name = "PERCENT", default_value_t = 90, value_parser = value_parser!(u32).range(0..=100), help_heading = "Host agent")]
+    cpu_max: u32,
+    /// A server with so many connections in its accept queue wants no new flows [default: over half of its backlog].
+    #[arg(long, value_name = "CONNECTIONS", value_parser = value_parser!(u32).range(1..), help_heading = "Host agent")]
+    queue_max: Option<u32>,
+    /// What stays at one host: a flow; all flows of a client's address, for FTP or iperf3; or no datagram at all, for DNS.
+    #[arg(long, default_value = "flow", value_parser = PossibleValuesParser::new(AFFINITIES.map(|(name, _)| name)).map(affinity_named), help_heading = "Host agent")]
+    affinity: Affinity,
+    /// For how long a host waits for its flows to end after SIGTERM.
+    #[arg(long, default_value = "60s", value_parser = duration::parse, help_heading = "Host agent")]
+    stop_timeout: Duration,
     /// With so many flows, the host takes a new one only if all hosts that were asked are at their limits [default: none].
     #[arg(long, value_name = "FLOWS", help_heading = "Host agent")]
     limit: Option<u32>,
@@ -86,6 +121,17 @@ pub struct MachineArgs {
     /// How many new flows XDP lets through in a second, on each core.
     #[arg(long, default_value_t = 20_000, value_parser = value_parser!(u32).range(1..=10_000_000), help_heading = "Ingress")]
     new_flows_max: u32,
+    /// How often each service is probed through the whole path; 0s is never.
+    #[arg(long, default_value = "10s", value_parser = duration::parse, help_heading = "Ingress")]
+    probe_every: Duration,
+}
+
+/// The services of one value of `--serve`.
+#[derive(Clone, Debug)]
+struct Ports(Vec<ServiceAddress>);
+
+fn affinity_named(name: String) -> Affinity {
+    AFFINITIES.into_iter().find(|(own, _)| *own == name).expect("clap has checked it").1
 }
 
 fn path_named(name: String) -> Path {
@@ -110,6 +156,13 @@ impl MachineArgs {
             bail!(
                 "--serve, --limit and --quic-server-id are for `quorate host-agent`. The other roles learn the services from the hosts"
             );
+        } else {
+            let is_plain = self.check.is_empty() && self.weight == WEIGHT && self.affinity == Affinity::Flow;
+            ensure!(is_plain, "--check, --weight and --affinity are for `quorate host-agent`");
+        }
+        for service in self.check.iter().filter_map(|check| check.service) {
+            let is_served = self.serve.iter().any(|ports| ports.0.contains(&service));
+            ensure!(is_served, "--check names {service}, which --serve lacks");
         }
         Ok(roles)
     }
@@ -122,10 +175,33 @@ impl MachineArgs {
             "other machines cannot reach {address}: choose another --address"
         );
         let options = Options { flows_max, hops_max, limit: self.limit.unwrap_or(u32::MAX), ..Options::default() };
-        let (services, pins) = (self.serve.clone(), self.pins.clone());
+        let (services, pins) = (self.serve.iter().flat_map(|ports| ports.0.clone()).collect(), self.pins.clone());
         let ip_of = |node: &String| Some(node.rsplit('/').next()?.parse::<SocketAddr>().ok()?.ip());
         let nodes = remote.endpoints.iter().filter_map(ip_of).collect();
-        Ok(Settings { address, roles, services, nodes, path, mtu, pins, options, new_flows_max, udp_idle })
+        let host = HostOptions {
+            weight: self.weight,
+            slow_start: self.slow_start,
+            cpu_max: Some(self.cpu_max).filter(|percent| *percent > 0),
+            queue_max: self.queue_max.unwrap_or(u32::MAX),
+            checks: self.check.clone(),
+            affinity: self.affinity,
+        };
+        let (devices, probe_every) = (self.devices.clone(), Some(self.probe_every).filter(|every| !every.is_zero()));
+        Ok(Settings {
+            address,
+            roles,
+            services,
+            nodes,
+            path,
+            devices,
+            mtu,
+            pins,
+            options,
+            new_flows_max,
+            udp_idle,
+            host,
+            probe_every,
+        })
     }
 }
 
@@ -167,5 +243,7 @@ impl NodeRole {
 /// Runs a machine until it is told to stop.
 pub async fn machine(remote: &Remote, role: Role, args: &MachineArgs) -> anyhow::Result<()> {
     let settings = args.settings(role, remote)?;
-    quorate_fleet::run(&remote.cluster(), &settings, args.quic_server_id, Box::pin(interrupted())).await
+    let MachineArgs { quic_server_id, metrics, stop_timeout, .. } = *args;
+    let options = DaemonOptions { quic_server_id, state: args.state.clone(), metrics, stop_timeout };
+    quorate_fleet::run(&remote.cluster(), &settings, &options).await
 }

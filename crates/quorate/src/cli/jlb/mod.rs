@@ -2,13 +2,18 @@
 
 pub mod machine;
 mod requests;
+mod secret;
 mod status;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use quorate_datapath::default_address;
-use quorate_fleet_catalog::change::Change;
+use quorate_fleet_catalog::change::{self, Change};
+use quorate_fleet_catalog::stored::HostSettings;
+use quorate_runtime::clock;
+use quorate_timing::duration;
 
 use crate::cli::shared::Remote;
 
@@ -24,7 +29,8 @@ const PINS: &str = "/sys/fs/bpf";
 
   quorate jlb status
   quorate jlb flow 198.51.100.7:51234
-  quorate jlb drain 10.0.0.5
+  quorate jlb drain 10.0.0.5 --deadline 10m
+  quorate jlb set 10.0.0.5 --weight 50
 
 `quorate dev --jlb` starts a whole fleet on this machine.")]
 pub enum JlbCommand {
@@ -40,7 +46,30 @@ pub enum JlbCommand {
     Drain {
         /// The host's address.
         host: Ipv4Addr,
+        /// After this time the host resets its connections, and its UDP flows start over at other hosts [default: never].
+        #[arg(long, value_parser = duration::parse)]
+        deadline: Option<Duration>,
     },
+    /// Change a host's weight, limit or services while it runs. This overrules its flags, also after a restart.
+    #[command(group(clap::ArgGroup::new("what").required(true).multiple(true)))]
+    Set {
+        /// The host's address.
+        host: Ipv4Addr,
+        /// Its share of new flows; a usual host has 100.
+        #[arg(long, group = "what", value_parser = change::weight)]
+        weight: Option<u32>,
+        /// A number of flows, or none.
+        #[arg(long, group = "what", value_name = "FLOWS", value_parser = change::limit)]
+        limit: Option<u32>,
+        /// All that it serves from now on; may be repeated. A service that no other host has ends, with its flows.
+        #[arg(long, group = "what", value_name = "ADDRESS:PORT", value_parser = |text: &str| change::services(text).map(|_| text.to_owned()))]
+        serve: Vec<String>,
+        /// Go by the host's flags again.
+        #[arg(long, group = "what", conflicts_with_all = ["weight", "limit", "serve"])]
+        reset: bool,
+    },
+    /// Give the fleet a new secret, without dropping a packet. If it is interrupted, run it again.
+    RotateSecret,
     /// Give a drained host new flows again.
     Undrain {
         /// The host's address.
@@ -60,6 +89,9 @@ pub enum JlbCommand {
         #[arg(long, default_value = PINS)]
         pins: PathBuf,
     },
+    /// Hold the routes that an ingress announces, for as long as it writes to standard input.
+    #[command(hide = true)]
+    HoldRoutes,
     /// Answer each request on port 80 with a greeting, for `quorate dev --jlb`.
     #[command(hide = true)]
     Greet {
@@ -76,11 +108,29 @@ pub async fn jlb(remote: &Remote, command: JlbCommand) -> anyhow::Result<()> {
     match command {
         JlbCommand::Status => status::status(remote, &requests::status(remote).await?),
         JlbCommand::Flow { client } => status::flow(remote, &requests::way(remote, client).await?),
-        JlbCommand::Drain { host } => {
-            let changed = requests::change(remote, Change::Drain, host).await?;
-            let said = format!("{host} gets no new flows; it is idle when `quorate jlb status` shows 0 flows");
-            remote.output.say(&changed, said)
+        JlbCommand::Drain { host, deadline } => {
+            let deadline_ms = deadline.map(|within| clock::wall_ms().saturating_add(within.as_millis() as u64));
+            let changed = requests::change(remote, Change::Drain { deadline_ms }, host).await?;
+            let end = match deadline {
+                Some(within) => format!(", and ends those that it still has in {}", duration::format(within)),
+                None => "; it is idle when `quorate jlb status` shows 0 flows".to_owned(),
+            };
+            remote.output.say(&changed, format!("{host} gets no new flows{end}"))
         }
+        JlbCommand::Set { host, reset: true, .. } => {
+            let changed = requests::change(remote, Change::Reset, host).await?;
+            remote.output.say(&changed, format!("{host} goes by its flags"))
+        }
+        JlbCommand::Set { host, weight, limit, serve, .. } => {
+            let services = (!serve.is_empty()).then(|| change::services(&serve.join(","))).transpose();
+            let settings = HostSettings { weight, limit, services: services.map_err(anyhow::Error::msg)? };
+            let changed = requests::change(remote, Change::Set(settings), host).await?;
+            remote
+                .output
+                .say(&changed, format!("{host} goes by these settings, until `quorate jlb set {host} --reset`"))
+        }
+        JlbCommand::RotateSecret => secret::rotate(remote).await,
+        JlbCommand::HoldRoutes => quorate_datapath::hold_routes().await,
         JlbCommand::Undrain { host } => {
             let changed = requests::change(remote, Change::Undrain, host).await?;
             remote.output.say(&changed, format!("{host} gets new flows"))
@@ -94,7 +144,7 @@ pub async fn jlb(remote: &Remote, command: JlbCommand) -> anyhow::Result<()> {
         JlbCommand::Clean { address, pins } => {
             let address = address.map_or_else(default_address, Ok)?;
             quorate_datapath::clean(address, &pins)?;
-            let done = "has no programs, flows or routes of JLB now; forwarding and rp_filter stay as they are";
+            let done = "has no programs, flows or routes of JLB now; the kernel's settings stay as they are";
             remote.output.say(&serde_json::json!({ "cleaned": address }), format!("{address} {done}"))
         }
         JlbCommand::Greet { name } => crate::cli::run::dev::greet(&name).await,

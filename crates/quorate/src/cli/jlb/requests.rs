@@ -14,8 +14,9 @@ use quorate_fleet::FleetStore;
 use quorate_fleet_catalog::change::{Change, Changed};
 use quorate_fleet_catalog::inquiry::{INQUIRY_TIMEOUT, ask_all};
 use quorate_fleet_catalog::status::{Status, Way};
-use quorate_fleet_catalog::stored::StoredFleet;
+use quorate_fleet_catalog::stored::{HostSettings, StoredFleet};
 use quorate_fleet_catalog::{NO_FLEET, PATH};
+use quorate_runtime::clock;
 use serde::de::DeserializeOwned;
 
 use crate::cli::shared::Remote;
@@ -43,8 +44,18 @@ pub(super) async fn way(remote: &Remote, client: SocketAddr) -> anyhow::Result<W
 }
 
 pub(super) async fn change(remote: &Remote, change: Change, address: Ipv4Addr) -> anyhow::Result<Changed> {
-    let (method, path) = match change {
-        Change::Drain => (Method::POST, format!("{PATH}/machines/{address}/drain")),
+    let (method, path) = match &change {
+        Change::Drain { deadline_ms } => {
+            let within = deadline_ms.map(|at_ms| format!("?deadline={}ms", at_ms.saturating_sub(clock::wall_ms())));
+            (Method::POST, format!("{PATH}/machines/{address}/drain{}", within.unwrap_or_default()))
+        }
+        Change::Set(HostSettings { weight, limit, services }) => {
+            let numbers = [("weight", weight), ("limit", limit)].map(|(name, it)| it.map(|it| format!("{name}={it}")));
+            let serve = services.as_ref().map(|services| format!("serve={}", encoded(&services.join(","))));
+            let query = Vec::from_iter(numbers.into_iter().chain([serve]).flatten()).join("&");
+            (Method::POST, format!("{PATH}/machines/{address}/settings?{query}"))
+        }
+        Change::Reset => (Method::DELETE, format!("{PATH}/machines/{address}/settings")),
         Change::Undrain => (Method::POST, format!("{PATH}/machines/{address}/undrain")),
         Change::Remove => (Method::DELETE, format!("{PATH}/machines/{address}")),
     };
@@ -64,6 +75,6 @@ async fn inquire<T: DeserializeOwned>(remote: &Remote, path: &str) -> anyhow::Re
     patient.http_if_known(Method::GET, path, Bytes::new(), Repeat::Harmless).await
 }
 
-async fn read(remote: &Remote) -> anyhow::Result<StoredFleet> {
+pub(super) async fn read(remote: &Remote) -> anyhow::Result<StoredFleet> {
     FleetStore::new(&remote.cluster()).read().await?.context(NO_FLEET)
 }

@@ -1,8 +1,11 @@
 //! `quorate jlb status` and `quorate jlb flow`: what the machines say, side by side.
 
+use std::collections::BTreeMap;
+
 use anyhow::bail;
-use quorate_fleet_catalog::report::Sighting;
+use quorate_fleet_catalog::report::{Probe, Sighting};
 use quorate_fleet_catalog::status::{MachineRow, Seen, ServiceRow, Status, Way};
+use quorate_fleet_catalog::stored::HostSettings;
 
 use crate::cli::shared::{Line, Remote, Table, left, right};
 use crate::cli::workflows::date;
@@ -13,7 +16,10 @@ pub(super) fn status(remote: &Remote, status: &Status) -> anyhow::Result<()> {
         let mut lines = machine_table(machines);
         lines.push("".into());
         lines.extend(service_table(services));
-        let notes = machines.iter().filter_map(dropped).chain(problems.iter().cloned());
+        let missing = status.missing.iter().map(|host| {
+            format!("{host} may only be cut off, so no lost connection is reset. If it is gone, say `quorate jlb remove {host}`")
+        });
+        let notes = machines.iter().flat_map(notes).chain(missing).chain(problems.iter().cloned());
         let notes = Vec::from_iter(notes.map(Line::from));
         if !notes.is_empty() {
             lines.push("".into());
@@ -25,7 +31,7 @@ pub(super) fn status(remote: &Remote, status: &Status) -> anyhow::Result<()> {
 
 fn machine_table(rows: &[MachineRow]) -> Vec<Line> {
     let names = ["machine", "roles", "path", "state"].map(left);
-    let numbers = ["flows", "load", "rejected", "by XDP", "by user space"].map(right);
+    let numbers = ["flows", "load", "weight", "rejected", "by XDP", "by user space"].map(right);
     let mut table = Table::new(&[&names[..], &numbers].concat());
     for row in rows {
         table.row_of(cells(row));
@@ -34,18 +40,32 @@ fn machine_table(rows: &[MachineRow]) -> Vec<Line> {
 }
 
 fn service_table(services: &[ServiceRow]) -> Vec<Line> {
-    let mut table =
-        Table::new(&[left("service"), right("hosts for new flows"), right("packets in"), right("bytes in")]);
-    for ServiceRow { service, hosts, traffic } in services {
-        table.row(&[service, hosts, &traffic.packets, &traffic.bytes]);
+    let numbers = ["hosts for new flows", "fit", "announced by", "probe", "packets in", "bytes in"].map(right);
+    let mut table = Table::new(&[&[left("service")][..], &numbers].concat());
+    for ServiceRow { service, hosts, fit_hosts, announced_by, probe, traffic } in services {
+        let fit = fit_hosts.map(|count| count.to_string()).unwrap_or_default();
+        let probe = match probe {
+            None => String::new(),
+            Some(Probe { error: Some(_), .. }) => "failed".to_owned(),
+            Some(Probe { took_us, .. }) => format!("{:.1} ms", *took_us as f64 / 1e3),
+        };
+        table.row(&[service, hosts, &fit, announced_by, &probe, &traffic.packets, &traffic.bytes]);
     }
     table.lines()
 }
 
-fn dropped(row: &MachineRow) -> Option<String> {
-    let report = row.report.as_ref().filter(|report| !report.dropped.is_empty())?;
-    let counts: Vec<_> = report.dropped.iter().map(|(why, count)| format!("{count} {why}")).collect();
-    Some(format!("{} has dropped: {}", row.address, counts.join(", ")))
+fn notes(row: &MachineRow) -> Vec<String> {
+    let Some(report) = &row.report else { return Vec::new() };
+    let counted = |what, counts: &BTreeMap<String, u64>| {
+        let counts: Vec<_> = counts.iter().map(|(why, count)| format!("{count} {why}")).collect();
+        (!counts.is_empty()).then(|| format!("has {what}: {}", counts.join(", ")))
+    };
+    let deadline = row.deadline_ms.map(|at_ms| format!("ends its flows at {}", date(&(at_ms as f64 / 1e3).into())));
+    let set =
+        (row.settings != HostSettings::default()).then(|| "goes by `quorate jlb set`, not by its flags".to_owned());
+    let slower = report.path_notes.iter().map(|note| format!("takes a slower path: {note}"));
+    let notes = [counted("dropped", &report.dropped), counted("rejected", &report.rejections), deadline, set];
+    notes.into_iter().flatten().chain(slower).map(|note| format!("{} {note}", row.address)).collect()
 }
 
 fn cells(row: &MachineRow) -> Vec<String> {
@@ -62,6 +82,7 @@ fn cells(row: &MachineRow) -> Vec<String> {
         row.state.clone(),
         report.flows.values().map(u64::to_string).collect::<Vec<_>>().join(","),
         report.load.map(|load| format!("{load}{limit}")).unwrap_or_default(),
+        report.weight.map(|weight| weight.to_string()).unwrap_or_default(),
         report.load.map(|_| report.rejected.to_string()).unwrap_or_default(),
         of_packets(report.xdp_packets),
         of_packets(report.user_space_packets),

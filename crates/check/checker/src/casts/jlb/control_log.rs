@@ -9,7 +9,7 @@ use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::membership::{Tenure, may_join, roles_after_removal};
 use quorate_protocols::jlb::{Fleet, FleetMachine, Options, pid};
 
-use super::{JlbRole, Message, ROLES};
+use super::{JlbRole, Message, ROLES, pid_of};
 
 /// The control log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -28,7 +28,11 @@ impl ControlLog {
     }
 
     pub(super) fn revision(&self) -> u64 {
-        self.fleet.revision()
+        self.fleet.revision().stored
+    }
+
+    pub(super) fn deputy(&self) -> Option<NodeId> {
+        self.fleet.deputy()
     }
 
     pub(super) fn is_host(&self, node: NodeId) -> bool {
@@ -58,6 +62,12 @@ impl ControlLog {
                     self.removals.insert(suspect, self.revision() + 1);
                 }
                 self.remove(suspect, cx);
+            }
+            Message::Touch => {
+                self.fleet = Arc::new(Fleet::new(self.revision() + 1, self.fleet.machines().clone()));
+                for node in self.fleet.trackers().iter().copied().chain(self.fleet.deputy()) {
+                    cx.send(pid_of(node), Message::Fleet(Arc::clone(&self.fleet)));
+                }
             }
             Message::Request(packet) => {
                 cx.send(pid(Service::Ingress, NodeId(102)), Message::FleetAndRequest(Arc::clone(&self.fleet), packet));
@@ -98,7 +108,7 @@ impl ControlLog {
         let mut machines = before.machines().clone();
         machines.remove(&changed);
         machines.extend(machine.map(|machine| (changed, machine)));
-        self.fleet = Arc::new(Fleet::new(before.revision() + 1, machines));
+        self.fleet = Arc::new(Fleet::new(before.revision().stored + 1, machines));
         // The others hear of it when they poll. That keeps explorations small, and their fleets old.
         let is_dead = self.epochs.get(&changed) == Some(&u64::MAX);
         for (service, roles, first) in ROLES {

@@ -40,8 +40,7 @@ impl<D: FlowDirectory> HostAgent<D> {
 
     /// (5) The fleet lacks this host.
     pub(super) fn give_up(&mut self, cx: &mut Context<'_, Self>) {
-        self.joined = None;
-        core::mem::take(&mut self.reserved).into_keys().for_each(|flow| cx.stop(Timer::Flow(flow)));
+        self.leave(cx);
         for flow in self.open.keys().copied().filter(|_| !self.options.breaks(Mutant::KeepsFlows)).collect::<Vec<_>>() {
             self.add_claim(flow);
             cx.append(self, Record::Removed(flow));

@@ -1,12 +1,16 @@
-//! How a secondary tracker finds a host: it offers the flow to random hosts, and last to the least loaded of those that rejected it.
+//! How a secondary tracker finds a host: it offers the flow to fit hosts by their shares, and last to the least loaded of those that
+//! rejected it. A host at which the flow would fail gets an offer only if all hosts are like that.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use quorate_model::{Context, NodeId, Service};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Tracker;
-use crate::jlb::{Ballot, Flow, FlowDirectory, Mutant, PeerMessage, Placement, Stage, Timer, exactly, send};
+use crate::jlb::{
+    Affinity, Ballot, Flow, FlowDirectory, Load, Mutant, PeerMessage, Placement, Reason, Stage, Timer, exactly, send,
+};
 
 /// How many flows a tracker offers at a time.
 const OFFERS_MAX: usize = 8192;
@@ -18,15 +22,22 @@ const AVOIDED_FOR: Duration = Duration::from_secs(1);
 pub(super) struct Offers {
     ingress: NodeId,
     /// Each offer, and the load with which it was rejected. The last one is open.
-    made: Vec<(Placement, Option<u32>)>,
+    made: Vec<(Placement, Option<Load>)>,
     is_last: bool,
     has_met_silence: bool,
 }
 
+impl Offers {
+    /// An offer to an unfit host is free: that host gets no other one, from any flow, until its next news.
+    fn hops(&self) -> usize {
+        self.made.iter().filter(|(_, load)| load.is_none_or(|load| load.reason == Reason::Limit)).count()
+    }
+}
+
 impl<D: FlowDirectory> Tracker<D> {
-    /// The most offers that one of its flows has had so far.
+    /// The most offers that one of its flows has had so far, without those to unfit hosts.
     pub fn hops(&self) -> usize {
-        self.offers.values().map(|offers| offers.made.len()).max().unwrap_or(0)
+        self.offers.values().map(Offers::hops).max().unwrap_or(0)
     }
 
     pub(super) fn begin_offers(&mut self, ingress: NodeId, flow: Flow, stage: Stage, cx: &mut Context<'_, Self>) {
@@ -48,19 +59,17 @@ impl<D: FlowDirectory> Tracker<D> {
     }
 
     fn next_offer(&mut self, flow: Flow, offers: Offers, cx: &mut Context<'_, Self>) {
-        let hosts = self.fleet.as_ref().and_then(|fleet| fleet.services().get(&flow.service)).map_or(&[][..], |it| it);
+        let Some(fleet) = &self.fleet else { return };
+        let hosts = self.outlook.usable(fleet.hosts_of(&flow.service), &flow.service);
         let avoids_all = hosts.iter().all(|host| self.avoided.contains(host));
-        let is_endless = self.options.breaks(Mutant::NoHopLimit);
-        let is_tried = |host: &NodeId| !is_endless && offers.made.iter().any(|(offer, _)| offer.host == *host);
-        let untried: Vec<_> =
-            hosts.iter().filter(|host| (avoids_all || !self.avoided.contains(host)) && !is_tried(host)).collect();
-        let least_loaded = offers.made.iter().filter_map(|(offer, load)| Some(((*load)?, offer.host))).min();
-        let has_hops = is_endless || offers.made.len() + 1 < self.options.hops_max as usize;
-        let next = match least_loaded {
+        let next = match fleet.affinity(&flow.service) {
+            // A client moves if its host has no room. One that is only late keeps it.
+            Affinity::Client if !offers.has_met_silence && offers.hops() < self.options.hops_max as usize => {
+                let untried = hosts.iter().filter(|host| !offers.made.iter().any(|(offer, _)| offer.host == **host));
+                self.outlook.home(&Vec::from_iter(untried.copied()), &flow).map(|host| (host, true))
+            }
             _ if offers.is_last => None,
-            Some((_, host)) if !has_hops || untried.is_empty() => Some((host, true)),
-            _ if untried.is_empty() => None,
-            _ => Some((**cx.choose(&untried), !has_hops)),
+            _ => self.next_host(&flow, &hosts, &offers, cx),
         };
         match next {
             Some((host, is_last)) => self.offer(flow, host, Offers { is_last, ..offers }, cx),
@@ -70,6 +79,43 @@ impl<D: FlowDirectory> Tracker<D> {
                 if avoids_all && !offers.has_met_silence {
                     self.answer(offers.ingress, PeerMessage::Refused(flow), cx);
                 }
+            }
+        }
+    }
+
+    /// The host of the next offer, and whether that is the last.
+    fn next_host(
+        &self,
+        flow: &Flow,
+        hosts: &[NodeId],
+        offers: &Offers,
+        cx: &mut Context<'_, Self>,
+    ) -> Option<(NodeId, bool)> {
+        let avoids_all = hosts.iter().all(|host| self.avoided.contains(host));
+        let is_endless = self.options.breaks(Mutant::NoHopLimit);
+        let is_tried = |host: &NodeId| !is_endless && offers.made.iter().any(|(offer, _)| offer.host == *host);
+        let untried =
+            hosts.iter().copied().filter(|host| (avoids_all || !self.avoided.contains(host)) && !is_tried(host));
+        let untried = self.outlook.fittest(&Vec::from_iter(untried), &flow.service);
+        let verdict = untried.first().and_then(|host| self.outlook.verdict(*host, &flow.service));
+        let rejections = offers.made.iter().filter(|(offer, _)| hosts.contains(&offer.host));
+        let weighed = |host, load: Load| (load.reason, (u64::from(load.flows) << 16) / self.outlook.weight(host), host);
+        let least_loaded = rejections.filter_map(|(offer, load)| Some(weighed(offer.host, (*load)?))).min();
+        let has_hops = is_endless || offers.hops() + 1 < self.options.hops_max as usize;
+        match least_loaded {
+            // No host that is left is better than one that has rejected.
+            Some((reason, _, host)) if untried.is_empty() || verdict.is_some_and(|it| reason <= it) => {
+                Some((host, true))
+            }
+            // The search among fit hosts has been long enough.
+            Some((Reason::Limit, _, host)) if !has_hops => Some((host, true)),
+            _ if untried.is_empty() => None,
+            // Without news all hosts are alike, and an exploration tries each.
+            _ if !self.outlook.is_known() => Some((*cx.choose(&untried), !has_hops)),
+            // If the best hosts are known to be unfit, asking them first would only bring rejections.
+            _ => {
+                let ticket = xxh3_64_with_seed(&self.sequence.to_le_bytes(), flow.digest());
+                Some((self.outlook.draw(&untried, ticket)?, !has_hops || verdict.is_some()))
             }
         }
     }
@@ -93,11 +139,13 @@ impl<D: FlowDirectory> Tracker<D> {
         self.pass_back(ingress, flow, placement, cx);
     }
 
-    pub(super) fn on_rejected(&mut self, flow: Flow, offer: Placement, load: Option<u32>, cx: &mut Context<'_, Self>) {
+    pub(super) fn on_rejected(&mut self, flow: Flow, offer: Placement, load: Option<Load>, cx: &mut Context<'_, Self>) {
         let open = self.offers.get_mut(&flow).and_then(|offers| offers.made.last_mut());
         let Some((_, heard)) = open.filter(|(open, _)| *open == offer) else { return };
         *heard = load;
-        if load.is_none() {
+        if let Some(load) = load {
+            self.outlook.on_rejected(offer.host, flow.service, load.reason);
+        } else {
             self.avoided.insert(offer.host);
             cx.set(Timer::Pardon(offer.host), exactly(AVOIDED_FOR));
         }

@@ -7,17 +7,19 @@ use quorate_model::{Context, NodeId, Service};
 
 use super::Tracker;
 use crate::gossip::Roles;
-use crate::jlb::{Ballot, Fleet, Flow, FlowDirectory, Mutant, PeerMessage, Placement, Timer, exactly, send};
+use crate::jlb::{Ballot, Fleet, Flow, FlowDirectory, Mutant, PeerMessage, Placement, Revision, Timer, exactly, send};
 
 /// After so many changes of the trackers without a complete recall, a tracker is informed about no flow.
 const CHANGES_MAX: usize = 8;
 /// By what factor recalled flows may overfill the table. Beyond it the recall waits, and the tracker stays uninformed.
 const OVERFILL_MAX: usize = 4;
+/// How many times `patience` a tracker waits for seals, which wait for a disk.
+const DOUBT_PATIENCE: u32 = 5;
 
 /// The recall from one host.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Recall {
-    revision: u64,
+    revision: Revision,
     after: Option<Flow>,
     has_begun: bool,
 }
@@ -26,7 +28,7 @@ impl<D: FlowDirectory> Tracker<D> {
     /// (3) Whether the tracker knows the usable placement of `flow`, if there is one.
     pub fn is_informed(&self, flow: &Flow) -> bool {
         let has_kept = |among: &Vec<_>| self.directory.locate(flow, among).is_some_and(|both| both.include(self.me));
-        !self.informed_among.is_empty() && self.informed_among.iter().all(has_kept)
+        self.doubts.is_empty() && !self.informed_among.is_empty() && self.informed_among.iter().all(has_kept)
     }
 
     /// The hosts whose flows it has not learned yet.
@@ -35,19 +37,25 @@ impl<D: FlowDirectory> Tracker<D> {
     }
 
     pub(super) fn on_fleet(&mut self, fleet: Arc<Fleet>, cx: &mut Context<'_, Self>) {
-        // In a revision that this tracker has missed, others may have had its flows.
-        let before = self.fleet.take().filter(|before| before.revision() + 1 == fleet.revision());
+        // In a revision that this tracker has missed, others may have had its flows. (7) So they may beside an amendment.
+        let before = self.fleet.take().filter(|before| before.revision().leads_to(fleet.revision()));
+        let before = before.filter(|_| !self.doubts.is_full());
         let is_member = fleet.epoch_of(self.me, Roles::TRACKER) == Some(self.epoch);
         self.revision = fleet.revision();
         core::mem::take(&mut self.offers).into_keys().for_each(|flow| cx.stop(Timer::Flow(flow)));
         if before.is_none() || !is_member {
             (self.placements, self.informed_among, self.recalls) = Default::default();
+            self.doubts.clear();
         }
         if !is_member {
             return;
         }
         self.fleet = Some(Arc::clone(&fleet));
+        self.outlook.on_fleet(&fleet);
         let before = before.unwrap_or_default();
+        if !fleet.revision().is_amended() && !self.options.breaks(Mutant::NeverDoubts) {
+            self.doubt(Arc::clone(&before), cx);
+        }
         let have_trackers_changed = before.trackers() != fleet.trackers();
         if have_trackers_changed || fleet.has_lost_hosts_of(&before) {
             let is_own =
@@ -65,10 +73,31 @@ impl<D: FlowDirectory> Tracker<D> {
         }
         // (5) A host that joins later brings no flows.
         if needs_all && !self.options.breaks(Mutant::SkipsRecall) {
-            let recall = Recall { revision: self.revision, after: None, has_begun: false };
-            self.recalls = fleet.with_role(Roles::HOST_AGENT).map(|host| (host, recall.clone())).collect();
+            self.plan_recalls(&fleet);
         }
         self.go_on(cx);
+    }
+
+    fn plan_recalls(&mut self, fleet: &Fleet) {
+        let recall = Recall { revision: self.revision, after: None, has_begun: false };
+        self.recalls = fleet.with_role(Roles::HOST_AGENT).map(|host| (host, recall.clone())).collect();
+        self.doubts.on_recall(self.revision.stored);
+    }
+
+    /// (8)
+    fn doubt(&mut self, before: Arc<Fleet>, cx: &mut Context<'_, Self>) {
+        let is_waiting = self.doubts.needs_recall();
+        self.doubts.add(before);
+        if self.doubts.needs_recall() && !is_waiting {
+            cx.set(Timer::Doubt, exactly(self.options.patience * DOUBT_PATIENCE));
+        }
+    }
+
+    pub(super) fn on_doubt(&mut self, cx: &mut Context<'_, Self>) {
+        if let Some(fleet) = self.fleet.clone().filter(|_| self.doubts.needs_recall()) {
+            self.plan_recalls(&fleet);
+            self.go_on(cx);
+        }
     }
 
     pub(super) fn recall(&mut self, host: NodeId, cx: &mut Context<'_, Self>) {
@@ -87,7 +116,7 @@ impl<D: FlowDirectory> Tracker<D> {
     pub(super) fn on_recalled(
         &mut self,
         host: NodeId,
-        page: (u64, Option<Flow>),
+        page: (Revision, Option<Flow>),
         flows: Vec<(Flow, Ballot)>,
         next: Option<Flow>,
         cx: &mut Context<'_, Self>,
@@ -117,6 +146,7 @@ impl<D: FlowDirectory> Tracker<D> {
         }
         if let Some(fleet) = self.fleet.as_ref().filter(|_| self.recalls.is_empty()) {
             self.informed_among = alloc::vec![fleet.trackers().to_vec()];
+            self.doubts.on_recalled();
         }
     }
 }

@@ -86,7 +86,7 @@ pub(super) async fn run(tunnel: Option<&Path>) -> anyhow::Result<()> {
 }
 
 async fn fleet(program: &Path, tunnel: Option<&Path>, processes: &mut Vec<Supervised>) -> anyhow::Result<()> {
-    let began = Instant::now();
+    let (began, state) = (Instant::now(), tempfile::tempdir()?);
     let mut start = |name: &str, namespace: u32, line: &str| {
         let mut command = Command::new(program);
         command
@@ -95,6 +95,7 @@ async fn fleet(program: &Path, tunnel: Option<&Path>, processes: &mut Vec<Superv
             .args(line.split(' '));
         command
             .env("NO_COLOR", "1")
+            .env("STATE_DIRECTORY", state.path())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -127,7 +128,8 @@ async fn fleet(program: &Path, tunnel: Option<&Path>, processes: &mut Vec<Superv
         let (namespace, address) = (namespace(last).await?, format!("10.80.0.{last}"));
         let id = namespace.id().context("a namespace has ended")?;
         namespaces.push(namespace);
-        let mut line = format!("{role} --endpoints {endpoints} --timeout 60s --path user-space");
+        let mut line =
+            format!("{role} --endpoints {endpoints} --timeout 60s --path user-space --cpu-max 0 --stop-timeout 0s");
         if role == "host-agent" {
             start(&format!("web server of {address}"), id, &format!("jlb greet {address}"))?;
             line += &format!(" --serve {SERVICE}:80");

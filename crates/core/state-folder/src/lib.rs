@@ -1,9 +1,9 @@
-//! The folder in which a proxy keeps what it needs after a restart.
+//! The folder in which a proxy or a machine of JLB keeps what it needs after a restart.
 //!
-//! Several proxies may share it. A file is written under another name, synced and renamed, so a reader sees the old or the new content,
+//! Several daemons may share it. A file is written under another name, synced and renamed, so a reader sees the old or the new content,
 //! also after a crash. Writers take turns by a lock, so the other name can be fixed, and a crash leaves at most one stray file.
 //!
-//! Files may hold secrets, so only the proxy's user can read them. Every function blocks.
+//! Files may hold secrets, so only the daemon's user can read them. Every function blocks.
 //!
 //! Source: systemd.exec(5) on `StateDirectory=`, and the XDG Base Directory Specification.
 
@@ -13,19 +13,17 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use quorate_service_catalog::ProxySettings;
-
-/// The folder of `proxy.state`, or the default one.
+/// The folder that the operator has named, or the default one.
 #[derive(Clone, Debug)]
 pub struct StateFolder {
     path: PathBuf,
 }
 
 impl StateFolder {
-    /// The folder of a proxy with these settings. `None` if neither they nor the environment name one. It is created by the first write.
+    /// The folder of a `daemon`, such as `proxy`. `None` if none is `named`, and the environment has none. The first write creates it.
     #[must_use]
-    pub fn of(settings: &ProxySettings) -> Option<Self> {
-        let path = settings.state.clone().or_else(|| default_path(|name| std::env::var_os(name)))?;
+    pub fn of(daemon: &str, named: Option<&Path>) -> Option<Self> {
+        let path = named.map(Path::to_owned).or_else(|| default_path(daemon, |name| std::env::var_os(name)))?;
         Some(Self { path })
     }
 
@@ -82,14 +80,25 @@ impl StateFolder {
         fs::rename(next, self.path.join(name))?;
         File::open(&self.path)?.sync_all()
     }
+
+    /// Removes a file durably, if there is one.
+    ///
+    /// # Errors
+    /// When the file may still be there.
+    pub fn remove(&self, name: &str) -> io::Result<()> {
+        match fs::remove_file(self.path.join(name)) {
+            Err(_) if !self.path.join(name).exists() => Ok(()),
+            removed => removed.and_then(|()| File::open(&self.path)?.sync_all()),
+        }
+    }
 }
 
-fn default_path(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
+fn default_path(daemon: &str, variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     let absolute = |name| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
     // A unit may have several folders.
     let of_unit = absolute("STATE_DIRECTORY").and_then(|paths| std::env::split_paths(&paths).next());
     let of_user = || absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
-    of_unit.or_else(|| Some(of_user()?.join("quorate/proxy")))
+    of_unit.or_else(|| Some(of_user()?.join("quorate").join(daemon)))
 }
 
 #[cfg(test)]
@@ -100,7 +109,7 @@ mod tests {
     fn the_folder_of_the_unit_comes_before_those_of_the_user() {
         let all = [("STATE_DIRECTORY", "/var/lib/a:/var/lib/b"), ("XDG_STATE_HOME", "/state"), ("HOME", "/home/ann")];
         let with = |set: &[(&str, &str)]| {
-            default_path(|name| set.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).into()))
+            default_path("proxy", |name| set.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).into()))
         };
         assert_eq!(with(&all), Some("/var/lib/a".into()));
         assert_eq!(with(&all[1..]), Some("/state/quorate/proxy".into()));

@@ -1,0 +1,288 @@
+//! What each role needs in the kernel. Applying it changes only what is missing, so it can be done again and again.
+//!
+//! | role    | setting | why |
+//! |---------|---------|-----|
+//! | ingress | forwarding, and a route for each service to the TUN device | the kernel hands over clients' packets, and answers those that are too big |
+//! | ingress | for a further card that did not forward before: a rule that drops all else | the machine does not become a router between its networks |
+//! | host    | the services' addresses on the TUN device, and a rule for packets from them | replies pass the agent, and TCP's segments fit |
+//! | host    | `arp_ignore`, `arp_announce` | no neighbour takes the host for the service |
+//! | host    | behind DNAT: a table of nftables that marks replies | their source is the container's when they are routed |
+//! | all     | forwarding on `lo` | the programs may look up routes |
+//! | all     | `rp_filter` is not strict | a packet may come on another device than its answer takes |
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use anyhow::Context;
+use quorate_protocols::gossip::Roles;
+use serde_json::Value;
+
+use super::{Devices, NUMBER, TUN, batch, family, ip, query, run};
+use crate::answers::knocker;
+
+/// The mark of replies from a container, and the preference of the rules that keep an ingress from routing.
+const NEXT: u32 = NUMBER + 1;
+const NFT_TABLE: &str = "inet quorate";
+
+/// What a machine wants.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Setup {
+    pub address: Ipv4Addr,
+    pub roles: Roles,
+    /// As `--devices` has them.
+    pub named: Vec<String>,
+    /// The largest packet that fits into GUE.
+    pub mtu: u32,
+    pub has_programs: bool,
+    pub probes: bool,
+    /// The addresses of the cluster's nodes, which no service may take from an ingress.
+    pub nodes: Vec<IpAddr>,
+    /// The addresses of a host's own services, or else of all. One that is gone stays, since its flows may go on, and its packets would
+    /// otherwise circle between the router and an ingress.
+    pub addresses: BTreeSet<IpAddr>,
+    /// Whether a server of this host is behind DNAT.
+    pub is_translated: bool,
+}
+
+/// What came of applying it.
+#[derive(Default)]
+pub(crate) struct Applied {
+    /// What was missing.
+    pub added: Vec<String>,
+    pub faults: Vec<String>,
+    /// The addresses that were set up or tried.
+    pub addresses: BTreeSet<IpAddr>,
+    /// Those that an ingress does not take.
+    pub refused: BTreeSet<IpAddr>,
+}
+
+impl Setup {
+    /// A step that fails harms no other.
+    pub fn apply(&self, devices: &Devices) -> Applied {
+        let (mut applied, mut outcomes) =
+            (Applied { addresses: self.addresses.clone(), ..Applied::default() }, Vec::new());
+        for family_name in ["-4", "-6"] {
+            let addresses = Vec::from_iter(self.addresses.iter().copied().filter(|ip| family(*ip) == family_name));
+            let missing = match addresses.is_empty() {
+                true => continue,
+                false if self.roles.has(Roles::INGRESS) => self.missing_at_ingress(&addresses, devices, &mut applied),
+                false if self.roles.has(Roles::HOST_AGENT) => missing_at_host(&addresses),
+                false => continue,
+            };
+            outcomes
+                .push(missing.and_then(|missing| batch(family_name, &missing).map(|()| applied.added.extend(missing))));
+        }
+        // Without its rule, a further card must not forward.
+        if outcomes.iter().all(Result::is_ok) {
+            outcomes.push(self.set_switches(devices));
+        }
+        if self.is_translated {
+            outcomes.push(self.mark_replies().context("cannot lead the replies of containers through the agent"));
+        }
+        applied.faults.extend(outcomes.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
+        applied
+    }
+
+    fn missing_at_ingress(
+        &self,
+        addresses: &[IpAddr],
+        devices: &Devices,
+        applied: &mut Applied,
+    ) -> anyhow::Result<Vec<String>> {
+        let family = family(addresses[0]);
+        let (routes, rules) = (own_routes(family), query(&format!("{family} rule list"))?);
+        let mut missing = Vec::new();
+        if !has_rule(&rules, NUMBER, "src", "all") {
+            missing.push(format!("rule add preference {NUMBER} lookup {NUMBER}"));
+        }
+        let new = Vec::from_iter(addresses.iter().filter(|ip| !routes.contains(&ip.to_string())));
+        let main = if new.is_empty() { String::new() } else { ip(&format!("{family} route show"))? };
+        let words = || main.split_whitespace();
+        let routers: BTreeSet<_> =
+            words().zip(words().skip(1)).filter(|(word, _)| *word == "via").map(|it| it.1).collect();
+        // An earlier release had its routes in the main table, where a routing daemon would go on announcing them.
+        let earlier: BTreeSet<_> =
+            main.lines().filter_map(|line| Some(line.split_once(&format!(" dev {TUN} "))?.0)).collect();
+        for &service in new {
+            let owner = if self.nodes.contains(&service) {
+                Some("node")
+            } else {
+                routers.contains(&*service.to_string()).then_some("router")
+            };
+            if let Some(owner) = owner {
+                applied.faults.push(format!(
+                    "cannot serve {service}: it is the address of a {owner}. Correct --serve at the hosts"
+                ));
+                applied.refused.insert(service);
+                continue;
+            }
+            missing.push(format!("route replace {service} dev {TUN} table {NUMBER}"));
+            if earlier.contains(&*service.to_string()) {
+                missing.push(format!("route delete {service} dev {TUN}"));
+            }
+        }
+        for card in devices.cards.iter().filter(|card| family == "-4" && **card != devices.home) {
+            if is_set(&format!("ipv4/conf/{}/forwarding", card.name), "0") && !has_rule(&rules, NEXT, "iif", &card.name)
+            {
+                missing.push(format!("rule add preference {NEXT} iif {} blackhole", card.name));
+            }
+        }
+        Ok(missing)
+    }
+
+    fn set_switches(&self, devices: &Devices) -> anyhow::Result<()> {
+        let (is_ingress, is_host) = (self.roles.has(Roles::INGRESS), self.roles.has(Roles::HOST_AGENT));
+        let names = || devices.cards.iter().map(|card| card.name.as_str());
+        if self.has_programs {
+            set("ipv4/conf/lo/forwarding", "1")?;
+        }
+        if is_ingress && self.addresses.iter().any(IpAddr::is_ipv4) {
+            names().try_for_each(|name| set(&format!("ipv4/conf/{name}/forwarding"), "1"))?;
+        }
+        let forwards = is_ingress || (self.roles.has(Roles::EGRESS) && self.has_programs);
+        if forwards && self.addresses.iter().any(IpAddr::is_ipv6) && !is_set("ipv6/conf/all/forwarding", "1") {
+            // A machine that forwards ignores the advertisements of its router, unless this is 2.
+            let advertisements = names().map(|name| format!("ipv6/conf/{name}/accept_ra"));
+            advertisements.filter(|setting| is_set(setting, "1")).try_for_each(|setting| set(&setting, "2"))?;
+            set("ipv6/conf/all/forwarding", "1")?;
+        }
+        let has_detours = (is_host && self.has_programs) || (is_ingress && (self.probes || devices.cards.len() > 1));
+        for name in names().filter(|_| has_detours).chain(is_host.then_some(TUN)) {
+            if effective(name, "rp_filter") == 1 {
+                let loosened = set(&format!("ipv4/conf/{name}/rp_filter"), "2");
+                if is_host && self.has_programs {
+                    loosened?; // otherwise most packets pass without it
+                }
+            }
+        }
+        for name in names().filter(|_| is_host) {
+            // With 3, the kernel answers for all its addresses but those of the scope `host`.
+            for (setting, value) in [("arp_ignore", "3"), ("arp_announce", "2")] {
+                if effective(name, setting) == 0 {
+                    let _ = set(&format!("ipv4/conf/{name}/{setting}"), value); // a container may not
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn mark_replies(&self) -> anyhow::Result<()> {
+        let rule = |service: &IpAddr| {
+            let (family, headers) = if service.is_ipv4() { ("ip", 40) } else { ("ip6", 60) };
+            let of = format!("ct direction reply ct status dnat ct original {family} daddr {service}");
+            format!(
+                "{of} meta mark set {NEXT} tcp flags & syn == syn tcp option maxseg size set {}\n",
+                self.mtu - headers
+            )
+        };
+        let present = run("nft", &format!("list table {NFT_TABLE}"), "", "nftables").unwrap_or_default();
+        if self.addresses.iter().all(|service| present.contains(&format!(" daddr {service} "))) {
+            return Ok(());
+        }
+        // The agent's own copy of a reply would seem to be a new connection, and get another port.
+        let rules = String::from_iter(self.addresses.iter().map(rule));
+        let script = format!(
+            "table {NFT_TABLE}\ndelete table {NFT_TABLE}\ntable {NFT_TABLE} {{
+             chain forwarded {{ type filter hook prerouting priority -140\n{rules} }}
+             chain redirected {{ type route hook output priority -140\n{rules} }}
+             chain sent {{ type filter hook output priority -300\nmeta mark {NUMBER} notrack\n }}\n}}\n"
+        );
+        run("nft", "--file -", &script, "nftables").map(drop)
+    }
+}
+
+fn missing_at_host(addresses: &[IpAddr]) -> anyhow::Result<Vec<String>> {
+    let family = family(addresses[0]);
+    let rules = query(&format!("{family} rule list"))?;
+    let links = query(&format!("{family} address show dev {TUN}"))?;
+    let present = || links.iter().filter_map(|link| link["addr_info"].as_array()).flatten();
+    let mut missing = Vec::new();
+    let route = format!("route replace default dev {TUN} table {NUMBER}");
+    if !own_routes(family).contains("default") {
+        missing.push(route.clone());
+    }
+    let knocker = knocker(addresses[0]).to_string();
+    for (preference, key, value, rule) in [
+        (NUMBER - 1, "fwmark", format!("{NUMBER:#x}"), format!("fwmark {NUMBER} lookup main")),
+        (NUMBER, "fwmark", format!("{NEXT:#x}"), format!("fwmark {NEXT} lookup {NUMBER}")),
+        (NUMBER, "dst", knocker.clone(), format!("to {knocker} lookup {NUMBER}")),
+    ] {
+        if !has_rule(&rules, preference, key, &value) {
+            missing.push(format!("rule add preference {preference} {rule}"));
+        }
+    }
+    for service in addresses {
+        // Neither address is ever chosen as the source of the host's own connections.
+        let flags = if service.is_ipv6() { "nodad preferred_lft 0" } else { "scope host" };
+        let add = format!("address replace {service} dev {TUN} {flags}");
+        match present().find(|address| address["local"] == service.to_string()) {
+            None => missing.push(add),
+            // An earlier release has added it with another scope. A device loses its routes with its last address.
+            Some(address) if service.is_ipv4() && address["scope"] != "host" => {
+                missing.extend([format!("address delete {service}/32 dev {TUN}"), add, route.clone()]);
+            }
+            Some(_) => {}
+        }
+        if !has_rule(&rules, NUMBER, "src", &service.to_string()) {
+            missing.push(format!("rule add preference {NUMBER} from {service} lookup {NUMBER}"));
+        }
+    }
+    Ok(missing)
+}
+
+fn has_rule(rules: &[Value], preference: u32, key: &str, value: &str) -> bool {
+    rules.iter().any(|rule| rule["priority"] == preference && rule[key] == value)
+}
+
+/// The destinations in the table of JLB. The kernel does not know a table without routes.
+fn own_routes(family: &str) -> BTreeSet<String> {
+    let routes = query(&format!("{family} route show table {NUMBER}")).unwrap_or_default();
+    routes.iter().filter_map(|route| Some(route["dst"].as_str()?.to_owned())).collect()
+}
+
+/// Removes the TUN device with its addresses and routes, the rules, and the table of nftables.
+pub(crate) fn remove() -> anyhow::Result<()> {
+    for rule in query(&format!("-4 rule list preference {NEXT}"))? {
+        if let Some(card) = rule["iif"].as_str().filter(|_| rule["action"] == "blackhole") {
+            let _ = set(&format!("ipv4/conf/{card}/forwarding"), "0"); // the card may be gone
+            ip(&format!("-4 rule delete preference {NEXT} iif {card} blackhole"))?;
+        }
+    }
+    for family in ["-4", "-6"] {
+        for rule in
+            [format!("preference {} fwmark {NUMBER}", NUMBER - 1), format!("preference {NUMBER} lookup {NUMBER}")]
+        {
+            while ip(&format!("{family} rule delete {rule}")).is_ok() {}
+        }
+    }
+    let _ = run("nft", &format!("delete table {NFT_TABLE}"), "", "nftables"); // most machines have none
+    if query(&format!("link show dev {TUN}")).is_ok() {
+        ip(&format!("link delete dev {TUN}"))?;
+    }
+    Ok(())
+}
+
+fn get(setting: &str) -> String {
+    std::fs::read_to_string(format!("/proc/sys/net/{setting}")).unwrap_or_default().trim().to_owned()
+}
+
+fn is_set(setting: &str, value: &str) -> bool {
+    get(setting) == value
+}
+
+/// The kernel takes the greater of a device's own value and that of all.
+fn effective(device: &str, setting: &str) -> u32 {
+    let of = |name| get(&format!("ipv4/conf/{name}/{setting}")).parse().unwrap_or(0);
+    of(device).max(of("all"))
+}
+
+fn set(setting: &str, value: &str) -> anyhow::Result<()> {
+    if is_set(setting, value) {
+        return Ok(());
+    }
+    let path = format!("/proc/sys/net/{setting}");
+    let advice = || format!("cannot write {value} to {path}: run as root, or set it before");
+    std::fs::write(&path, value).with_context(advice)?;
+    tracing::info!("has set {path} to {value}");
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! How a machine stops.
+//!
+//! | signal | host | ingress |
+//! |--------|------|---------|
+//! | SIGTERM, SIGINT | wants no new flows, and waits for its flows to end | withdraws its routes, and forwards for another second |
+//! | SIGQUIT | stops at once, for an upgrade | the same as for SIGTERM |
+//! | a second one | stops at once | stops at once |
+//!
+//! Trackers and egresses leave the fleet, and so does a host without flows. The flows of others go on in the kernel, for the next process.
+
+use std::time::Duration;
+
+use quorate_datapath::Handle;
+use quorate_protocols::gossip::Roles;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::{sleep, timeout};
+
+/// How long routers get to move the flows of an ingress.
+const WITHDRAWAL: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(100);
+/// Every so many polls, a host says what it waits for.
+const TOLD_EVERY: u32 = 100;
+
+/// Waits for a signal, and then until the machine may end. Returns the roles that it gives up.
+pub(crate) async fn wind_down(datapath: &Handle, patience: Duration) -> anyhow::Result<Roles> {
+    let mut signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::quit())?];
+    let drains = next(&mut signals).await != SignalKind::quit();
+    let passing = Roles::TRACKER.and(Roles::EGRESS);
+    let Some(report) = datapath.report().await else { return Ok(passing) };
+    let wait = async {
+        if !report.announced.is_empty() {
+            datapath.wind_down().await;
+            sleep(WITHDRAWAL).await;
+        }
+        let is_drained = drains && report.load.is_some() && timeout(patience, drain(datapath)).await.is_ok();
+        if is_drained { passing.and(Roles::HOST_AGENT) } else { passing }
+    };
+    tokio::select! {
+        roles = wait => Ok(roles),
+        _ = next(&mut signals) => Ok(passing),
+    }
+}
+
+async fn next([terminate, interrupt, quit]: &mut [Signal; 3]) -> SignalKind {
+    tokio::select! {
+        _ = terminate.recv() => SignalKind::terminate(),
+        _ = interrupt.recv() => SignalKind::interrupt(),
+        _ = quit.recv() => SignalKind::quit(),
+    }
+}
+
+async fn drain(datapath: &Handle) {
+    datapath.wind_down().await;
+    for poll in 0.. {
+        sleep(POLL).await; // a flow that was reserved may still open
+        let Some(report) = datapath.report().await else { return };
+        let flows = report.flows.get("host-agent").copied().unwrap_or(0).max(report.load.unwrap_or(0).into());
+        match flows + report.claiming {
+            0 => return,
+            left if poll % TOLD_EVERY == 0 => tracing::info!("draining {left} flows; another signal stops at once"),
+            _ => {}
+        }
+    }
+}
