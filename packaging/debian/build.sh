@@ -33,8 +33,10 @@ END
 
 install -D --strip "$binary" $root/usr/bin/quorate
 put $root/lib/systemd/system/quorate.service <"$here/quorate.service"
-install -D -m 600 "$here/default" $root/etc/default/quorate # it may get secrets
-install -D -m 644 -t $share/quorate "$here/../quorate.toml" "$here"/../monitoring/{,proxy-}{rules.yml,dashboard.json}
+put $root/lib/systemd/system/quorate-jlb@.service <"$here/quorate-jlb@.service"
+install -D -m 600 "$here/default" $root/etc/default/quorate # both may get secrets
+install -D -m 600 "$here/default-jlb" $root/etc/default/quorate-jlb
+install -D -m 644 -t $share/quorate "$here/../quorate.toml" "$here"/../monitoring/{,proxy-,jlb-}{rules.yml,dashboard.json} "$here"/../routing/*.conf
 put $share/doc/quorate/copyright <"$here/copyright"
 put $share/doc/quorate/console-licenses.txt <"$here/../../crates/api/console/dist/licenses.txt"
 gzip -9n <debian/changelog | put $share/doc/quorate/changelog.gz
@@ -45,7 +47,7 @@ gzip -9n <debian/changelog | put $share/doc/quorate/changelog.gz
 gzip -9n $share/man/man1/*
 
 install -D -t $root/DEBIAN "$here"/{postinst,prerm,postrm}
-echo /etc/default/quorate >$root/DEBIAN/conffiles
+printf '%s\n' /etc/default/quorate{,-jlb} >$root/DEBIAN/conffiles
 (cd $root && find lib usr -type f | LC_ALL=C sort | xargs md5sum >DEBIAN/md5sums)
 dpkg-shlibdeps $root/usr/bin/quorate
 dpkg-gencontrol

@@ -3,7 +3,7 @@ groups:
   - name: quorate
     rules:
       - alert: QuorateNodeDown
-        expr: up{job=~"quorate.*", job!~"quorate-proxy.*"} == 0
+        expr: up{job=~"quorate.*", job!~"quorate-(proxy|jlb).*"} == 0
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -129,7 +129,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has made no backup for two intervals. Its log says why."
       - alert: QuorateNoBackups
-        expr: count by (job) (up{job=~"quorate.*", job!~"quorate-proxy.*"}) unless count by (job) (quorate_backup_interval_seconds)
+        expr: count by (job) (up{job=~"quorate.*", job!~"quorate-(proxy|jlb).*"}) unless count by (job) (quorate_backup_interval_seconds)
         for: 1h
         labels: { severity: warning }
         annotations:
