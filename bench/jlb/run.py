@@ -6,30 +6,37 @@
 | program | nanoseconds of the ingress's program for a packet of a known flow |
 | hop | a packet's way into a machine and out again: by XDP, by the kernel's forwarding, and by the user-space path |
 | flows | new connections a second, and the processor time of the fleet for each |
-| latency | 32 hosts with two workers each, one of them slow, behind JLB |
+| latency | eight hosts with four workers each, one of them slow, behind JLB and behind HAProxy |
+| health | how soon a host with default flags gets no flows after its server has died, stalled or run out of CPU, and how soon again |
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
+import os
 import pathlib
 import random
 import resource
 import socket
+import statistics
 import sys
 import time
 from collections.abc import Iterator
 
 sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[2] / folder) for folder in ("bench", "tests")]
 from common import ROOT, percentile, process_cpu_seconds, say, table
+from jlb.echo import EchoFleet, accept, listen, serve_tcp
 from jlb.load import Traffic, frames, send_frames, serve
-from jlb.network import CLIENT, SERVICE, Lab, Machine, open_lab, until
+from jlb.network import CLIENT, SERVICE, Lab, Machine, in_background, open_lab, until
+from rig import Process
+from rig.programs import from_debian
 
 FLOW_COUNTS = (1, 10_000, 500_000)
-HOSTS, WORKERS, SLOWNESS, UTILIZATION = 32, 2, 5, 0.8
-#: The mean work of a light and of a heavy request, and the share of heavy ones. With shorter ones, two cores are the bottleneck.
-LIGHT_S, HEAVY_S, HEAVY_SHARE = 0.08, 1.6, 0.05
+HOSTS, WORKERS, SLOWNESS, UTILIZATION = 8, 4, 10, 0.5
+#: The mean work of a request. With a shorter one, two cores are the bottleneck.
+WORK_S = 0.05
 
 
 def cpu_seconds(machines: list[Machine]) -> float:
@@ -100,57 +107,122 @@ def flows(lab: Lab) -> Iterator[str]:
     yield table(["connections a second", "answered", "p50, ms", "p99, ms", "us of the ingress for one", "of both trackers", "of the host agent"], rows)
 
 
-async def requests(lab: Lab, listeners: list[socket.socket], seconds: float) -> list[float]:
-    """Sends the same requests each time, at random moments and each on a new connection. Returns their latencies."""
+async def requests(lab: Lab, listeners: list[socket.socket], address: str, seconds: float) -> list[tuple[float, bool]]:
+    """Sends the same requests each time, at random moments and each on a new connection. Returns their latencies, and which met the slow host."""
 
     async def work(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, workers: asyncio.Semaphore, factor: int) -> None:
-        needed = float(await reader.readline())
-        async with workers:
-            await asyncio.sleep(needed * factor)
-        writer.write(b"!")
-        writer.close()
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+            if needed := await reader.readline():  # checks and probes send nothing
+                async with workers:
+                    await asyncio.sleep(float(needed) * factor)
+                writer.write(bytes([factor]))
 
-    async def ask(needed: float, due: float) -> float:
-        reader, writer = await asyncio.open_connection(SERVICE, 81)
+    async def ask(needed: float, due: float) -> tuple[float, bool]:
+        reader, writer = await asyncio.open_connection(address, 81)
         writer.write(b"%f\n" % needed)
-        assert await reader.read(1) == b"!"
+        [factor] = await reader.read(1)
         writer.close()
-        return time.monotonic() - due
+        return time.monotonic() - due, factor > 1
 
     servers = []
     for at, listener in enumerate(listeners):
         state = (asyncio.Semaphore(WORKERS), SLOWNESS if at == 0 else 1)
         servers.append(await asyncio.start_server(lambda reader, writer, state=state: work(reader, writer, *state), sock=listener.dup()))
+    await asyncio.sleep(1)
     chance, tasks, due = random.Random(1), [], time.monotonic()
-    rate = UTILIZATION * HOSTS * WORKERS / (LIGHT_S * (1 - HEAVY_SHARE) + HEAVY_S * HEAVY_SHARE)
+    rate = UTILIZATION * HOSTS * WORKERS / WORK_S
     with lab.client.inside():
         for _ in range(int(rate * seconds)):
             due += chance.expovariate(rate)
             await asyncio.sleep(due - time.monotonic())
-            needed = chance.expovariate(1 / (HEAVY_S if chance.random() < HEAVY_SHARE else LIGHT_S))
-            tasks.append(asyncio.create_task(ask(needed, due)))
-        latencies = await asyncio.gather(*tasks)
+            tasks.append(asyncio.create_task(ask(chance.expovariate(1 / WORK_S), due)))
+        outcomes = await asyncio.gather(*tasks)
     for server in servers:
         server.close()
-    return sorted(latencies)
+    return sorted(outcomes)
+
+
+def haproxy(lab: Lab, machine: Machine, hosts: list[Machine], limit: int | None) -> Process:
+    servers = "".join(f"  server h{host.number} {host.address}:81 check {f'maxconn {limit}' if limit else ''}\n" for host in hosts)
+    timeouts = "".join(f"  timeout {name} 60s\n" for name in ("connect", "client", "server", "queue"))
+    (lab.home / "haproxy.cfg").write_text(f"listen all\n  mode tcp\n  bind :81\n  balance leastconn\n{timeouts}{servers}")
+    return lab.run("haproxy", [*machine.enter, from_debian("haproxy", "haproxy"), "-db", "-f", f"{lab.home}/haproxy.cfg"])
 
 
 def latency(lab: Lab) -> Iterator[str]:
-    hosts = [lab.add("host-agent", f"--path generic-xdp --flows-max 10000 --serve {SERVICE}:81 --limit {WORKERS}") for _ in range(HOSTS)]
+    hosts = [lab.add("host-agent", f"--path generic-xdp --serve {SERVICE}:81 --cpu-max 90") for _ in range(HOSTS)]
     lab.route(*(lab.add("ingress", "--path generic-xdp") for _ in range(2)))
-    for _ in range(3):
-        lab.add("tracker", "--hops-max 6")
-    listeners = [host.socket() for host in hosts]
-    for listener in listeners:
-        listener.bind(("", 81))
+    for _ in range(2):
+        lab.add("tracker")
+    listeners, balancer, rows = [listen(host, 81) for host in hosts], lab.plug(), []
     lab.settle()
-    latencies = asyncio.run(requests(lab, listeners, 30))
-    figures = [f"{percentile(latencies, share) * 1e3:,.0f}" for share in (0.5, 0.99, 0.999)]
-    yield table([f"{len(latencies):,} requests, ms", "p50", "p99", "p99.9"], [["JLB", *figures]])
+    until("the slow start is over", lambda: all(lab.reports()[host.address]["weight"] == 100 for host in hosts))
+
+    def measure(name: str, address: str) -> None:
+        outcomes = asyncio.run(requests(lab, listeners, address, 20))
+        figures = [f"{percentile([seconds for seconds, _ in outcomes], share) * 1e3:,.0f}" for share in (0.5, 0.99, 0.999)]
+        rows.append([name, *figures, f"{statistics.mean(is_slow for _, is_slow in outcomes):.1%}"])
+
+    for limit in (None, WORKERS):
+        for host in hosts if limit else ():
+            lab.quorate(f"jlb set {host.address} --limit {limit}")
+        measure(f"JLB, `--limit {limit}`" if limit else "JLB", SERVICE)
+        with haproxy(lab, balancer, hosts, limit):
+            measure(f"HAProxy, `maxconn {limit}`" if limit else "HAProxy", balancer.address)
+    yield table(["ms", "p50", "p99", "p99.9", "requests at the slow host"], rows)
+
+
+def health(lab: Lab) -> Iterator[str]:
+    """A client connects every 10 ms. A connection that fails or waits for 0.3 s is the faulty host's."""
+    fleet = EchoFleet(lab, hosts=3, path="generic-xdp", host_flags="--cpu-max 90")
+    host, seen, core = fleet.hosts[0], [], max(os.sched_getaffinity(0))
+
+    def ask() -> None:
+        began, number = time.monotonic(), None
+        with lab.client.socket() as own, contextlib.suppress(OSError, IndexError):
+            own.settimeout(0.3)
+            own.connect((SERVICE, 80))
+            number = own.recv(1)[0]
+        seen.append((began, number))
+
+    def watch(numbers: tuple[int | None, ...]) -> list[float]:
+        began = time.monotonic()
+        while time.monotonic() < began + 2.5:
+            in_background(ask)
+            time.sleep(0.01)
+        time.sleep(0.4)
+        return sorted(at - began for at, number in seen if at > began and number in numbers)
+
+    @contextlib.contextmanager
+    def dead() -> Iterator[None]:
+        fleet.listeners[host].shutdown(socket.SHUT_RDWR)
+        yield
+        fleet.listeners[host] = serve_tcp(host)
+
+    @contextlib.contextmanager
+    def stalled() -> Iterator[None]:
+        fleet.listeners[host].shutdown(socket.SHUT_RDWR)
+        fleet.listeners[host] = listen(host)
+        yield
+        accept(fleet.listeners[host], host.number)
+
+    @contextlib.contextmanager
+    def busy() -> Iterator[None]:
+        os.sched_setaffinity(host.pid, {core})
+        with lab.run("busy", ["taskset", "--cpu-list", str(core), "sh", "-c", "while :; do :; done"]):
+            yield
+
+    rows = []
+    for name, fault in (("has died", dead), ("accepts no more", stalled), ("has no CPU left", busy)):
+        fleet.spreads_over(*fleet.hosts)
+        with fault():
+            last = max(watch((host.number, None)), default=0)
+        rows.append([name, f"{last:.2f}", f"{watch((host.number,))[0]:.2f}"])
+    yield table(["one of three servers", "its last new flow, s later", "its first after the recovery, s"], rows)
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in (program, hop, flows, latency)}
+    parts = {part.__name__: part for part in (program, hop, flows, latency, health)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", default=str(ROOT / "target/release/quorate"))
     parser.add_argument("--parts", nargs="+", choices=parts, default=list(parts))

@@ -23,6 +23,11 @@ def test_a_fleet_is_shown_and_changed_by_those_who_may(lab, visit):
     connection, host = fleet.connect()
     expect(tab.row(host.address)).to_contain_text("1 of 5,000")
     expect(tab.row(f"{SERVICE}:80/tcp").get_by_role("cell").first).to_have_text("2")
+    expect(tab.row(f"{SERVICE}:80/tcp")).to_contain_text(" ms")  # the probe
+    lab.quorate(f"jlb set {host.address} --serve {SERVICE}:80,{SERVICE}:82")
+    expect(tab.row(host.address)).to_contain_text("not listening")
+    expect(tab.row(f"{SERVICE}:82/tcp")).to_contain_text("it was refused")
+    lab.quorate(f"jlb set {host.address} --reset")
     with lab.client.socket() as stray:
         stray.setblocking(False)
         stray.connect_ex((SERVICE, 81))

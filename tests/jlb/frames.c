@@ -111,6 +111,7 @@ static void time_program(struct bpf_object *own, char **words) {
     frame[47] = 16; // an ACK
     put(own, "plans", &zero, &plan);
     put(jlb, "settings", &zero, settings);
+    for (__u32 slot = 0; slot < 100; slot++) put(jlb, "hosts", &slot, (__u16[10]){[3] = 1}); // on the device of the test's frames, `lo`
     for (__u32 n = 0; n < plan.flow_count; n++) {
         __u32 flow[4] = {htonl(plan.first_client + (n >> 15)), inet_addr("203.0.113.1"), htonl((1024 + (n & 32767)) << 16 | 80), IPPROTO_TCP};
         __u64 mixed = ((__u64)(flow[0] ^ flow[1]) << 32 | flow[2]) * 0x9e3779b97f4a7c15;

@@ -55,7 +55,7 @@ def in_background(work: Callable[..., object], *arguments: object) -> None:
 def are_all_up(status: Any) -> bool:
     """Whether each machine in the JSON of `jlb status` answers, knows the fleet, and has its flows."""
     reports = [machine["report"] for machine in status["machines"]]
-    return all(report and report["revision"] == status["revision"] and not report["recalling"] and not report.get("claiming") for report in reports)
+    return all(report and report["revision"] == status["revision"] and not report["recalling"] and not report.get("claiming") and not report.get("setting_up") for report in reports)
 
 
 def compile_bpf(source: pathlib.Path, out: pathlib.Path) -> None:
@@ -107,7 +107,9 @@ class Lab:
         shell(f"""
             ip address add {CLUSTER} dev lo; ip route add blackhole default; ip -6 route add blackhole default
             cd /proc/sys/net
-            for it in ipv4/ip_forward ipv6/conf/all/forwarding ipv4/fib_multipath_hash_policy ipv6/fib_multipath_hash_policy; do echo 1 > $it; done
+            for it in ipv4/ip_forward ipv6/conf/all/forwarding; do echo 1 > $it; done
+            # By addresses, protocol and ports, as a real router does. Policy 1 would take the hash of the client's socket, which changes with each retransmission.
+            for it in ipv4 ipv6; do echo 55 > $it/fib_multipath_hash_fields; echo 3 > $it/fib_multipath_hash_policy; done
             for it in ipv4/conf/all/rp_filter ipv4/conf/default/rp_filter ipv6/conf/default/accept_dad ipv4/icmp_ratemask; do echo 0 > $it; done
             echo 16384 > ipv4/tcp_child_ehash_entries || true # since Linux 6.1, an agent need not look through the sockets of all machines
             mkdir {self.home}/pins; mount -t bpf bpf {self.home}/pins
@@ -153,9 +155,12 @@ class Lab:
             shell(f"ip link set {machine.cable} xdpdrv object {self.home}/frames.bpf.o program pass")
         return machine
 
-    def start(self, machine: Machine) -> Machine:
+    def start(self, machine: Machine, binary: str | None = None) -> Machine:
+        """All hosts of a lab share their cores with each other and with other tests, so a host judges them only if its flags say so."""
         line = f"{machine.role} {machine.flags} --endpoints {CLUSTER}:2379 --pins {self.home}/pins"
-        return machine.spawn(*machine.enter, self.binary, *line.split())
+        if machine.role == "host-agent" and "--cpu-max" not in line and not binary:
+            line += " --cpu-max 0"
+        return machine.spawn(*machine.enter, binary or self.binary, *line.split(), environment={"STATE_DIRECTORY": f"{self.home}/state"})
 
     def add(self, role: str, flags: str = "") -> Machine:
         return self.start(self.prepare(role, flags))

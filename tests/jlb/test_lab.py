@@ -1,6 +1,7 @@
-"""A fleet of JLB under real TCP, while its machines die: 2 ingresses, 3 trackers, 3 hosts and an egress behind a router with ECMP.
+"""A fleet of JLB under real TCP, while its machines die: 2 ingresses, 3 trackers, 3 hosts and an egress behind a router with ECMP, which
+learns its routes from BIRD.
 
-Within two seconds an ingress loses power, a tracker is killed, a host is added, a host is drained, and the ingress returns without its
+Within two seconds an ingress is killed and loses its programs, a tracker is killed, a host is added, a host is drained, and the ingress returns without its
 flows and gets a route again. Then a flood of forged SYNs, ten times the size of the flow table, hits one ingress, while 100 real connections open in each second.
 
 In the small run the load is light, and nothing that depends on speed is judged. `cargo xtask lab jlb` starts the full one, and prints its figures.
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import json
 import random
+import signal
 import time
 from typing import Any, NamedTuple
 
@@ -18,7 +20,8 @@ import pytest
 
 from .conftest import lab_or_skip
 from .load import Traffic, leave_a_core_to_frames, send_frames, serve
-from .network import SERVICE, Lab, shell
+from .network import SERVICE, Lab
+from .routing import announce_by_bird, learn_routes, routes_to, seconds_until_rerouted
 
 #: After so long, traffic.c calls an unanswered request broken.
 BROKEN_AFTER_S = 5.5
@@ -47,14 +50,17 @@ class Trial:
         flags = f"--path {path} --flows-max {size.flows_max}"
         self.ingresses = [lab.add("ingress", f"{flags} {size.ingress_flags}") for _ in range(2)]
         self.trackers = [lab.add("tracker") for _ in range(3)]
-        self.hosts = [lab.prepare("host-agent", f"{flags} --serve {SERVICE}:80") for _ in range(4)]
+        self.hosts = [lab.prepare("host-agent", f"{flags} --serve {SERVICE}:80 --slow-start 0s") for _ in range(4)]
         lab.add("egress", flags)
         for host in self.hosts:
             serve(lab, host)
         for host in self.hosts[:3]:
             lab.start(host)
-        lab.route(*self.ingresses)
+        learn_routes(lab, self.ingresses, has_bfd=False)  # the flood would starve it
+        for ingress in self.ingresses:
+            announce_by_bird(lab, ingress)
         lab.settle()
+        routes_to(*self.ingresses)
         self.traffic = Traffic(lab, size.connections, 2, size.new_per_second)
         self.phases: dict[str, Any] = {}
 
@@ -73,7 +79,7 @@ class Trial:
         dying, self.staying = chance.sample(self.ingresses, 2)
         self.drained = chance.choice(self.hosts[:3])
         self.began = time.monotonic()
-        shell(f"ip link set {dying.cable} down")  # the router notices at once, and spreads all flows anew
+        self.withdrawn_after_s = seconds_until_rerouted(lambda: dying.signal(signal.SIGKILL))
         dying.kill()
         self.died = time.monotonic()
         lab.clean(dying)
@@ -81,14 +87,12 @@ class Trial:
         chance.choice(self.trackers).kill()
         at(0.8)
         lab.start(self.hosts[3])
-        lab.route(self.staying)
-        shell(f"ip link set {dying.cable} up; ip address replace 2001:db8:{dying.number}::1/64 dev {dying.cable}")
         lab.start(dying)
         at(1.2)
         lab.quorate(f"jlb drain {self.drained.address}")
         at(1.6)
         lab.settle()
-        lab.route(dying, self.staying)
+        routes_to(dying, self.staying)
         self.took_s = time.monotonic() - self.began
         self.measure("faults", BROKEN_AFTER_S)
         self.measure("after", 1)
@@ -116,7 +120,7 @@ class Trial:
                 figures = f"p50 {it['p50_ms']:.2f} ms, p99 {it['p99_ms']:.2f} ms, at most {it['max_ms']:.0f} ms, {it['over_300_ms']} over 300 ms"
                 if it["answers"] or it["broken"]:
                     print(f"{phase:8} {kind:8} {it['answers']:6} answers, {it['broken']} broken; {figures}")
-        print(f"the faults came within {self.took_s:.1f} s")
+        print(f"the faults came within {self.took_s:.1f} s, and the killed ingress's route went after {self.withdrawn_after_s:.3f} s")
         if "flood" in self.phases:
             print(f"{self.syns:,} SYNs, {self.syns_per_second:,.0f} a second, {self.dropped:,} dropped; p99 {self.p99_ratio:.1f} times as high")
 
@@ -180,6 +184,11 @@ def test_all_connections_survive_the_flood(flooded):
 @at_both_sizes
 def test_the_ingress_counts_the_syns_as_dropped(flooded):
     assert flooded.dropped > (0.99 * flooded.syns if flooded.size == FULL else 0)
+
+
+@at_full_size
+def test_the_route_of_the_killed_ingress_went_within_200_ms(trial):
+    assert trial.withdrawn_after_s <= 0.2
 
 
 @at_full_size

@@ -5,7 +5,6 @@ The tests follow each other in that fleet, and change it. So one of the last can
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import json
 import os
@@ -19,62 +18,35 @@ from typing import Any
 import pytest
 from rig import Cluster, Process
 
+from .echo import PATIENCE_S, connect, datagrams, echoes, host_of, serve_tcp, serve_udp
 from .load import send_frames
-from .network import CLIENT, CLIENT6, CLUSTER, FAMILIES, PATHS, SERVICE, SERVICE6, Lab, Machine, are_all_up, in_background, shell, until
+from .network import CLIENT, CLIENT6, CLUSTER, FAMILIES, PATHS, SERVICE, SERVICE6, Lab, Machine, are_all_up, shell, until
 
-PATIENCE_S = 30
 #: Of the service on port 81, which only the hosts with a limit have.
 LIMIT = 3
 
 
 def serve(host: Machine, port: int) -> None:
-    """Over TCP, the host's number and then an echo. Over UDP, both in each answer."""
-
-    def echo(connection: socket.socket) -> None:
-        with connection:
-            connection.sendall(bytes([host.number]))
-            while data := connection.recv(1 << 16):
-                connection.sendall(data)
-
-    def accept(listener: socket.socket) -> None:
-        while True:
-            in_background(echo, listener.accept()[0])
-
-    def answer(own: socket.socket) -> None:
-        while True:
-            data, client = own.recvfrom(1 << 16)
-            own.sendto(bytes([host.number]) + data[:100], client)
-
-    listener = host.socket(socket.AF_INET6)  # also for IPv4
-    listener.bind(("::", port))
-    listener.listen(256)
-    in_background(accept, listener)
-    for family, (service, _) in FAMILIES.items():
-        own = host.socket(family, socket.SOCK_DGRAM)
-        own.setsockopt(socket.IPPROTO_IP, 15, 1)  # IP_FREEBIND, since the agent has yet to add the address
-        own.bind((service, port))
-        in_background(answer, own)
+    serve_tcp(host, port)
+    serve_udp(host, port)
 
 
 class Fleet:
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        self.ingresses = [lab.add("ingress", f"--path {path}") for path in PATHS]
+        self.ingresses = [lab.add("ingress", f"--path {path} --probe-every 0s") for path in PATHS]
         self.trackers = [lab.add("tracker") for _ in range(3)]
-        services = f"--serve {SERVICE}:80,[{SERVICE6}]:80,{SERVICE}:80/udp,[{SERVICE6}]:80/udp --udp-idle 2s"
+        services = f"--serve {SERVICE}:80,[{SERVICE6}]:80,{SERVICE}:80/udp,[{SERVICE6}]:80/udp --udp-idle 2s --slow-start 0s"
         self.hosts = [lab.add("host-agent", f"--path {path} {services} --quic-server-id 0000000{at}") for at, path in enumerate(PATHS)]
         self.egresses = [lab.add("egress", f"--path {path}") for path in PATHS]
         for host in self.hosts:
             serve(host, 80)
         lab.route(*self.ingresses)
         lab.settle()
+        until("all hosts are fit", lambda: not any(report["unfit"] for report in lab.reports().values()))
 
     def connect(self, family: int = socket.AF_INET, port: int = 80) -> tuple[socket.socket, int]:
-        """A connection, and the number of its host."""
-        connection = self.lab.client.socket(family)
-        connection.settimeout(PATIENCE_S)
-        connection.connect((FAMILIES[family][0], port))
-        return connection, connection.recv(1)[0]
+        return connect(self.lab, family, port)
 
     def one_for_each_host(self, family: int = socket.AF_INET) -> list[socket.socket]:
         found: dict[int, socket.socket] = {}
@@ -88,33 +60,10 @@ class Fleet:
         return [found[host.number] for host in self.hosts]
 
     def datagrams(self, family: int = socket.AF_INET) -> socket.socket:
-        own = self.lab.client.socket(family, socket.SOCK_DGRAM)
-        own.connect((FAMILIES[family][0], 80))
-        own.settimeout(1)
-        return own
+        return datagrams(self.lab, family)
 
     def dropped(self, machine: Machine, why: str) -> int:
         return int(self.lab.reports()[machine.address]["dropped"].get(why, 0))
-
-
-def echoes(connection: socket.socket, size: int = 1) -> None:
-    data, answer = os.urandom(size), bytearray()
-    in_background(connection.sendall, data)
-    while len(answer) < size:
-        part = connection.recv(1 << 16)
-        assert part, "the connection was closed"
-        answer += part
-    assert answer == data
-
-
-def host_of(own: socket.socket, data: bytes = b"?") -> int:
-    def ask() -> bytes:
-        own.send(data)
-        with contextlib.suppress(socket.timeout):
-            return own.recv(200)
-        return b""
-
-    return until("an answer", ask)[0]
 
 
 @pytest.fixture(scope="module")
@@ -315,7 +264,7 @@ def test_a_deleted_fleet_is_written_again(lab, fleet):
 
 
 def test_a_host_at_its_limit_rejects_and_no_flow_is_refused(lab, fleet):
-    hosts = [lab.add("host-agent", f"--path {path} --serve {SERVICE}:81 --limit {LIMIT}") for path in PATHS]
+    hosts = [lab.add("host-agent", f"--path {path} --serve {SERVICE}:81 --limit {LIMIT} --slow-start 0s") for path in PATHS]
     for host in hosts:
         serve(host, 81)
     lab.settle()
@@ -356,7 +305,7 @@ def test_a_node_can_have_a_role_and_clean_removes_all(lab):
     machine = lab.plug()
     [node] = Cluster(lab.binary, lab.home / "own", 1, base_port=2379)
     node.prefix = machine.enter
-    role = f"host-agent --also tracker,egress --serve {SERVICE}:80 --path generic-xdp --pins {lab.home}/pins"
+    role = f"host-agent --also tracker,egress --serve {SERVICE}:80 --path generic-xdp --pins {lab.home}/pins --state {lab.home}/state"
     node.found("--jlb", role)
 
     def status() -> Any:
