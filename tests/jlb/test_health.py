@@ -133,6 +133,10 @@ def test_weights_limits_and_services_change_without_a_restart(lab, fleet):
     assert connect(lab, port=81)[1] == limited.number
     lab.quorate(f"jlb set {limited.address} --reset")
     until("the service is gone", lambda: [row["service"] for row in lab.quorate("jlb status")["services"]] == [SERVED])
+    lab.quorate(f"jlb set {heavy.address} --serve 203.0.113.9:80")
+    until("it has only the new address", lambda: heavy.shell("ip -4 -brief address show dev quorate0").split()[2:] == ["203.0.113.9/32"])
+    lab.quorate(f"jlb set {heavy.address} --reset")
+    fleet.spreads_over(*fleet.hosts)
     for line, why in ((f"{fleet.ingress.address} --weight 5", "no host"), (f"{heavy.address} --weight 0", "drain"), (f"{heavy.address} --serve {limited.address}:80", "address of a machine")):
         assert why in lab.attempt(f"jlb set {line}").stderr
 
@@ -157,6 +161,13 @@ def test_an_agent_that_is_told_to_stop_drains_and_leaves(lab, fleet):
         echoes(connection)
     assert host.exit_status() == 0
     assert host.address not in lab.reports() and lab.quorate("jlb status")["missing"] == []
+
+
+def test_failing_probes_do_not_keep_an_agent_from_stopping(lab, fleet):
+    host = lab.add("host-agent", f"--path user-space --serve {SERVICE}:83 --stop-timeout 1h")
+    lab.settle()
+    until("probes have come", lambda: fleet.report(host)["load"])
+    assert host.stop() == 0 and host.address not in lab.reports()
 
 
 def test_a_drain_ends_for_a_reused_port_at_once_and_for_all_at_its_deadline(lab, fleet):

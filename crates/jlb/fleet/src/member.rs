@@ -198,7 +198,7 @@ impl<'a> Member<'a> {
                         Join::WasMember => backoff.reset(),
                         Join::Heard => join_at = Some(Instant::now()),
                         Join::Failed(error) => {
-                            tracing::error!("cannot join the fleet, trying again: {error:#}");
+                            tracing::warn!("cannot join the fleet, trying again: {error:#}");
                             join_at = Some(Instant::now() + RETRY_PAUSE);
                         }
                     }

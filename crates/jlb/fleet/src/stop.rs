@@ -20,6 +20,8 @@ const WITHDRAWAL: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(100);
 /// Every so many polls, a host says what it waits for.
 const TOLD_EVERY: u32 = 100;
+/// After so many polls without a connection, the flows that are left are refused ones and probes.
+const IDLE_POLLS: u32 = 30;
 
 /// Waits for a signal, and then until the machine may end. Returns the roles that it gives up.
 pub(crate) async fn wind_down(datapath: &Handle, patience: Duration) -> anyhow::Result<Roles> {
@@ -32,8 +34,14 @@ pub(crate) async fn wind_down(datapath: &Handle, patience: Duration) -> anyhow::
             datapath.wind_down().await;
             sleep(WITHDRAWAL).await;
         }
-        let is_drained = drains && report.load.is_some() && timeout(patience, drain(datapath)).await.is_ok();
-        if is_drained { passing.and(Roles::HOST_AGENT) } else { passing }
+        if !drains || report.load.is_none() {
+            return passing;
+        }
+        if timeout(patience, drain(datapath)).await.is_err() {
+            tracing::warn!("--stop-timeout has passed, so the flows that are left wait for the next process");
+            return passing;
+        }
+        passing.and(Roles::HOST_AGENT)
     };
     tokio::select! {
         roles = wait => Ok(roles),
@@ -51,12 +59,15 @@ async fn next([terminate, interrupt, quit]: &mut [Signal; 3]) -> SignalKind {
 
 async fn drain(datapath: &Handle) {
     datapath.wind_down().await;
+    let mut idle_polls = 0;
     for poll in 0.. {
         sleep(POLL).await; // a flow that was reserved may still open
         let Some(report) = datapath.report().await else { return };
         let flows = report.flows.get("host-agent").copied().unwrap_or(0).max(report.load.unwrap_or(0).into());
+        idle_polls = if datapath.has_connections().await { 0 } else { idle_polls + 1 };
         match flows + report.claiming {
             0 => return,
+            _ if idle_polls == IDLE_POLLS => return,
             left if poll % TOLD_EVERY == 0 => tracing::info!("draining {left} flows; another signal stops at once"),
             _ => {}
         }

@@ -32,6 +32,7 @@ pub(crate) enum Command {
     Announced(Result<BTreeSet<IpAddr>, String>),
     Probed(ServiceAddress, Probe),
     Stop,
+    HasConnections(oneshot::Sender<bool>),
     Report(Question, oneshot::Sender<Report>),
 }
 
@@ -78,6 +79,9 @@ impl RunningRoles {
                 self.judge();
                 self.decide_routes();
             }
+            Command::HasConnections(reply) => {
+                _ = reply.send(self.host.as_ref().is_some_and(|it| !it.connected.is_empty()))
+            }
             Command::Report(question, reply) => {
                 if question.is_allowed(&self.stored, self.settings.address) {
                     let _ = reply.send(self.report(question.client)); // the asker may have left
@@ -97,5 +101,6 @@ impl RunningRoles {
             let talking = swept.talking.into_iter().filter(|it| host.unfit.get(it) != Some(&Reason::NotListening));
             host.connected = connected.into_iter().chain(talking).collect();
         }
+        self.release_addresses();
     }
 }

@@ -108,11 +108,13 @@ impl Host {
         let judged = if settings.host.affinity == Affinity::Client { self.services[0] } else { service };
         let is_meant = |number: usize| settings.host.checks[number].service.is_none_or(|own| own == judged);
         let passes = self.checked.iter().filter(|(number, _)| is_meant(**number)).map(|(_, passes)| *passes).min();
+        let is_named = settings.host.checks.iter().any(|check| check.service == Some(judged));
+        let is_vouched = passes == Some(true) && (is_named || self.services.len() == 1);
         let server = match self.sample.listening.get(&judged) {
             Some(verdict) => *verdict,
             // The operator's check knows better than a knock, which a firewall may refuse.
-            None => (!self.knocks.is_open(&judged) && (passes != Some(true) || self.knocks.had_listener(&judged)))
-                .then_some(Reason::NotListening),
+            None if is_vouched && !self.knocks.had_listener(&judged) => None,
+            None => (!self.knocks.is_open(&judged)).then_some(Reason::NotListening),
         };
         let check = (passes == Some(false)).then_some(Reason::Check);
         let cpu = self.sample.is_out_of_cpu.then_some(Reason::Cpu);
@@ -146,6 +148,17 @@ impl RunningRoles {
         self.kernel.serve(host.services.iter().map(|service| service.ip));
         self.tell_health();
         self.judge();
+    }
+
+    /// Takes the addresses from the machine that it no longer serves, once their connections have ended.
+    pub(super) fn release_addresses(&self) {
+        let Some((host, network)) = self.host.as_ref().zip(self.kernel.network.as_ref()) else { return };
+        let kept: BTreeSet<_> = host.services.iter().chain(&host.connected).map(|service| service.ip).collect();
+        network.setup.send_if_modified(|setup| {
+            let is_news = !setup.is_complete || setup.addresses != kept;
+            (setup.addresses, setup.is_complete) = (kept, true);
+            is_news
+        });
     }
 
     pub(super) fn on_sampled(&mut self, sample: Sample) {
@@ -249,7 +262,7 @@ impl RunningRoles {
 
     fn notice_verdict(&mut self) {
         let (Some(host), me) = (&mut self.host, self.settings.address) else { return };
-        let gravest = host.unfit.iter().max_by_key(|(_, reason)| **reason);
+        let gravest = host.unfit.iter().rev().max_by_key(|(_, reason)| **reason);
         let reason = gravest.map(|(_, reason)| *reason);
         host.unnoticed_ticks = if reason == host.noticed { 0 } else { host.unnoticed_ticks + 1 };
         if host.unnoticed_ticks < NOTICE_TICKS {

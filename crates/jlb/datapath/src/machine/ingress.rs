@@ -1,7 +1,7 @@
 //! What an ingress does besides moving packets: it decides which addresses it can serve, and refuses what no host will take.
 //!
-//! **A route is announced** while the fleet has the ingress, it reaches a tracker, and it reaches a host that is fit for a service of that
-//! address or still has connections. If its hosts reach no tracker either, a route stays: another ingress would do no better, and open
+//! **A route is announced** while the fleet has the ingress, it reaches a tracker, and it reaches a host that listens on that
+//! address or still has connections. A check that fails everywhere may be wrong itself, so it takes no route. If its hosts reach no tracker either, a route stays: another ingress would do no better, and open
 //! connections go on.
 //!
 //! **A connection is reset** only if no host can have it. The trackers must have said so twice, half a second apart, and meanwhile each
@@ -106,8 +106,8 @@ fn served(fleet: &Fleet, outlook: &Outlook, announced: &BTreeSet<IpAddr>) -> BTr
         let is_reached = is_reached(fleet, outlook, *host);
         let has_connections = outlook.news(*host).map_or(machine.is_draining, |news| news.has_connections);
         for service in &machine.services {
-            let is_fit = || !machine.is_draining && outlook.verdict(*host, service) < Some(Reason::Check);
-            let is_served = || if is_reached { has_connections || is_fit() } else { announced.contains(&service.ip) };
+            let listens = || !machine.is_draining && outlook.verdict(*host, service) != Some(Reason::NotListening);
+            let is_served = || if is_reached { has_connections || listens() } else { announced.contains(&service.ip) };
             if !addresses.contains(&service.ip) && is_served() {
                 addresses.insert(service.ip);
             }
@@ -170,7 +170,7 @@ impl RunningRoles {
         let (fleet, outlook, me) = (&self.fleet, ingress.process.outlook(), self.settings.address);
         let before = edge.wanted.borrow().clone();
         let mut able = &(&served(fleet, outlook, &before) & &network.applied.addresses) - &network.applied.refused;
-        let mut why = "it reaches no host that is fit for it";
+        let mut why = "it reaches no host whose server listens there";
         if !fleet.trackers().iter().any(|tracker| is_reached(fleet, outlook, *tracker)) {
             let heard = Vec::from_iter(fleet.with_role(Roles::HOST_AGENT).filter_map(|host| outlook.news(host)));
             let is_alone = heard.is_empty() || heard.iter().any(|news| news.reaches_tracker);
@@ -199,7 +199,7 @@ impl RunningRoles {
             }
             for address in able.iter().filter(|address| edge.withdrawn.remove(address)) {
                 let message = format!("the ingress {me} of JLB has a route for {address} again");
-                self.observers.notice(me, Kind::JlbAnnounced, message, "it reaches a fit host");
+                self.observers.notice(me, Kind::JlbAnnounced, message, "it reaches a host whose server listens");
             }
             edge.wanted.send_replace(able);
         }

@@ -106,7 +106,7 @@ impl Kernel {
         report.path = self.path().map(|path| path.name().to_owned());
         let Some(network) = &self.network else { return };
         report.path_notes = network.path_notes();
-        report.setting_up = network.applied.addresses.len() < network.setup.borrow().addresses.len();
+        report.setting_up = !network.setup.borrow().addresses.is_subset(&network.applied.addresses);
         report.faults.extend(network.applied.faults.iter().take(FAULTS_MAX).map(|fault| sentence(fault)));
         if let Ok(programs) = &network.programs {
             let paths = programs.cards.paths().map(|(card, path)| (sentence(&card.name).replace(' ', "?"), path));
@@ -145,6 +145,7 @@ impl Network {
             probes: settings.probe_every.is_some(),
             nodes: settings.nodes.clone(),
             addresses: settings.services.iter().map(|service| service.ip).collect(),
+            is_complete: false,
             is_translated: false,
         };
         let own = ProgramSettings {

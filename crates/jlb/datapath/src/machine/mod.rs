@@ -85,6 +85,13 @@ impl Handle {
         self.commands.send(Command::Remembered(memory)).await.ok();
     }
 
+    /// Whether a host's servers had connections or UDP flows, when it last looked.
+    pub async fn has_connections(&self) -> bool {
+        let (reply, answer) = oneshot::channel();
+        self.commands.send(Command::HasConnections(reply)).await.ok();
+        answer.await.unwrap_or(false)
+    }
+
     /// From now on a host wants no new flows, and an ingress has no routes to announce.
     pub async fn wind_down(&self) {
         self.commands.send(Command::Stop).await.ok();

@@ -157,7 +157,10 @@ impl RunningRoles {
             self.codecs = Codecs::new(me, &stored);
             self.kernel.tell_xdp(|maps| maps.set_tokens(self.codecs.tokens()));
         }
-        self.stored = Arc::clone(&stored);
+        (self.stored, self.fleet) = (Arc::clone(&stored), Arc::clone(&fleet));
+        // The links greet new peers at once, and must not tell them that a host is fit before it is.
+        self.follow_settings();
+        self.tell_news();
         self.tell(DEPUTY, LocalMessage::Stored(Arc::clone(&fleet)));
         self.heartbeats.on_fleet(node_of(me), &fleet);
         self.quic_servers.clear();
@@ -174,7 +177,6 @@ impl RunningRoles {
         if self.host.is_none() {
             self.kernel.serve(fleet.services().keys().map(|service| service.ip));
         }
-        self.follow_settings();
         self.follow_services();
         self.tell_news();
     }

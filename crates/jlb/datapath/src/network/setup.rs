@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::Context;
+use quorate_fleet_catalog::address::is_routable;
 use quorate_protocols::gossip::Roles;
 use serde_json::Value;
 
@@ -37,9 +38,11 @@ pub(crate) struct Setup {
     pub probes: bool,
     /// The addresses of the cluster's nodes, which no service may take from an ingress.
     pub nodes: Vec<IpAddr>,
-    /// The addresses of a host's own services, or else of all. One that is gone stays, since its flows may go on, and its packets would
-    /// otherwise circle between the router and an ingress.
+    /// The addresses of a host's own services, or else of all. At an ingress one that is gone stays, since its packets would otherwise
+    /// circle between the router and this machine.
     pub addresses: BTreeSet<IpAddr>,
+    /// Whether a host knows that it needs no other address.
+    pub is_complete: bool,
     /// Whether a server of this host is behind DNAT.
     pub is_translated: bool,
 }
@@ -71,6 +74,9 @@ impl Setup {
             };
             outcomes
                 .push(missing.and_then(|missing| batch(family_name, &missing).map(|()| applied.added.extend(missing))));
+        }
+        if self.is_complete {
+            outcomes.push(self.remove_other_addresses());
         }
         // Without its rule, a further card must not forward.
         if outcomes.iter().all(Result::is_ok) {
@@ -128,6 +134,18 @@ impl Setup {
             }
         }
         Ok(missing)
+    }
+
+    fn remove_other_addresses(&self) -> anyhow::Result<()> {
+        let links = query(&format!("address show dev {TUN}"))?;
+        let present = links.iter().filter_map(|link| link["addr_info"].as_array()).flatten();
+        let present = present.filter_map(|address| address["local"].as_str()?.parse::<IpAddr>().ok());
+        for gone in present.filter(|address| is_routable(*address) && !self.addresses.contains(address)) {
+            let (family, bits) = (family(gone), if gone.is_ipv4() { 32 } else { 128 });
+            ip(&format!("{family} address delete {gone}/{bits} dev {TUN}"))?;
+            let _ = ip(&format!("{family} rule delete preference {NUMBER} from {gone}")); // another program may have
+        }
+        Ok(())
     }
 
     fn set_switches(&self, devices: &Devices) -> anyhow::Result<()> {
