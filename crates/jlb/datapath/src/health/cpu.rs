@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{read_dir, read_link, read_to_string};
 use std::time::Duration;
 
-use rustix::process::Pid;
+use rustix::process::{Pid, getpid};
 use rustix::thread::{CpuSet, sched_getaffinity};
 use tokio::time::Instant;
 
@@ -85,7 +85,8 @@ impl Cpu {
 
 impl Gauge {
     fn sample(&mut self, process: Option<i32>, stat: &str, percent_max: u64) {
-        let allowed = sched_getaffinity(process.and_then(Pid::from_raw)).unwrap_or_default();
+        // Without a number, the kernel would answer for this thread.
+        let allowed = sched_getaffinity(process.and_then(Pid::from_raw).or(Some(getpid()))).unwrap_or_default();
         let name = process.map_or("self".to_owned(), |process| process.to_string());
         let groups = read_to_string(format!("/proc/{name}/cgroup")).unwrap_or_default();
         let place = ((0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect(), groups);
