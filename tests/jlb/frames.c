@@ -20,7 +20,7 @@
 
 #define CHECK(is_good) ((is_good) ? (void)0 : err(1, "%s", #is_good))
 
-enum { COPIES = 64, BUCKETS = 1 << 18, ROUNDS = 15, REPEAT = 1000000 };
+enum { COPIES = 64, BUCKETS = 1 << 18, ROUNDS = 60, REPEAT = 250000 };
 
 struct plan {
     __u32 first_client, flow_count, next, arrived;

@@ -279,7 +279,7 @@ INLINE int next_hop(struct xdp_md *context, struct bpf_fib_lookup *route, struct
 // The verdict that sends a frame out of this card, or XDP_PASS if none does. A driver takes frames of another one only if it has a program.
 INLINE int leave_by(struct xdp_md *context, __u32 out) {
     __u32 in = context->ingress_ifindex;
-    if (out == in) return XDP_TX;
+    if (LIKELY(out == in)) return XDP_TX;
     __u32 keys[2] = {in, out}, *from = bpf_map_lookup_elem(&cards, &keys[0]), *to = bpf_map_lookup_elem(&cards, &keys[1]);
     return from && to && *to >= *from ? bpf_redirect(out, 0) : XDP_PASS;
 }
@@ -340,7 +340,7 @@ INLINE int forward(struct xdp_md *context, struct settings *own, struct packet *
     __u32 slot = packet->slots.host;
     struct host *host = bpf_map_lookup_elem(&hosts, &slot);
     if (!host || packet->length > own->mtu) return XDP_PASS; // the kernel answers "packet too big"
-    if (host->hop.generation != own->generation) {
+    if (UNLIKELY(host->hop.generation != own->generation)) {
         struct bpf_fib_lookup route = {.family = AF_INET, .ipv4_src = own->address, .ipv4_dst = host->address};
         if (bpf_map_lookup_elem(&detours, &route.ipv4_dst) || !next_hop(context, &route, &host->hop)) return XDP_PASS;
         host->hop.generation = own->generation;
@@ -466,12 +466,13 @@ INLINE int receive(struct xdp_md *context, __u32 frame_bytes) {
     struct ipv6hdr *ip6 = (void *)(ethernet + 1);
     void *end = END(context);
     struct packet packet = {.room = frame_bytes - sizeof *ethernet};
+    asm volatile("" : : "r"(&packet)); // keeps it on the stack; in registers, each early return would set all its fields
     if (!own || (void *)(ip4 + 1) > end) return XDP_PASS;
-    if (ethernet->h_proto == htons(ETH_P_IP)) {
-        if (ip4->daddr == own->address) return on_own_address(context, own, ethernet, end, packet.room);
+    if (LIKELY(ethernet->h_proto == htons(ETH_P_IP))) {
+        if (UNLIKELY(ip4->daddr == own->address)) return on_own_address(context, own, ethernet, end, packet.room);
         if (!(own->roles & INGRESS)) return XDP_PASS;
         read4(&packet, own, ip4, end);
-        if (!packet.is_known && !is_spread(&packet, mapped(ip4->daddr))) return hand_over(own, mapped(ip4->daddr), &packet);
+        if (UNLIKELY(!packet.is_known) && !is_spread(&packet, mapped(ip4->daddr))) return hand_over(own, mapped(ip4->daddr), &packet);
         return forward(context, own, &packet, IPPROTO_IPIP);
     }
     if (ethernet->h_proto != htons(ETH_P_IPV6) || !(own->roles & INGRESS) || (void *)(ip6 + 1) > end) return XDP_PASS;

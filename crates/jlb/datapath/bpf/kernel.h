@@ -12,6 +12,8 @@
 
 #define SECTION(name) __attribute__((section(name), used))
 #define INLINE static inline __attribute__((always_inline))
+#define LIKELY(it) __builtin_expect(!!(it), 1)
+#define UNLIKELY(it) __builtin_expect(!!(it), 0)
 #define START(context) ((void *)(long)(context)->data)
 #define END(context) ((void *)(long)(context)->data_end)
 
