@@ -98,7 +98,9 @@ def test_figures_and_sizes_are_those_of_all_nodes_and_wake_no_keyspace(cluster):
         third.do("PUT /v1/kv/far/0", "value")
         third.do("GET /v1/kv/far/0")
         far = keyspace(first, "far")
-        return far["reads_per_s"] and far["writes_per_s"]
+        # The keyspace's rate of writes may come from the second node, before the third has sampled one of its own.
+        [own] = get(third, "figures/own")["nodes"]
+        return far["reads_per_s"] and far["writes_per_s"] and any("write_ms" in sample for sample in own["samples"])
 
     until("it has rates", rates)
     figures = get(first, f"figures?{FRESH}")
