@@ -61,8 +61,8 @@ def program(lab: Lab) -> Iterator[str]:
 def hop(lab: Lab) -> Iterator[str]:
     """The sender's core does all the work, so the time of a packet that is only dropped is what sending costs."""
 
-    def nanoseconds(machine: Machine, count: int = 1_000_000) -> float:
-        runs = [send_frames(lab, machine, "udp", CLIENT, 1, count, 100_000_000, "sink") for _ in range(3)]
+    def nanoseconds(machine: Machine, flows: int = 1, count: int = 1_000_000) -> float:
+        runs = [send_frames(lab, machine, "udp", CLIENT, flows, count, 100_000_000, "sink") for _ in range(3)]
         assert machine.role == "drop" or all(run["arrived"] > 0.99 * count for run in runs), runs
         return float(min(run["seconds"] / run["sent"] for run in runs) * 1e9)
 
@@ -72,7 +72,7 @@ def hop(lab: Lab) -> Iterator[str]:
         machine.shell(f"ip link set eth0 xdpdrv object {lab.home}/frames.bpf.o program {machine.role}")
     fast, slow = lab.add("ingress", "--path native-xdp"), lab.add("ingress", "--path user-space")
     lab.add("tracker")
-    lab.add("host-agent", f"--path user-space --serve {SERVICE}:80/udp --udp-idle 10m")
+    host = lab.add("host-agent", f"--path user-space --serve {SERVICE}:80/udp --udp-idle 10m")
     lab.settle()
     for ingress in (fast, slow):
         send_frames(lab, ingress, "udp", CLIENT, 1, 1, 100)
@@ -81,9 +81,16 @@ def hop(lab: Lab) -> Iterator[str]:
     before = cpu_seconds([slow])
     run = send_frames(lab, slow, "udp", CLIENT, 1, 300_000, 75_000, "sink")
     user = (cpu_seconds([slow]) - before) / run["arrived"] * 1e9
+    host.kill()
+    host.flags += " --affinity none"
+    lab.start(host)
+    lab.settle()
+    time.sleep(1)  # until the ingress has its table of hosts
+    flowless = nanoseconds(fast, flows=1_000_000)
     yield table(["way", "ns for a packet, with the sender's", "without"], [
         ["only sent", f"{sending:.0f}", ""], ["kernel's forwarding", f"{kernel:.0f}", f"{kernel - sending:.0f}"],
-        ["native XDP", f"{xdp:.0f}", f"{xdp - sending:.0f}"], ["user-space path, the process alone", "", f"{user:.0f}"],
+        ["native XDP", f"{xdp:.0f}", f"{xdp - sending:.0f}"],
+        ["native XDP, `--affinity none`, each from a new port", f"{flowless:.0f}", f"{flowless - sending:.0f}"], ["user-space path, the process alone", "", f"{user:.0f}"],
     ]) + f"\n\nXDP is {(kernel - sending) / (xdp - sending):.1f} times as fast as the kernel's forwarding, or {kernel / xdp:.1f} times with the sender's share."
 
 

@@ -56,6 +56,16 @@ def test_it_starts_with_the_example() -> None:
     assert unit("NRestarts") == "0"
 
 
+def test_a_role_of_jlb_joins_restarts_and_leaves() -> None:
+    sh("ip link add eth0 up type veth peer name eth1; ip link set eth1 up; ip address add 10.0.0.5/24 dev eth0")
+    sh("""echo 'QUORATE_JLB_ARGS="--address 10.0.0.5"' >> /etc/default/quorate-jlb""")
+    for verb, times in (("start", 1), ("restart", 2)):
+        sh(f"systemctl {verb} quorate-jlb@tracker")
+        sh(f"for _ in $(seq 100); do (($(quorate events --kind jlb.joined | grep -c 10.0.0.5) == {times})) && exit; sleep 0.1; done; false")
+    sh("systemctl stop quorate-jlb@tracker")
+    assert "10.0.0.5" not in sh("quorate jlb status")
+
+
 def test_it_is_restarted_by_the_watchdog() -> None:
     fed = unit("WatchdogTimestampMonotonic")
     until("the node feeds the watchdog", lambda: unit("WatchdogTimestampMonotonic") != fed)

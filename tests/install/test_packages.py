@@ -66,7 +66,7 @@ def test_the_debian_package_works_on_a_new_machine(installed, folder):
     """A new Debian boots under systemd-nspawn, without a network, and runs the tests of in_machine.py."""
     root, trial = folder / "machine", folder / "machine/trial"
     debian = run("sh", "-c", ". /etc/os-release; echo $VERSION_CODENAME")
-    run("mmdebstrap", "--quiet", "--variant=apt", "--include=systemd,systemd-sysv,python3-pytest,adduser", debian, root, timeout=BUILD_WITHIN_S)
+    run("mmdebstrap", "--quiet", "--variant=apt", "--include=systemd,systemd-sysv,python3-pytest,adduser,iproute2", debian, root, timeout=BUILD_WITHIN_S)
     shutil.copytree(ROOT / "tests/rig", trial / "rig")
     for script in ("install/in_machine.py", "upgrade/rolling.py"):
         shutil.copy(ROOT / "tests" / script, trial)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import socket
 
 from rig import PATIENCE_S
@@ -34,4 +35,5 @@ def greet(listener: socket.socket, number: int) -> None:
     connections = []
     while True:
         connections.append(listener.accept()[0])
-        connections[-1].sendall(bytes([number]))
+        with contextlib.suppress(ConnectionError):  # a probe whose reset was late
+            connections[-1].sendall(bytes([number]))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import signal
 import socket
 import threading
@@ -161,6 +162,17 @@ def test_an_agent_that_is_told_to_stop_drains_and_leaves(lab, fleet):
         echoes(connection)
     assert host.exit_status() == 0
     assert host.address not in lab.reports() and lab.quorate("jlb status")["missing"] == []
+
+
+def test_a_server_hears_nothing_of_probes_and_knocks(lab, fleet):
+    host = lab.add("host-agent", f"--path user-space --serve {SERVICE}:84,{SERVICE}:84/udp")
+    lab.settle()
+    with listen(host, 84) as listener, host.socket(kind=socket.SOCK_DGRAM) as datagram_server:
+        datagram_server.bind((SERVICE, 84))
+        for service in (f"{SERVICE}:84/tcp", f"{SERVICE}:84/udp"):
+            until("the probe is answered", lambda service=service: (probe(lab, service) or {"error": 1})["error"] is None)
+        assert select.select([listener, datagram_server], [], [], 0.3)[0] == []
+    assert host.stop() == 0
 
 
 def test_failing_probes_do_not_keep_an_agent_from_stopping(lab, fleet):

@@ -1,8 +1,8 @@
 //! The probe: an ingress is a client of each service. Its packets take the whole way, from its own TUN device over the trackers to a host,
 //! and back through an egress.
 //!
-//! A TCP probe opens a connection to the server and resets it. A UDP probe is answered by the agent of a fit host, since no datagram suits
-//! every server.
+//! A TCP probe resets its connection in the place of the handshake's last packet, so the server does not hear of it. A UDP probe is answered
+//! by the agent of a fit host, since no datagram suits every server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -73,6 +73,7 @@ async fn ask(me: Ipv4Addr, service: ServiceAddress) -> io::Result<()> {
     }
     let socket = if own.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
+    SockRef::from(&socket).set_tcp_quickack(false)?;
     socket.bind(from)?;
     socket.connect(to).await.map(drop)
 }

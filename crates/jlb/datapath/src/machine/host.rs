@@ -18,7 +18,8 @@ use tokio::sync::{Notify, watch};
 use super::kernel::Network;
 use super::roles::RunningRoles;
 use crate::health::{Knocks, Sample};
-use crate::netlink::{sockets, translated};
+use crate::netlink::sockets::{self, Listener};
+use crate::netlink::translated;
 use crate::{Settings, answers};
 
 /// The share of its weight with which a new host starts.
@@ -244,10 +245,7 @@ impl RunningRoles {
         let flowless = host.services.iter().filter(is_flowless).map(|service| (*service, Vec::new())).collect();
         self.kernel.tell_xdp(|maps| maps.set_egresses(usable).and(maps.set_spreads(flowless)));
         if self.ticks.is_multiple_of(KNOCK_TICKS) {
-            let judged =
-                if self.settings.host.affinity == Affinity::Client { &host.services[..1] } else { &host.services };
-            let silent = Vec::from_iter(judged.iter().copied().filter(|it| !host.sample.listening.contains_key(it)));
-            host.knocks.round(&silent).iter().for_each(|knock| self.note(self.kernel.send_to_socket(knock)));
+            self.knock();
         }
         self.judge();
         self.notice_verdict();
@@ -258,6 +256,22 @@ impl RunningRoles {
             }
             self.tell(Service::HostAgent, LocalMessage::Close(ended));
         }
+    }
+
+    fn knock(&mut self) {
+        let Some(host) = &mut self.host else { return };
+        let judged = if self.settings.host.affinity == Affinity::Client { &host.services[..1] } else { &host.services };
+        let mut silent = Vec::from_iter(judged.iter().copied().filter(|it| !host.sample.listening.contains_key(it)));
+        // A server would get the datagram. So none is sent where no DNAT can be, or to a socket that has come since the last sample.
+        if silent.iter().any(|service| service.transport == Transport::Udp) {
+            let listeners = translated::is_in_use().then(|| sockets::listeners(Transport::Udp).ok()).flatten();
+            let has =
+                |listener: &Listener, it: &ServiceAddress| listener.address.port == it.port && listener.takes(it.ip);
+            let is_free =
+                |it: &ServiceAddress| listeners.as_ref().is_some_and(|all| !all.iter().any(|own| has(own, it)));
+            silent.retain(|service| service.transport == Transport::Tcp || is_free(service));
+        }
+        host.knocks.round(&silent).iter().for_each(|knock| self.note(self.kernel.send_to_socket(knock)));
     }
 
     fn notice_verdict(&mut self) {
