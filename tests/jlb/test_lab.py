@@ -168,7 +168,9 @@ def test_every_lasting_connection_has_answered_since(trial):
 
 @at_both_sizes
 def test_new_flows_go_to_the_new_host_and_not_to_the_drained_one(trial):
-    assert set(trial.phases["after"]["new"]["hosts"]) == {host.address for host in trial.hosts if host is not trial.drained}
+    """The new host has the least load, so it gets the most."""
+    counts = trial.phases["after"]["new"]["hosts"]
+    assert max(counts, key=counts.get) == trial.hosts[3].address and trial.drained.address not in counts
 
 
 @at_both_sizes

@@ -66,6 +66,12 @@ impl Codecs {
     }
 }
 
+/// Whether a datagram looks like an ingress's question to a tracker. That costs far less than reading it.
+pub(crate) fn is_find(datagram: &[u8]) -> bool {
+    const FIND: u8 = 3;
+    datagram.starts_with(&CONTROL) && datagram.get(20) == Some(&FIND)
+}
+
 /// Names a service in an offer. It is never 0, which earlier releases send.
 pub(crate) fn service_number(service: &ServiceAddress) -> u32 {
     (checksum(CrcAlgorithm::Crc32IsoHdlc, &service.to_bytes()) as u32).max(1)
@@ -193,6 +199,17 @@ mod tests {
         datagram[12..20].copy_from_slice(&[2, 0, 0, 0, 7, 0, 0, 0x30]);
         let load = Some(Load { reason: Reason::Queue, flows: 7 });
         assert_eq!(codec.decode(B, &datagram), Ok(Some(PeerMessage::Rejected { flow, ballot, load })));
+    }
+
+    #[test]
+    fn only_a_question_looks_like_one() {
+        let (codec, mut datagram, flow) = (Codec::new(A, &Secret::drawn()), Vec::new(), syn().flow);
+        let seen = [PeerMessage::Find(flow, syn().stage), PeerMessage::NotFound(flow), PeerMessage::Forward(syn())]
+            .map(|it| {
+                codec.encode(B, Some(&it), &mut datagram);
+                is_find(&datagram)
+            });
+        assert_eq!(seen, [true, false, false]);
     }
 
     #[test]

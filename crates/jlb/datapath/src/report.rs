@@ -26,6 +26,7 @@ pub(crate) enum Refusal {
     TooBig,
     OverBudget,
     NotSent,
+    Behind,
 }
 
 impl Refusal {
@@ -39,6 +40,7 @@ impl Refusal {
             Self::TooBig => "too_big",
             Self::OverBudget => "over_budget",
             Self::NotSent => "not_sent",
+            Self::Behind => "behind",
         }
     }
 }

@@ -34,13 +34,16 @@ use self::roles::RunningRoles;
 use crate::health;
 use crate::netlink::{sockets, translated};
 use crate::network;
-use crate::report::{self, Question};
-use crate::{PORT, Path, Settings, probe};
+use crate::report::{self, Question, Refusal};
+use crate::{PORT, Path, Settings, gue, probe};
 
 /// How many packets are read in one turn, and how many commands may wait.
 const BATCH_MAX: usize = 64;
 /// How many connections one command names.
 const CONNECTIONS_MAX: usize = 1024;
+/// A tracker whose socket has not been empty for so long drops questions, which ingresses repeat anyway. Otherwise the answers of hosts
+/// would wait behind them until each offer has timed out, and no flow would open again.
+const BEHIND_AFTER: Duration = Duration::from_millis(8);
 /// How often a machine does what no packet causes.
 const TICK: Duration = Duration::from_millis(100);
 
@@ -191,18 +194,25 @@ async fn run(
         .transpose()?;
     let (mut beats, mut ticks, is_tracker) = (every(BEAT), every(TICK), machine.tracker.is_some());
     let (mut buffer, mut alarm) = (vec![0; 64 << 10], Box::pin(sleep_until(Instant::now())));
+    let mut busy_since = None::<Instant>;
     loop {
         let mut is_busy = false;
         tokio::select! {
             ready = socket.readable() => {
                 ready?;
+                let is_behind = is_tracker && busy_since.is_some_and(|since| since.elapsed() >= BEHIND_AFTER);
                 is_busy = (0..BATCH_MAX).all(|_| match socket.try_recv_from(&mut buffer) {
+                    Ok((length, _)) if is_behind && gue::is_find(&buffer[..length]) => {
+                        machine.refuse(Refusal::Behind);
+                        true
+                    }
                     Ok((length, SocketAddr::V4(from))) => {
                         machine.on_datagram(*from.ip(), &buffer[..length]);
                         true
                     }
                     _ => false,
                 });
+                busy_since = is_busy.then(|| busy_since.unwrap_or_else(Instant::now));
             }
             ready = readable(tun.as_ref()) => {
                 let tun = ready?;

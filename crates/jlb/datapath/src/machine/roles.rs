@@ -428,7 +428,7 @@ impl RunningRoles {
         }
     }
 
-    fn refuse(&mut self, refusal: Refusal) {
+    pub(super) fn refuse(&mut self, refusal: Refusal) {
         *self.counts.dropped.entry(refusal.name()).or_default() += 1;
     }
 }
