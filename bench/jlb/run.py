@@ -91,7 +91,7 @@ def hop(lab: Lab) -> Iterator[str]:
         ["only sent", f"{sending:.0f}", ""], ["kernel's forwarding", f"{kernel:.0f}", f"{kernel - sending:.0f}"],
         ["native XDP", f"{xdp:.0f}", f"{xdp - sending:.0f}"],
         ["native XDP, `--affinity none`, each from a new port", f"{flowless:.0f}", f"{flowless - sending:.0f}"], ["user-space path, the process alone", "", f"{user:.0f}"],
-    ]) + f"\n\nXDP is {(kernel - sending) / (xdp - sending):.1f} times as fast as the kernel's forwarding, or {kernel / xdp:.1f} times with the sender's share."
+    ]) + f"\n\nWith the sender's share, XDP is {kernel / xdp:.1f} times as fast as the kernel's forwarding."
 
 
 def flows(lab: Lab) -> Iterator[str]:

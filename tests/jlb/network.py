@@ -113,6 +113,7 @@ class Lab:
             for it in ipv4/conf/all/rp_filter ipv4/conf/default/rp_filter ipv6/conf/default/accept_dad ipv4/icmp_ratemask; do echo 0 > $it; done
             echo 16384 > ipv4/tcp_child_ehash_entries || true # since Linux 6.1, an agent need not look through the sockets of all machines
             mkdir {self.home}/pins; mount -t bpf bpf {self.home}/pins
+            mkdir {self.home}/state; mount -t tmpfs tmpfs {self.home}/state # real machines do not all sync on the disk of the node
             mkdir {self.home}/sys; mount -t sysfs sysfs {self.home}/sys
         """)
         compile_bpf(HERE / "frames.bpf.c", self.home / "frames.bpf.o")
