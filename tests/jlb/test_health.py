@@ -184,7 +184,7 @@ def test_failing_probes_do_not_keep_an_agent_from_stopping(lab, fleet):
 
 def test_a_drain_ends_for_a_reused_port_at_once_and_for_all_at_its_deadline(lab, fleet):
     def from_one_port():
-        connection, number = connect(lab, source=(CLIENT, 40000))
+        connection, number = connect(lab, source=(CLIENT, 20000))  # below the ports that the kernel hands out
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, bytes([1, 0, 0, 0, 0, 0, 0, 0]))
         connection.close()
         return number
