@@ -1,7 +1,8 @@
 //! What a machine has heard about the hosts, and how it spreads new flows over them.
 //!
 //! A host's share follows its weight, and falls with the sixth power of its load. The loads are 0.1 s old, so sending all flows to the
-//! least loaded host would overrun it. A share is at most twice the fair one, and never so small that a recovery would go unnoticed.
+//! least loaded host would overrun it. So all hosts well below the mean load get the same share, and none gets so little that its recovery
+//! would go unnoticed.
 //!
 //! Rejected: the better of two random hosts. With three hosts it either starves the busiest until its load is gone, or gives it a ninth.
 //! Source: Mitzenmacher, "How Useful Is Old Information?", 2000.
