@@ -216,7 +216,7 @@ impl StoredFleet {
             .map(|(host, _)| *host)
     }
 
-    /// Notes that a host has been taken for dead, and forgets those that are no longer missed.
+    /// Notes that a host has been taken for dead, and forgets those that are back or gone for good.
     pub fn miss(&mut self, host: Ipv4Addr, now_ms: u64) {
         let missed: BTreeSet<_> = self.missed(now_ms).collect();
         self.missing.retain(|host, _| missed.contains(host));

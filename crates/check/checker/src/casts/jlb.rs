@@ -323,7 +323,7 @@ pub enum Message {
     Touch,
     /// Machine to itself: the write of this process has reached the disk.
     Written(u64),
-    /// Tracker to itself: it waits no longer for seals.
+    /// Tracker to itself: its patience for seals is over.
     Impatient,
 }
 

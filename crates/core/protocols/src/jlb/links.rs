@@ -48,7 +48,7 @@ pub struct Links {
 struct Link {
     /// The rounds since the peer was heard directly.
     unheard: u32,
-    /// The machine through which it is heard, and the rounds since then.
+    /// The machine through which it is heard, and the age of that greeting in rounds.
     heard_through: Option<(NodeId, u32)>,
     /// The rounds since the peer said that it hears this machine.
     unconfirmed: u32,

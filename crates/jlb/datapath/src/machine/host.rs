@@ -151,7 +151,7 @@ impl RunningRoles {
         self.judge();
     }
 
-    /// Takes the addresses from the machine that it no longer serves, once their connections have ended.
+    /// Takes each address from the machine that has neither a service nor a connection.
     pub(super) fn release_addresses(&self) {
         let Some((host, network)) = self.host.as_ref().zip(self.kernel.network.as_ref()) else { return };
         let kept: BTreeSet<_> = host.services.iter().chain(&host.connected).map(|service| service.ip).collect();
