@@ -218,7 +218,8 @@ impl RunningRoles {
 
     /// The part of the news that only a host has.
     pub(super) fn news_of_host(&self) -> Option<News> {
-        let (host, agent) = (self.host.as_ref()?, &self.agent.as_ref()?.process);
+        let host = self.host.as_ref()?;
+        let agent = &self.agent.as_ref()?.process;
         let listed = self.fleet.machines().get(&node_of(self.settings.address))?;
         let verdicts = listed.services.iter().map(|service| host.unfit.get(service).copied());
         let takes_no_flows = |service| listed.is_draining || host.unfit.contains_key(service);

@@ -44,7 +44,8 @@ pub(crate) fn flows(services: &BTreeSet<ServiceAddress>) -> io::Result<Vec<Flow>
 fn flow_of(entry: &[u8]) -> Option<Flow> {
     let status = u32::from_be_bytes(*attribute(entry, CTA_STATUS)?.first_chunk()?);
     let tuple = attribute(entry, CTA_TUPLE_ORIG)?;
-    let (addresses, ports) = (attribute(tuple, 1)?, attribute(tuple, 2)?);
+    let addresses = attribute(tuple, 1)?;
+    let ports = attribute(tuple, 2)?;
     let state = || attribute(attribute(attribute(entry, CTA_PROTOINFO)?, 1)?, 1)?.first().copied();
     let transport = match attribute(ports, 1)? {
         [6] if OPEN_STATES.contains(&state()?) => Transport::Tcp,
