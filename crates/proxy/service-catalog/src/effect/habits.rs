@@ -1,8 +1,9 @@
 //! What people bring along from nginx and HAProxy, and what is valid here with another meaning.
 
 use super::Notes;
+use super::patterns::Beginnings;
 use super::routes::restricts;
-use crate::rules::{HeaderRule, Piece, Rules};
+use crate::rules::{Compress, HeaderRule, Piece, Rules};
 use crate::{Network, Route, Service};
 
 /// The most networks of `allow` that are compared with those of `deny`.
@@ -13,6 +14,9 @@ pub(super) fn of_service(service: &Service, notes: &mut Notes<'_>) {
     for (route, number) in service.routes.iter().zip(1..) {
         let key = format!("routes.{number}");
         of_rules(&key, &route.rules, notes);
+        if route.rules.always_answers() && matches!(route.rules.compress, Some(Compress::On(_))) {
+            notes.warn(&key, "the proxy's own answers are not compressed: remove `compress`");
+        }
         match of_conditions(route) {
             Some(why) if restricts(&route.rules) => notes.refuse(&key, why),
             Some(why) => notes.warn(&key, why),
@@ -30,6 +34,12 @@ fn of_conditions(route: &Route) -> Option<&'static str> {
         Some("a pattern takes no modifier like ~*: remove it, and begin with (?i) to ignore case")
     } else if pattern.contains(r"\?") {
         Some(r"a pattern sees the path without its query: remove \? and what follows it")
+    } else if Beginnings::of(pattern).is_some_and(|beginnings| beginnings.lack_slash()) {
+        Some("a pattern sees the path with its first slash: begin it with ^/")
+    } else if pattern.contains("%20") && !pattern.contains('|') {
+        Some("a pattern sees the decoded path: write a space for %20")
+    } else if route.methods.iter().any(|method| method.contains('|')) {
+        Some("a method is no pattern: write a list like [\"POST\", \"PUT\"]")
     } else {
         None
     }

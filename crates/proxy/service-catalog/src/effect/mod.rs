@@ -10,6 +10,7 @@
 //! restriction.
 
 mod habits;
+mod patterns;
 mod routes;
 mod settings;
 #[cfg(test)]
@@ -79,6 +80,9 @@ impl Catalog {
                 && settings::of_unreached(service, scope, &mut notes)
             {
                 continue;
+            }
+            if asked.contains(&**name) && !routed.contains(&**name) && service.listen.is_empty() {
+                settings::of_judge(service, scope, &mut notes);
             }
             settings::of_service(service, scope, &mut notes);
             habits::of_service(service, &mut notes);

@@ -1,7 +1,10 @@
 //! Routes that never match, and routes that lead round a restriction.
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::slice;
 
+use super::patterns::Beginnings;
 use super::{Notes, Scope};
 use crate::rules::{Guard, Rules};
 use crate::{Catalog, Route, Service};
@@ -43,7 +46,7 @@ impl Service {
 pub(crate) fn check_shadows(routes: &[Route]) -> Result<(), String> {
     for (at, route) in routes.iter().enumerate().filter(|(_, route)| restricts(&route.rules)) {
         let is_laxer = |(earlier, _): &(usize, String)| !is_as_strict(&routes[*earlier].rules, &route.rules);
-        if let Some((earlier, what)) = shadows(routes, at).find(is_laxer) {
+        if let Some((earlier, what)) = shadows(&routes[..at], route).find(is_laxer) {
             let (earlier, own) = (earlier + 1, at + 1);
             return Err(format!(
                 "the rules of route {own} would keep nobody out, since route {earlier} takes {what}, and the first match wins: \
@@ -58,6 +61,7 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
     if service.listen.is_empty() {
         return; // none of its routes is followed, which has a warning of its own
     }
+    let beginnings = Vec::from_iter(service.routes.iter().map(|route| Beginnings::of(route.pattern.as_deref()?)));
     for (at, route) in service.routes.iter().enumerate() {
         let key = format!("routes.{}", at + 1);
         let other = route.to.as_ref().filter(|to| *to != name).and_then(|to| catalog.services.get_key_value(to));
@@ -70,11 +74,14 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
         } else if let Some(header) = written_by(&service.rules) {
             let why = format!("it never matches, since routes come before the authentication that writes {header}");
             if restricts(&route.rules) { notes.refuse(&key, why) } else { notes.warn(&key, why) }
-        } else if let Some((earlier, what)) = shadows(&service.routes, at).next() {
-            notes.warn(
-                &key,
-                format!("route {} takes {what}, and the first match wins: move this one up, or remove it", earlier + 1),
-            );
+        } else if let Some((earlier, what)) = first_shadow(&service.routes, &beginnings, at) {
+            let why =
+                format!("route {} takes {what}, and the first match wins: move this one up, or remove it", earlier + 1);
+            if opens(name, &service.routes[earlier], route, catalog) {
+                notes.refuse(&key, why)
+            } else {
+                notes.warn(&key, why)
+            }
         } else if let Some(header) = route.headers.keys().find(|header| is_forwarded(header))
             && service.trusted_proxies.is_empty()
         {
@@ -130,10 +137,36 @@ pub(super) fn of_own_targets(name: &str, service: &Service, notes: &mut Notes<'_
     }
 }
 
-/// Each earlier route that takes all requests of the route at `at`, or all for one of the hosts or methods that it lists.
-fn shadows(routes: &[Route], at: usize) -> impl Iterator<Item = (usize, String)> {
-    let route = &routes[at];
-    let earlier = routes[..at].iter().enumerate().filter(move |(_, earlier)| covers(earlier, route));
+/// Whether `earlier` lets requests in that `shadowed` would keep from the same targets. Both are routes of the service `name`.
+fn opens(name: &str, earlier: &Route, shadowed: &Route, catalog: &Catalog) -> bool {
+    let is_lost = |rules: &Rules| restricts(rules) && !is_as_strict(&earlier.rules, rules);
+    let [taken, meant] = [earlier, shadowed].map(|route| route.to.as_deref().unwrap_or(name));
+    let destinations =
+        catalog.services.get(taken).zip(catalog.services.get(meant)).filter(|_| meant != name && meant != taken);
+    is_lost(&shadowed.rules)
+        || destinations.is_some_and(|(taken, meant)| {
+            let addresses = BTreeSet::from_iter(taken.targets.iter().map(|target| &target.address));
+            let shares_target = meant.targets.iter().any(|target| addresses.contains(&target.address));
+            shares_target && is_lost(&meant.rules) && !is_as_strict(&taken.rules, &meant.rules)
+        })
+}
+
+/// The first of [`shadows`], where patterns also count by their `beginnings`. In nginx, a pattern wins over a prefix wherever it stands.
+fn first_shadow(routes: &[Route], beginnings: &[Option<Beginnings>], at: usize) -> Option<(usize, String)> {
+    let path = routes[at].path.as_deref().or_else(|| beginnings[at].as_ref()?.path());
+    let route = Route { path: path.map(str::to_owned), ..routes[at].clone() };
+    let path = path.unwrap_or_default().trim_end_matches('/');
+    routes[..at].iter().zip(beginnings).enumerate().find_map(|(at, (earlier, beginnings))| {
+        let is_covered = beginnings.as_ref().is_some_and(|beginnings| beginnings.cover(path));
+        let widened = is_covered.then(|| Route { pattern: None, ..earlier.clone() });
+        let (_, what) = shadows(slice::from_ref(widened.as_ref().unwrap_or(earlier)), &route).next()?;
+        Some((at, what))
+    })
+}
+
+/// Each of the `earlier` routes that takes all requests of `route`, or all for one of the hosts or methods that it lists.
+fn shadows(earlier: &[Route], route: &Route) -> impl Iterator<Item = (usize, String)> {
+    let earlier = earlier.iter().enumerate().filter(move |(_, earlier)| covers(earlier, route));
     earlier.filter_map(move |(at, earlier)| {
         // As a name, `*.a.test` is below the same wildcards as all the names that it stands for.
         let host = taken(&route.host, earlier.host.is_empty(), |host| earlier.has_host(host.as_bytes()))?;

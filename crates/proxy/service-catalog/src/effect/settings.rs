@@ -31,6 +31,17 @@ pub(super) fn of_unreached(service: &Service, scope: Scope, notes: &mut Notes<'_
     true
 }
 
+/// Of a service that only `forward_auth` asks.
+pub(super) fn of_judge(service: &Service, scope: Scope, notes: &mut Notes<'_>) {
+    let why = "they have no effect, since only forward_auth asks this service: move them to the service that asks";
+    // In a cluster, a route to it may still come.
+    if scope.is_file() && GUARDS.iter().any(|&guard| service.rules.has(guard)) {
+        notes.refuse("rules", why);
+    } else if scope != Scope::Part && !service.rules.is_empty() {
+        notes.warn("rules", why);
+    }
+}
+
 pub(super) fn of_service(service: &Service, scope: Scope, notes: &mut Notes<'_>) {
     if service.listen.is_empty() {
         without_port(service, notes);

@@ -149,3 +149,40 @@ fn habits_from_other_proxies_are_noticed() {
         assert_eq!(routes(&[route]), expected, "{route}");
     }
 }
+
+#[test]
+fn a_guard_is_refused_whose_pattern_lies_below_an_earlier_path() {
+    let after_api = |pattern: &str| routes(&["path = '/api'", &format!("pattern = '{pattern}', {GUARD}")]);
+    for pattern in ["^/api/admin", r"^/api/(a|b)\d+$", "^/api/a|^/api/b"] {
+        assert_eq!(after_api(pattern), "refused 6 front.routes.2", "{pattern}");
+    }
+    for pattern in ["^/api", "^/api/?x", "/api/admin", "^/api/a|^/b", "^/apis/a"] {
+        assert_eq!(after_api(pattern), "", "{pattern}");
+    }
+}
+
+#[test]
+fn a_shadowed_route_is_refused_if_its_guarded_targets_can_be_reached_without_the_guard() {
+    let shadowed = "routes = [{ path = '/' }, { path = '/admin', to = 'app' }]\n";
+    assert_eq!(said(&[FRONT, shadowed, "targets = ['a:1']", APP, GUARD]), "refused 3 front.routes.2");
+    assert_eq!(said(&[FRONT, shadowed, "targets = ['b:1']", APP, GUARD]), "3 front.routes.2");
+}
+
+#[test]
+fn rules_of_a_service_that_is_only_asked_are_reported() {
+    let asks = "targets = ['b:1']\nrules.forward_auth.service = 'app'";
+    assert_eq!(said(&[FRONT, asks, APP]), "");
+    assert_eq!(said(&[FRONT, asks, APP, GUARD]), "refused 7 app.rules");
+    assert_eq!(said(&[FRONT, asks, APP, "rules.compress = true"]), "7 app.rules");
+}
+
+#[test]
+fn a_guard_is_refused_whose_path_an_earlier_pattern_takes_or_that_no_request_meets() {
+    let guarded = format!("path = '/a/b', {GUARD}");
+    for (pattern, expected) in [("^/a", "refused 6 front.routes.2"), ("^/a$", ""), ("^/a/b/c", ""), ("^/a.*x", "")] {
+        assert_eq!(routes(&[&format!("pattern = '{pattern}'"), &guarded]), expected, "{pattern}");
+    }
+    for condition in ["pattern = '^admin'", "pattern = '^/my%20files'", "methods = ['POST|PUT']"] {
+        assert_eq!(routes(&[&format!("{condition}, {GUARD}")]), "refused 5 front.routes.1", "{condition}");
+    }
+}
