@@ -13,6 +13,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::burst::{self, Turn};
 use crate::transport::Stream;
 
 /// Once so much is gathered, h2 waits until it is written.
@@ -42,8 +43,13 @@ impl<'a> Cork<'a> {
 
     /// Runs `user` to its end, or until a write fails.
     pub async fn run(&self, mut user: Pin<&mut impl Future<Output = ()>>) {
+        let mut turn = Turn::default();
         poll_fn(|cx| {
             let has_ended = user.as_mut().poll(cx).is_ready();
+            if !has_ended && (1..=burst::BYTES_MAX).contains(&self.0.borrow().output.len()) {
+                ready!(turn.poll(cx));
+            }
+            turn = Turn::default();
             let has_failed = matches!(self.0.borrow_mut().poll_drain(cx), Poll::Ready(Err(_)));
             if has_ended || has_failed { Poll::Ready(()) } else { Poll::Pending }
         })

@@ -14,9 +14,9 @@ use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use http::header::{self, HeaderValue};
@@ -25,6 +25,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
+use super::burst::{self, Turn};
 use super::departure::{Departure, Progress};
 use super::feed::Feed;
 use super::pipe::Source;
@@ -40,8 +41,6 @@ const BUFFER_BYTES_MAX: usize = 128 << 10;
 
 /// A response of up to this size is copied into one piece: `send` takes a shorter way through the kernel than `writev`.
 const JOINED_BYTES_MAX: usize = 2048;
-/// Up to this size, a smaller buffer is cleared for that.
-const SHORT_JOINED_BYTES_MAX: usize = 512;
 
 /// An unfinished head of up to this size waits outside hyper, whose buffers would cost a slow client 24 KB.
 const SHORT_HEAD_BYTES_MAX: usize = 2048;
@@ -81,6 +80,8 @@ struct Exchanges<'a> {
     is_last: Cell<bool>,
     /// Only the close ends the response's body.
     ends_by_close: Cell<bool>,
+    /// The short end of the response, which is sent after hyper is taken apart, in the next [`burst`].
+    held: RefCell<Vec<u8>>,
     /// The response that switched protocols.
     tunnel: Cell<Option<Box<ResponseBody>>>,
 }
@@ -115,10 +116,16 @@ pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<S
     })
     .await;
     let unparsed = connection.into_parts().read_buf;
-    let Exchanges { stream, feed, is_last, ends_by_close, tunnel, .. } = exchanges;
+    let Exchanges { stream, feed, is_last, ends_by_close, held, tunnel, .. } = exchanges;
     *input = feed.into_inner().into_rest(&unparsed);
     drop(unparsed);
     let stream = stream.into_inner();
+    if !matches!(end, End::Broken)
+        && let Err(error) = send_held(stream, &held.into_inner(), session, timer).await
+    {
+        session.on_failure(&error);
+        return Next::Abort;
+    }
     match (end, tunnel.into_inner()) {
         (End::Closed | End::Idle, Some(response)) => {
             Box::pin(relay(stream, std::mem::take(input), *response, session)).await;
@@ -154,6 +161,29 @@ pub(super) async fn serve(stream: &mut Stream, input: &mut Bytes, session: &Rc<S
     }
 }
 
+async fn send_held(stream: &mut Stream, held: &[u8], session: &Session, timer: &mut Timer) -> io::Result<()> {
+    if held.is_empty() {
+        return Ok(());
+    }
+    let mut turn = Turn::default();
+    let mut sending = pin!(async {
+        stream.write_all(held).await?;
+        stream.flush().await
+    });
+    let sent = poll_fn(|cx| {
+        ready!(turn.poll(cx));
+        match sending.as_mut().poll(cx) {
+            Poll::Pending if timer.has_expired(cx, session.timeouts().body) => {
+                Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+            }
+            sent => sent,
+        }
+    })
+    .await;
+    timer.restart();
+    sent
+}
+
 impl<'a> Exchanges<'a> {
     fn new(stream: &'a mut Stream, unread: Bytes, session: &'a Rc<Session>) -> Self {
         Self {
@@ -167,6 +197,7 @@ impl<'a> Exchanges<'a> {
             has_answered: Cell::new(false),
             is_last: Cell::new(false),
             ends_by_close: Cell::new(false),
+            held: RefCell::default(),
             tunnel: Cell::new(None),
         }
     }
@@ -295,7 +326,7 @@ impl AsyncRead for Wire<'_, '_> {
 
 impl AsyncWrite for Wire<'_, '_> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        self.note_write(data.len(), |stream| stream.poll_write(cx, data))
+        self.poll_write_vectored(cx, &[IoSlice::new(data)])
     }
 
     fn poll_write_vectored(
@@ -304,13 +335,20 @@ impl AsyncWrite for Wire<'_, '_> {
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let length = data.iter().map(|piece| piece.len()).sum();
-        if length <= SHORT_JOINED_BYTES_MAX {
-            self.poll_write(cx, join(data, &mut [0; SHORT_JOINED_BYTES_MAX]))
-        } else if length <= JOINED_BYTES_MAX {
-            self.poll_write(cx, join(data, &mut [0; JOINED_BYTES_MAX]))
-        } else {
-            self.note_write(length, |stream| stream.poll_write_vectored(cx, data))
-        }
+        let Exchanges { session, has_answered, is_last, held, .. } = self.exchanges;
+        let is_whole = has_answered.get() && session.is_idle() && !is_last.get();
+        let held = &mut *held.borrow_mut();
+        self.note_write(length, |stream| {
+            if (is_whole && length <= burst::BYTES_MAX) || !held.is_empty() {
+                held.reserve(length);
+                data.iter().for_each(|piece| held.extend_from_slice(piece));
+                Poll::Ready(Ok(length))
+            } else if length <= JOINED_BYTES_MAX {
+                stream.poll_write(cx, join(data, &mut [0; JOINED_BYTES_MAX]))
+            } else {
+                stream.poll_write_vectored(cx, data)
+            }
+        })
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -12,6 +12,7 @@
 //! | `access`          | a request's way past its guards                                       |
 //! | `compress`        | compression of responses                                              |
 //! | `headers`         | what the target is told                                               |
+//! | `burst`, `cork`   | when a write is made, and what it takes along                         |
 //! | `trail`           | what the log is told of a request that fails or is slow               |
 //! | `target`          | pooled connections to targets, and the exchange on one of them        |
 //!
@@ -21,6 +22,7 @@
 
 mod access;
 mod affinity;
+mod burst;
 mod challenge;
 mod client;
 mod compress;

@@ -19,6 +19,9 @@ use crate::http::{FIELDS_MAX, HEAD_BYTES_MAX, headers};
 /// The longest line with a chunk's size and extensions.
 const CHUNK_LINE_BYTES_MAX: usize = 4096;
 
+/// Room for the fields that rules usually add, so that the map does not have to grow.
+const ADDED_FIELDS: usize = 4;
+
 /// The head of a response, and what it says about the connection.
 pub(super) struct Head {
     pub parts: Parts,
@@ -58,7 +61,7 @@ pub(super) fn head(input: &mut Bytes) -> Result<Option<Head>, Failure> {
 fn interpret(response: &httparse::Response<'_, '_>, input: &Bytes) -> Option<Head> {
     let (mut parts, ()) = Response::new(()).into_parts();
     parts.status = StatusCode::from_u16(response.code?).ok()?;
-    parts.headers = HeaderMap::with_capacity(response.headers.len());
+    parts.headers = HeaderMap::with_capacity(response.headers.len() + ADDED_FIELDS);
     if let Some(reason) = response.reason.filter(|&reason| Some(reason) != parts.status.canonical_reason()) {
         parts.extensions.insert(hyper::ext::ReasonPhrase::try_from(reason.as_bytes()).ok()?);
     }

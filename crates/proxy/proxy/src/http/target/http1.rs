@@ -24,6 +24,7 @@ use super::decode::{self, Decoder};
 use super::keep_alive::Rest;
 use super::pool::{Link, Slot};
 use super::{Attempt, Exchange as _, Failure, Reuse};
+use crate::http::burst::Turn;
 use crate::http::pipe::Source;
 use crate::http::request_body::RequestBody;
 use crate::http::{headers, spelling};
@@ -55,6 +56,7 @@ pub(super) struct Exchange {
     output: (Cursor<Vec<u8>>, Bytes, &'static [u8]),
     awaits_continue: bool,
     has_written: bool,
+    turn: Turn,
 
     input: Bytes,
     has_read: bool,
@@ -100,6 +102,7 @@ impl Exchange {
             output: (Cursor::new(head), Bytes::new(), b""),
             awaits_continue: awaits_continue && !attempt.body.is_wanted(),
             has_written: false,
+            turn: Turn::default(),
             input: Bytes::new(),
             has_read: false,
             is_head: attempt.head.is_head(),
@@ -210,6 +213,7 @@ impl super::Exchange for Exchange {
     }
 
     fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, Failure>> {
+        ready!(self.turn.poll(cx));
         loop {
             while self.switch.is_none()
                 && !self.input.is_empty()
