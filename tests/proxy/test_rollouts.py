@@ -9,6 +9,7 @@ import itertools
 import json
 import random
 import signal
+import socket
 import subprocess
 import threading
 import time
@@ -201,6 +202,40 @@ def test_releases_come_to_the_right_end_however_often_nodes_and_proxies_die(thre
             assert (status(three)["state"], weights(three)) == ("done" if is_good else "went-back", expected)
     killer.check(outcomes, (200, "old"), (200, "good"), (200, "bad"), (500, "bad"))
     print(dict(kills), collections.Counter(outcome if outcome[0] else "broken" for outcome in outcomes))
+
+
+def test_a_release_whose_responses_break_off_goes_back_although_a_page_is_gone_and_a_group_is_added(operator, folder):
+    count, page = itertools.count(), folder / "503.html"
+    cut = Response(200, b"bad", {"Content-Length": 9, "Connection": "close"})
+    page.write_text("sorry")
+    port = web(operator, f"--set rules.error_pages.503.file={page}", bad=Origin("bad", lambda _: Response(200, b"bad") if next(count) % 4 else cut))
+    operator.proxy().wait_for_port(port)
+    operator.do(f"rollout start web bad {QUICK} --detach")
+    measured(operator, 50)
+    page.unlink()
+    add(operator, "next")
+    with traffic(port):
+        code, said = watch(operator)
+    assert code == 3 and "went back: bad fails 2" in said, said
+    until("the proxy has gone back", lambda: {fetch(port).body for _ in range(40)} == {b"old"}, despite=(http.client.HTTPException,))
+
+
+def test_a_release_that_hangs_until_its_clients_leave_goes_back(operator):
+    port = web(operator, bad=(hanging := Origin("bad", lambda _: time.sleep(60))))
+    operator.proxy().wait_for_port(port)
+    operator.do(f"rollout start web bad {QUICK} --detach")
+    measured(operator, 50)
+
+    def give_up() -> bool:
+        before = len(hanging.requests)
+        with contextlib.ExitStack() as clients:
+            for _ in range(80):
+                clients.enter_context(socket.create_connection((HOST, port))).sendall(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n")
+            until("some requests hang", lambda: len(hanging.requests) > before or weights(operator)["bad"] == 0)
+        return status(operator)["state"] == "went-back"
+
+    until("the rollout goes back", give_up)
+    assert "bad does not answer 100.00 %" in status(operator)["reason"]
 
 
 def test_a_start_says_what_is_missing_and_people_can_abort_or_take_over(operator):

@@ -23,7 +23,7 @@ use serde_json::{Map, Value, json};
 use tokio::task::spawn_blocking;
 
 use crate::proxies::{sample, works};
-use crate::{Groups, failure, groups_in, invalid_parameter, other_groups};
+use crate::{Groups, divide_alike, failure, groups_in, invalid_parameter, other_groups};
 
 /// How often a change starts again because another one came between its read and its write.
 const ATTEMPTS_MAX: usize = 16;
@@ -105,8 +105,8 @@ impl Parameters {
     fn plan(&self, before: &Groups, mut keys: StoredKeys) -> Result<(Txn, Service), Rejected> {
         let name = &self.service;
         if let Some(expected) = &self.if_groups
-            && before != expected
-            && *before != self.patched(expected)
+            && !divide_alike(before, expected)
+            && !divide_alike(before, &self.patched(expected))
         {
             return Err(other_groups(name, before, expected));
         }

@@ -50,6 +50,12 @@ fn groups_in(name: &str, kvs: &[quorate_kv::KeyValue]) -> Result<Groups, Rejecte
     serde_json::from_slice(&stored.value).map(|Settings { groups }| groups).map_err(unreadable)
 }
 
+/// Whether the groups have the same weights. One with the weight 0 counts as missing, so the next release can be prepared meanwhile.
+fn divide_alike(one: &Groups, other: &Groups) -> bool {
+    let has_weight = |(_, weight): &(&String, &u32)| **weight > 0;
+    one.iter().filter(has_weight).eq(other.iter().filter(has_weight))
+}
+
 /// Says that a service does not have the groups of `IfGroups`.
 fn other_groups(name: &str, present: &Groups, expected: &Groups) -> Rejected {
     let [present, expected] = [present, expected].map(|groups| {

@@ -21,8 +21,8 @@ use quorate_service_catalog::live::Window;
 use quorate_service_catalog::report::{Counts, ServiceReport, TargetReport, TargetState};
 use serde::{Deserialize, Serialize};
 
-use crate::Groups;
 use crate::proxies::works;
+use crate::{Groups, divide_alike};
 
 /// How many failing targets of a group are remembered.
 const FAILING_MAX: usize = 256;
@@ -60,7 +60,8 @@ impl Tally {
     /// Goes on with `earlier` if that is about the same groups and weights.
     pub fn resumed(earlier: Option<Self>, weights: &Groups, group: &str, baseline: &str) -> Self {
         let side = |name: &str| Side { name: name.to_owned(), ..Side::default() };
-        let is_same = |it: &Self| it.weights == *weights && it.group.name == group && it.baseline.name == baseline;
+        let is_same =
+            |it: &Self| divide_alike(&it.weights, weights) && it.group.name == group && it.baseline.name == baseline;
         let empty =
             || Self { weights: weights.clone(), group: side(group), baseline: side(baseline), ..Self::default() };
         earlier.filter(is_same).unwrap_or_else(empty)
@@ -70,7 +71,7 @@ impl Tally {
     pub fn add(&mut self, service: &str, sample: &Sample, marks: &mut Marks, millis: u64) -> usize {
         let (mut window, mut has_measured, mut current) = (Window::default(), false, Vec::new());
         for (instance, served) in sample.served(service) {
-            if served.weights != self.weights {
+            if !divide_alike(&served.weights, &self.weights) {
                 marks.remove(instance);
                 continue;
             }

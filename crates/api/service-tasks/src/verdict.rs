@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::proxies::sample;
 use crate::tally::{Marks, Side, Tally};
-use crate::{Groups, failure, groups_in, invalid_parameter, other_groups};
+use crate::{Groups, divide_alike, failure, groups_in, invalid_parameter, other_groups};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest that one call measures.
@@ -63,7 +63,7 @@ pub(crate) async fn run(task: &ServiceTask<'_>) -> Result<Value, CallFailure> {
         let settings = task.read(Range::of(Span::Key(settings_key(name).into()))).await?;
         let weights = groups_in(name, &settings).map_err(failure)?;
         let baseline = parameters.baseline_among(&weights).map_err(failure)?;
-        if carried.as_ref().is_some_and(|tally| tally.weights != weights) {
+        if carried.as_ref().is_some_and(|tally| !divide_alike(&tally.weights, &weights)) {
             marks.clear();
         }
         let mut tally = Tally::resumed(carried.take(), &weights, &parameters.group, baseline);
@@ -99,7 +99,7 @@ impl Parameters {
     /// The group to compare with: `Baseline`, or `default` if it has a weight, or else the heaviest other one.
     fn baseline_among<'w>(&self, weights: &'w Groups) -> Result<&'w str, Rejected> {
         let Self { service, group, .. } = self;
-        if let Some(expected) = self.if_groups.as_ref().filter(|expected| *expected != weights) {
+        if let Some(expected) = self.if_groups.as_ref().filter(|expected| !divide_alike(expected, weights)) {
             return Err(other_groups(service, weights, expected));
         }
         if let Some(missing) =
@@ -126,16 +126,16 @@ impl Parameters {
             return (Verdict::Worse, format!("{failing} of {all} targets of {name} were ejected or down: {named}"));
         }
         let Some(errors) = comparison.errors else {
-            let [own, usual] = [group, baseline].map(|side| side.counts.requests);
+            let [own, usual] = [group, baseline].map(|side| side.counts.attempts());
             return (
                 Verdict::TooFewRequests,
                 format!("{name} has {own} and {other} {usual}, and each needs {REQUESTS_MIN}"),
             );
         };
         if errors.low > 0.0 {
-            let [own, usual] =
-                [group, baseline].map(|side| 100.0 * side.counts.errors as f64 / side.counts.requests as f64);
-            return (Verdict::Worse, format!("{name} fails {own:.2} % of its requests, and {other} {usual:.2} %"));
+            let [own, usual] = [group, baseline].map(|side| 100.0 * side.counts.failed_share());
+            let fails = if group.counts.abandoned > group.counts.errors { "does not answer" } else { "fails" };
+            return (Verdict::Worse, format!("{name} {fails} {own:.2} % of its requests, and {other} {usual:.2} %"));
         }
         for (measure, difference) in [("p50", comparison.p50_ms), ("p99", comparison.p99_ms)] {
             if let Some(Difference { observed, .. }) = difference.filter(|it| it.low > self.latency_margin_ms) {
@@ -166,7 +166,7 @@ fn described(tally: &Tally, comparison: &Comparison, verdict: Verdict, reason: &
         let [p50, p99] = [0.5, 0.99].map(|share| Some(counts.latency.quantile(share)?.as_micros() as f64 / 1e3));
         json!({
             "Name": name, "Requests": counts.requests, "Errors": counts.errors, "P50Ms": p50, "P99Ms": p99,
-            "FailingTargets": failing.len(),
+            "Abandoned": counts.abandoned, "FailingTargets": failing.len(),
         })
     };
     let interval = |difference: Option<Difference>, scale: f64| {

@@ -154,7 +154,7 @@ pub struct Figures {
 
 impl Figures {
     pub(crate) fn of(counts: Option<&Counts>, within: Duration) -> Self {
-        let Some(Counts { requests, errors, latency }) = counts else { return Self::default() };
+        let Some(Counts { requests, errors, latency, .. }) = counts else { return Self::default() };
         let [p50_ms, p99_ms] = [0.5, 0.99].map(|share| Some(latency.quantile(share)?.as_secs_f64() * 1e3));
         let requests_per_second = *requests as f64 / within.as_secs_f64().max(1e-3);
         Self { requests: *requests, errors: *errors, requests_per_second, p50_ms, p99_ms }

@@ -3,7 +3,7 @@
 
 use crate::backend::Announcement;
 pub use crate::dns::fuzz::dns_queries;
-pub use crate::http::fuzz::{frames, requests, responses, routes};
+pub use crate::http::fuzz::{fields, frames, requests, responses, routes};
 
 /// Reads the start of a connection as a PROXY header. True if it has addresses.
 ///
@@ -95,6 +95,11 @@ mod tests {
     #[test]
     fn only_the_target_of_a_request_is_encoded_and_it_comes_back() {
         run(requests, include_str!("../../../../fuzz/seeds/proxy_requests.txt"));
+    }
+
+    #[test]
+    fn a_field_gives_only_what_its_sender_wrote() {
+        run(fields, include_str!("../../../../fuzz/seeds/proxy_fields.txt"));
     }
 
     #[test]

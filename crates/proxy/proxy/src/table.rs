@@ -23,7 +23,7 @@ use crate::transport::{Acceptor, Dialer};
 pub struct Table {
     /// The services, by name.
     pub services: BTreeMap<String, Arc<Served>>,
-    /// Why some services are not as the catalog has them. Each of those is as it was before, or missing.
+    /// Why some services are not as the catalog has them. Each of those has a stand-in, or is missing.
     pub problems: Vec<Problem>,
     /// Which service listens where.
     pub(crate) ports: BTreeMap<Port, Arc<Served>>,
@@ -60,9 +60,9 @@ pub struct Served {
     pub acceptor: Option<Acceptor>,
     /// Makes connections to its targets.
     pub dialer: Dialer,
-    pub(crate) rules: Option<Box<Rules>>,
+    pub(crate) rules: Option<Arc<Rules>>,
     /// Its routes, compiled, in the order of `service.routes`.
-    pub(crate) routes: Vec<Route>,
+    pub(crate) routes: Arc<[Route]>,
     pub(crate) denials: Arc<Denials>,
 }
 
@@ -99,23 +99,26 @@ pub(crate) struct Draft {
     pub(crate) service: Service,
     acceptor: Option<Acceptor>,
     dialer: Dialer,
-    rules: Option<Box<Rules>>,
-    routes: Vec<Route>,
+    rules: Option<Arc<Rules>>,
+    routes: Arc<[Route]>,
 }
 
 impl Draft {
     pub(crate) fn new(name: &str, service: Service, previous: Option<&Served>) -> Result<Self, Problem> {
-        let acceptor = Acceptor::new(&service, previous.and_then(|previous| previous.acceptor.as_ref()))
-            .map_err(|why| Problem::new(name, "tls", why))?;
-        let dialer = Dialer::new(&service, previous.map(|previous| &previous.dialer))
-            .map_err(|why| Problem::new(name, "target_tls", why))?;
+        let (acceptor, dialer) = transport(name, &service, previous)?;
         let rules = Rules::new(&service.rules, previous.and_then(|previous| previous.rules.as_deref()))
             .map_err(|why| Problem::new(name, "rules", why))?;
         let earlier = previous.map_or(&[][..], |previous| &previous.routes);
         let routes =
             service.routes.iter().map(|route| Route::new(route, earlier.iter().find(|old| old.picks_like(route))));
         let routes = routes.collect::<Result<_, _>>().map_err(|why| Problem::new(name, "routes", why))?;
-        Ok(Self { service, acceptor, dialer, rules, routes })
+        Ok(Self { service, acceptor, dialer, rules: rules.map(Arc::from), routes })
+    }
+
+    /// For a service with the rules and routes of `previous`, whose files are not read again.
+    pub(crate) fn with_rules_of(previous: &Served, service: Service) -> Result<Self, Problem> {
+        let (acceptor, dialer) = transport(&previous.name, &service, Some(previous))?;
+        Ok(Self { service, acceptor, dialer, rules: previous.rules.clone(), routes: previous.routes.clone() })
     }
 
     /// Puts the draft's targets into force.
@@ -132,4 +135,12 @@ impl Draft {
         let denials = previous.map(|previous| previous.denials.clone()).unwrap_or_default();
         Served { name: name.into(), service, backend, responses, acceptor, dialer, rules, routes, denials }
     }
+}
+
+fn transport(name: &str, service: &Service, previous: Option<&Served>) -> Result<(Option<Acceptor>, Dialer), Problem> {
+    let acceptor = Acceptor::new(service, previous.and_then(|previous| previous.acceptor.as_ref()))
+        .map_err(|why| Problem::new(name, "tls", why))?;
+    let dialer = Dialer::new(service, previous.map(|previous| &previous.dialer))
+        .map_err(|why| Problem::new(name, "target_tls", why))?;
+    Ok((acceptor, dialer))
 }

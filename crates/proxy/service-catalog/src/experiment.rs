@@ -34,7 +34,7 @@ const BUCKET_RATIO: f64 = 1.125;
 pub struct Comparison {
     /// What the differences amount to.
     pub verdict: Verdict,
-    /// Of the share of errors, from -1 to 1. Each difference is `None` while there are too few requests for it.
+    /// Of the share of errors and abandoned attempts, from -1 to 1. Each difference is `None` while there are too few requests for it.
     pub errors: Option<Difference>,
     /// Of the median latency, in milliseconds.
     pub p50_ms: Option<Difference>,
@@ -69,7 +69,7 @@ pub struct Difference {
 
 /// Compares a group with the baseline. `group_count` is how many groups are compared with it.
 pub fn compare(baseline: &Counts, group: &Counts, group_count: usize) -> Comparison {
-    if baseline.requests.min(group.requests) < REQUESTS_MIN {
+    if baseline.attempts().min(group.attempts()) < REQUESTS_MIN {
         return Comparison { verdict: Verdict::TooFewRequests, errors: None, p50_ms: None, p99_ms: None };
     }
     let alpha = FALSE_ALARMS / (3 * group_count.max(1)) as f64;
@@ -101,8 +101,8 @@ struct Estimate {
 }
 
 fn error_rate(counts: &Counts, alpha: f64) -> Estimate {
-    let value = (counts.errors as f64 / counts.requests as f64).min(1.0);
-    let limit = divergence_max(counts.requests, alpha);
+    let value = counts.failed_share();
+    let limit = divergence_max(counts.attempts(), alpha);
     let [low, high] = [0.0, 1.0].map(|end| furthest(value, end, |rate| divergence(value, rate) <= limit));
     Estimate { value, low, high }
 }

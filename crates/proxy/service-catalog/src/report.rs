@@ -151,24 +151,37 @@ impl std::fmt::Display for TargetState {
     }
 }
 
-/// The attempts that a target or a group has answered or failed. A retry counts again; a request whose client left does not count.
+/// The attempts that a target or a group has answered or failed. A retry counts again.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
 pub struct Counts {
     /// All of them, with the errors.
     pub requests: u64,
-    /// Those that failed.
+    /// Those that failed, also after the head of their response.
     pub errors: u64,
-    /// Of those that did not fail, the time from the choice of the target to the head of its response, or to the connection.
+    /// Further attempts, whose client left while it waited for the head of the response.
+    pub abandoned: u64,
+    /// Of those that began well, the time from the choice of the target to the head of its response, or to the connection.
     /// Waits for the client's body do not count.
     pub latency: Histogram,
 }
 
 impl Counts {
+    /// All attempts, with the abandoned ones.
+    pub fn attempts(&self) -> u64 {
+        self.requests.saturating_add(self.abandoned)
+    }
+
+    /// The share of attempts that gave their client no good answer. A target that hangs shows only in the abandoned ones.
+    pub fn failed_share(&self) -> f64 {
+        (self.errors.saturating_add(self.abandoned) as f64 / self.attempts().max(1) as f64).min(1.0)
+    }
+
     /// Adds other counts.
     pub fn merge(&mut self, other: &Self) {
         add(&mut self.requests, other.requests);
         add(&mut self.errors, other.errors);
+        add(&mut self.abandoned, other.abandoned);
         self.latency.merge(&other.latency);
     }
 
@@ -176,7 +189,12 @@ impl Counts {
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         match self.requests.checked_sub(earlier.requests).zip(self.errors.checked_sub(earlier.errors)) {
-            Some((requests, errors)) => Self { requests, errors, latency: self.latency.since(&earlier.latency) },
+            Some((requests, errors)) => Self {
+                requests,
+                errors,
+                abandoned: self.abandoned.saturating_sub(earlier.abandoned),
+                latency: self.latency.since(&earlier.latency),
+            },
             None => self.clone(),
         }
     }
@@ -306,7 +324,7 @@ mod tests {
     fn counts(millis: impl Iterator<Item = u64>) -> Counts {
         let mut latency = Histogram::default();
         millis.for_each(|millis| latency.record(Duration::from_millis(millis)));
-        Counts { requests: latency.count(), errors: 0, latency }
+        Counts { requests: latency.count(), latency, ..Counts::default() }
     }
 
     #[test]

@@ -151,7 +151,8 @@ fn put_denials(denials: &Denials, page: &mut Page) {
 }
 
 fn put_group(counts: &Counts, page: &mut Page) {
-    let Counts { requests, errors, latency } = counts;
+    let Counts { requests, errors, abandoned, latency } = counts;
+    page.counter("quorate_proxy_abandoned_total", "Attempts whose client left before the answer.", *abandoned);
     page.counter("quorate_proxy_requests_total", "Attempts that a group's targets answered or failed.", *requests);
     page.counter("quorate_proxy_errors_total", "Attempts that failed.", *errors);
 
@@ -172,7 +173,7 @@ fn put_target(target: &TargetReport, page: &mut Page) {
     page.gauge("quorate_proxy_target_in_flight", "Requests or connections in flight.", target.in_flight);
     page.counter("quorate_proxy_target_ejections_total", "How often the target was ejected.", target.ejections);
 
-    let Counts { requests, errors, latency } = &target.counts;
+    let Counts { requests, errors, latency, .. } = &target.counts;
     page.counter("quorate_proxy_target_requests_total", "Attempts that the target answered or failed.", *requests);
     page.counter("quorate_proxy_target_errors_total", "Attempts that failed.", *errors);
     let help = "The sum of the latencies of the other attempts.";

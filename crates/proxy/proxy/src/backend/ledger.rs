@@ -112,13 +112,17 @@ impl Ledger {
     }
 
     pub fn on_outcome(&mut self, target: &LiveTarget, outcome: Outcome, latency: Duration) {
-        let count = |counts: &mut Counts| {
+        self.count(target, |counts| {
             counts.requests += 1;
             match outcome {
                 Outcome::Success => counts.latency.record(latency),
                 Outcome::Error | Outcome::Unreachable => counts.errors += 1,
             }
-        };
+        });
+    }
+
+    /// Changes the counts of a target, or of those that inherit them.
+    pub fn count(&mut self, target: &LiveTarget, count: impl Fn(&mut Counts)) {
         if let Some(account) = self.account(target) {
             return count(&mut account.counts);
         }

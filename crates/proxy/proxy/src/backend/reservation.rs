@@ -17,11 +17,12 @@ pub struct Reservation {
     place: Option<Place>,
     /// The term of the target, if the service follows an election.
     pub(super) term: Option<Arc<Term>>,
+    has_failed: bool,
 }
 
 impl Reservation {
     pub(super) fn new(backend: &Arc<Backend>, (place, target): Grant) -> Self {
-        Self { backend: Arc::clone(backend), target, place: Some(place), term: None }
+        Self { backend: Arc::clone(backend), target, place: Some(place), term: None, has_failed: false }
     }
 
     /// Where the request goes.
@@ -44,7 +45,22 @@ impl Reservation {
         if outcome == Outcome::Unreachable {
             self.target.endpoint.doubt();
         }
+        self.has_failed = true;
         self.answered(outcome, cause);
+    }
+
+    /// A response that began well has ended badly. That ejects no target, since one restart ends many streams at once.
+    pub fn failed_late(&mut self) {
+        if !std::mem::replace(&mut self.has_failed, true) {
+            self.backend.with_state(|state| state.ledger.count(&self.target, |counts| counts.errors += 1));
+        }
+    }
+
+    /// The client has left. That ejects no target, since any client can do it.
+    pub fn abandoned(&self) {
+        if self.place.as_ref().is_some_and(|place| !place.is_answered()) {
+            self.backend.with_state(|state| state.ledger.count(&self.target, |counts| counts.abandoned += 1));
+        }
     }
 
     fn answered(&mut self, outcome: Outcome, cause: &str) {

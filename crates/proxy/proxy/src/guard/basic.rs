@@ -79,7 +79,7 @@ impl Basic {
 }
 
 /// The name and the password.
-fn decode<'a>(value: &[u8], buffer: &'a mut [u8]) -> Option<(&'a [u8], &'a [u8])> {
+pub(crate) fn decode<'a>(value: &[u8], buffer: &'a mut [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let (scheme, encoded) = value.split_at_checked("basic ".len())?;
     scheme.eq_ignore_ascii_case(b"basic ").then_some(())?;
     let encoded = encoded.trim_ascii();

@@ -16,6 +16,7 @@ mod rate;
 
 use std::hash::Hash;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -25,6 +26,7 @@ use quorate_service_catalog::rules::{ForwardAuth, Guard};
 use quorate_service_catalog::{Key, Rules};
 
 use self::basic::Basic;
+pub(crate) use self::basic::decode as decode_credentials;
 use self::networks::Networks;
 use self::rate::Limiter;
 
@@ -78,6 +80,11 @@ impl Guards {
             basic.reload(service);
         }
     }
+}
+
+/// Whether `basic_auth` can use this file. It may block.
+pub(crate) fn is_file_of_users(path: &Path) -> bool {
+    htpasswd::File::open(path).is_ok()
 }
 
 impl Judge {

@@ -17,6 +17,7 @@ use super::headers::{X_FORWARDED_FOR, X_FORWARDED_PROTO, X_REAL_IP, members};
 const HOPS_MAX: usize = 32;
 
 /// The client, as trusted proxies name it.
+#[derive(Clone)]
 pub(super) struct ForwardedClient {
     /// Its port is 0 unless the proxy told it.
     pub address: SocketAddr,

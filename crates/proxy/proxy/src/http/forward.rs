@@ -324,8 +324,7 @@ fn on_response(response: &mut response::Parts, reservation: &mut Reservation, fa
     for (name, value) in &response.headers {
         match name.as_str() {
             "quorate-admission" => has_admission = true,
-            // UNKNOWN, DEADLINE_EXCEEDED, INTERNAL, UNAVAILABLE and DATA_LOSS: what gRPC's gateways give a 5xx for.
-            "grpc-status" => has_grpc_failed = matches!(value.as_bytes(), b"2" | b"4" | b"13" | b"14" | b"15"),
+            "grpc-status" => has_grpc_failed = headers::is_grpc_failure(value),
             _ => {}
         }
     }

@@ -1,20 +1,28 @@
-//! The fuzz targets for the request line of HTTP/1, and for the paths of routes.
+//! The fuzz targets for the request line of HTTP/1, the values of fields, and the paths of routes.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::LazyLock;
 use std::task::{Context, Poll, Waker};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
 use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use quorate_service_catalog::Service;
+use quorate_service_catalog::rules::Encoding;
 use tokio::io::{AsyncRead, ReadBuf};
 
+use super::client::{ForwardedClient, used_tls};
+use super::compress::negotiate;
 use super::feed::Feed;
 pub use super::frames::fuzz::frames;
 use super::route::{self, Route};
 use super::spelling;
 pub use super::target::fuzz::responses;
 use crate::fuzz::{pieces, split};
+use crate::guard::decode_credentials;
 
 /// Feeds the bytes of a client. True if the target of its request was encoded.
 ///
@@ -65,6 +73,35 @@ pub(super) fn assert_is_sent_as(request: &Parts, written: &[u8]) {
     let sent = spelling::restore(request, query.map_or([path, "", ""], |query| [path, "?", query])).concat();
     assert_eq!(Some(&sent[..]), written.split(|&byte| byte == b'#').next());
     assert!(sent.iter().all(|&byte| byte > b' ' && byte != 0x7f));
+}
+
+/// Reads the bytes as the value of each field that rules take apart. True if one of them says something.
+///
+/// # Panics
+/// When it finds a bug.
+pub fn fields(bytes: &[u8]) -> bool {
+    if HeaderValue::from_bytes(bytes).is_err() {
+        return false;
+    }
+    let field = |name, appended: &str| {
+        let value = HeaderValue::from_bytes(&[bytes, appended.as_bytes()].concat()).expect("both parts are valid");
+        HeaderMap::from_iter([(HeaderName::from_static(name), value)])
+    };
+    let client = |name, appended| Some(ForwardedClient::find(&field(name, appended), &Service::default())?.text);
+    for (name, appended) in [("x-forwarded-for", ", 192.0.2.1"), ("forwarded", ", for=192.0.2.1;host=\"a\"")] {
+        assert_eq!(client(name, appended).as_deref(), Some("192.0.2.1"), "the client hid what a proxy appended");
+    }
+    let text = String::from_utf8_lossy(bytes).to_ascii_lowercase();
+    let encoding = negotiate(&[Encoding::Gzip], &field("accept-encoding", ""));
+    assert!(encoding.is_none() || text.contains("gzip") || text.contains('*'), "it was not asked for");
+    let mut buffer = [0; 64];
+    let credentials = decode_credentials(bytes, &mut buffer);
+    if let Some((name, password)) = credentials {
+        let written = STANDARD_NO_PAD.encode([name, b":", password].concat());
+        assert!(!name.contains(&b':') && text.contains(&written.to_ascii_lowercase()), "they were not sent");
+    }
+    let named = client("forwarded", "").or(client("x-forwarded-for", ""));
+    used_tls(&field("forwarded", "")).is_some() || named.is_some() || encoding.is_some() || credentials.is_some()
 }
 
 /// Routes a path, and reads it as each kind of server does. True if the route is unclear.

@@ -86,6 +86,11 @@ impl<'a> Outgoing<'a> {
         }
     }
 
+    /// A request that the proxy itself makes for the client of `original`.
+    pub fn for_client_of(original: &Self, request: &'a Parts) -> Self {
+        Self { forwarded: original.forwarded.clone(), ..Self::new(request, original.session, None) }
+    }
+
     /// The client's address. Behind trusted proxies it is the one that they name, mostly with port 0.
     pub fn client(&self) -> SocketAddr {
         self.forwarded_client().unwrap_or(self.session.client.peer)
@@ -291,6 +296,11 @@ impl<'a> Outgoing<'a> {
 /// Whether the client waits for `100 Continue` before it sends the body.
 pub(super) fn expects_continue(request: &Parts) -> bool {
     request.version != Version::HTTP_10 && has_token(&request.headers, header::EXPECT, b"100-continue")
+}
+
+/// Whether a `grpc-status` is UNKNOWN, DEADLINE_EXCEEDED, INTERNAL, UNAVAILABLE or DATA_LOSS: what gRPC's gateways give a 5xx for.
+pub(super) fn is_grpc_failure(status: &HeaderValue) -> bool {
+    matches!(status.as_bytes(), b"2" | b"4" | b"13" | b"14" | b"15")
 }
 
 /// Whether a protocol in `Upgrade` is a version of HTTP, or leads to one.

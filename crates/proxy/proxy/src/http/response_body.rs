@@ -118,7 +118,13 @@ impl Source for ResponseBody {
         let is_at_end = self.is_at_end();
         match (&mut self.trail, &frame) {
             (Some(trail), Some(Err(failure))) => trail.on_body_failure(*failure),
-            (Some(trail), _) => trail.is_settled |= is_at_end || frame.is_none(),
+            (Some(trail), Some(Ok(frame))) => {
+                if let Some(trailers) = frame.trailers_ref() {
+                    trail.on_trailers(trailers);
+                }
+                trail.is_settled |= is_at_end;
+            }
+            (Some(trail), None) => trail.is_settled = true,
             (None, _) => {}
         }
         if let Some(record) = &mut self.record {

@@ -17,10 +17,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use http::uri::PathAndQuery;
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use quorate_logging::{Stopwatch, is_slow};
 
-use super::headers::Outgoing;
+use super::headers::{Outgoing, is_grpc_failure};
 use super::session::Session;
 use super::target::Failure;
 use crate::backend::Reservation;
@@ -115,14 +115,29 @@ impl Trail {
         self.reservation.as_ref().map(|reservation| reservation.target().address.as_str())
     }
 
-    /// Logs a failure after the head of the response, once.
+    /// Logs and counts a failure after the head of the response, once.
     pub fn on_body_failure(&mut self, failure: Failure) {
         if std::mem::replace(&mut self.is_settled, true) {
             return;
         }
+        if failure == Failure::TargetTimeout && !self.has_length {
+            return self.failed().in_proxy(&"a stream was cut, since it was quiet for too long (timeouts.body)");
+        }
+        if let Some(reservation) = self.reservation.as_mut().filter(|_| !failure.is_of_client()) {
+            reservation.failed_late();
+        }
         match self.target() {
             Some(target) if !failure.is_of_client() => self.failed().at_target(target, &failure),
             _ => self.failed().at_client(&failure),
+        }
+    }
+
+    /// Counts a gRPC call that ends with an error of the target.
+    pub fn on_trailers(&mut self, trailers: &HeaderMap) {
+        if let Some(reservation) = &mut self.reservation
+            && trailers.get("grpc-status").is_some_and(is_grpc_failure)
+        {
+            reservation.failed_late();
         }
     }
 }
@@ -131,6 +146,9 @@ impl Drop for Trail {
     fn drop(&mut self) {
         if !self.is_settled {
             self.failed().at_client(&"the client left or stopped reading");
+            if let Some(reservation) = &self.reservation {
+                reservation.abandoned();
+            }
         }
         let [queue_ms, connect_ms, first_byte_ms, body_ms] = self.stopwatch.get().read_ms();
         let head_ms = queue_ms + connect_ms + first_byte_ms;

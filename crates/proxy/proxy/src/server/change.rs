@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_service_catalog::{Catalog, Problem};
+use quorate_service_catalog::{Catalog, Problem, Service};
 
 use super::port::{Port, Sockets};
+use super::stand_in;
 use crate::table::Draft;
 use crate::{Served, Table};
 
@@ -25,28 +26,27 @@ impl Change {
         let mut change = Self { problems, kept: BTreeMap::new(), changed: BTreeMap::new() };
         for (name, service) in catalog.services {
             let previous = table.services.get(&name).map(Arc::as_ref);
-            if previous.is_some_and(|previous| previous.service == service && !previous.is_stale())
+            let is_in_force = |service: &Service| previous.is_some_and(|previous| previous.service == *service);
+            if (is_in_force(&service) && !previous.is_some_and(Served::is_stale))
                 || change.problems.iter().any(|problem| problem.service == name)
             {
                 change.keep(name, table);
                 continue;
             }
-            let prepared = Draft::new(&name, service, previous).and_then(|draft| {
-                let sockets = Port::of(&draft.service).map(|port| {
-                    if reserved.keys().any(|taken| taken.overlaps(port)) {
-                        return Err(format!("this proxy has {port} for admin or dns: choose another port"));
-                    }
-                    Ok((port, port.open(held)?))
-                });
-                let sockets = sockets.collect::<Result<_, _>>().map_err(|why| Problem::new(&name, "listen", why))?;
-                Ok((draft, sockets))
+            let bind = |draft| with_sockets(&name, draft, held, reserved);
+            let prepare = |service| Draft::new(&name, service, previous).and_then(bind);
+            let prepared = prepare(service.clone()).map_err(|problem| change.problems.push(problem)).ok();
+            let prepared = prepared.or_else(|| prepare(stand_in::locked(&service, previous)?).ok());
+            let prepared = prepared.or_else(|| {
+                let reweighted = stand_in::reweighted(&service, &previous?.service);
+                if is_in_force(&reweighted) {
+                    return None;
+                }
+                Draft::with_rules_of(previous?, reweighted).and_then(bind).ok()
             });
             match prepared {
-                Ok(prepared) => drop(change.changed.insert(name, prepared)),
-                Err(problem) => {
-                    change.problems.push(problem);
-                    change.keep(name, table);
-                }
+                Some(prepared) => drop(change.changed.insert(name, prepared)),
+                None => change.keep(name, table),
             }
         }
         // A service that stays as it was keeps its old ports, which the catalog may have given to another.
@@ -63,13 +63,13 @@ impl Change {
     }
 
     fn clash(&self) -> Option<Problem> {
-        let mut stuck = self.problems.iter().filter_map(|problem| self.kept.get(&problem.service));
-        stuck.find_map(|served| {
-            Port::of(&served.service).find_map(|taken| {
-                let (name, _) =
-                    self.changed.iter().find(|(_, (_, ports))| ports.keys().any(|port| port.overlaps(taken)))?;
-                let why =
-                    format!("the service {0} still has {taken}: choose another port, or correct {0}", served.name);
+        self.problems.iter().find_map(|Problem { service: stuck, .. }| {
+            let kept = self.kept.get(stuck).map(|served| &served.service);
+            let service = kept.or_else(|| Some(&self.changed.get(stuck)?.0.service))?;
+            Port::of(service).find_map(|taken| {
+                let mut others = self.changed.iter().filter(|(name, _)| *name != stuck);
+                let (name, _) = others.find(|(_, (_, ports))| ports.keys().any(|port| port.overlaps(taken)))?;
+                let why = format!("the service {stuck} still has {taken}: choose another port, or correct {stuck}");
                 Some(Problem::new(name, "listen", why))
             })
         })
@@ -87,4 +87,15 @@ impl Change {
         }
         (Table::new(services, problems), sockets)
     }
+}
+
+fn with_sockets(name: &str, draft: Draft, held: &Sockets, reserved: &Sockets) -> Result<(Draft, Sockets), Problem> {
+    let sockets = Port::of(&draft.service).map(|port| {
+        if reserved.keys().any(|taken| taken.overlaps(port)) {
+            return Err(format!("this proxy has {port} for admin or dns: choose another port"));
+        }
+        Ok((port, port.open(held)?))
+    });
+    let sockets = sockets.collect::<Result<_, _>>().map_err(|why| Problem::new(name, "listen", why))?;
+    Ok((draft, sockets))
 }

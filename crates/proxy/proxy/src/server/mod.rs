@@ -14,6 +14,7 @@ mod lifecycle;
 mod listener;
 pub(crate) mod port;
 pub(crate) mod sockets;
+mod stand_in;
 mod takeover;
 mod worker;
 

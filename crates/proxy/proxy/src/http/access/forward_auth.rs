@@ -55,7 +55,7 @@ pub(super) async fn ask<'a>(judge: &'a Judge, head: &mut Outgoing<'a>, table: &T
     let served = table.services.get(&judge.service).filter(|served| served.service.protocol.is_http());
     let served = served.ok_or_else(|| unanswered(backend::Refusal::NoTarget.into()))?;
     let request = question(judge, head);
-    let mut question = Outgoing::new(&request, head.session, None);
+    let mut question = Outgoing::for_client_of(head, &request);
     let url = describe(head, &mut question);
     let mut trail = Trail::begin(head.session, &question);
     // `forward` logs a failed attempt, and the original request's trail has the rest.

@@ -122,7 +122,7 @@ fn may_transform(request: &request::Parts) -> bool {
 }
 
 /// The encoding to which the client gives the most weight, and among equals the first of `offered`.
-fn negotiate(offered: &[Encoding], fields: &HeaderMap) -> Option<Encoding> {
+pub(super) fn negotiate(offered: &[Encoding], fields: &HeaderMap) -> Option<Encoding> {
     let weight_of = |coding: &str| {
         tokens(fields, header::ACCEPT_ENCODING).find_map(|member| {
             let mut parts = member.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
