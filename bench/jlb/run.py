@@ -236,6 +236,8 @@ def main() -> None:
     args = parser.parse_args()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    if "latency" in args.parts:
+        from_debian("haproxy", "haproxy")  # the lab has no way out
     texts = []
     with open_lab(args.binary) as lab:
         for name in args.parts:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from rig.programs import from_debian
 
 from .network import PATHS, Lab, open_lab
 
@@ -27,6 +28,13 @@ def folder(module_folder: Path) -> Path:
 def lab(binary: str, module_folder: Path) -> Iterator[Lab]:
     with lab_or_skip(binary) as lab:
         yield lab
+
+
+@pytest.fixture(scope="session")
+def bird() -> None:
+    """Fetches BIRD before any lab is open, since a lab has no way out."""
+    for name in ("bird", "birdc"):
+        from_debian(name, "bird2")
 
 
 @contextlib.contextmanager

@@ -95,7 +95,7 @@ class Trial:
         routes_to(dying, self.staying)
         self.took_s = time.monotonic() - self.began
         self.measure("faults", BROKEN_AFTER_S)
-        self.measure("after", 1)
+        self.measure("after", 4)  # one late answer keeps flows from a host for a second
 
     def flood(self) -> None:
         lab, size = self.lab, self.size
@@ -126,7 +126,7 @@ class Trial:
 
 
 @pytest.fixture(scope="module")
-def trial(request, binary, module_folder):
+def trial(request, binary, module_folder, bird):
     """A trial that has been played, in a lab for its size alone."""
     seed, path = request.config.getoption("seed"), request.config.getoption("path")
     seed = random.randrange(1000) if seed is None else seed
@@ -168,9 +168,7 @@ def test_every_lasting_connection_has_answered_since(trial):
 
 @at_both_sizes
 def test_new_flows_go_to_the_new_host_and_not_to_the_drained_one(trial):
-    """One late answer keeps flows from a host for a second, which is all of the last phase. So the new host may have got its flows before."""
-    during, after = (trial.phases[phase]["new"]["hosts"] for phase in ("faults", "after"))
-    assert trial.hosts[3].address in {**during, **after} and after and trial.drained.address not in after
+    assert set(trial.phases["after"]["new"]["hosts"]) == {host.address for host in trial.hosts if host is not trial.drained}
 
 
 @at_both_sizes

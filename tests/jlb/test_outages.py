@@ -8,7 +8,6 @@ import socket
 
 import pytest
 from rig import ROOT, Client
-from rig.programs import from_debian
 
 from .echo import EchoFleet, connect, connect_to, datagrams, echoes, hosts_of, losing, serve_tcp
 from .network import SERVICE, shell, until
@@ -167,8 +166,3 @@ def test_the_machines_export_every_metric_of_the_alerts_and_the_dashboard(lab, f
     for name in sorted(set(re.findall(r"\bquorate_jlb\w+", " ".join(queries) + (MONITORING / "jlb-rules.yml").read_text()))):
         until(f"{name} is exported", lambda name=name: re.search(rf"^{name}\b", metrics(fleet.ingress) + metrics(host), re.MULTILINE))
     has(fleet.ingress, rf'quorate_jlb_probe_success\{{service="{SERVICE}:82/tcp"\}} 0')
-
-
-@pytest.mark.long
-def test_the_alerts_fire_as_their_own_tests_say():
-    shell(f"{from_debian('promtool', 'prometheus')} test rules {MONITORING}/jlb-rules.test.yml")

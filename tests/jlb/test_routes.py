@@ -35,7 +35,7 @@ class Routed:
 
 
 @pytest.fixture(scope="module", params=[announce_by_bird, pytest.param(announce_by_frr, marks=pytest.mark.long)], ids=["bird", "frr"])
-def routed(request, binary, module_folder):
+def routed(request, binary, module_folder, bird):
     if request.param is announce_by_frr:
         assert os.path.exists(FRR), "install the package frr"
     with lab_or_skip(binary) as lab:
@@ -66,6 +66,17 @@ def test_the_route_goes_with_a_process_that_ends_or_hangs(routed, connections, h
     else:
         routed.first.exit_status()
         routed.lab.start(routed.first)
+    routed.has_both()
+
+
+def test_the_route_of_a_killed_process_goes_sooner_than_that_of_one_that_hangs(routed, connections):
+    def is_quick():
+        routed.has_both()
+        seconds = seconds_until_rerouted(routed.first.kill)
+        routed.lab.start(routed.first)
+        return seconds < 0.5
+
+    until("it goes before the watchdog's second", is_quick)  # a busy machine may need a further try
     routed.has_both()
 
 
