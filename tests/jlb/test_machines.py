@@ -126,22 +126,28 @@ def test_a_host_answers_no_arp_for_the_service(lab):
 @pytest.mark.parametrize("path", PATHS[1:])
 def test_a_server_in_a_container_is_judged_keeps_idle_connections_and_replies_through_the_egress(lab, path):
     fleet = EchoFleet(lab, hosts=0, path=path)
-    host, container = lab.prepare("host-agent", f"{fleet.host_flags} --serve {SERVICE}:80/udp"), Machine(99, lab.home)
+    host, container = lab.prepare("host-agent", f"{fleet.host_flags} --serve {SERVICE}:80/udp,[{SERVICE6}]:80/udp"), Machine(99, lab.home)
     host.shell(f"""
         ip link add c0 up type veth peer name eth0 netns {container.holder.pid}; ip address add 172.17.0.1/16 dev c0; echo 1 > /proc/sys/net/ipv4/ip_forward
-        nft 'add table ip nat; add chain ip nat pre {{ type nat hook prerouting priority -100; }}
-             add rule ip nat pre fib daddr type local meta l4proto {{ tcp, udp }} th dport 80 dnat to 172.17.0.2:8080'
+        ip address add fd17::1/64 dev c0 nodad; echo 1 > /proc/sys/net/ipv6/conf/all/forwarding
+        nft 'add table inet nat; add chain inet nat pre {{ type nat hook prerouting priority -100; }}
+             add rule inet nat pre fib daddr type local meta l4proto {{ tcp, udp }} th dport 80 dnat ip to 172.17.0.2:8080
+             add rule inet nat pre fib daddr type local udp dport 80 dnat ip6 to [fd17::2]:8080'
     """)
-    container.shell("ip link set eth0 up; ip address add 172.17.0.2/16 dev eth0; ip route add default via 172.17.0.1")
+    container.shell("""
+        ip link set eth0 up; ip address add 172.17.0.2/16 dev eth0; ip route add default via 172.17.0.1
+        ip address add fd17::2/64 dev eth0 nodad; ip route add default via fd17::1
+    """)
     shell(f"ip rule add iif {host.cable} from {SERVICE} blackhole")
     lab.start(host)
     egress = lab.add("egress", "--path user-space")
     lab.settle()
     fleet.is_judged(host, "not_listening")
     listener = serve_tcp(container, 8080)
-    until("both services are fit", lambda: fleet.report(host)["unfit"] == {})
+    until("all services are fit", lambda: fleet.report(host)["unfit"] == {})
     connection, number = connect(lab)
     echoes(connection, 100_000)
+    exchanges_large_datagrams(lab, container)
     time.sleep(6)  # a flow without a socket ends after 4 s
     echoes(connection)
     egress.stop()
@@ -214,3 +220,22 @@ def test_with_affinity_all_flows_of_a_client_go_to_one_host(lab):
     lab.quorate(f"jlb drain {drained.address}")
     lab.settle()
     until("only the drained host's clients have moved", lambda: all((old == new) == (old != drained.number) for old, new in zip(before, homes() or before)))
+
+
+def exchanges_large_datagrams(lab, container):
+    with container.socket(socket.AF_INET6, socket.SOCK_DGRAM) as server:
+        server.bind(("::", 8080))
+        server.settimeout(1)
+        for family in (socket.AF_INET6, socket.AF_INET):
+            own, question = datagrams(lab, family), bytes([family]) * 3000
+
+            def arrives(own=own, question=question):
+                own.send(question)
+                data, sender = server.recvfrom(1 << 16)
+                return data == question and sender
+
+            client = until("a question in pieces arrives", arrives, despite=(OSError,))
+        server.sendto(b"x" * 1470, client)
+        own.settimeout(30)
+        assert own.recv(1 << 16) == b"x" * 1470, "the first answer near the MTU is not lost"
+    lab.client.shell("ip route flush cache; ip -6 route flush cache")

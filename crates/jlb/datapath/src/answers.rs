@@ -7,8 +7,10 @@ use etherparse::icmpv6::DestUnreachableCode;
 use etherparse::{Icmpv4Type, Icmpv6Type, IpHeaders, PacketBuilder, PacketBuilderStep, SlicedPacket, TransportSlice};
 use quorate_protocols::jlb::{Flow, Packet, Stage, Transport};
 
-/// What an ingress sends to probe a UDP service, and the agent of a fit host sends back. XDP knows it by its length.
+/// What an ingress sends to probe a UDP service. XDP knows it by its length.
 pub(crate) const PROBE: &[u8; 17] = b"quorate jlb probe";
+/// What the agent of a fit host sends back. It is no probe, so two agents never answer each other, and it is no longer than one.
+const PROBE_ANSWER: &[u8] = b"quorate jlb fit";
 const HOPS: u8 = 64;
 /// How much of a packet an ICMP error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
@@ -56,7 +58,7 @@ pub(crate) fn to_probe(packet: &Packet) -> Option<Packet> {
     }
     let TransportSlice::Udp(udp) = SlicedPacket::from_ip(&packet.bytes).ok()?.transport? else { return None };
     let mut bytes = Vec::new();
-    between(service.ip, client, HOPS)?.udp(service.port, client_port).write(&mut bytes, PROBE).ok()?;
+    between(service.ip, client, HOPS)?.udp(service.port, client_port).write(&mut bytes, PROBE_ANSWER).ok()?;
     (udp.payload() == PROBE).then(|| reply(packet, bytes))
 }
 
@@ -103,6 +105,15 @@ mod tests {
         let answer = refusal(&Packet { flow: headers.flow, stage: headers.stage, returns: 0, bytes: request.into() })?;
         assert_eq!(read(&answer.bytes, Direction::Reply).map(|answer| answer.flow), Ok(headers.flow));
         Some(answer.bytes[24..34].to_vec())
+    }
+
+    #[test]
+    fn the_answer_to_a_probe_gets_no_answer() {
+        let (ip, mut bytes) = (IpAddr::from([203, 0, 113, 1]), Vec::new());
+        between(ip, ip, HOPS).expect("one family").udp(53, 53).write(&mut bytes, PROBE).expect("it is short");
+        let flow = read(&bytes, Direction::Request).expect("it is a datagram").flow;
+        let answer = to_probe(&Packet { flow, stage: Stage::Opens, returns: 0, bytes: bytes.into() });
+        assert!(to_probe(&answer.expect("a probe is answered")).is_none());
     }
 
     #[test]

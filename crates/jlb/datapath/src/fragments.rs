@@ -4,7 +4,10 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 
 use etherparse::defrag::IpDefragBuf;
-use etherparse::{IpFragOffset, IpNumber, IpSlice, Ipv6ExtensionSlice};
+use etherparse::{
+    IpFragOffset, IpHeaders, IpNumber, IpSlice, Ipv4Extensions, Ipv6ExtensionSlice, Ipv6FragmentHeader, Ipv6Header,
+    PacketBuilder,
+};
 
 use crate::answers::between;
 use crate::report::Refusal;
@@ -16,6 +19,9 @@ const UNFINISHED_MAX: usize = 256;
 const PIECES_MAX: usize = 128;
 /// The largest payload of IP that fits into one message to a host.
 const PAYLOAD_BYTES_MAX: usize = 65_000;
+
+/// The payload of a piece that fits the least MTU of IPv6.
+const PIECE_BYTES: usize = 1232;
 
 /// The unfinished datagrams, the oldest first.
 #[derive(Default)]
@@ -57,7 +63,17 @@ impl Fragments {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(Refusal::TooBig);
         }
-        let written = between(name.0, name.1, 64).and_then(|it| it.write(&mut packet, IpNumber::UDP, payload).ok());
+        let headers = match &ip {
+            // With the number of its pieces and without "don't fragment", so that a host can cut it up again for a container.
+            IpSlice::Ipv4(ip) => {
+                let mut header = ip.header().to_header();
+                (header.dont_fragment, header.more_fragments) = (false, false);
+                (header.fragment_offset, header.options) = Default::default();
+                Some(PacketBuilder::ip(IpHeaders::Ipv4(header, Ipv4Extensions::default())))
+            }
+            IpSlice::Ipv6(_) => between(name.0, name.1, 64),
+        };
+        let written = headers.and_then(|headers| headers.write(&mut packet, IpNumber::UDP, payload).ok());
         written.map(|()| Some(packet)).ok_or(Refusal::Malformed)
     }
 
@@ -65,6 +81,23 @@ impl Fragments {
     pub fn sweep(&mut self) {
         self.0.retain_mut(|datagram| !std::mem::replace(&mut datagram.is_old, true));
     }
+}
+
+/// The pieces of a datagram of IPv6 that may not fit the link to a container; `None` for any other packet. The kernel cuts up only what has
+/// come in pieces.
+pub(crate) fn cut_for_forwarding(packet: &[u8], number: u32) -> Option<Vec<Vec<u8>>> {
+    let (header, payload) = Ipv6Header::from_slice(packet).ok()?;
+    if header.next_header != IpNumber::UDP || payload.len() <= PIECE_BYTES + Ipv6FragmentHeader::LEN {
+        return None;
+    }
+    let piece = |(part, at): (&[u8], usize)| {
+        let offset = IpFragOffset::try_new((at / 8) as u16).ok()?;
+        let place = Ipv6FragmentHeader::new(IpNumber::UDP, offset, at + part.len() < payload.len(), number);
+        let payload_length = (Ipv6FragmentHeader::LEN + part.len()) as u16;
+        let header = Ipv6Header { next_header: IpNumber::IPV6_FRAGMENTATION_HEADER, payload_length, ..header.clone() };
+        Some([&header.to_bytes()[..], &place.to_bytes(), part].concat())
+    };
+    payload.chunks(PIECE_BYTES).zip((0..).step_by(PIECE_BYTES)).map(piece).collect()
 }
 
 /// The number of a piece's datagram, where the piece belongs, and whether more follow.

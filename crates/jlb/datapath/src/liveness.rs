@@ -1,6 +1,9 @@
 //! Finds dead machines by gossip. A machine that does not hear from at least half of the fleet is probably cut off itself, and says nothing.
+//!
+//! A machine is *stranded* if its process has restarted, and cannot join although the cluster changes the fleet. It takes no part in the new
+//! fleet, and the trackers would wait for it for ever. So it is removed like a dead one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -52,6 +55,8 @@ pub enum Evidence {
     Dead(Duration),
     /// Gossip has heard nothing of its process in this time.
     Unheard(Duration),
+    /// It has been stranded for so long.
+    Stranded(Duration),
 }
 
 impl fmt::Display for Evidence {
@@ -61,6 +66,7 @@ impl fmt::Display for Evidence {
             Self::Dead(time) if *time < ROUND => f.write_str("it answered no probe, and gossip holds it dead"),
             Self::Dead(time) => write!(f, "it answered no probe, and gossip has held it dead for {time:.1?}"),
             Self::Unheard(time) => write!(f, "gossip has heard nothing of its process in {time:.1?}"),
+            Self::Stranded(time) => write!(f, "it has restarted, and has not reached the cluster in {time:.1?}"),
         }
     }
 }
@@ -87,6 +93,7 @@ pub async fn watch_machines(
     let records = RecordFile::new(Arc::new(MemoryDisk::default()), "member");
     let mut host = DatagramHost::start(Pid::gossip(node_of(me).0), member, records, datagrams);
     let (mut missed, mut looks) = (BTreeMap::new(), interval(ROUND));
+    let mut stranded = BTreeSet::new();
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let mut suspects = Vec::new();
@@ -94,6 +101,11 @@ pub async fn watch_machines(
             _ = host.turn() => {}
             Ok(()) = fleets.changed() => {
                 let before = std::mem::replace(&mut fleet, Arc::clone(&fleets.borrow()));
+                let has_restarted = |(address, epoch): &(Ipv4Addr, u64)| {
+                    host.process().fact(node_of(*address)).is_some_and(|fact| fact.incarnation.epoch > *epoch)
+                };
+                let listed = fleet.machines.iter().map(|(address, machine)| (*address, machine.process.epoch));
+                stranded = listed.filter(has_restarted).collect();
                 if !before.secrets().eq(fleet.secrets()) {
                     host.datagrams_mut().seal_mut().set_ring(ring(&fleet));
                 }
@@ -107,19 +119,24 @@ pub async fn watch_machines(
                 let before = std::mem::take(&mut missed);
                 for (&address, machine) in fleet.machines.iter().filter(|(other, _)| **other != me) {
                     let (epoch, fact) = (machine.process.epoch, host.process().fact(node_of(address)));
-                    if fact.is_some_and(|fact| fact.is_up()) {
+                    let is_up = fact.is_some_and(|fact| fact.is_up());
+                    if is_up && !stranded.contains(&(address, epoch)) {
                         continue;
                     }
                     let since = before.get(&(address, epoch)).copied().unwrap_or_else(Instant::now);
                     missed.insert((address, epoch), since);
-                    let (unheard, evidence) = if fact.is_some_and(|fact| fact.incarnation.epoch >= epoch) {
+                    let (unheard, evidence) = if is_up {
+                        (UNHEARD_FOR, Evidence::Stranded(since.elapsed()))
+                    } else if fact.is_some_and(|fact| fact.incarnation.epoch >= epoch) {
                         (Duration::ZERO, Evidence::Dead(since.elapsed()))
                     } else {
                         (UNHEARD_FOR, Evidence::Unheard(since.elapsed()))
                     };
                     let lost = GRACES.into_iter().filter(|(_, grace)| since.elapsed() >= unheard + *grace);
                     let roles = lost.fold(Roles::default(), |all, (roles, _)| all.and(roles));
-                    suspects.push((Suspect { address, epoch, roles }, evidence));
+                    if !is_up || roles != Roles::default() {
+                        suspects.push((Suspect { address, epoch, roles }, evidence));
+                    }
                 }
             }
         }

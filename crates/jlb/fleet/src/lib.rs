@@ -87,17 +87,21 @@ pub fn run<'a>(
         let (report_remembered, remembered) = watch::channel(0);
         let member = Member::new(settings, entry, &datapath, &found, remembered, backlog);
         let (report_dead, dead) = mpsc::channel(SUSPECTS_MAX);
+        let mut keeping = std::pin::pin!(disk.keep(memories, &datapath, report_remembered));
         let leaving = tokio::select! {
             failed = member.follow(cluster) => match failed? {},
             failed = watch_machines(address, epoch, member.fleets(), silent, report_dead) => match failed? {},
             failed = member.write(&mut store, dead) => match failed? {},
-            never = disk.keep(memories, &datapath, report_remembered) => match never {},
+            never = &mut keeping => match never {},
             never = metrics::serve(listener, &datapath) => match never {},
             never = events.run() => match never {},
             () = datapath.ended() => bail!("the thread for packets has ended; what it said is above"),
             leaving = stop::wind_down(&datapath, options.stop_timeout) => leaving?,
         };
-        member.leave(&mut store, leaving).await;
+        tokio::select! {
+            () = member.leave(&mut store, leaving) => {}
+            never = keeping => match never {},
+        }
         events.flush().await;
         Ok(())
     })

@@ -69,8 +69,8 @@ enum Join {
 struct Removal {
     /// The roles that this machine has taken from the suspect. There are none if another machine was faster.
     lost: Vec<String>,
-    /// Of the fleet without these roles.
-    revision: u64,
+    /// The fleet without these roles.
+    fleet: StoredFleet,
 }
 
 impl<'a> Member<'a> {
@@ -227,11 +227,11 @@ impl<'a> Member<'a> {
         self.backlog.add(&self.address.to_string(), notice);
     }
 
-    fn on_removed(&self, suspicion: &Suspicion, Removal { lost, revision }: &Removal) {
+    fn on_removed(&self, suspicion: &Suspicion, Removal { lost, fleet }: &Removal) {
         let address = suspicion.suspect.address;
         tracing::warn!("{address} is silent, and taken for dead");
         if !lost.is_empty() {
-            self.backlog.add(&address.to_string(), notices::removed(self.address, suspicion, lost, *revision));
+            self.backlog.add(&address.to_string(), notices::removed(self.address, suspicion, lost, fleet.revision));
         }
     }
 
@@ -289,7 +289,7 @@ impl<'a> Member<'a> {
             Ok(())
         };
         let fleet = timeout(REMOVAL_TIMEOUT, store.change(&heard, &dismiss)).await??;
-        Ok(Removal { lost: lost.take(), revision: fleet.revision })
+        Ok(Removal { lost: lost.take(), fleet })
     }
 
     /// Gives up these roles.
@@ -298,9 +298,15 @@ impl<'a> Member<'a> {
             return;
         }
         let own = Suspect { address: self.address, epoch: self.entry.process.epoch, roles };
-        let Ok(Removal { lost, .. }) = self.remove(store, own).await else { return }; // the others do it
+        let Ok(Removal { lost, fleet }) = self.remove(store, own).await else { return }; // the others do it
         if !lost.is_empty() {
             self.backlog.add(&self.address.to_string(), notices::left(self.address, &lost));
+            return;
+        }
+        // The fleet now has this machine as away. The deputy admits its next process only if that starts from the same fleet.
+        let (written, mut remembered) = (fleet.revision, self.remembered.clone());
+        if self.hear(fleet).await.is_ok() {
+            let _ = timeout(REMOVAL_TIMEOUT, remembered.wait_for(|revision| *revision >= written)).await; // the disk may hang
         }
     }
 

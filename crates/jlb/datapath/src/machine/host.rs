@@ -20,7 +20,7 @@ use super::roles::RunningRoles;
 use crate::health::{Knocks, Sample};
 use crate::netlink::sockets::{self, Listener};
 use crate::netlink::translated;
-use crate::{Settings, answers};
+use crate::{Settings, answers, fragments};
 
 /// The share of its weight with which a new host starts.
 const FIRST_PERCENT: u128 = 10;
@@ -85,6 +85,13 @@ impl Host {
             mean_load: 0,
             noticed: None,
             unnoticed_ticks: 0,
+        }
+    }
+
+    /// A server may close its listener before the next sweep finds this connection, which must keep the route.
+    pub fn on_opened(&mut self, flow: &Flow) {
+        if !matches!(self.unfit.get(&flow.service), Some(Reason::NotListening | Reason::Stopping | Reason::Check)) {
+            self.connected.insert(flow.service);
         }
     }
 
@@ -193,7 +200,13 @@ impl RunningRoles {
     pub(super) fn judge(&mut self) {
         let Some(host) = &mut self.host else { return };
         let verdict = |service: &ServiceAddress| Some((*service, host.verdict(*service, &self.settings)?));
-        let unfit: BTreeMap<_, _> = host.services.iter().filter_map(verdict).collect();
+        let mut unfit: BTreeMap<_, _> = host.services.iter().filter_map(verdict).collect();
+        // While the cluster is down, the fleet keeps the services of the process before.
+        if let Some(listed) = self.fleet.machines().get(&node_of(self.settings.address)) {
+            let own = BTreeSet::from_iter(&host.services);
+            let ended = listed.services.iter().filter(|service| !own.contains(service));
+            unfit.extend(ended.map(|service| (*service, Reason::NotListening)));
+        }
         if matches!(host.start, Start::Unfit)
             && host.services.iter().any(|it| !unfit.get(it).is_some_and(|why| why.is_grave()))
         {
@@ -338,9 +351,15 @@ impl RunningRoles {
             return self.close(packet.flow);
         }
         // A QUIC connection finds its host even while that is drained.
-        if !self.is_past_deadline() {
-            self.on_life(&packet.flow);
-            self.note(self.kernel.send_to_socket(&packet.bytes));
+        if self.is_past_deadline() {
+            return;
         }
+        self.on_life(&packet.flow);
+        if self.host.as_ref().is_some_and(|host| !host.sample.listening.contains_key(&packet.flow.service))
+            && let Some(pieces) = fragments::cut_for_forwarding(&packet.bytes, self.counts.packets as u32)
+        {
+            return pieces.iter().for_each(|piece| self.note(self.kernel.send_to_socket(piece)));
+        }
+        self.note(self.kernel.send_to_socket(&packet.bytes));
     }
 }

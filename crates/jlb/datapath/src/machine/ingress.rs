@@ -27,6 +27,8 @@ use crate::fragments::Fragments;
 
 /// For how many ticks an address has to be useless before its route is withdrawn, for each 100 machines. News is that much slower.
 const USELESS_TICKS: usize = 5;
+/// For how many ticks a silent host keeps a route. The fleet removes it sooner, unless the cluster or most machines are gone.
+const SILENT_TICKS: u64 = 150;
 const LOST_FOR: Duration = Duration::from_millis(500);
 /// How many lost flows are remembered, and for how many ticks at least. TCP may wait for two minutes before it sends again.
 const LOST_MAX: usize = 1 << 16;
@@ -42,6 +44,8 @@ pub(super) struct Edge {
     pub announced: Result<BTreeSet<IpAddr>, String>,
     /// For how many ticks each wanted address has been useless.
     useless: BTreeMap<IpAddr, usize>,
+    /// Since which tick these hosts have been silent.
+    silent: BTreeMap<NodeId, u64>,
     /// Those whose withdrawal was an event.
     withdrawn: BTreeSet<IpAddr>,
     pub is_stopping: bool,
@@ -64,6 +68,7 @@ impl Edge {
             wanted: watch::Sender::default(),
             announced: Ok(BTreeSet::new()),
             useless: BTreeMap::new(),
+            silent: BTreeMap::new(),
             withdrawn: BTreeSet::new(),
             is_stopping: false,
             has_news: false,
@@ -98,16 +103,16 @@ fn is_reached(fleet: &Fleet, outlook: &Outlook, node: NodeId) -> bool {
     outlook.news(node).is_some() || fleet.machines().get(&node).is_some_and(|machine| !machine.greets)
 }
 
-/// The addresses at which a packet would reach a server. A silent host keeps those that are `announced` until it is removed, since its
+/// The addresses at which a packet would reach a server. A silent host `keeps` some for a while, since its
 /// agent may only be restarting while XDP delivers.
-fn served(fleet: &Fleet, outlook: &Outlook, announced: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+fn served(fleet: &Fleet, outlook: &Outlook, keeps: impl Fn(NodeId, IpAddr) -> bool) -> BTreeSet<IpAddr> {
     let mut addresses = BTreeSet::new();
     for (host, machine) in fleet.machines().iter().filter(|(host, _)| fleet.is_host(**host)) {
         let is_reached = is_reached(fleet, outlook, *host);
         let has_connections = outlook.news(*host).map_or(machine.is_draining, |news| news.has_connections);
         for service in &machine.services {
             let listens = || !machine.is_draining && outlook.verdict(*host, service) != Some(Reason::NotListening);
-            let is_served = || if is_reached { has_connections || listens() } else { announced.contains(&service.ip) };
+            let is_served = || if is_reached { has_connections || listens() } else { keeps(*host, service.ip) };
             if !addresses.contains(&service.ip) && is_served() {
                 addresses.insert(service.ip);
             }
@@ -169,7 +174,11 @@ impl RunningRoles {
         };
         let (fleet, outlook, me) = (&self.fleet, ingress.process.outlook(), self.settings.address);
         let before = edge.wanted.borrow().clone();
-        let mut able = &(&served(fleet, outlook, &before) & &network.applied.addresses) - &network.applied.refused;
+        let silent = fleet.with_role(Roles::HOST_AGENT).filter(|host| !is_reached(fleet, outlook, *host));
+        edge.silent = silent.map(|host| (host, edge.silent.get(&host).copied().unwrap_or(self.ticks))).collect();
+        let is_recent = |since: &u64| self.ticks - since < SILENT_TICKS;
+        let keeps = |host, address| before.contains(&address) && edge.silent.get(&host).is_some_and(is_recent);
+        let mut able = &(&served(fleet, outlook, keeps) & &network.applied.addresses) - &network.applied.refused;
         let mut why = "it reaches no host whose server listens there";
         if !fleet.trackers().iter().any(|tracker| is_reached(fleet, outlook, *tracker)) {
             let heard = Vec::from_iter(fleet.with_role(Roles::HOST_AGENT).filter_map(|host| outlook.news(host)));

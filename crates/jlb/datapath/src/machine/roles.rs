@@ -341,7 +341,8 @@ impl RunningRoles {
         match effect {
             Effect::Record(Record::Added(flow, host)) => {
                 self.kernel.speed_up(&flow, address_of(host));
-                if self.host.is_some() {
+                if let Some(own) = &mut self.host {
+                    own.on_opened(&flow);
                     self.expiry.add(flow, clock::wall_ms());
                 }
             }

@@ -188,8 +188,11 @@ impl Setup {
         let rule = |service: &IpAddr| {
             let (family, headers) = if service.is_ipv4() { ("ip", 40) } else { ("ip6", 60) };
             let of = format!("ct direction reply ct status dnat ct original {family} daddr {service}");
+            // A container knows no smaller MTU, and would lose a datagram to learn it. One that must stay whole has no number.
+            let cut = format!("{of} ip protocol udp ip length > {} ip id != 0 ip frag-off set 0\n", self.mtu);
             format!(
-                "{of} meta mark set {NEXT} tcp flags & syn == syn tcp option maxseg size set {}\n",
+                "{}{of} meta mark set {NEXT} tcp flags & syn == syn tcp option maxseg size set {}\n",
+                if service.is_ipv4() { &cut[..] } else { "" },
                 self.mtu - headers
             )
         };

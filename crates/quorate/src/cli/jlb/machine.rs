@@ -104,7 +104,7 @@ pub struct MachineArgs {
     #[arg(long, default_value = "flow", value_parser = PossibleValuesParser::new(AFFINITIES.map(|(name, _)| name)).map(affinity_named), help_heading = "Host agent")]
     affinity: Affinity,
     /// For how long a host waits for its flows to end after SIGTERM.
-    #[arg(long, default_value = "60s", value_parser = duration::parse, help_heading = "Host agent")]
+    #[arg(long, default_value = "70s", value_parser = duration::parse, help_heading = "Host agent")]
     stop_timeout: Duration,
     /// With so many flows, the host takes a new one only if all hosts that were asked are at their limits [default: none].
     #[arg(long, value_name = "FLOWS", help_heading = "Host agent")]
