@@ -1,16 +1,16 @@
-"""etcd 3.5 and etcd's own load generator, from Debian's archive. Both are kept under target/, and nothing is installed."""
+"""etcd 3.5 from Debian's archive, and the load generator. Both are kept under target/, and nothing is installed."""
 
 from __future__ import annotations
 
+import functools
 import pathlib
+import shutil
 import tempfile
 
-from rig import TARGET, run
+from rig import ROOT, TARGET, run
 
 FOLDER = TARGET / "bench/etcd"
 ARCHIVE = "[signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian"
-#: Where Debian's golang-etcd-server-dev has etcd's client and what it needs.
-GO_LIBRARIES = "/usr/share/gocode"
 WITHIN_S = 600
 
 
@@ -26,19 +26,13 @@ def server() -> str:
     return str(program)
 
 
+@functools.cache
 def load_generator() -> str:
-    """etcd's `tools/benchmark`, which Debian has only as source. It needs Debian 12's golang-go and golang-etcd-server-dev."""
-    program = FOLDER / "benchmark"
-    if not program.exists():
-        with tempfile.TemporaryDirectory() as name:
-            folder = pathlib.Path(name)
-            fetch(folder, f"deb-src {ARCHIVE} bookworm main", "source", "--download-only", "etcd")
-            tools = folder / "src/go.etcd.io/etcd"
-            tools.mkdir(parents=True)
-            run("tar", "-xf", next(folder.glob("*.orig.tar.*")), "-C", tools, "--strip-components=1", "--wildcards", "*/tools/benchmark")
-            environment = {"GO111MODULE": "off", "GOPATH": f"{folder}:{GO_LIBRARIES}"}
-            run("go", "build", "-o", program, "go.etcd.io/etcd/tools/benchmark", environment=environment, timeout=WITHIN_S)
-    return str(program)
+    """The program in `load`, with the versions of our own libraries. It needs protoc."""
+    source = pathlib.Path(__file__).with_name("load")
+    shutil.copy(ROOT / "Cargo.lock", source)
+    run("cargo", "build", "-q", "--release", "--target-dir", FOLDER / "load", cwd=source, timeout=WITHIN_S)
+    return str(FOLDER / "load/release/etcd-load")
 
 
 def fetch(folder: pathlib.Path, source: str, *words: str) -> None:
