@@ -82,6 +82,11 @@ pub trait File: Send {
     /// What the operating system says. A part of the bytes may be written then.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
+    /// Like [`File::write_at`], for bytes that many small writes will replace.
+    fn fill_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write_at(offset, bytes)
+    }
+
     /// Allocates space on the disk for the first `bytes`, which read as zeros where nothing was written. Returns whether the file system
     /// supports this.
     ///
@@ -148,6 +153,10 @@ impl Folder {
 
 /// The size of the blocks that are searched for zeros.
 const ZEROS_BYTES: u64 = 64 << 10;
+
+/// A file is filled in parts of this size. Linux caches it in units as large as the first write, and each later write and sync goes through
+/// all blocks of its unit.
+const FILL_BYTES: usize = 32 << 10;
 
 /// A file is discarded in parts of this size. If the file system tells the disk which space is free, all syncs wait while it does so.
 const DISCARD_BYTES: u64 = 4 << 20;
@@ -223,6 +232,11 @@ impl File for fs::File {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.write_all_at(bytes, offset)
+    }
+
+    fn fill_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut parts = bytes.chunks(FILL_BYTES).zip((offset..).step_by(FILL_BYTES));
+        parts.try_for_each(|(part, offset)| self.write_all_at(part, offset))
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<bool> {

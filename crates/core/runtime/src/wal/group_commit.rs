@@ -57,6 +57,8 @@ struct State {
     base: Option<Base>,
     records_after_base: WriteBuffer,
     is_closing: bool,
+    /// Whether the thread may be waiting for records. Waking it costs a system call also while it syncs.
+    needs_wake: bool,
 }
 
 impl Shared {
@@ -136,8 +138,11 @@ impl Wal {
         } else {
             state.records.append(&mut self.buffer);
         }
+        let needs_wake = std::mem::take(&mut state.needs_wake);
         drop(state);
-        self.shared.wake.notify_one();
+        if needs_wake {
+            self.shared.wake.notify_one();
+        }
         Ok(())
     }
 
@@ -315,6 +320,7 @@ fn wait_for_work(
         let is_short_of_space = log.is_short_of_space();
         shared.is_short_of_space.store(is_short_of_space, Ordering::Relaxed);
         let has_work = state.records.count > 0 || state.base.is_some();
+        state.needs_wake = !has_work;
         if has_work || state.is_closing {
             std::mem::swap(taken, &mut state.records);
             let State { records, base, records_after_base, .. } = &mut *state;

@@ -149,7 +149,7 @@ pub(super) fn prepare(
         let mut offset = 0;
         while offset < filled_bytes && !(has_room && is_urgent.load(Ordering::Relaxed)) {
             let part = &zeros[..zeros.len().min((filled_bytes - offset) as usize)];
-            file.write_at(offset, part)?;
+            file.fill_at(offset, part)?;
             file.sync()?;
             offset += part.len() as u64;
         }
