@@ -26,6 +26,8 @@ pub struct CallContext {
     pub(crate) frontend: Frontend,
     pub(crate) caller: Caller,
     pub(crate) metadata: MetadataMap,
+    /// Whether a name in the metadata begins with `quorate-`. One pass costs less than a search for each, which most calls lack.
+    pub(crate) has_own_metadata: bool,
     pub(crate) streamed_form: Option<Form>,
     /// The metadata and the extensions that the answer gets.
     pub(crate) response: Response<()>,
@@ -35,7 +37,8 @@ impl CallContext {
     /// A call whose client accepts a streamed range in `streamed_form`, if there is one.
     #[must_use]
     pub fn new(frontend: Frontend, caller: Caller, metadata: MetadataMap, streamed_form: Option<Form>) -> Self {
-        Self { frontend, caller, metadata, streamed_form, response: Response::new(()) }
+        let has_own_metadata = metadata.as_ref().keys().any(|name| name.as_str().starts_with("quorate-"));
+        Self { frontend, caller, metadata, has_own_metadata, streamed_form, response: Response::new(()) }
     }
 
     /// Takes a request of gRPC apart.

@@ -3,7 +3,7 @@
 //!
 //! | file                            | what                                                                       |
 //! |---------------------------------|----------------------------------------------------------------------------|
-//! | `grpc`, `unary`                 | find the handler of a call, and parse and write its messages               |
+//! | `grpc`, `unary`, `framing`      | find the handler of a call, and parse and write its messages               |
 //! | `kv`, `watch`, `lease`, `lock`, `election`, `cluster`, `maintenance`, `auth`, `health` | one service each, with a handler for each call |
 //! | `call`                          | the sender of a call, and the options in gRPC's metadata                   |
 //! | `convert`, `client`             | translate between etcd's messages and the store's types, for servers and for clients |
@@ -22,6 +22,7 @@ mod cluster;
 pub mod convert;
 mod election;
 pub mod errors;
+mod framing;
 pub mod grpc;
 mod health;
 mod kv;

@@ -48,6 +48,8 @@ const ENTRY_BYTES: usize = 32 + AUTHORITY.len();
 /// A reader of a client's socket that replaces every invalid `:authority` as the server reads.
 pub(super) struct AuthorityRewriter<S> {
     pub socket: S,
+    /// Whether the client has sent the preface of HTTP/2.
+    pub is_http2: bool,
     /// `None` once nothing that follows needs a check.
     rewriter: Option<FrameRewriter>,
     /// Checked bytes that wait to be read.
@@ -60,7 +62,7 @@ impl<S> AuthorityRewriter<S> {
     /// Reading fails if the client does not show within `timeout` which protocol it speaks.
     pub fn new(socket: S, timeout: Duration) -> Self {
         let timeout = Box::pin(tokio::time::sleep(timeout));
-        Self { socket, rewriter: Some(FrameRewriter::default()), ready: BytesMut::new(), timeout }
+        Self { socket, is_http2: false, rewriter: Some(FrameRewriter::default()), ready: BytesMut::new(), timeout }
     }
 }
 
@@ -84,6 +86,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<S> {
             ready!(polled)?;
             let bytes = &buffer.filled()[before..];
             let more = !bytes.is_empty() && rewriter.check(bytes, &mut this.ready);
+            this.is_http2 = rewriter.has_preface;
             buffer.set_filled(before);
             if !more {
                 rewriter.release_held(&mut this.ready);
@@ -104,6 +107,7 @@ struct FrameRewriter {
     held: Vec<u8>,
     /// Whether the client has sent an invalid authority.
     has_replaced: bool,
+    has_preface: bool,
 }
 
 enum State {
@@ -155,6 +159,7 @@ impl FrameRewriter {
         let passed = take(bytes, expected.len());
         out.extend_from_slice(passed);
         self.state = if passed.len() == expected.len() { State::Frame } else { State::Preface(seen + passed.len()) };
+        self.has_preface = passed == expected;
         expected.starts_with(passed)
     }
 

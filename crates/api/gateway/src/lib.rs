@@ -5,6 +5,7 @@
 //! ```text
 //! metrics_port                          # serves the pages on a port of their own
 //! serve                                 # accepts, limits and closes connections
+//! socket                                # counts bytes, and gathers answers into one write
 //! dispatch idle_timeout                 # routes a request to gRPC, JSON, `/v1` or a page; how long an HTTP/1.1 client may stay silent
 //! host origin step_functions websocket  # refuse unknown host names and web pages; workflows; the JSON gateway over a WebSocket
 //! v1                                    # Quorate's own API
@@ -34,6 +35,7 @@ mod reflection;
 mod request_log;
 mod serve;
 mod service;
+mod socket;
 mod step_functions;
 mod survey;
 mod tls;

@@ -6,9 +6,8 @@
 //! times as much.
 
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
@@ -18,7 +17,6 @@ use hyper_util::server::conn::auto;
 use quorate_workflow_host::Workflows;
 use rustix::io::Errno;
 use rustix::net::sockopt;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -28,6 +26,7 @@ use super::connection_limit::{ConnectionLimit, ConnectionPermit};
 use super::dispatch::ConnectionService;
 use super::idle_timeout::IdleClock;
 use super::service::Services;
+use super::socket::Socket;
 use super::tls::ClientTls;
 use super::websocket::Websocket;
 use quorate_frontend::http2::{SHUTDOWN_GRACE, server_for_clients};
@@ -175,22 +174,23 @@ async fn serve_connection(gateway: Gateway, stream: Stream, connection: Connecti
     let client = connection.address;
     let idle_clock = IdleClock::new(limit.clone());
     server.http1().timer(idle_clock.clone());
-    let metered = Metered { stream, metrics: services.frontend().metrics.clone(), idle_clock };
-    let socket = TokioIo::new(AuthorityRewriter::new(metered, HEAD_TIMEOUT));
+    let socket = Socket::new(stream, services.frontend().metrics.clone(), idle_clock);
+    let rewritten = TokioIo::new(AuthorityRewriter::new(socket.clone(), HEAD_TIMEOUT));
     let websocket = Websocket::new(closed.clone());
     let calls = Arc::new(Semaphore::new(CALLS_MAX));
     let last_request = Mutex::new(Instant::now());
     let service = ConnectionService { services, connection, websocket: websocket.clone(), limit, calls, last_request };
-    let connection = server.serve_connection_with_upgrades(socket, service);
+    let connection = server.serve_connection_with_upgrades(rewritten, service);
     let mut connection = pin!(connection);
     let closing = async { closed.wait_for(|closed| *closed).await.is_ok() };
     let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
+        ended = socket.run(connection.as_mut()) => ended,
         _ = closing => {
             connection.as_mut().graceful_shutdown();
-            connection.await
+            socket.run(connection).await
         }
     };
+    drop(socket);
     match ended {
         Ok(()) => websocket.run().await,
         Err(error) => tracing::debug!(cause = with_sources(&*error), %client, "a connection ended early"),
@@ -201,56 +201,4 @@ async fn serve_connection(gateway: Gateway, stream: Stream, connection: Connecti
 fn with_sources(error: &dyn std::error::Error) -> String {
     let chain = std::iter::successors(Some(error), |error| error.source());
     Vec::from_iter(chain.map(ToString::to_string)).join(": ")
-}
-
-/// A socket that counts its bytes.
-struct Metered {
-    stream: Stream,
-    metrics: Arc<Metrics>,
-    idle_clock: IdleClock,
-}
-
-impl AsyncRead for Metered {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let polled = Pin::new(&mut self.stream).poll_read(cx, buffer);
-        let received = buffer.filled().len() - before;
-        self.metrics.received_bytes.inc_by(received as u64);
-        self.idle_clock.on_received(received);
-        polled
-    }
-}
-
-/// Writes are not rewritten, only counted.
-impl AsyncWrite for AuthorityRewriter<Metered> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let Metered { stream, metrics, .. } = &mut self.socket;
-        Pin::new(stream).poll_write(cx, bytes).map_ok(|len| count_sent(metrics, len))
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let Metered { stream, metrics, .. } = &mut self.socket;
-        Pin::new(stream).poll_write_vectored(cx, parts).map_ok(|len| count_sent(metrics, len))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.socket.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket.stream).poll_shutdown(cx)
-    }
-}
-
-fn count_sent(metrics: &Metrics, len: usize) -> usize {
-    metrics.sent_bytes.inc_by(len as u64);
-    len
 }

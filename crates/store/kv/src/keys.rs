@@ -27,9 +27,7 @@ fn head_of(rest: &[u8]) -> u64 {
     if let Some(head) = rest.first_chunk() {
         return u64::from_be_bytes(*head);
     }
-    let mut head = [0; 8];
-    head[..rest.len()].copy_from_slice(rest);
-    u64::from_be_bytes(head)
+    rest.iter().zip((0..8).rev()).fold(0, |head, (byte, place)| head | u64::from(*byte) << (8 * place))
 }
 
 impl<const N: usize> Keys<N> {

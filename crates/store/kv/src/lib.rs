@@ -7,6 +7,7 @@
 //! | `budget`      | how much is read for an answer                                               |
 //! | `table`       | the ordered map that contains the store; `layout` defines its keys, `record` its values |
 //! | `memory`      | a table in memory, on a persistent `tree` of packed `keys`                   |
+//! | `overlay`     | the changes of a table on disk, on the same tree                             |
 //! | `view`        | the store at one moment: `range`, `walk`, `txn`, `watch`, `hash` read it     |
 //! | `mvcc`        | one change: new versions at a new revision; `compact` forgets old ones       |
 //! | `lease`       | keys that are deleted together; `expiry` measures their time, at the head    |
@@ -40,7 +41,7 @@
 //! (view mvcc command codec check budget layout record            # one unit: a view holds each index and each
 //!  range watch hash compact lease level mounted once prepared    # feature's state, and each of them reads
 //!  present queue range_tombstone ranks share snapshot span_set)  # and changes a view
-//! memory
+//! memory overlay
 //! tree
 //! derived keys table
 //! ```
@@ -67,6 +68,7 @@ mod memory;
 mod mounted;
 mod mvcc;
 pub mod once;
+mod overlay;
 pub mod prepared;
 mod present;
 mod previous;
@@ -92,6 +94,7 @@ mod walk;
 pub mod watch;
 mod weight;
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -104,6 +107,7 @@ pub use expiry::Expiry;
 pub use hash::StateHash;
 pub use history::HistoryEntry;
 pub use memory::MemoryTable;
+pub use overlay::Overlay;
 pub use share::{Reshard, Share};
 pub use snapshot::{Chunk, Outline, Restore};
 pub use table::Table;
@@ -125,8 +129,8 @@ pub struct Query(pub Vec<Span>);
 pub enum Reply<T> {
     /// To a command.
     Done(Answer),
-    /// To a query: the store at this moment, to read from.
-    View(View<T>),
+    /// To a query: the store at this moment, to read from. Boxed, since every message of a node would have its size.
+    View(Box<View<T>>),
 }
 
 /// The store.
@@ -318,7 +322,7 @@ impl<T: Table> Machine for Kv<T> {
     }
 
     fn read(&self, _: &Query) -> Reply<T> {
-        Reply::View(self.view.clone())
+        Reply::View(Box::new(self.view.clone()))
     }
 
     fn touches(command: &Command, query: &Query) -> bool {

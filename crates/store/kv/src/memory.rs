@@ -36,11 +36,6 @@ impl MemoryTable {
         self.len() == 0
     }
 
-    fn between(&self, from: &[u8], end: Option<&[u8]>) -> Entries<'_> {
-        let end = end.map_or_else(|| self.entries.len(), |end| self.entries.rank(end));
-        self.entries.ranks(self.entries.rank(from), end)
-    }
-
     fn all(&self) -> Entries<'_> {
         self.entries.ranks(0, self.entries.len())
     }
@@ -59,7 +54,7 @@ impl Table for MemoryTable {
         from: &[u8],
         end: Option<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t> {
-        self.between(from, end)
+        self.entries.between(from, end)
     }
 
     fn insert(&mut self, key: Bytes, value: Bytes) {
@@ -83,7 +78,7 @@ impl Table for MemoryTable {
     }
 
     fn count(&self, from: &[u8], end: Option<&[u8]>) -> u64 {
-        self.between(from, end).left()
+        self.entries.between(from, end).left()
     }
 }
 

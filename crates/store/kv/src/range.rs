@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::ControlFlow;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 use super::budget::Budget;
 use super::command::{Found, KeyValue, Range, Refused, Revision, SortOrder, SortTarget, Span};
@@ -281,8 +281,9 @@ impl<T: Table> View<T> {
             }
             (_, When::Now) => {
                 let bounds = Bounds::of(layout::CURRENT, span);
-                let _ = self.present().scan(&bounds.from, &bounds.end, &mut |at, bytes| {
-                    let (key, has_ended) = (at.slice(CURRENT_HEAD_BYTES..), self.range_tombstones.has_ended(&bytes));
+                let _ = self.present().scan(&bounds.from, &bounds.end, &mut |mut key, bytes| {
+                    key.advance(CURRENT_HEAD_BYTES);
+                    let has_ended = self.range_tombstones.has_ended(&bytes);
                     let version = Record::of(bytes);
                     on_newest(&key, if has_ended { self.newest_record(&key, version) } else { version })
                 });

@@ -186,9 +186,15 @@ impl<V: Weighed> Tree<V> {
     }
 }
 
-impl Tree {
+/// These need values that count for one entry each.
+impl<V: Weighed> Tree<V> {
+    /// The entries from `from` to before `end` (`None`: to the last).
+    pub fn between(&self, from: &[u8], end: Option<&[u8]>) -> Entries<'_, V> {
+        self.ranks(self.rank(from), end.map_or_else(|| self.len(), |end| self.rank(end)))
+    }
+
     /// The entries with these ranks.
-    pub fn ranks(&self, from: u64, end: u64) -> Entries<'_> {
+    pub fn ranks(&self, from: u64, end: u64) -> Entries<'_, V> {
         Entries::new(self, from, end.max(from))
     }
 
@@ -203,7 +209,7 @@ impl Tree {
     }
 
     /// The leaf with the entry of this rank, and the entry's index in it.
-    fn leaf_of(&self, mut rank: u64) -> (&Leaf<Bytes>, usize) {
+    fn leaf_of(&self, mut rank: u64) -> (&Leaf<V>, usize) {
         let mut node = &*self.root;
         loop {
             match node {

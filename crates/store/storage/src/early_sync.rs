@@ -18,6 +18,8 @@ use quorate_runtime::background::{Priority, lower_priority};
 
 /// The pause between two rounds, in which the log can use the disk.
 const PAUSE: Duration = Duration::from_millis(10);
+/// The pause once no file has grown for as long. Each round lists all files, and most rounds only wait for a merge to begin.
+const QUIET_PAUSE: Duration = Duration::from_millis(50);
 /// The thread sleeps when no file has grown for this time. Merges start within this time after a checkpoint.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
 
@@ -42,7 +44,7 @@ impl EarlySync {
                     if growing.sync_growing().unwrap_or(false) {
                         grew_at = Instant::now();
                     }
-                    match woken.recv_timeout(PAUSE) {
+                    match woken.recv_timeout(if grew_at.elapsed() < QUIET_PAUSE { PAUSE } else { QUIET_PAUSE }) {
                         Ok(()) => grew_at = Instant::now(),
                         Err(RecvTimeoutError::Timeout) => {}
                         Err(RecvTimeoutError::Disconnected) => return,

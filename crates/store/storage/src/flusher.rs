@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fjall::{AbstractTree as _, Database, Keyspace};
-use imbl::OrdMap;
+use quorate_kv::Overlay;
 use quorate_model::codec::Wire;
 
 use super::disk_space::{DiskSpace, POLL_INTERVAL};
 use super::early_sync::EarlySync;
 use super::engine_snapshot::EngineSnapshot;
-use super::merge::{End, Merge, source_of};
+use super::merge::{BoxedSource, End, Merge};
 use super::{ENTRY_PREFIX, MARKER_KEY, StoreError, engine_error};
 use quorate_metrics::Histogram;
 use quorate_runtime::background::{Priority, lower_priority};
@@ -32,7 +32,7 @@ const RATE_PAUSE_MIN: Duration = Duration::from_millis(2);
 pub(super) struct Layer {
     /// The number of the checkpoint. The checkpoints of a table are numbered from 1.
     pub(super) number: u64,
-    pub(super) changes: OrdMap<Bytes, Option<Bytes>>,
+    pub(super) changes: Overlay,
     /// `None` for a part of a copy.
     pub(super) marker: Option<Marker>,
     /// The time in which the changes were made.
@@ -270,8 +270,7 @@ impl Shared {
             newest.number,
             stored.flushed()
         );
-        let entries = layers.iter().flat_map(|layer| layer.changes.iter());
-        let bytes = entries.map(|(key, value)| (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64).sum();
+        let bytes = layers.iter().map(|layer| layer.changes.bytes()).sum();
         let may_write = || Ok(self.disk_space.has_for_checkpoint(bytes) && self.may_add_run(&stored.keyspace)?);
         if !self.wait_until(may_write)? {
             return Ok(false);
@@ -281,7 +280,8 @@ impl Shared {
         if let Some(marker) = &newest.marker {
             run.write(MARKER_KEY, marker.to_bytes())?;
         }
-        let mut merge = Merge::new(layers.iter().rev().map(|layer| source_of(layer.changes.iter())));
+        let mut merge =
+            Merge::new(layers.iter().rev().map(|layer| Box::new(layer.changes.range(&[], None)) as BoxedSource<'_>));
         let mut rate_limit = RateLimit::new(layers);
         while let Some((key, value)) = merge.next_change(End::Front) {
             self.throttle(&mut rate_limit);
@@ -335,7 +335,7 @@ struct RateLimit {
 impl RateLimit {
     fn new(layers: &[Arc<Layer>]) -> Self {
         let spread = layers.iter().map(|layer| layer.collected_in).sum::<Duration>() / 2;
-        let entry_count = layers.iter().map(|layer| layer.changes.len()).sum();
+        let entry_count = layers.iter().map(|layer| layer.changes.change_count()).sum();
         Self { began: Instant::now(), spread: spread.min(SPREAD_MAX), entry_count, written_count: 0 }
     }
 

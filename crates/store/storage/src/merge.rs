@@ -8,13 +8,6 @@ pub(super) type Change = (Bytes, Option<Bytes>);
 
 pub(super) type BoxedSource<'a> = Box<dyn DoubleEndedIterator<Item = Change> + 'a>;
 
-/// The source for changes that are in memory.
-pub(super) fn source_of<'a>(
-    changes: impl DoubleEndedIterator<Item = (&'a Bytes, &'a Option<Bytes>)> + 'a,
-) -> BoxedSource<'a> {
-    Box::new(changes.map(|(key, value)| (key.clone(), value.clone())))
-}
-
 /// The end from which changes are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use bytes::Bytes;
-use imbl::OrdMap;
-use quorate_kv::Table;
+use bytes::{Buf as _, Bytes};
+use quorate_kv::{Overlay, Table};
 
 use super::engine_snapshot::{Bounds, EngineSnapshot};
 use super::flusher::{Flusher, Layer, Marker, StoredTable, entry_key};
 use super::generations::Generations;
-use super::merge::{BoxedSource, Merge, source_of};
+use super::merge::{BoxedSource, Merge};
 use super::{ENTRY_PREFIX, KEY_BYTES_MAX};
 
 /// The most checkpoints that wait in memory. If so many are waiting, the next one is skipped, and the one after it contains its changes.
@@ -31,8 +30,8 @@ pub struct DiskTable {
     stored: Arc<StoredTable>,
     /// The approximate size of the overlay, while the table receives a copy. `None` after the first checkpoint.
     copy_part_bytes: Option<usize>,
-    /// The changes since the last checkpoint. A removal is `None`.
-    overlay: OrdMap<Bytes, Option<Bytes>>,
+    /// The changes since the last checkpoint.
+    overlay: Overlay,
     /// The checkpoints that are not in `snapshot`, oldest first.
     layers: Vec<Arc<Layer>>,
     /// The content of the engine at checkpoint `snapshot_number`.
@@ -58,7 +57,7 @@ impl DiskTable {
             generation,
             stored,
             copy_part_bytes: None,
-            overlay: OrdMap::new(),
+            overlay: Overlay::default(),
             layers: Vec::new(),
             snapshot,
             snapshot_number: 0,
@@ -76,7 +75,7 @@ impl DiskTable {
     /// The number of changes in memory: those after the last checkpoint, and those of checkpoints that are not durable.
     #[must_use]
     pub fn change_count(&self) -> usize {
-        self.overlay.len() + self.layers.iter().map(|layer| layer.changes.len()).sum::<usize>()
+        self.overlay.change_count() + self.layers.iter().map(|layer| layer.changes.change_count()).sum::<usize>()
     }
 
     /// The number of this table's checkpoints that are not durable.
@@ -106,7 +105,7 @@ impl DiskTable {
         self.snapshot_number = published.number;
     }
 
-    fn change(&mut self, key: Bytes, value: Option<Bytes>) {
+    fn change(&mut self, key: &[u8], value: Option<Bytes>) {
         assert!(key.len() <= KEY_BYTES_MAX, "the code that accepts a key from a client must limit its length");
         self.refresh();
         let added = key.len() + value.as_ref().map_or(0, Bytes::len);
@@ -172,20 +171,25 @@ impl Table for DiskTable {
     ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t> {
         let mut sources: Vec<BoxedSource<'_>> = Vec::new();
         if end.is_none_or(|end| from < end) {
-            let upper = end.map_or(Bound::Unbounded, Bound::Excluded);
             for changes in std::iter::once(&self.overlay).chain(self.layers.iter().rev().map(|layer| &layer.changes)) {
-                sources.push(source_of(changes.range::<_, [u8]>((Bound::Included(from), upper))));
+                sources.push(Box::new(changes.range(from, end)));
             }
             let range = self.snapshot.range(&entry_bounds(from, end));
             sources.push(Box::new(range.map(|entry| {
                 let (key, value) = self.read(entry);
-                (Bytes::from(key).slice(1..), Some(Bytes::from(value)))
+                let mut key = Bytes::from(key);
+                key.advance(1);
+                (key, Some(Bytes::from(value)))
             })));
         }
         Merge::new(sources)
     }
 
     fn insert(&mut self, key: Bytes, value: Bytes) {
+        self.change(&key, Some(value));
+    }
+
+    fn insert_at(&mut self, key: &[u8], value: Bytes) {
         self.change(key, Some(value));
     }
 
@@ -193,9 +197,9 @@ impl Table for DiskTable {
         // An entry that was inserted after the last checkpoint is removed without a trace. Otherwise a client that repeatedly takes the
         // first entry, as of a queue, would pass the removals of all entries before it each time.
         if matches!(self.overlay.get(key), Some(Some(_))) && self.get_checkpointed(key).is_none() {
-            self.overlay.remove(key);
+            self.overlay.forget(key);
         } else {
-            self.change(Bytes::copy_from_slice(key), None);
+            self.change(key, None);
         }
     }
 
@@ -304,7 +308,11 @@ mod tests {
             assert_eq!(table.get(key), None);
         }
         assert_eq!(table.range(b"", None).next(), None);
-        assert_eq!(table.overlay, OrdMap::unit(old, None), "the checkpoint still holds that one");
+        assert_eq!(
+            Vec::from_iter(table.overlay.range(b"", None)),
+            [(old, None)],
+            "the checkpoint still holds that one"
+        );
         drop((table, store));
         std::fs::remove_dir_all(folder).expect("nobody else has it");
     }

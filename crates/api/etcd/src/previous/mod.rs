@@ -17,6 +17,7 @@
 
 mod reserving;
 mod send;
+pub(crate) mod unparsed;
 
 use crate::call::CallContext;
 use crate::errors::OrStatus;
@@ -44,6 +45,9 @@ const FENCE: &str = "quorate-fence";
 
 /// The metadata value `name`, if a node of the previous release may have sent it.
 fn metadata_value<T: std::str::FromStr>(cx: &CallContext, name: &str) -> Option<T> {
+    if !cx.has_own_metadata {
+        return None;
+    }
     let value = cx.metadata.get(name).filter(|_| cx.frontend.topology.may_have_previous_release())?;
     value.to_str().ok()?.parse().ok()
 }
@@ -57,7 +61,7 @@ pub(super) fn call(cx: &CallContext) -> Result<Call, Error> {
         KeyRef::Ascii(key) => [FORWARDED_FOR, FORWARDED_ID, SHARD, PAGE_BYTES, TERM_MS].contains(&key.as_str()),
         KeyRef::Binary(key) => key.as_str() == CLAIM,
     };
-    if !cx.frontend.topology.may_have_previous_release() && cx.metadata.keys().any(is_of_nodes) {
+    if cx.has_own_metadata && !cx.frontend.topology.may_have_previous_release() && cx.metadata.keys().any(is_of_nodes) {
         return Err(Error::NodesOnly);
     }
     let id = |text: String| {

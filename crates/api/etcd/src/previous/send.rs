@@ -5,8 +5,8 @@ use std::error::Error as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use super::unparsed::Unparsed;
 use crate::errors::{self, OrStatus};
-use crate::grpc::Unparsed;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;

@@ -4,29 +4,29 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Leaf, Tree};
+use super::{Leaf, Tree, Weighed};
 
 /// Entries of a tree in order, from both ends.
 #[derive(Debug)]
-pub(crate) struct Entries<'a> {
-    tree: &'a Tree,
+pub(crate) struct Entries<'a, V = Bytes> {
+    tree: &'a Tree<V>,
     from: u64,
     end: u64,
-    front: Option<Front<'a>>,
-    back: Option<(&'a Leaf<Bytes>, usize)>,
+    front: Option<Front<'a, V>>,
+    back: Option<(&'a Leaf<V>, usize)>,
 }
 
 /// A position in a leaf, which moves up.
 #[derive(Debug)]
-struct Front<'a> {
-    leaf: &'a Leaf<Bytes>,
+struct Front<'a, V> {
+    leaf: &'a Leaf<V>,
     index: usize,
     /// The keys from some index on, in one buffer. It is filled when a second key is needed.
     unpacked: Option<(Bytes, Vec<u32>, usize)>,
 }
 
-impl<'a> Entries<'a> {
-    pub(super) fn new(tree: &'a Tree, from: u64, end: u64) -> Self {
+impl<'a, V> Entries<'a, V> {
+    pub(super) fn new(tree: &'a Tree<V>, from: u64, end: u64) -> Self {
         Self { tree, from, end, front: None, back: None }
     }
 
@@ -36,8 +36,8 @@ impl<'a> Entries<'a> {
     }
 }
 
-impl Iterator for Entries<'_> {
-    type Item = (Bytes, Bytes);
+impl<V: Weighed> Iterator for Entries<'_, V> {
+    type Item = (Bytes, V);
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.from == self.end {
@@ -69,12 +69,12 @@ impl Iterator for Entries<'_> {
     }
 }
 
-fn unpack(leaf: &Leaf<Bytes>, index: usize) -> (Bytes, Vec<u32>, usize) {
+fn unpack<V>(leaf: &Leaf<V>, index: usize) -> (Bytes, Vec<u32>, usize) {
     let (buffer, ends) = leaf.keys.unpack(index);
     (buffer, ends, index)
 }
 
-impl DoubleEndedIterator for Entries<'_> {
+impl<V: Weighed> DoubleEndedIterator for Entries<'_, V> {
     fn next_back(&mut self) -> Option<Self::Item> {
         if self.from == self.end {
             return None;

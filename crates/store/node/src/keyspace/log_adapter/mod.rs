@@ -397,7 +397,7 @@ impl HostAdapter<Role> for LogAdapter {
         match message {
             Message::Local(LocalMessage::Answered { token, answer }) => match (self.pending.remove(&token), answer) {
                 (Some(PendingRequest::Propose(sender)), Reply::Done(answer)) => drop(sender.send(Ok(answer))),
-                (Some(PendingRequest::Read(sender)), Reply::View(view)) => drop(sender.send(Ok(view))),
+                (Some(PendingRequest::Read(sender)), Reply::View(view)) => drop(sender.send(Ok(*view))),
                 (Some(PendingRequest::Revoke(lease)), _) => self.lessor.ended(lease),
                 (Some(PendingRequest::Chore(chore)), answer) => {
                     self.chores.remove(&chore);
@@ -418,7 +418,7 @@ impl HostAdapter<Role> for LogAdapter {
             Message::Local(LocalMessage::Observed { mark, answer }) => {
                 self.on_revision(Revision(mark));
                 if let Some(Reply::View(view)) = answer {
-                    self.views.send_replace(view);
+                    self.views.send_replace(*view);
                 }
             }
             Message::Chain(chain::PeerMessage::Relay(bytes)) | Message::Consensus(log::PeerMessage::Relay(bytes)) => {
