@@ -30,6 +30,16 @@ def test_a_host_that_restarts_out_of_the_clusters_reach_is_removed_when_the_flee
     fleet.spreads_over(other, host)
 
 
+def test_a_host_that_has_missed_a_change_and_restarts_out_of_the_clusters_reach_is_removed(fleet):
+    lab, (other, host) = fleet.lab, fleet.hosts
+    host.shell(f"ip route add prohibit {CLUSTER}")
+    host.kill()
+    until("it is away", lambda: lab.cluster[0].do("GET /v1/kv/quorate/jlb/fleet").json()["machines"].get(host.address, {"away": True}).get("away"))
+    lab.start(host).says("last known fleet")
+    until("it is removed", lambda: host.address not in lab.reports())
+    fleet.spreads_over(other)
+
+
 def test_without_the_cluster_a_stopped_host_returns_a_changed_one_is_left_out_and_dead_ones_lose_the_route(fleet):
     lab, (other, host) = fleet.lab, fleet.hosts
     host.signal(signal.SIGQUIT)

@@ -158,6 +158,8 @@ def test_queued_uploads_hold_a_bounded_amount_and_do_not_stop_one_with_a_large_w
     assert client.theirs[INITIAL_WINDOW] > 1 << 20
     queued = [client.request("POST", flags=END_HEADERS) for _ in range(100)]
     while sum(fill(client, sent, stream) for stream in queued):
+        # The window shrinks in several steps if the requests arrive apart, and each step would allow another round.
+        client.until("the smallest window", lambda: client.theirs[INITIAL_WINDOW] == 64 << 10)
         client.ping()
         client.ping()
     assert sent[0] - sent[first] < 17 << 20 and client.theirs[INITIAL_WINDOW] == 64 << 10

@@ -66,6 +66,18 @@ def test_a_service_whose_change_is_refused_outlasts_a_restart(operator, folder, 
     until("the change is in force", lambda: "x-version" in fetch(port).headers)
 
 
+def test_a_restart_keeps_the_last_users_while_a_mistyped_file_of_users_is_refused(operator, folder):
+    (folder / "users").write_text("ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\n")
+    port = operator.web(Origin("a"), flags=f"--set rules.basic_auth.file={folder}/users")
+    first = operator.proxy()
+    first.wait_for_port(port)
+    operator.do(f"service update web --set rules.basic_auth.file={folder}/mistyped")
+    stored(Path(os.environ["XDG_STATE_HOME"]) / "quorate/proxy", "refused_revision")
+    first.kill()
+    start(operator).says("mistyped")
+    assert [fetch(port, headers=headers).status for headers in ({}, {"Authorization": "Basic YW5uOnNlY3JldA=="})] == [401, 200]
+
+
 def test_stored_services_are_not_for_another_cluster_a_takeover_or_when_damaged(operator, folder):
     port, flags = operator.web(Origin("a")), ("--state", folder / "kept", "--takeover", folder / "door")
     first = operator.proxy(*flags)

@@ -93,7 +93,8 @@ pub async fn watch_machines(
     let records = RecordFile::new(Arc::new(MemoryDisk::default()), "member");
     let mut host = DatagramHost::start(Pid::gossip(node_of(me).0), member, records, datagrams);
     let (mut missed, mut looks) = (BTreeMap::new(), interval(ROUND));
-    let mut stranded = BTreeSet::new();
+    // The processes that were dead or replaced at the last change. A successor that does not join is stranded.
+    let mut left_behind = BTreeSet::new();
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let mut suspects = Vec::new();
@@ -101,11 +102,12 @@ pub async fn watch_machines(
             _ = host.turn() => {}
             Ok(()) = fleets.changed() => {
                 let before = std::mem::replace(&mut fleet, Arc::clone(&fleets.borrow()));
-                let has_restarted = |(address, epoch): &(Ipv4Addr, u64)| {
-                    host.process().fact(node_of(*address)).is_some_and(|fact| fact.incarnation.epoch > *epoch)
+                let misses_it = |(address, epoch): &(Ipv4Addr, u64)| {
+                    let fact = host.process().fact(node_of(*address)).filter(|fact| fact.incarnation.epoch >= *epoch);
+                    fact.is_some_and(|fact| !fact.is_up() || fact.incarnation.epoch > *epoch)
                 };
                 let listed = fleet.machines.iter().map(|(address, machine)| (*address, machine.process.epoch));
-                stranded = listed.filter(has_restarted).collect();
+                left_behind = listed.filter(misses_it).collect();
                 if !before.secrets().eq(fleet.secrets()) {
                     host.datagrams_mut().seal_mut().set_ring(ring(&fleet));
                 }
@@ -120,7 +122,10 @@ pub async fn watch_machines(
                 for (&address, machine) in fleet.machines.iter().filter(|(other, _)| **other != me) {
                     let (epoch, fact) = (machine.process.epoch, host.process().fact(node_of(address)));
                     let is_up = fact.is_some_and(|fact| fact.is_up());
-                    if is_up && !stranded.contains(&(address, epoch)) {
+                    if is_up && fact.is_some_and(|fact| fact.incarnation.epoch == epoch) {
+                        left_behind.remove(&(address, epoch));
+                    }
+                    if is_up && !left_behind.contains(&(address, epoch)) {
                         continue;
                     }
                     let since = before.get(&(address, epoch)).copied().unwrap_or_else(Instant::now);

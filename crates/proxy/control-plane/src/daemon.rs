@@ -242,15 +242,16 @@ impl Updater<'_> {
         self.proxy.admin().on_cluster(Following { unreadable, outage, is_from_state });
     }
 
-    /// Puts `catalog` into force, and the `earlier` version of each service that would be missing then.
+    /// Puts `catalog` into force, and the `earlier` version of each missing service that is refused.
     async fn apply_or_keep(&self, mut catalog: Catalog, mut earlier: Fallbacks) -> Vec<Problem> {
         for (name, fallback) in &earlier {
             catalog.services.entry(name.clone()).or_insert_with(|| fallback.service.clone()); // its settings cannot be read
         }
         let is_missing = |name: &String| !self.proxy.table().services.contains_key(name);
-        if earlier.keys().any(is_missing) {
+        earlier.retain(|name, _| is_missing(name));
+        if !earlier.is_empty() {
             let refused = self.proxy.apply(catalog.clone()).await;
-            earlier.retain(|name, _| is_missing(name));
+            earlier.retain(|name, _| refused.iter().any(|problem| problem.service == *name));
             if earlier.is_empty() || !self.proxy.is_serving() {
                 return refused;
             }

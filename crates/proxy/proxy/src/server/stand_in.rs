@@ -6,7 +6,7 @@
 //! |---------------------|----------------|
 //! | adds a `basic_auth` whose file cannot be used | that version, where this guard has no users |
 //! | differs only in targets and weights | that version, with the pages and users that were read before |
-//! | differs in more | the last version with the new weights. New targets may need the new settings, so the old ones stay |
+//! | differs in more | the last version with the new weights. New targets, and groups that had no weight, may need the new settings, and get nothing |
 
 use quorate_service_catalog::{Rules, Service};
 
@@ -41,7 +41,7 @@ pub(super) fn reweighted(refused: &Service, previous: &Service) -> Service {
         return service;
     }
     service.clone_from(previous);
-    for (group, weight) in &mut service.groups {
+    for (group, weight) in service.groups.iter_mut().filter(|(_, weight)| **weight > 0) {
         *weight = refused.groups.get(group).copied().unwrap_or(0);
     }
     let is_served = service.targets.iter().any(|target| service.groups.get(target.group()) != Some(&0));

@@ -21,9 +21,14 @@ impl Beginnings {
         is_anchored.then(|| Self { texts: Extractor::new().extract(&pattern), has_conditions })
     }
 
+    /// The text with which every match begins.
+    pub fn common(&self) -> Option<&str> {
+        str::from_utf8(self.texts.longest_common_prefix()?).ok()
+    }
+
     /// The whole segments with which every match begins.
     pub fn path(&self) -> Option<&str> {
-        let (segments, _) = str::from_utf8(self.texts.longest_common_prefix()?).ok()?.rsplit_once('/')?;
+        let (segments, _) = self.common()?.rsplit_once('/')?;
         Some(segments)
     }
 

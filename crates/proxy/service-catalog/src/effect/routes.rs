@@ -66,6 +66,8 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
         let key = format!("routes.{}", at + 1);
         let other = route.to.as_ref().filter(|to| *to != name).and_then(|to| catalog.services.get_key_value(to));
         let is_answered = route.rules.always_answers() || other.is_some_and(|(_, other)| other.rules.always_answers());
+        let shadows = shadows_with_patterns(&service.routes, &beginnings, at);
+        let is_opened_by = |earlier: usize| opens(name, &service.routes[earlier], route, catalog);
         let written_by = |rules: &Rules| route.headers.keys().find(|header| is_written_by_guard(rules, header));
         if let Some(header) = written_by(&route.rules).or_else(|| written_by(&other?.1.rules)) {
             let why =
@@ -74,14 +76,10 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
         } else if let Some(header) = written_by(&service.rules) {
             let why = format!("it never matches, since routes come before the authentication that writes {header}");
             if restricts(&route.rules) { notes.refuse(&key, why) } else { notes.warn(&key, why) }
-        } else if let Some((earlier, what)) = first_shadow(&service.routes, &beginnings, at) {
+        } else if let Some((earlier, what)) = shadows.min_by_key(|(earlier, _)| !is_opened_by(*earlier)) {
             let why =
                 format!("route {} takes {what}, and the first match wins: move this one up, or remove it", earlier + 1);
-            if opens(name, &service.routes[earlier], route, catalog) {
-                notes.refuse(&key, why)
-            } else {
-                notes.warn(&key, why)
-            }
+            if is_opened_by(earlier) { notes.refuse(&key, why) } else { notes.warn(&key, why) }
         } else if let Some(header) = route.headers.keys().find(|header| is_forwarded(header))
             && service.trusted_proxies.is_empty()
         {
@@ -145,19 +143,27 @@ fn opens(name: &str, earlier: &Route, shadowed: &Route, catalog: &Catalog) -> bo
         catalog.services.get(taken).zip(catalog.services.get(meant)).filter(|_| meant != name && meant != taken);
     is_lost(&shadowed.rules)
         || destinations.is_some_and(|(taken, meant)| {
+            if !is_lost(&meant.rules) || is_as_strict(&taken.rules, &meant.rules) {
+                return false;
+            }
             let addresses = BTreeSet::from_iter(taken.targets.iter().map(|target| &target.address));
-            let shares_target = meant.targets.iter().any(|target| addresses.contains(&target.address));
-            shares_target && is_lost(&meant.rules) && !is_as_strict(&taken.rules, &meant.rules)
+            meant.targets.iter().any(|target| addresses.contains(&target.address))
         })
 }
 
-/// The first of [`shadows`], where patterns also count by their `beginnings`. In nginx, a pattern wins over a prefix wherever it stands.
-fn first_shadow(routes: &[Route], beginnings: &[Option<Beginnings>], at: usize) -> Option<(usize, String)> {
+/// Like [`shadows`], where patterns also count by their `beginnings`. In nginx, a pattern wins over a prefix wherever it stands.
+fn shadows_with_patterns<'r>(
+    routes: &'r [Route],
+    beginnings: &'r [Option<Beginnings>],
+    at: usize,
+) -> impl Iterator<Item = (usize, String)> {
     let path = routes[at].path.as_deref().or_else(|| beginnings[at].as_ref()?.path());
     let route = Route { path: path.map(str::to_owned), ..routes[at].clone() };
     let path = path.unwrap_or_default().trim_end_matches('/');
-    routes[..at].iter().zip(beginnings).enumerate().find_map(|(at, (earlier, beginnings))| {
-        let is_covered = beginnings.as_ref().is_some_and(|beginnings| beginnings.cover(path));
+    let common = beginnings[at].as_ref().and_then(Beginnings::common).unwrap_or_default();
+    routes[..at].iter().zip(beginnings).enumerate().filter_map(move |(at, (earlier, beginnings))| {
+        let is_covered =
+            beginnings.as_ref().is_some_and(|beginnings| beginnings.cover(path) || beginnings.cover(common));
         let widened = is_covered.then(|| Route { pattern: None, ..earlier.clone() });
         let (_, what) = shadows(slice::from_ref(widened.as_ref().unwrap_or(earlier)), &route).next()?;
         Some((at, what))

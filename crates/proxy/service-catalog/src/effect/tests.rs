@@ -186,3 +186,11 @@ fn a_guard_is_refused_whose_path_an_earlier_pattern_takes_or_that_no_request_mee
         assert_eq!(routes(&[&format!("{condition}, {GUARD}")]), "refused 5 front.routes.1", "{condition}");
     }
 }
+
+#[test]
+fn a_guarded_pattern_is_refused_behind_a_wider_pattern_and_behind_any_lax_route() {
+    let guarded = format!("pattern = '^/api/admin', methods = ['POST', 'DELETE'], {GUARD}");
+    assert_eq!(routes(&["pattern = '^/api/'", &guarded]), "refused 6 front.routes.2");
+    let strict = "methods = ['DELETE'], rules.answer.status = 405";
+    assert_eq!(routes(&[strict, "path = '/api'", &guarded]), "refused 7 front.routes.3");
+}
