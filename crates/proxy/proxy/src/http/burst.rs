@@ -4,7 +4,8 @@
 //! that has something to send first goes to the end of its thread's queue. The other tasks that are ready do the same, and then all write.
 //! A task that is alone goes on at once.
 //!
-//! Rejected: tokio's `yield_now`, which asks the kernel for new events first.
+//! Rejected: tokio's `yield_now`, which asks the kernel for new events first. Also rejected: bursts towards clients of HTTP/2,
+//! where the further poll costs more than it saves once there are a thousand connections.
 
 use std::task::{Context, Poll};
 

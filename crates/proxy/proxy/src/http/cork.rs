@@ -4,12 +4,11 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::burst::{self, Turn};
 use crate::transport::Stream;
 
 /// A stream with a write buffer, and with its first bytes put back. A reference to it can be read and written.
@@ -27,13 +26,8 @@ impl<'a> Cork<'a> {
 
     /// Runs `user` to its end, or until a write fails.
     pub async fn run(&self, mut user: Pin<&mut impl Future<Output = ()>>) {
-        let mut turn = Turn::default();
         poll_fn(|cx| {
             let has_ended = user.as_mut().poll(cx).is_ready();
-            if !has_ended && (1..=burst::BYTES_MAX).contains(&self.0.borrow().cork.gathered_bytes()) {
-                ready!(turn.poll(cx));
-            }
-            turn = Turn::default();
             let has_failed = matches!(self.0.borrow_mut().cork.poll_drain(cx), Poll::Ready(Err(_)));
             if has_ended || has_failed { Poll::Ready(()) } else { Poll::Pending }
         })
