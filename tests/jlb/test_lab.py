@@ -96,6 +96,16 @@ class Trial:
         self.took_s = time.monotonic() - self.began
         self.measure("faults", BROKEN_AFTER_S)
         self.measure("after", 4)  # one late answer keeps flows from a host for a second
+        self.wait_for_flows_at_every_host()
+
+    def wait_for_flows_at_every_host(self) -> None:
+        """Beside an empty host, a busy one may get one new flow in 257, so that a few hundred flows can miss it."""
+        self.taking = set(self.phases["after"]["new"]["hosts"])
+        self.later: list[str] = []
+        while len(self.taking) < 3 and len(self.later) < 30:
+            self.later.append(f"later {len(self.later) + 1}")
+            self.measure(self.later[-1], 2)
+            self.taking.update(self.phases[self.later[-1]]["new"]["hosts"])
 
     def flood(self) -> None:
         lab, size = self.lab, self.size
@@ -158,7 +168,7 @@ at_full_size = pytest.mark.parametrize("trial", [AT_FULL_SIZE], indirect=True)
 
 @at_both_sizes
 def test_no_connection_breaks(trial):
-    assert trial.broken("calm", "faults", "after") == 0
+    assert trial.broken("calm", "faults", "after", *trial.later) == 0
 
 
 @at_both_sizes
@@ -168,7 +178,7 @@ def test_every_lasting_connection_has_answered_since(trial):
 
 @at_both_sizes
 def test_new_flows_go_to_the_new_host_and_not_to_the_drained_one(trial):
-    assert set(trial.phases["after"]["new"]["hosts"]) == {host.address for host in trial.hosts if host is not trial.drained}
+    assert trial.taking == {host.address for host in trial.hosts if host is not trial.drained}
 
 
 @at_both_sizes
