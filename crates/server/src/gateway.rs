@@ -1,11 +1,13 @@
 //! The gateways of a node. Each has a thread and a frontend of its own, and all share the port for clients.
 
+use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::Context;
-use futures_util::FutureExt as _;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use quorate_frontend::{Cluster, Frontend, Limits, Member, NodeParts, serve_nodes};
 use quorate_gateway::v1::respondent;
 use quorate_gateway::{ClientTls, serve as serve_gateway};
@@ -15,7 +17,8 @@ use quorate_node::metrics::Metrics;
 use quorate_runtime::net::Exchange;
 use quorate_workflow_host::Workflows;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
 
 use crate::exposure;
 use crate::listen::listen;
@@ -40,13 +43,13 @@ impl GatewayParts {
     }
 
     /// Serves clients and other nodes until the node is stopped.
-    pub fn serve(
+    fn serve(
         &self,
         clients: TcpListener,
         frontend: Frontend,
         workflows: Workflows,
         stopped: watch::Receiver<bool>,
-    ) -> impl Future<Output = std::io::Result<()>> + use<> {
+    ) -> impl Future<Output = io::Result<()>> + use<> {
         let respondent = respondent(frontend.clone(), Some(workflows.clone()));
         let nodes = serve_nodes(frontend.clone(), respondent, self.exchange.clone(), stopped.clone()).map(Ok);
         let clients =
@@ -54,21 +57,51 @@ impl GatewayParts {
         async move { tokio::try_join!(clients, nodes).map(drop) }
     }
 
-    /// Starts a further gateway.
-    pub fn serve_on_thread(&self, workflows: Workflows, stopped: watch::Receiver<bool>) -> JoinHandle<()> {
-        let parts = self.clone();
-        std::thread::spawn(move || {
-            if let Err(error) = parts.block_on_serving(workflows, stopped) {
-                tracing::error!("a gateway thread ended: {error:#}");
+    /// Starts `count` gateways. A single one shares this thread with the first loop, which saves each request two switches of threads.
+    /// Several leave the thread to the loop, which all of them wait for. The future ends when all have ended, or one has failed.
+    pub async fn start(
+        &self,
+        count: usize,
+        clients: TcpListener,
+        frontend: Frontend,
+        workflows: Workflows,
+        stopped: watch::Receiver<bool>,
+    ) -> anyhow::Result<(LocalBoxFuture<'static, io::Result<()>>, Vec<JoinHandle<()>>)> {
+        if count == 1 {
+            return Ok((self.serve(clients, frontend, workflows, stopped).boxed_local(), Vec::new()));
+        }
+        let mut listeners = vec![clients.into_std()?];
+        for _ in 1..count {
+            listeners.push(listen(&self.address, true).await?.into_std()?);
+        }
+        let (mut threads, mut outcomes) = (Vec::new(), FuturesUnordered::new());
+        for listener in listeners {
+            let (parts, workflows, stopped) = (self.clone(), workflows.clone(), stopped.clone());
+            let (ended, outcome) = oneshot::channel();
+            let serve = move || drop(ended.send(parts.block_on_serving(listener, workflows, stopped)));
+            threads.push(std::thread::Builder::new().name("gateway".to_owned()).spawn(serve)?);
+            outcomes.push(outcome);
+        }
+        let serving = async move {
+            let mut background = JoinSet::new(); // the node's own tasks use this frontend
+            background.spawn(async move { frontend.run().await });
+            while let Some(outcome) = outcomes.next().await {
+                outcome.map_err(|_| io::Error::other("its thread broke"))??;
             }
-        })
+            Ok(())
+        };
+        Ok((serving.boxed_local(), threads))
     }
 
-    fn block_on_serving(&self, workflows: Workflows, stopped: watch::Receiver<bool>) -> anyhow::Result<()> {
+    fn block_on_serving(
+        &self,
+        clients: std::net::TcpListener,
+        workflows: Workflows,
+        stopped: watch::Receiver<bool>,
+    ) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         tokio::task::LocalSet::new().block_on(&runtime, async {
-            let listener = listen(&self.address, true).await?;
-            self.serve(listener, self.frontend(), workflows, stopped).await.context("a gateway failed")
+            self.serve(TcpListener::from_std(clients)?, self.frontend(), workflows, stopped).await
         })
     }
 }

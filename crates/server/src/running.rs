@@ -20,9 +20,9 @@ pub(crate) struct Running {
     pub membership: Membership,
     /// Ends only when gossip fails.
     pub gossip: LocalBoxFuture<'static, anyhow::Result<()>>,
-    /// The gateway on this thread.
+    /// Ends when all gateways have ended, or one has failed.
     pub gateway: JoinHandle<std::io::Result<()>>,
-    /// The further gateways.
+    /// The threads of the gateways, if there are several.
     pub threads: Vec<std::thread::JoinHandle<()>>,
     /// Runs the loops of all keyspaces but the first.
     pub supervisor: JoinHandle<()>,

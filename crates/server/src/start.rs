@@ -43,8 +43,9 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
     let (membership, gossip) =
         Membership::start(&keyed, ports.peer_address).await.with_context(|| cannot_start(file))?;
     tasks::link_gossip(&node, &membership);
+    let memory = Arc::clone(&node.memory);
     let (supervisor, mounts) =
-        KeyspaceSupervisor::new(&config, node.exchange.clone(), node.directory.clone(), node.keyspace.clone());
+        KeyspaceSupervisor::new(&config, node.exchange.clone(), node.directory.clone(), node.keyspace.clone(), memory);
     metrics::add(&node, membership.clone(), peer_tls.clone(), ports.client_tls.clone(), Arc::clone(&auth));
 
     let parts = GatewayParts {
@@ -67,9 +68,6 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
     };
     let workflows = workflows::start(&config, &parts, launch.jsonata_arguments.clone())?;
     let (stop_gateways, gateways_stopped) = watch::channel(false);
-    let further_threads = 1..config.bounds.gateway_thread_count();
-    let threads = further_threads.map(|_| parts.serve_on_thread(workflows.clone(), gateways_stopped.clone())).collect();
-
     let frontend = parts.frontend();
     tasks::start(server, &node, &peer_tls, &membership, &frontend);
     for (listener, tls) in ports.metrics {
@@ -79,7 +77,10 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
         let begun_s = folder::begun_s(&config.data);
         spawn_local(frontend.snapshots.clone().back_up_regularly(config.backup.clone(), destination, begun_s));
     }
-    let gateway = spawn_local(parts.serve(ports.clients, frontend, workflows, gateways_stopped));
+    let starting =
+        parts.start(config.bounds.gateway_thread_count(), ports.clients, frontend, workflows, gateways_stopped);
+    let (gateway, threads) = starting.await.with_context(|| cannot_start(file))?;
+    let gateway = spawn_local(gateway);
     tracing::info!(
         "node {} of cluster {} serves clients on {} and nodes on {}; its data lies in {}",
         config.node,

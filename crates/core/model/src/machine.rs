@@ -95,6 +95,11 @@ pub trait Machine: Clone + Debug {
         answer.to_bytes().len()
     }
 
+    /// Says that `command` will probably be applied soon, so that the machine can fetch what it will read. Changes no state.
+    fn prefetch(&self, command: &Self::Command) {
+        let _ = command;
+    }
+
     /// Does some of the work that can wait until there is little else to do. No read can tell the difference.
     fn sweep(&mut self) {}
 

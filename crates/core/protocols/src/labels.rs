@@ -60,6 +60,7 @@ impl<C, Q, A> Labelled for operation::LocalMessage<C, Q, A> {
             Self::Swamis(_) => Label::new("Swamis"),
             Self::Level(level) => Label::with("Level {}", [(*level).into()]),
             Self::Tune { .. } => Label::new("Tune"),
+            Self::Keep(_) => Label::new("Keep"),
             Self::KeepForAbsent(_) => Label::new("KeepForAbsent"),
             Self::Synced { .. } => Label::new("Synced").heartbeat(),
             Self::StepAside => Label::new("StepAside"),

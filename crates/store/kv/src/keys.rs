@@ -105,7 +105,12 @@ impl<const N: usize> Keys<N> {
         }
         let rest = &key[self.shared..];
         let at = self.start(index);
-        self.bytes.splice(at..at, rest.iter().copied());
+        let end = self.bytes.len();
+        self.bytes.extend_from_slice(rest);
+        if at < end {
+            self.bytes.copy_within(at..end, at + rest.len());
+            self.bytes[at..at + rest.len()].copy_from_slice(rest);
+        }
         self.heads.insert(index, head_of(rest));
         self.ends.insert(index, at as u32);
         self.ends[index..].iter_mut().for_each(|end| *end += rest.len() as u32);

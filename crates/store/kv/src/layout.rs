@@ -33,7 +33,8 @@ use bytes::Bytes;
 
 use super::command::{Alarm, AlarmKind, LeaseId, Revision, Span};
 
-pub(crate) const CURRENT: u8 = b'c';
+/// The first byte of the present versions in a table, which nearly every request reads.
+pub const CURRENT: u8 = b'c';
 pub(crate) const DEAD: u8 = b'd';
 pub(crate) const CHANGE: u8 = b'r';
 pub(crate) const MILESTONE: u8 = b'h';

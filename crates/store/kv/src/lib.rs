@@ -106,6 +106,7 @@ pub use command::*;
 pub use expiry::Expiry;
 pub use hash::StateHash;
 pub use history::HistoryEntry;
+pub use layout::CURRENT;
 pub use memory::MemoryTable;
 pub use overlay::Overlay;
 pub use share::{Reshard, Share};
@@ -319,6 +320,23 @@ impl<T: Table> Machine for Kv<T> {
         let mut budget = Budget::for_answer(answer_bytes_max);
         let answer = self.apply_on(index, command, &mut budget);
         (!budget.is_over()).then_some(Reply::Done(answer))
+    }
+
+    fn prefetch(&self, command: &Command) {
+        match command {
+            Command::Put(Put { key, .. }) | Command::Delete(Delete { span: Span::Key(key), .. }) => {
+                self.view.prefetch(key);
+            }
+            Command::Txn(txn) => {
+                for op in &txn.success {
+                    if let Op::Put(Put { key, .. }) | Op::Delete(Delete { span: Span::Key(key), .. }) = op {
+                        self.view.prefetch(key);
+                    }
+                }
+            }
+            Command::Once { command, .. } => self.prefetch(command),
+            _ => {} // it is rare, or its keys are neighbours
+        }
     }
 
     fn read(&self, _: &Query) -> Reply<T> {

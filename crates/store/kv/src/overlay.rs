@@ -8,7 +8,19 @@ use super::tree::{Tree, Weighed};
 #[derive(Clone, Debug, Default)]
 pub struct Overlay(Tree<Option<Bytes>>);
 
-impl Weighed for Option<Bytes> {}
+/// The size of a line of the processor's cache.
+const LINE_BYTES: usize = 64;
+/// After so many lines, the processor fetches the next ones by itself.
+const TOUCHED_LINES: usize = 5;
+
+impl Weighed for Option<Bytes> {
+    fn touch(&self) {
+        if let Some(value) = self {
+            let lines = value.iter().step_by(LINE_BYTES).take(TOUCHED_LINES).fold(0, |sum, byte| sum ^ byte);
+            core::hint::black_box((lines, value.is_unique())); // the count of references lies elsewhere
+        }
+    }
+}
 
 impl Overlay {
     /// How many keys have changed.

@@ -16,6 +16,16 @@ pub trait Table: Clone + Debug + Send + Sync + 'static {
     /// The value at `key`.
     fn get(&self, key: &[u8]) -> Option<Bytes>;
 
+    /// Whether many recent reads have waited for a disk.
+    fn is_cold(&self) -> bool {
+        false
+    }
+
+    /// Begins to fetch the entry at `key` from the disk, and does not wait for it.
+    fn prefetch(&self, key: &[u8]) {
+        let _ = key;
+    }
+
     /// All entries from `from` to before `end` (`None`: to the last), in order.
     fn range<'t>(
         &'t self,

@@ -42,6 +42,9 @@ pub(crate) trait Weighed: Clone {
     fn weight(&self) -> u64 {
         1
     }
+
+    /// Reads a little of the memory that it points to. The processor waits for all values of a leaf at once then, and not for each in turn.
+    fn touch(&self) {}
 }
 
 impl Weighed for Bytes {}
@@ -92,7 +95,8 @@ impl<V> Default for Node<V> {
 /// The right part of a split node, and a lower bound of its keys.
 struct Split<V> {
     bound: Vec<u8>,
-    right: Node<V>,
+    /// Behind its pointer already, since each insert returns this type through all levels.
+    right: Arc<Node<V>>,
 }
 
 /// The result of an insert: by how much the weight grew, and the part that was split off.
@@ -124,7 +128,7 @@ impl<V: Weighed> Tree<V> {
             let mut bounds = Keys::default();
             bounds.insert(0, &bound);
             let counts = [left.count(), right.count()].into_iter().collect();
-            let branch = Branch { bounds, children: [left, Arc::new(right)].into_iter().collect(), counts };
+            let branch = Branch { bounds, children: [left, right].into_iter().collect(), counts };
             self.root = Arc::new(Node::Branch(branch));
         }
     }
@@ -358,7 +362,7 @@ impl<V: Weighed> Leaf<V> {
         let (last, mut bound) = (self.keys.get(middle - 1), self.keys.get(middle));
         bound.truncate(common(&last, &bound) + 1); // enough to tell the two keys apart
         let right = Self { keys: self.keys.split_off(middle), values: self.values.drain(middle..).collect() };
-        Some(Split { bound, right: Node::Leaf(right) })
+        Some(Split { bound, right: Arc::new(Node::Leaf(right)) })
     }
 }
 
@@ -378,7 +382,7 @@ impl<V: Weighed> Branch<V> {
         let moved = right.count();
         self.counts[child] -= moved;
         self.bounds.insert(child, &bound);
-        self.children.insert(child + 1, Arc::new(right));
+        self.children.insert(child + 1, right);
         self.counts.insert(child + 1, moved);
         (added, self.split(child + 1))
     }
@@ -397,7 +401,7 @@ impl<V: Weighed> Branch<V> {
             children: self.children.drain(middle..).collect(),
             counts: self.counts.drain(middle..).collect(),
         };
-        Some(Split { bound, right: Node::Branch(right) })
+        Some(Split { bound, right: Arc::new(Node::Branch(right)) })
     }
 
     fn remove(&mut self, key: &[u8]) -> u64 {

@@ -146,6 +146,15 @@ impl<T: Table> View<T> {
         self.current(key).and_then(|record| record.key_value(key.clone()))
     }
 
+    /// Begins to fetch a key, if reading it would probably wait for a disk. Returns whether it did.
+    pub fn prefetch(&self, key: &[u8]) -> bool {
+        let is_cold = self.table.is_cold();
+        if is_cold {
+            layout::with_joined(&[layout::CURRENT], key, |at| self.table.prefetch(at));
+        }
+        is_cold
+    }
+
     /// All leases and their terms in milliseconds, by id.
     #[must_use]
     pub fn leases(&self) -> Vec<(LeaseId, i64)> {

@@ -13,6 +13,7 @@
 //! question                               # what a node asks another one outside of links
 //! registration settings                  # adds a node to the `_system` log; tells that log what the node's file says
 //! keyspace                               # handles and adapters of the loops that own the data
+//! memory                                 # the budget that all keyspaces share
 //! config
 //! figures files folder hex parse
 //! ```
@@ -26,6 +27,7 @@ pub mod folder;
 pub mod hex;
 pub mod keyspace;
 pub mod membership;
+pub mod memory;
 pub mod metrics;
 pub mod mounts;
 pub mod node;

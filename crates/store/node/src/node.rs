@@ -12,7 +12,7 @@ use quorate_protocols::paxos::log;
 use quorate_runtime::host::{Host, HostError, panic_text};
 use quorate_runtime::net::{Exchange, Levels, NetMetrics, Security};
 use quorate_runtime::wal::{Folder, WalError};
-use quorate_storage::{Store, StoreOptions};
+use quorate_storage::Store;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
@@ -24,6 +24,7 @@ use crate::keyspace::{
     OrderedBy, REQUESTS_LEN_MAX, Role, STORE_RUNS_HELP, Schedule, TickTimer, chain_processes, host_config,
     start_new_epoch, system_processes, until_stopped,
 };
+use crate::memory::MemoryBudget;
 use crate::metrics::Metrics;
 use crate::repair::{self, MismatchedFiles};
 
@@ -45,6 +46,8 @@ pub struct Node {
     pub directory: watch::Receiver<Directory>,
     /// The metrics, so far of the first loop, its store and the links.
     pub metrics: Arc<Metrics>,
+    /// The memory for all keyspaces.
+    pub memory: Arc<MemoryBudget>,
     /// Runs the first loop until it is stopped. It is boxed, so that other crates do not compile the protocols again.
     ///
     /// It fails when the log or the store fails, or an invariant is broken. The program must end then, and be started again. The error is
@@ -57,6 +60,7 @@ struct Start {
     bootstrap: Bootstrap,
     first: FirstMembers,
     agreement: Agreement,
+    memory: Arc<MemoryBudget>,
     stopped: watch::Receiver<bool>,
 }
 
@@ -95,12 +99,19 @@ impl Node {
         if bootstrap.knows_promises() {
             first.write(&config.data)?; // before other nodes learn of them
         }
-        let options = StoreOptions { cache_bytes: config.bounds.cache_bytes };
-        let store = Store::open(config.data.join("store"), &options)?;
+        let memory = MemoryBudget::of(&config.bounds);
+        let store = Store::open(config.data.join("store"), &memory.store_options)?;
         // Replay panics if an invariant is broken. Usually the program is right and the folder is wrong: for example, one of its subfolders
         // may be an older copy.
         let opened = catch_unwind(AssertUnwindSafe(|| {
-            Self::replay(config, peers, security, disk, store.clone(), Start { bootstrap, first, agreement, stopped })
+            Self::replay(
+                config,
+                peers,
+                security,
+                disk,
+                store.clone(),
+                Start { bootstrap, first, agreement, memory, stopped },
+            )
         }));
         opened.unwrap_or_else(|panic| {
             let text = panic_text(&*panic);
@@ -122,7 +133,7 @@ impl Node {
         security: &Security,
         disk: Arc<Folder>,
         store: Store,
-        Start { bootstrap, first, agreement, stopped }: Start,
+        Start { bootstrap, first, agreement, memory, stopped }: Start,
     ) -> anyhow::Result<Self> {
         let me = config.node_id();
         let kv = Kv::new(store.table("kv")?, config.bounds.quota_bytes);
@@ -138,6 +149,7 @@ impl Node {
             auto_compaction: config.auto_compaction(None),
             schedule: Schedule::default(),
             store: store.clone(),
+            memory: memory.share(),
         };
         let term = Some(swami::LEASE.term);
         let mut processes = chain_processes(me, 0, &first_chain(me, &founding.chain, bootstrap), term, kv);
@@ -183,10 +195,10 @@ impl Node {
                 "the log had a torn end of {bytes} bytes at {file}:{offset}, never acknowledged; it was cut"
             );
         }
-        let metrics = metrics(of_loop, store.clone(), host.net().metrics());
+        let metrics = metrics(of_loop, store.clone(), Arc::clone(&memory), host.net().metrics());
         let exchange = host.net().exchange();
         let first_loop = Box::pin(run(config.clone(), host, end.requests, timer, store, agreement, stopped));
-        Ok(Self { config, keyspace, exchange, directory, metrics, first_loop })
+        Ok(Self { config, keyspace, exchange, directory, metrics, memory, first_loop })
     }
 }
 
@@ -219,11 +231,12 @@ async fn run(
     }
 }
 
-fn metrics(of_loop: LoopMetrics, store: Store, net: Arc<NetMetrics>) -> Arc<Metrics> {
+fn metrics(of_loop: LoopMetrics, store: Store, memory: Arc<MemoryBudget>, net: Arc<NetMetrics>) -> Arc<Metrics> {
     let mut metrics = Metrics::default();
     metrics.first_loop = of_loop;
     metrics.also(move |page| {
         net.put_metrics(page);
+        memory.put_metrics(page);
         let help = "How long making a checkpoint durable took, after it was written.";
         page.histogram("etcd_disk_backend_commit_duration_seconds", help, store.commit_time());
         page.gauge("quorate_store_runs", STORE_RUNS_HELP, store.run_count());

@@ -14,6 +14,7 @@ use lsm_tree::Tree;
 use lsm_tree::table::filter::standard_bloom;
 
 use super::flusher::Shared;
+use super::prefetch::Prefetched;
 
 /// A range of the engine's keys.
 pub(super) type Bounds = (Bound<Bytes>, Bound<Bytes>);
@@ -36,6 +37,7 @@ pub(super) struct EngineSnapshot {
     /// `None` only while the value is dropped.
     files: Option<Files>,
     flusher: Weak<Shared>,
+    pub(super) prefetched: Prefetched,
 }
 
 impl EngineSnapshot {
@@ -64,7 +66,7 @@ impl EngineSnapshot {
             Box::new(entries.map(|entry| entry.map(|entry| (entry.key.user_key, entry.value)))) as Entries
         };
         let files = Files { get: Box::new(get), range: Box::new(range), _open: keyspace.clone() };
-        Self { files: Some(files), flusher }
+        Self { files: Some(files), flusher, prefetched: Prefetched::default() }
     }
 
     fn files(&self) -> &Files {

@@ -16,6 +16,8 @@ use super::disk_space::{DiskSpace, POLL_INTERVAL};
 use super::early_sync::EarlySync;
 use super::engine_snapshot::EngineSnapshot;
 use super::merge::{BoxedSource, End, Merge};
+use super::prefetch::Coldness;
+use super::resident::Allowance;
 use super::{ENTRY_PREFIX, MARKER_KEY, StoreError, engine_error};
 use quorate_metrics::Histogram;
 use quorate_runtime::background::{Priority, lower_priority};
@@ -51,6 +53,7 @@ pub(super) struct StoredTable {
     /// The number of the last checkpoint that is durable.
     flushed: AtomicU64,
     published: Mutex<Published>,
+    pub(super) coldness: Arc<Coldness>,
 }
 
 /// The last durable checkpoint of a table.
@@ -67,7 +70,13 @@ pub(super) struct Published {
 impl StoredTable {
     pub(super) fn new(keyspace: Keyspace, snapshot: Arc<EngineSnapshot>, marker: Option<Marker>) -> Self {
         let published = Published { number: 0, snapshot, marker };
-        Self { keyspace, begun: AtomicU64::new(0), flushed: AtomicU64::new(0), published: Mutex::new(published) }
+        Self {
+            keyspace,
+            begun: AtomicU64::new(0),
+            flushed: AtomicU64::new(0),
+            published: Mutex::new(published),
+            coldness: Arc::default(),
+        }
     }
 
     /// The number of the last durable checkpoint, without a lock.
@@ -102,6 +111,7 @@ pub(super) struct Shared {
     /// How many runs waited to be merged when the last run was added.
     pub(super) run_count: AtomicU64,
     pub(super) disk_space: Arc<DiskSpace>,
+    pub(super) allowance: Arc<Allowance>,
     /// The thread that merges a table to free space.
     reclaiming: Mutex<Option<JoinHandle<()>>>,
     /// How often a table was merged to free space.
@@ -120,7 +130,12 @@ struct State {
 }
 
 impl Flusher {
-    pub(super) fn start(database: Database, folder: Arc<str>, disk_space: Arc<DiskSpace>) -> Self {
+    pub(super) fn start(
+        database: Database,
+        folder: Arc<str>,
+        disk_space: Arc<DiskSpace>,
+        allowance: Arc<Allowance>,
+    ) -> Self {
         let shared = Arc::new(Shared {
             database,
             state: Mutex::default(),
@@ -132,6 +147,7 @@ impl Flusher {
             commit_time: Histogram::default(),
             run_count: AtomicU64::new(0),
             disk_space,
+            allowance,
             reclaiming: Mutex::default(),
             reclaimed: AtomicU64::new(0),
             folder,

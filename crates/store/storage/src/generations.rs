@@ -9,11 +9,11 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, Readable};
+use fjall::{Database, Keyspace, Readable};
 use lsm_tree::{AbstractTree as _, Config, SeqNo, SequenceNumberCounter};
 
-use super::MARKER_KEY;
 use super::flusher::{Shared, StoredTable};
+use super::{MARKER_KEY, partitions};
 
 /// From this size on, the engine's list of keyspaces is rid of the deleted ones. Each of them takes about 2 KiB.
 const LIST_BYTES_MAX: u64 = 64 << 10;
@@ -42,7 +42,7 @@ impl Generations {
         let newest = generations.last().copied().unwrap_or(0);
         let (mut table, snapshot) = (None, database.snapshot());
         for generation in generations.into_iter().rev() {
-            let keyspace = database.keyspace(&keyspace_name(name, generation), KeyspaceCreateOptions::default)?;
+            let keyspace = database.keyspace(&keyspace_name(name, generation), partitions::options)?;
             let is_current = table.is_none() && (generation == 0 || snapshot.get(&keyspace, MARKER_KEY)?.is_some());
             if is_current {
                 table = Some((generation, keyspace));
@@ -52,7 +52,7 @@ impl Generations {
         }
         let (generation, keyspace) = match table {
             Some(table) => table,
-            None => (0, database.keyspace(name, KeyspaceCreateOptions::default)?),
+            None => (0, database.keyspace(name, partitions::options)?),
         };
         let newest =
             Mutex::new(Newest { generation: newest, kept: vec![(generation, keyspace.clone())], created: None });
@@ -81,7 +81,7 @@ impl Generations {
             None => {
                 newest.generation += 1;
                 let name = keyspace_name(&self.name, newest.generation);
-                let keyspace = self.database.keyspace(&name, KeyspaceCreateOptions::default)?;
+                let keyspace = self.database.keyspace(&name, partitions::options)?;
                 newest.kept.push((last + 1, keyspace.clone()));
                 let snapshot = flusher.snapshot(&keyspace);
                 Arc::new(StoredTable::new(keyspace, snapshot, None))
@@ -104,18 +104,21 @@ impl Generations {
 /// The engine goes on from the highest number in its keyspaces, and overlooks the list. It also gives a new keyspace the id of a deleted
 /// one. With a lower number than the deletion, the new keyspace counts as deleted at a later start, and the engine removes its files.
 pub(super) fn prepare_list(folder: &Path) -> Result<SeqNo, fjall::Error> {
-    let (list, numbers) = (folder.join("keyspaces/0"), SequenceNumberCounter::default);
+    let (list, numbers) = (folder.join("keyspaces/0"), SequenceNumberCounter::default());
     if !list.join("current").exists() {
         return Ok(0);
     }
-    let list = Config::new(list, numbers(), numbers()).open()?;
-    let next = list.get_highest_seqno().map_or(0, |highest| highest + 1);
+    let list = Config::new(list, numbers.clone(), SequenceNumberCounter::default()).open()?;
+    numbers.fetch_max(list.get_highest_seqno().map_or(0, |highest| highest + 1));
+    if let Err(error) = partitions::turn_on(&list) {
+        tracing::warn!("the tables in {} keep their indexes in one piece: {error}", folder.display());
+    }
     if list.disk_space() > LIST_BYTES_MAX
         && let Err(error) = list.major_compact(u64::MAX, SeqNo::MAX)
     {
         tracing::warn!("the list of tables in {} stays as long as it is: {error}", folder.display()); // the disk may be full
     }
-    Ok(next)
+    Ok(numbers.get())
 }
 
 fn keyspace_name(name: &str, generation: u64) -> String {

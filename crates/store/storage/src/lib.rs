@@ -12,6 +12,7 @@
 //!
 //! A read looks into the overlay, the layers and the engine, newest first. A clone of a table keeps the state of all three, so it is a
 //! snapshot, whatever is written meanwhile. No read waits for a write of the engine (`engine_snapshot`).
+//! A small table answers most reads from a copy in memory (`resident`), and a large one fetches keys ahead (`prefetch`).
 //!
 //! *A crash leaves the last finished checkpoint or the one before it, never a part of one.* (1) Only the `flusher` writes to the engine,
 //! one checkpoint at a time and in order. (2) A checkpoint is one sorted run, whose first key is the marker with the checkpoint's index.
@@ -36,7 +37,10 @@ mod excess_runs;
 mod flusher;
 mod generations;
 mod merge;
+mod partitions;
+mod prefetch;
 mod reclaim;
+mod resident;
 mod runs;
 mod table;
 mod verify;
@@ -58,6 +62,7 @@ use disk_space::{DiskSpace, MergeGate};
 use flusher::{Flusher, Marker, StoredTable};
 use generations::Generations;
 use quorate_metrics::Distribution;
+use resident::Allowance;
 
 /// The longest key, in bytes. Code that accepts keys from clients must refuse longer ones.
 pub const KEY_BYTES_MAX: usize = 60_000;
@@ -112,16 +117,33 @@ pub enum StoreError {
     Marker(String, DecodeError),
 }
 
-/// The configuration of a store.
-#[derive(Clone, Debug)]
+/// The configuration of a store. All stores that are opened with it, or with a clone, share one cache.
+#[derive(Clone)]
 pub struct StoreOptions {
-    /// The size of the cache for blocks, in bytes.
-    pub cache_bytes: u64,
+    cache: Arc<lsm_tree::Cache>,
+    allowance: Arc<Allowance>,
+}
+
+impl StoreOptions {
+    /// With a cache of this size: two thirds for blocks, and one for the present versions of small tables.
+    #[must_use]
+    pub fn with_cache(bytes: u64) -> Self {
+        Self {
+            cache: Arc::new(lsm_tree::Cache::with_capacity_bytes(bytes / 3 * 2)),
+            allowance: Allowance::of(bytes / 3),
+        }
+    }
+
+    /// How much the cache holds.
+    #[must_use]
+    pub fn cached_bytes(&self) -> u64 {
+        self.cache.size() + self.allowance.taken_bytes()
+    }
 }
 
 impl Default for StoreOptions {
     fn default() -> Self {
-        Self { cache_bytes: 64 << 20 }
+        Self::with_cache(64 << 20)
     }
 }
 
@@ -159,16 +181,17 @@ impl Store {
         verify::check_suspect(path)?;
         let merge_gate: Arc<dyn Factory> = Arc::new(MergeGate(Arc::clone(&disk_space)));
         let builder = Database::builder(path)
-            .cache_size(options.cache_bytes)
             .worker_threads(1) // the thread that merges runs
             .max_cached_files(Some(cached_files_max()))
             .with_compaction_filter_factories(Arc::new(move |_: &str| Some(Arc::clone(&merge_gate))));
+        let mut config = builder.into_config();
+        config.cache = Arc::clone(&options.cache);
         // The engine may panic on unexpected bytes instead of returning an error.
         let open = || {
             let next = generations::prepare_list(path)?;
             // Closing would not be enough: a child process that is being started shares the file.
             lock.map_or(Ok(()), |lock| lock.unlock())?;
-            let database = builder.open()?;
+            let database = Database::open(config)?;
             database.supervisor.seqno.fetch_max(next);
             database.supervisor.snapshot_tracker.set(next);
             Ok(database)
@@ -176,7 +199,7 @@ impl Store {
         let opened = quorate_runtime::background::run(open).unwrap_or(Err(fjall::Error::Unrecoverable));
         let database = opened.map_err(|error| engine_error(&folder, &error))?;
         disk_space.set_merge_bytes(database.disk_space().map_err(|error| engine_error(&folder, &error))?);
-        Ok(Self { flusher: Arc::new(Flusher::start(database, folder, disk_space)) })
+        Ok(Self { flusher: Arc::new(Flusher::start(database, folder, disk_space, Arc::clone(&options.allowance))) })
     }
 
     /// Why the store has failed; `None` if it has not. The node must end after a failure.

@@ -74,6 +74,9 @@ impl<'a> Merge<'a> {
     }
 
     fn next_entry(&mut self, end: End) -> Option<(Bytes, Bytes)> {
+        if let ([Source { iter, ahead: [None, None] }], End::Front) = (&mut self.sources[..], end) {
+            return iter.find_map(|(key, value)| Some((key, value?)));
+        }
         std::iter::from_fn(|| self.next_change(end)).find_map(|(key, value)| Some((key, value?)))
     }
 }

@@ -13,7 +13,8 @@ use super::engine_snapshot::{Bounds, EngineSnapshot};
 use super::flusher::{Flusher, Layer, Marker, StoredTable, entry_key};
 use super::generations::Generations;
 use super::merge::{BoxedSource, Merge};
-use super::{ENTRY_PREFIX, KEY_BYTES_MAX};
+use super::resident::{Allowance, Resident};
+use super::{ENTRY_PREFIX, KEY_BYTES_MAX, prefetch};
 
 /// The most checkpoints that wait in memory. If so many are waiting, the next one is skipped, and the one after it contains its changes.
 const LAYER_COUNT_MAX: usize = 4;
@@ -32,6 +33,7 @@ pub struct DiskTable {
     copy_part_bytes: Option<usize>,
     /// The changes since the last checkpoint.
     overlay: Overlay,
+    resident: Option<Resident>,
     /// The checkpoints that are not in `snapshot`, oldest first.
     layers: Vec<Arc<Layer>>,
     /// The content of the engine at checkpoint `snapshot_number`.
@@ -52,6 +54,7 @@ impl DiskTable {
     ) -> Self {
         let snapshot = stored.published().snapshot;
         Self {
+            resident: read_resident(&snapshot, &flusher.shared.allowance),
             flusher,
             generations,
             generation,
@@ -109,6 +112,7 @@ impl DiskTable {
         assert!(key.len() <= KEY_BYTES_MAX, "the code that accepts a key from a client must limit its length");
         self.refresh();
         let added = key.len() + value.as_ref().map_or(0, Bytes::len);
+        self.change_resident(key, value.as_ref());
         self.overlay.insert(key, value);
         let Some(bytes) = self.copy_part_bytes.map(|bytes| bytes + added) else { return };
         self.copy_part_bytes = Some(bytes);
@@ -117,6 +121,21 @@ impl DiskTable {
             self.copy_part_bytes = Some(0);
             self.freeze(None);
         }
+    }
+
+    fn change_resident(&mut self, key: &[u8], value: Option<&Bytes>) {
+        let Some(resident) = self.resident.as_mut().filter(|_| Resident::covers(key)) else { return };
+        // A value from another node's copy would keep its whole page in memory.
+        let own =
+            |value: &Bytes| if self.copy_part_bytes.is_some() { Bytes::copy_from_slice(value) } else { value.clone() };
+        if !resident.change(key, value.map(own)) {
+            self.flusher.shared.free_later(self.resident.take());
+        }
+    }
+
+    /// The resident entries, if they include all keys that begin like `key`.
+    fn resident_for(&self, key: &[u8]) -> Option<&Overlay> {
+        self.resident.as_ref().filter(|_| Resident::covers(key)).map(|resident| &resident.entries)
     }
 
     /// Freezes the overlay as a layer, and hands it to the flusher.
@@ -149,7 +168,12 @@ impl DiskTable {
         if key.len() > KEY_BYTES_MAX {
             return None; // no such key can be inserted
         }
-        with_entry_key(key, |key| self.read(self.snapshot.get(key))).map(Bytes::from)
+        if self.is_cold()
+            && let Some(found) = self.snapshot.prefetched.take(key)
+        {
+            return found;
+        }
+        with_entry_key(key, |key| self.read(self.stored.coldness.time(|| self.snapshot.get(key)))).map(Bytes::from)
     }
 
     fn read<T>(&self, result: Result<T, fjall::Error>) -> T {
@@ -161,7 +185,31 @@ impl DiskTable {
 
 impl Table for DiskTable {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
-        self.overlay.get(key).cloned().unwrap_or_else(|| self.get_checkpointed(key))
+        match self.resident_for(key) {
+            Some(entries) => entries.get(key)?.clone(),
+            None => self.overlay.get(key).cloned().unwrap_or_else(|| self.get_checkpointed(key)),
+        }
+    }
+
+    fn is_cold(&self) -> bool {
+        self.resident.is_none() && self.stored.coldness.is_cold()
+    }
+
+    fn prefetch(&self, key: &[u8]) {
+        if key.len() > KEY_BYTES_MAX || self.overlay.get(key).is_some() {
+            return;
+        }
+        // A read that waits for a thread keeps no files open.
+        let (snapshot, key) = (Arc::downgrade(&self.snapshot), entry_key(key));
+        let coldness = Arc::clone(&self.stored.coldness);
+        prefetch::begin(move || {
+            // The real read meets any error again.
+            if let Some(snapshot) = snapshot.upgrade()
+                && let Ok(found) = coldness.time(|| snapshot.get(&key))
+            {
+                snapshot.prefetched.insert(key.slice(1..), found.as_deref());
+            }
+        });
     }
 
     fn range<'t>(
@@ -170,7 +218,9 @@ impl Table for DiskTable {
         end: Option<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t> {
         let mut sources: Vec<BoxedSource<'_>> = Vec::new();
-        if end.is_none_or(|end| from < end) {
+        if let Some(entries) = self.resident_for(from).filter(|_| end.is_some_and(|end| end <= Resident::END)) {
+            sources.push(Box::new(entries.range(from, end)));
+        } else if end.is_none_or(|end| from < end) {
             for changes in std::iter::once(&self.overlay).chain(self.layers.iter().rev().map(|layer| &layer.changes)) {
                 sources.push(Box::new(changes.range(from, end)));
             }
@@ -197,6 +247,7 @@ impl Table for DiskTable {
         // An entry that was inserted after the last checkpoint is removed without a trace. Otherwise a client that repeatedly takes the
         // first entry, as of a queue, would pass the removals of all entries before it each time.
         if matches!(self.overlay.get(key), Some(Some(_))) && self.get_checkpointed(key).is_none() {
+            self.change_resident(key, None);
             self.overlay.forget(key);
         } else {
             self.change(key, None);
@@ -223,6 +274,7 @@ impl Table for DiskTable {
             return;
         }
         self.copy_part_bytes = None;
+        self.resident.iter().for_each(Resident::shrink);
         self.freeze(Some((index, beside)));
     }
 
@@ -246,7 +298,7 @@ impl Drop for DiskTable {
     fn drop(&mut self) {
         let is_old = self.stored.begun.load(Ordering::Relaxed) != self.begun;
         if is_old || self.layers.iter().any(|layer| Arc::strong_count(layer) == 1) {
-            let changes = (std::mem::take(&mut self.overlay), std::mem::take(&mut self.layers));
+            let changes = (std::mem::take(&mut self.overlay), std::mem::take(&mut self.layers), self.resident.take());
             self.flusher.shared.free_later([changes]);
         }
     }
@@ -260,6 +312,15 @@ impl fmt::Debug for DiskTable {
             .field("durable_index", &self.durable_index())
             .finish_non_exhaustive()
     }
+}
+
+/// `None` if the entries do not fit, or cannot be read. The first request for a damaged one reports that.
+fn read_resident(snapshot: &EngineSnapshot, allowance: &Arc<Allowance>) -> Option<Resident> {
+    let mut resident = Resident::new(allowance);
+    let mut entries = snapshot.range(&entry_bounds(Resident::FROM, Some(Resident::END)));
+    let fits = entries
+        .all(|entry| entry.is_ok_and(|(key, value)| resident.change(&key[1..], Some(Bytes::copy_from_slice(&value)))));
+    fits.then_some(resident)
 }
 
 /// The range in the engine's keys. The engine accepts no bound that is much longer than a key. So a longer bound is cut to the length of
@@ -348,5 +409,32 @@ mod tests {
         drop(writing);
         drop((table, store));
         std::fs::remove_dir_all(folder).expect("nobody else has it");
+    }
+
+    #[test]
+    fn a_prefetched_value_never_hides_a_later_one() -> Result<(), Box<dyn std::error::Error>> {
+        let (folder, key) = (tempfile::TempDir::new()?, Resident::FROM);
+        let mut table = Store::open(folder.path(), &StoreOptions::with_cache(0))?.table("kv")?;
+        let prefetch = |table: &DiskTable| {
+            table.prefetch(key);
+            while Arc::weak_count(&table.snapshot) > 0 {
+                std::thread::yield_now();
+            }
+        };
+        (0..32).for_each(|_| table.stored.coldness.time(|| std::thread::sleep(std::time::Duration::from_millis(1))));
+        for (index, value) in (1..).zip([Some(Bytes::from("a")), Some("b".into()), None]) {
+            prefetch(&table);
+            table.change(key, value.clone());
+            table.checkpoint(index, Bytes::new());
+            assert_eq!(table.get(key), value);
+            while table.checkpoints_waiting() > 0 {
+                std::thread::yield_now();
+            }
+            table.refresh();
+            assert_eq!((table.is_cold(), table.get(key)), (true, value.clone()));
+            prefetch(&table);
+            assert_eq!(table.snapshot.prefetched.take(key), Some(value));
+        }
+        Ok(())
     }
 }

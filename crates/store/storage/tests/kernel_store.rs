@@ -30,6 +30,7 @@ fn open_path(folder: &Path) -> DiskTable {
 fn key(rng: &mut ChaCha8Rng) -> Bytes {
     let length = if rng.random_range(0..50) == 0 { rng.random_range(0..1000) } else { 4 };
     let mut key = rng.random_range(0..400_u32).to_be_bytes().to_vec();
+    key[0] = quorate_kv::CURRENT - 1 + key[3] % 3; // resident keys, and their neighbours on both sides
     key.resize(length.max(2), 0xff);
     Bytes::from(key)
 }
@@ -57,7 +58,9 @@ fn a_table_equals_a_plain_map_through_checkpoints_snapshots_and_restarts() {
     let mut at_checkpoint: BTreeMap<u64, Plain> = BTreeMap::from([(0, Plain::new())]);
     let (mut index, mut durable) = (0, 0);
     for reopening in 0..12 {
-        let mut table = open(&folder);
+        // The resident entries fit, outgrow their memory, or have none.
+        let options = StoreOptions::with_cache([10_000, 64 << 20, 0, 64 << 20][reopening % 4]);
+        let mut table = Store::open(folder.path(), &options).and_then(|store| store.table("main")).expect("it opens");
         let (recovered, beside) = table.recovered().unwrap_or((0, Bytes::new()));
         assert!(recovered == 0 || beside == recovered.to_string());
         plain = at_checkpoint.get(&recovered).expect("it was a checkpoint").clone();

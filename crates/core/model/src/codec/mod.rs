@@ -135,6 +135,7 @@ impl Reader {
     ///
     /// # Errors
     /// When none is left.
+    #[inline]
     pub fn byte(&mut self) -> Result<u8, DecodeError> {
         let byte = *self.bytes.first().ok_or(DecodeError::Short)?;
         self.bytes.advance(1);
@@ -145,6 +146,7 @@ impl Reader {
     ///
     /// # Errors
     /// When fewer are left.
+    #[inline]
     pub fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
         if length > self.bytes.len() {
             return Err(DecodeError::Short);
@@ -166,6 +168,7 @@ impl Reader {
     ///
     /// # Errors
     /// When the bytes end early or the number does not fit 64 bits.
+    #[inline]
     pub fn varint(&mut self) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
         for (index, &byte) in self.bytes.iter().enumerate().take(10) {

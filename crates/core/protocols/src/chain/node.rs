@@ -311,6 +311,7 @@ impl<M: Machine> Node<M> {
             LocalMessage::Level(level) => self.level = self.level.max(level),
             LocalMessage::Checkpoint => self.checkpoint(),
             LocalMessage::Synced { sent } => self.on_synced(sent, cx),
+            LocalMessage::Keep(bytes) => self.options.kept_weight_max = bytes,
             LocalMessage::KeepForAbsent(bytes) => self.options.absent_weight_max = bytes,
             LocalMessage::Sweep => self.machine.sweep(),
             LocalMessage::NoSpace => self.on_no_space(),

@@ -130,6 +130,8 @@ pub enum LocalMessage<C, Q, A> {
         /// The shortest time that a member waits for its leader.
         patience_min: core::time::Duration,
     },
+    /// From now on a member keeps about this many bytes of applied entries, in case another one falls behind.
+    Keep(usize),
     /// From now on a member of a chain keeps about this many bytes of entries for a node that has left.
     KeepForAbsent(usize),
     /// From a member to itself, behind its records: they are on disk now. This is how a process times its disk.

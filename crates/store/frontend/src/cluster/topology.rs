@@ -195,6 +195,11 @@ impl Topology {
             && !self.mounts.all().iter().any(runs)
     }
 
+    /// See [`Mounts::asleep_at`].
+    pub(crate) fn asleep_at(&self, number: u32) -> Option<Revision> {
+        self.mounts.asleep_at(number, self.me())
+    }
+
     /// If this node is a member of a keyspace that sleeps, wakes the keyspace and waits until it serves. Used for
     /// requests that are not forwarded.
     pub fn awake(&self, number: u32) -> BoxFuture<'_, ()> {

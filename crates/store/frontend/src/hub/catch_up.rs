@@ -103,9 +103,9 @@ impl HubState {
     }
 
     /// Starts reading for all watchers that are behind. Returns `None` if the only ones were cancelled because their
-    /// revisions are compacted.
+    /// revisions are compacted, or if the loop has ended.
     fn start_reading(&mut self, stream: u64) -> Option<Reading> {
-        let view = self.view.clone();
+        let view = self.view.clone()?;
         self.cancel_compacted(stream, view.compacted());
         let outbox = self.outbox(stream);
         let mut behind: SpanIndex<i64> = SpanIndex::new();
@@ -125,7 +125,7 @@ impl HubState {
     /// Records that watchers have received all events up to `reached`. Those that have reached the hub's revision
     /// become current.
     fn mark_caught_up(&mut self, stream: u64, watch_ids: &BTreeSet<i64>, reached: Revision) {
-        let now = self.view.revision();
+        let now = self.revision;
         let outbox = self.outbox(stream);
         let mut level = Vec::new();
         for watch_id in watch_ids {

@@ -27,11 +27,12 @@ impl HubState {
     /// rest.
     pub fn advance_to(&mut self, view: View) {
         self.newest = self.newest.max(view.revision());
-        let last = self.view.revision();
-        if self.fan_out.is_some() || view.revision() < last {
+        let last = self.revision;
+        if self.keyspace.is_none() || self.fan_out.is_some() || view.revision() < last {
             return;
         }
-        self.view = view.clone(); // a view of the same revision may still be newer: compacted further
+        self.revision = view.revision();
+        self.view = Some(view.clone()); // a view of the same revision may still be newer: compacted further
         if view.revision() == last || self.current.is_empty() {
             return;
         }
@@ -47,7 +48,8 @@ impl HubState {
     /// Distributes the next piece. Returns whether anything is left.
     pub fn continue_fan_out(&mut self) -> bool {
         let Some(FanOut { mut steps, mut count, mut places }) = self.fan_out.take() else { return false };
-        let (view, mut deliveries) = (self.view.clone(), 0);
+        let Some(view) = self.view.clone() else { return false };
+        let mut deliveries = 0;
         while let Some(step) = steps.next() {
             count += 1;
             match step {

@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use quorate_kv::{Revision, Span};
-use quorate_node::keyspace::{Keyspace, View, is_of_replica};
+use quorate_node::keyspace::{Keyspace, Refusal, View, is_of_replica};
 use quorate_node::metrics::Metrics;
 
 use crate::declined::Declined;
@@ -36,7 +36,8 @@ use crate::error::Error;
 use crate::lock;
 use crate::request::{Events, NO_WATCH_ID, WatchAnswer, WatchEnd, WatchSpec};
 use fan_out::FanOut;
-use outbox::{Outbox, WATCHERS_MAX, Watcher};
+pub(crate) use outbox::WATCHERS_MAX;
+use outbox::{Outbox, Watcher};
 use span_index::SpanIndex;
 pub(crate) use subscription::Subscription;
 
@@ -49,15 +50,18 @@ type Place = (u64, i64);
 /// All watchers of one keyspace at one gateway.
 #[derive(Debug)]
 pub struct Hub {
-    keyspace: Keyspace,
     state: Mutex<HubState>,
 }
 
 #[derive(Debug)]
 struct HubState {
+    /// `None` once its loop has ended, and so is `view`.
+    keyspace: Option<Keyspace>,
     /// The newest view whose changes were distributed, or are being distributed now. Every current watcher receives all
     /// of them.
-    view: View,
+    view: Option<View>,
+    /// The revision of that view.
+    revision: Revision,
     fan_out: Option<FanOut>,
     /// The newest known revision. A watch "from now on" begins after it.
     newest: Revision,
@@ -71,6 +75,8 @@ struct HubState {
     is_member: bool,
     /// Whether the keyspace has stopped running here for good.
     has_ended: bool,
+    /// Whether its loop is about to end, so that the watchers must go on elsewhere, whatever its status says.
+    is_retired: bool,
     /// Whether the replicas gossip. Then each replica counts its own revisions, which mean nothing to the others.
     gossips: bool,
     metrics: Arc<Metrics>,
@@ -79,35 +85,41 @@ struct HubState {
 impl Hub {
     /// A hub for `keyspace`. If `gossips`, only revisions that the local replica counted are valid here.
     pub(crate) fn new(keyspace: Keyspace, gossips: bool, metrics: Arc<Metrics>) -> Self {
+        let view = keyspace.published();
+        let revision = view.revision();
         let state = HubState {
-            view: keyspace.published(),
+            keyspace: Some(keyspace),
+            view: Some(view),
+            revision,
             fan_out: None,
-            newest: keyspace.published().revision(),
+            newest: revision,
             current: SpanIndex::new(),
             streams: BTreeMap::new(),
             next_stream: 0,
             knows_status: false,
             is_member: true,
             has_ended: false,
+            is_retired: false,
             gossips,
             metrics,
         };
-        Self { keyspace, state: Mutex::new(state) }
+        Self { state: Mutex::new(state) }
     }
 
     /// Distributes the changes of each new view, until the keyspace's event loop ends.
     pub(crate) async fn pump(&self) {
-        let mut views = self.keyspace.views();
+        let Ok(keyspace) = self.keyspace() else { return };
+        let mut views = keyspace.views();
         let mut status_timer = tokio::time::interval(STATUS_INTERVAL);
         status_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 changed = views.changed() => {
                     if changed.is_err() {
-                        return;
+                        return self.close_files();
                     }
                     views.mark_unchanged();
-                    self.fan_out().await;
+                    self.fan_out(&keyspace).await;
                 }
                 _ = status_timer.tick() => {
                     let _ = self.update_status().await; // if the keyspace does not answer, the last known status remains
@@ -116,22 +128,35 @@ impl Hub {
         }
     }
 
+    /// Drops all views. The next loop cannot open the store before that, and a client that does not read may hold the hub for long.
+    fn close_files(&self) {
+        self.retire();
+        let mut state = self.state();
+        while state.continue_fan_out() {}
+        (state.keyspace, state.view) = (None, None);
+        state.streams.values_mut().for_each(Outbox::discard_reading);
+    }
+
+    fn keyspace(&self) -> Result<Keyspace, Declined> {
+        Ok(self.state().keyspace.clone().ok_or(Refusal::Stopped)?)
+    }
+
     /// Distributes the changes of the newest view, and of all views that are published meanwhile.
-    async fn fan_out(&self) {
+    async fn fan_out(&self, keyspace: &Keyspace) {
         loop {
-            self.state().advance_to(self.keyspace.published());
+            self.state().advance_to(keyspace.published());
             while self.state().continue_fan_out() {
                 tokio::task::yield_now().await;
             }
             // Views that were published during the distribution were skipped, so check for a newer one.
-            if self.state().view.revision() >= self.keyspace.published().revision() {
+            if self.state().revision >= keyspace.published().revision() {
                 return;
             }
         }
     }
 
     async fn update_status(&self) -> Result<(), Declined> {
-        let status = self.keyspace.status().await?;
+        let status = self.keyspace()?.status().await?;
         self.set_member(status.has_part && status.is_current);
         Ok(())
     }
@@ -143,19 +168,27 @@ impl Hub {
 
     /// Records whether this node is a member of the keyspace. When it stops being one, its watchers continue at other
     /// nodes.
-    pub(crate) fn set_member(&self, is_member: bool) {
+    fn set_member(&self, is_member: bool) {
         let mut state = self.state();
         state.knows_status = true;
+        let is_member = is_member && !state.is_retired;
         if std::mem::replace(&mut state.is_member, is_member) && !is_member {
             state.streams.values_mut().for_each(Outbox::wake);
         }
     }
 
+    /// The loop stops running here. The watchers go on at another node, or at the next loop.
+    pub(crate) fn retire(&self) {
+        self.state().is_retired = true;
+        self.set_member(false);
+    }
+
     /// Registers a stream, which has no watchers at first. While a stream is registered, the keyspace publishes its
     /// views. If this node is a member of the keyspace, the hub has a current view when this function returns.
     pub(crate) async fn open(self: &Arc<Self>) -> Result<Subscription, Declined> {
-        let views = self.keyspace.observe();
-        let view = self.keyspace.peek().await;
+        let keyspace = self.keyspace()?;
+        let (views, in_use) = (keyspace.observe(), keyspace.in_use());
+        let view = keyspace.peek().await;
         let is_known = |state: &HubState| state.knows_status && state.is_member;
         if view.is_err() || !is_known(&self.state()) {
             self.update_status().await?; // the node may have just joined or left the keyspace
@@ -170,7 +203,7 @@ impl Hub {
         state.next_stream += 1;
         state.streams.insert(stream, Outbox::default());
         state.metrics.watch_streams.inc();
-        Ok(Subscription { hub: self.clone(), stream, _views: views })
+        Ok(Subscription { hub: self.clone(), stream, _views: views, in_use: Some(in_use) })
     }
 
     /// Ends all watches, because the keyspace does not run here any more.
@@ -203,7 +236,9 @@ impl Hub {
     /// Locks the state after reading the newest published view.
     fn refreshed_state(&self) -> MutexGuard<'_, HubState> {
         let mut state = self.state();
-        state.advance_to(self.keyspace.published());
+        if let Some(view) = state.keyspace.as_ref().map(Keyspace::published) {
+            state.advance_to(view);
+        }
         state
     }
 }
@@ -228,7 +263,7 @@ impl HubState {
 
     fn create(&mut self, stream: u64, spec: WatchSpec) {
         let (now, gossips) = (self.newest, self.gossips);
-        let distributed = self.view.revision();
+        let distributed = self.revision;
         let outbox = self.outbox(stream);
         if outbox.watchers.len() >= WATCHERS_MAX {
             return self.refuse(stream, Error::TooManyRequests);
@@ -259,12 +294,12 @@ impl HubState {
 
     fn refuse(&mut self, stream: u64, error: Error) {
         let end = Some(WatchEnd::Refused(error));
-        let answer = WatchAnswer { created: true, end, ..WatchAnswer::at(self.view.revision()) };
+        let answer = WatchAnswer { created: true, end, ..WatchAnswer::at(self.revision) };
         self.outbox(stream).push(answer);
     }
 
     fn end(&mut self, stream: u64, watch_id: i64, end: WatchEnd) {
-        let now = self.view.revision();
+        let now = self.revision;
         let outbox = self.outbox(stream);
         let Some(watcher) = outbox.watchers.remove(&watch_id) else { return };
         outbox.reading.take_if(|reading| !reading.forget(watch_id, &watcher.spec.span));
@@ -295,7 +330,7 @@ impl HubState {
     }
 
     fn progress(&mut self, stream: u64) {
-        let now = self.view.revision();
+        let now = self.revision;
         let is_fanning_out = self.fan_out.is_some();
         let outbox = self.outbox(stream);
         if outbox.watchers.is_empty() {
@@ -316,7 +351,7 @@ impl HubState {
         if self.fan_out.is_some() {
             return; // events will follow soon
         }
-        let now = self.view.revision();
+        let now = self.revision;
         let outbox = self.outbox(stream);
         let mut quiet = Vec::new();
         for (watch_id, watcher) in outbox.watchers.iter_mut().filter(|(_, watcher)| watcher.spec.progress_notify) {

@@ -30,7 +30,7 @@ pub(super) fn bytes_max() -> usize {
     if is_scarce { SCARCE_BYTES_MAX } else { QUEUE_BYTES_MAX }
 }
 /// How many watchers a stream may have.
-pub(super) const WATCHERS_MAX: usize = 100_000;
+pub(crate) const WATCHERS_MAX: usize = 100_000;
 
 /// One watcher.
 #[derive(Debug)]

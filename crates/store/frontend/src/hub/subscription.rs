@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use quorate_kv::Revision;
-use quorate_node::keyspace::Views;
+use quorate_node::keyspace::{InUse, Views};
 
 use super::Hub;
 use crate::declined::Declined;
@@ -20,9 +20,15 @@ pub(crate) struct Subscription {
     pub(super) stream: u64,
     /// Makes the keyspace publish its views for as long as this exists.
     pub(super) _views: Views,
+    pub(super) in_use: Option<InUse>,
 }
 
 impl Subscription {
+    /// Lets the keyspace sleep. For a stream that can wait until it wakes.
+    pub fn allow_sleep(&mut self) {
+        self.in_use = None;
+    }
+
     /// Adds a watcher, and queues the answer to the request.
     pub fn create(&self, spec: WatchSpec) {
         self.hub.refreshed_state().create(self.stream, spec);
@@ -72,7 +78,7 @@ impl Subscription {
         if state.is_member || state.fan_out.is_some() || !state.outbox(self.stream).is_empty() {
             return Vec::new();
         }
-        let reached = state.view.revision();
+        let reached = state.revision;
         let watchers = state.release(self.stream).into_iter();
         let specs = watchers.map(|(watch_id, watcher)| {
             let next = if watcher.current { watcher.next.max(Revision(reached.0 + 1)) } else { watcher.next };

@@ -2,11 +2,11 @@
 //! until its client has received it. Without it, a few clients that request much, or many that read slowly, would crash
 //! the node, and then the next node that they send their requests to.
 
-use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_node::memory::process_bytes_max;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::Error;
@@ -125,31 +125,6 @@ impl Pool {
 
 fn units(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX)
-}
-
-/// How much memory the process may use: the limit of its control groups, that of `ulimit -m`, or the memory of the machine.
-fn process_bytes_max() -> Option<usize> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let allowed = groups.lines().filter_map(group_bytes_max).min();
-    let machine = std::fs::read_to_string("/proc/meminfo").ok();
-    let machine = machine.as_deref().and_then(|text| text.strip_prefix("MemTotal:"));
-    let machine = machine.and_then(|rest| rest.split_whitespace().next()?.parse::<usize>().ok()).map(|kib| kib << 10);
-    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let resident =
-        limits.lines().find_map(|line| line.strip_prefix("Max resident set")?.split_whitespace().next()?.parse().ok());
-    allowed.into_iter().chain(resident).chain(machine).min()
-}
-
-/// The lowest limit of a control group and its ancestors. `line` is a line of `/proc/self/cgroup`.
-fn group_bytes_max(line: &str) -> Option<usize> {
-    let (root, path, file) = match line.split(':').collect::<Vec<_>>()[..] {
-        ["0", "", path] => ("/sys/fs/cgroup", path, "memory.max"),
-        [_, "memory", path] => ("/sys/fs/cgroup/memory", path, "memory.limit_in_bytes"),
-        _ => return None,
-    };
-    let group = Path::new(root).join(path.trim_start_matches('/'));
-    let allowed = |group: &Path| std::fs::read_to_string(group.join(file)).ok()?.trim().parse().ok();
-    group.ancestors().take_while(|group| group.starts_with(root)).filter_map(allowed).min()
 }
 
 #[cfg(test)]

@@ -32,6 +32,9 @@ impl Local {
         if shard.is_some_and(|shard| !shard.is_answered_by(&view)) {
             return Err(Error::KeysMoved.into());
         }
+        if matches!(&range.span, Span::Key(key) if view.prefetch(key)) {
+            tokio::task::yield_now().await; // the other gets of this turn ask the disk too, before this one waits for it
+        }
         match page_bytes {
             Some(bytes_max) if !range.is_sorted() && !range.count_only => {
                 Ok(RangeReply::Whole(read_page(&view, range.clone(), *bytes_max as usize).await?))

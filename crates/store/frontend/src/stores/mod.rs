@@ -271,7 +271,7 @@ impl Stores {
                 match mount {
                     _ if runs => {}
                     // All replicas count the same revisions, so the watchers can continue at another node.
-                    Some(mount) if mount.replication != Replication::Gossip => store.hub.set_member(false),
+                    Some(mount) if mount.replication != Replication::Gossip => store.hub.retire(),
                     _ => store.hub.end(),
                 }
                 runs

@@ -4,7 +4,7 @@
 //! | file | what |
 //! |------|------|
 //! | `stream` | one client's stream: passes the client's requests to the hub, and the hub's answers to the client |
-//! | `remote` | watchers of a keyspace whose members are other nodes |
+//! | `remote` | watchers of a keyspace whose members are other nodes, or that sleeps |
 //!
 //! The room `hub` reads the changes of each keyspace once, and distributes them to all watchers at this node.
 

@@ -8,12 +8,15 @@
 //! an event that was meant for a cancelled one.
 //!
 //! The client notices nothing: it keeps its own watch ids, and is told only once that a watcher was created.
+//!
+//! The watchers of a chain that sleeps wait here, too. The relay answers for it until it wakes, or until a watcher needs its history.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use quorate_control::swami::Replication;
 use quorate_kv::Revision;
 use quorate_model::NodeId;
@@ -24,6 +27,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::Watches;
 use crate::cluster::LEADERLESS_MAX;
 use crate::error::Error;
+use crate::hub::WATCHERS_MAX;
 use crate::limits::{AnswerSender, Answers};
 use crate::peers::AnswerStream;
 use crate::request::{Call, Listener, NO_WATCH_ID, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
@@ -57,6 +61,8 @@ pub(super) struct Remote {
     requests: mpsc::Sender<SourceRequest>,
     answers: Answers<WatchAnswer, Error>,
     watcher_count: usize,
+    /// Completes when there is room for a request again.
+    room: Option<BoxFuture<'static, ()>>,
 }
 
 impl Remote {
@@ -83,7 +89,7 @@ impl Remote {
             }
             relay.run(incoming).await
         });
-        Self { requests, answers, watcher_count }
+        Self { requests, answers, watcher_count, room: None }
     }
 
     pub fn send(&mut self, request: SourceRequest) {
@@ -93,8 +99,13 @@ impl Remote {
         let _ = self.requests.try_send(request);
     }
 
-    pub fn is_full(&self) -> bool {
-        self.requests.capacity() == 0
+    /// If it is, this wakes the task when there is room: the relay may take requests without answering any.
+    pub fn is_full(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.room.is_none() && self.requests.capacity() == 0 {
+            self.room = Some(self.requests.clone().reserve_owned().map(drop).boxed());
+        }
+        self.room.take_if(|room| room.poll_unpin(cx).is_ready());
+        self.room.is_some()
     }
 
     /// Whether it has no watchers left.
@@ -177,6 +188,11 @@ impl Relay {
             while let Ok(request) = incoming.try_recv() {
                 self.on_request(request).await?; // these requests are sent when the next stream opens
             }
+            if self.watches.topology.asleep_at(self.number).is_some() {
+                self.answer_while_asleep(&mut incoming).await?;
+                self.watches.topology.awake(self.number).await;
+                answered_at = Instant::now();
+            }
             self.end_moved().await?;
             if let Some(upstream) = self.open_upstream(attempt).await
                 && self.relay_answers(upstream, &mut incoming).await?
@@ -188,6 +204,33 @@ impl Relay {
                 return Err(Error::NoLeader);
             }
             sleep(RETRY_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Answers the client as the keyspace would, for as long as it sleeps and has no events for any watcher.
+    async fn answer_while_asleep(&mut self, incoming: &mut mpsc::Receiver<SourceRequest>) -> Result<(), Error> {
+        let (mut mounts, mut directory) =
+            (self.watches.topology.mounts.changes(), self.watches.topology.mounts.directory());
+        self.unanswered_creates = self.watchers.keys().copied().collect();
+        while let Some(revision) = self.watches.topology.asleep_at(self.number) {
+            while let Some(id) = self.unanswered_creates.front() {
+                if self.watchers.get(id).and_then(|watcher| watcher.spec.start).is_some_and(|start| start <= revision) {
+                    return Ok(());
+                }
+                self.on_answer(WatchAnswer { created: true, ..WatchAnswer::at(revision) }).await?;
+            }
+            // A client would take an earlier revision than its watcher's start for the place at which to resume.
+            let has_begun = |watcher: &Watcher| watcher.spec.start <= Some(Revision(revision.0 + 1));
+            if !matches!(self.progress, Progress::NotRequested) && self.watchers.values().all(has_begun) {
+                self.progress_request_count = 0;
+                self.on_progress(revision).await?;
+            }
+            tokio::select! {
+                Some(request) = incoming.recv() => drop(self.on_request(request).await?),
+                changed = mounts.changed() => changed.map_err(|_| Error::Stopped)?,
+                changed = directory.changed() => changed.map_err(|_| Error::Stopped)?,
+            }
         }
         Ok(())
     }
@@ -224,7 +267,8 @@ impl Relay {
                 return None;
             }
             let listener = Listener { forwarded_for: Some(self.number), ..self.listener };
-            let answers = self.watches.open(&Call::of_node(), outgoing.map(Ok).boxed(), listener).await.ok()?;
+            let mut answers = self.watches.open(&Call::of_node(), outgoing.map(Ok).boxed(), listener).await.ok()?;
+            answers.allows_sleep = true;
             return Some(Upstream { node: None, requests, answers: Box::pin(answers) });
         }
         let mut others = self.watches.topology.others_with(self.number);
@@ -246,6 +290,7 @@ impl Relay {
     /// keyspace.
     fn is_still_upstream(&self, node: Option<NodeId>) -> bool {
         match node {
+            _ if self.watches.topology.asleep_at(self.number).is_some() => false,
             Some(node) if !self.is_member_here() => {
                 self.watches.topology.others_with(self.number).iter().any(|peer| peer.node == node)
             }
@@ -292,6 +337,10 @@ impl Relay {
                 self.sender.send(refused).await?;
                 Ok(None)
             }
+            SourceRequest::Create(_) if self.watchers.len() >= WATCHERS_MAX => {
+                self.sender.send(WatchAnswer { created: true, ..self.refusal(Error::TooManyRequests) }).await?;
+                Ok(None)
+            }
             SourceRequest::Create(spec) => {
                 let id = self.add(Watcher { spec, is_created: false, exists_upstream: false, had_events: false });
                 self.unanswered_creates.push_back(id);
@@ -316,6 +365,13 @@ impl Relay {
 
     /// Handles an answer of the member.
     async fn on_answer(&mut self, mut answer: WatchAnswer) -> Result<(), Error> {
+        let is_position = !answer.created && answer.end.is_none() && answer.events.is_empty();
+        if is_position && answer.watch_id != NO_WATCH_ID {
+            if let Some(watcher) = self.watchers.get_mut(&answer.watch_id) {
+                watcher.advance_past(answer.revision);
+            }
+            return Ok(());
+        }
         self.reached = self.reached.max(answer.revision);
         let id = if answer.created { self.unanswered_creates.pop_front() } else { Some(answer.watch_id) };
         if id == Some(NO_WATCH_ID) {

@@ -36,7 +36,7 @@ const FIRST_OWN_ID: i64 = 1 << 40;
 enum Source {
     /// The hub at this node.
     Here(Subscription),
-    /// A member that is another node.
+    /// A relay: from a member that is another node, or from a keyspace that sleeps at times.
     Remote(Remote),
 }
 
@@ -51,10 +51,10 @@ impl Source {
         }
     }
 
-    fn is_full(&self) -> bool {
+    fn is_full(&mut self, cx: &mut Context<'_>) -> bool {
         match self {
             Self::Here(subscription) => subscription.is_full(),
-            Self::Remote(remote) => remote.is_full(),
+            Self::Remote(remote) => remote.is_full(cx),
         }
     }
 
@@ -108,6 +108,10 @@ pub struct WatchStream {
     guard: Option<WatchGuard>,
     /// Whether the stream has returned an error, which is its last item.
     has_failed: bool,
+    /// Whether the watchers belong to a client of this node. Another node might not hear that a keyspace wakes.
+    pub(super) allows_sleep: bool,
+    /// For a relay on this node, once the loop has ended: how far each watcher has come. The stream ends after these.
+    last_answers: Option<Vec<WatchAnswer>>,
 }
 
 impl WatchStream {
@@ -138,6 +142,8 @@ impl WatchStream {
             notice: None,
             leaderless,
             has_failed: false,
+            last_answers: None,
+            allows_sleep: listener.forwarded_for.is_none(),
         })
     }
 
@@ -165,7 +171,10 @@ impl WatchStream {
 
     /// Creates a watcher at the keyspace that has its keys.
     fn create(&mut self, mut spec: WatchSpec) {
-        let (number, here) = match self.watches.stores.watched(&spec.routed_span()) {
+        let relayed = self.relayed(&spec);
+        let watched =
+            relayed.map_or_else(|| self.watches.stores.watched(&spec.routed_span()), |number| Ok((number, None)));
+        let (number, here) = match watched {
             Ok(watched) => watched,
             Err(Declined::NotHere) if self.listener.forwarded_for.is_some() => return self.end_forwarded(),
             Err(Declined::NotHere) => {
@@ -181,6 +190,7 @@ impl WatchStream {
         let has_waited_for_keyspace = std::mem::take(&mut self.has_waited_for_keyspace);
         match (here, self.listener.forwarded_for) {
             (_, Some(expected_number)) if expected_number != number => self.end_forwarded(),
+            _ if relayed.is_some() => self.watch_remotely(number, spec),
             (None, _) if !has_waited_for_keyspace && self.watches.topology.may_wake(number) => {
                 let topology = Arc::clone(&self.watches.topology);
                 self.has_waited_for_keyspace = true;
@@ -193,6 +203,15 @@ impl WatchStream {
             (None, Some(_)) => self.end_forwarded(),
             (None, None) => self.watch_remotely(number, spec),
         }
+    }
+
+    /// The keyspace of a new watcher, if the stream has a relay for it, or if it sleeps and the watcher would not keep it awake.
+    fn relayed(&self, spec: &WatchSpec) -> Option<u32> {
+        let topology = &self.watches.topology;
+        let number = topology.number_of(&spec.routed_span()).ok().filter(|_| self.listener.forwarded_for.is_none())?;
+        let is_relay = |(of, source): &(u32, Source)| *of == number && matches!(source, Source::Remote(_));
+        let stays_asleep = topology.asleep_at(number).is_some() && topology.mounts.has_many_watched();
+        (number > 0 && (stays_asleep || self.sources.iter().any(is_relay))).then_some(number)
     }
 
     fn watch_locally(&mut self, store: Arc<Store>, spec: WatchSpec) {
@@ -251,7 +270,10 @@ impl WatchStream {
             self.opening = None;
             match opened {
                 Ok((None, spec)) => self.create(spec),
-                Ok((Some((number, subscription)), spec)) if self.still_holds(number, &spec) => {
+                Ok((Some((number, mut subscription)), spec)) if self.still_holds(number, &spec) => {
+                    if self.allows_sleep {
+                        subscription.allow_sleep();
+                    }
                     self.sources.push((number, Source::Here(subscription)));
                     self.create(spec); // finds the new source, unless this node has left the keyspace meanwhile
                 }
@@ -260,16 +282,19 @@ impl WatchStream {
                 Err(error) => self.refuse(error),
             }
         }
-        self.answering.is_some() || self.sources.iter().any(|(_, source)| source.is_full())
+        self.answering.is_some() || self.sources.iter_mut().any(|(_, source)| source.is_full(cx))
     }
 
     /// The next answer from any keyspace.
     fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<WatchAnswer, Error>> {
         loop {
+            if let Some(answers) = &mut self.last_answers {
+                return Poll::Ready(answers.pop().ok_or(Error::NoLeader));
+            }
             if let Poll::Ready(answer) = self.poll_sources(cx) {
                 return Poll::Ready(answer);
             }
-            if !self.move_watchers()? {
+            if !self.move_watchers() {
                 return Poll::Pending;
             }
         }
@@ -311,7 +336,7 @@ impl WatchStream {
     }
 
     /// Continues the watchers of keyspaces that this node has left at other members. Returns whether there were any.
-    fn move_watchers(&mut self) -> Result<bool, Error> {
+    fn move_watchers(&mut self) -> bool {
         let left = self.sources.iter().filter_map(|(number, source)| match source {
             Source::Here(subscription) => {
                 Some((*number, subscription.watchers_to_move())).filter(|(_, watchers)| !watchers.is_empty())
@@ -321,13 +346,22 @@ impl WatchStream {
         let left: Vec<_> = left.collect();
         let has_left = !left.is_empty();
         if has_left && self.listener.forwarded_for.is_some() {
-            return Err(Error::NoLeader); // the node that forwarded the stream finds another member
+            // The node that forwarded the stream finds another member.
+            let watchers = left.into_iter().flat_map(|(_, watchers)| watchers).filter(|_| self.allows_sleep);
+            let reached = |spec: WatchSpec| {
+                Some(WatchAnswer {
+                    watch_id: spec.watch_id,
+                    ..WatchAnswer::at(Revision(spec.start?.0.checked_sub(1)?))
+                })
+            };
+            self.last_answers = Some(watchers.filter_map(reached).collect());
+            return true;
         }
         for (number, watchers) in left {
             let remote = Remote::of(self.watches.clone(), number, self.listener, watchers);
             self.sources.push((number, Source::Remote(remote)));
         }
-        Ok(has_left)
+        has_left
     }
 
     /// The configured interval and up to a tenth more, so that not all streams send their notices at once.

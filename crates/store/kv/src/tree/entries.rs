@@ -69,7 +69,8 @@ impl<V: Weighed> Iterator for Entries<'_, V> {
     }
 }
 
-fn unpack<V>(leaf: &Leaf<V>, index: usize) -> (Bytes, Vec<u32>, usize) {
+fn unpack<V: Weighed>(leaf: &Leaf<V>, index: usize) -> (Bytes, Vec<u32>, usize) {
+    leaf.values[index..].iter().for_each(V::touch);
     let (buffer, ends) = leaf.keys.unpack(index);
     (buffer, ends, index)
 }

@@ -16,8 +16,12 @@ pub struct Bounds {
     pub log_bytes: u64,
     /// The growth of the log after which the store is checkpointed at the latest, in bytes. After a checkpoint the log can be cut.
     pub checkpoint_bytes: u64,
-    /// The memory in which the storage engine may cache what it has read, in bytes.
-    pub cache_bytes: u64,
+    /// The memory for all keyspaces together, in bytes. By default it follows the machine or control group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// The memory in which all stores together may cache what they have read, in bytes. By default a part of `memory_bytes`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cache_bytes: Option<u64>,
     /// How long a request may wait for its answer before its outcome is called unknown, in milliseconds.
     #[serde(deserialize_with = "in_milliseconds", alias = "patience_ms")]
     pub request_timeout_ms: u64,
@@ -45,7 +49,8 @@ impl Default for Bounds {
             quota_bytes: 0,
             log_bytes: 1 << 30,
             checkpoint_bytes: 32 << 20,
-            cache_bytes: 128 << 20,
+            memory_bytes: None,
+            cache_bytes: None,
             request_timeout_ms: 7_000,
             progress_ms: 600_000,
             idempotency_ttl_ms: 300_000,

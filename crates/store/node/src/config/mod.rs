@@ -54,6 +54,8 @@ const SYSTEM_LEN_MAX: usize = 5;
 
 /// No machine has use for more threads.
 const GATEWAY_THREADS_MAX: usize = 1_024;
+/// With less, a node would do little else than write checkpoints.
+const MEMORY_BYTES_MIN: u64 = 16 << 20;
 
 /// The configuration of a node. The default has what a file may leave out; it lacks the cluster, the node, its folder and the members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -329,6 +331,11 @@ impl Config {
         if self.bounds.checkpoint_bytes == 0 {
             return Err("`checkpoint_bytes` is 0: the store would be checkpointed after each write".into());
         }
+        if self.bounds.memory_bytes.is_some_and(|bytes| bytes < MEMORY_BYTES_MIN) {
+            return Err(format!(
+                "`memory_bytes` must be at least {MEMORY_BYTES_MIN}. Without it, the budget follows the machine"
+            ));
+        }
         if self.bounds.gateway_threads > GATEWAY_THREADS_MAX {
             return Err(format!("`gateway_threads` must be at most {GATEWAY_THREADS_MAX}"));
         }
@@ -424,6 +431,7 @@ mod tests {
             ),
             (format!("{head}{MEMBER}[bounds]\nidempotency_ttl_ms = 0\n"), "`idempotency_ttl_ms` is 0"),
             (format!("{head}{MEMBER}[bounds]\ncheckpoint_bytes = 0\n"), "`checkpoint_bytes` is 0"),
+            (format!("{head}{MEMBER}[bounds]\nmemory_bytes = 512\n"), "at least 16777216"),
             (format!("{head}{MEMBER}[bounds]\ngateway_threads = 1025\n"), "at most 1024"),
         ];
         for (text, why) in wrong {

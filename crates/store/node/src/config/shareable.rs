@@ -15,7 +15,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("member", "id name client peer"),
     ("keyspace.*", "auto_compaction_mode auto_compaction_retention"),
     ("bounds", "quota_bytes log_bytes checkpoint_bytes cache_bytes request_timeout_ms progress_ms idempotency_ttl_ms"),
-    ("bounds", "compare_ms failover_min_ms read_rounds gateway_threads"),
+    ("bounds", "compare_ms failover_min_ms read_rounds gateway_threads memory_bytes"),
     ("client_tls", "cert_file key_file trusted_ca_file client_cert_auth crl_file allowed_hostnames auto_tls"),
     ("client_tls", "allow_plain cipher_suites min_version max_version"),
     ("peer_tls", "cert_file key_file trusted_ca_file client_cert_file client_key_file crl_file cert_allowed_cn"),

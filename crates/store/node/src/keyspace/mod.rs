@@ -250,19 +250,20 @@ pub struct KeyspaceEnd {
 /// The loop publishes views while this is held.
 #[derive(Debug)]
 pub struct Views {
-    keyspace: Keyspace,
+    requests: mpsc::Sender<KeyspaceRequest>,
+    signals: Arc<Signals>,
 }
 
 impl Views {
     /// Tells the loop to look at the signals. If its queue is full, the loop does so at its next tick.
     fn notify_loop(&self) {
-        let _ = self.keyspace.requests.try_send(KeyspaceRequest::Observe);
+        let _ = self.requests.try_send(KeyspaceRequest::Observe);
     }
 }
 
 impl Drop for Views {
     fn drop(&mut self) {
-        self.keyspace.signals.observer_count.fetch_sub(1, Ordering::Relaxed);
+        self.signals.observer_count.fetch_sub(1, Ordering::Relaxed);
         self.notify_loop();
     }
 }
@@ -342,7 +343,7 @@ impl Keyspace {
     #[must_use]
     pub fn observe(&self) -> Views {
         self.signals.observer_count.fetch_add(1, Ordering::Relaxed);
-        let views = Views { keyspace: self.clone() };
+        let views = Views { requests: self.requests.clone(), signals: Arc::clone(&self.signals) };
         views.notify_loop();
         views
     }

@@ -27,6 +27,10 @@ pub struct Signals {
     pub(super) used: Usage,
     /// How many [`InUse`] exist.
     user_count: AtomicUsize,
+    /// See [`Keyspace::set_sleeps_watched`].
+    sleeps_watched: AtomicBool,
+    /// See [`Keyspace::is_settled`]; updated after each batch.
+    is_settled: AtomicBool,
 }
 
 /// How clients use a keyspace on this node. Clones share the values.
@@ -107,13 +111,18 @@ impl Signals {
 
     /// How long ago the keyspace was last used.
     pub(super) fn unused_for(&self) -> Duration {
-        let is_used = self.is_observed() || self.user_count.load(Ordering::Relaxed) > 0;
+        let is_kept_awake = self.is_observed() && !self.sleeps_watched.load(Ordering::Relaxed);
+        let is_used = is_kept_awake || self.user_count.load(Ordering::Relaxed) > 0;
         if is_used { Duration::ZERO } else { self.used.elapsed() }
     }
 
     /// Whether a gateway wants views.
     pub(super) fn is_observed(&self) -> bool {
         self.observer_count.load(Ordering::Relaxed) > 0
+    }
+
+    pub(super) fn set_settled(&self, is_settled: bool) {
+        self.is_settled.store(is_settled, Ordering::Relaxed);
     }
 
     /// The node follows a configuration of this length now.
@@ -138,6 +147,21 @@ impl Keyspace {
     #[must_use]
     pub fn usage(&self) -> &Usage {
         &self.signals.used
+    }
+
+    /// Whether it has watchers on this node.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.signals.is_observed()
+    }
+
+    /// Says whether it may count as unused although it has watchers.
+    pub(crate) fn set_sleeps_watched(&self, sleeps: bool) {
+        self.signals.sleeps_watched.store(sleeps, Ordering::Relaxed);
+    }
+
+    /// Whether this node has applied all entries of its log.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.signals.is_settled.load(Ordering::Relaxed)
     }
 
     /// Another node knows this [term](Keyspace::term), and so does this node from now on.

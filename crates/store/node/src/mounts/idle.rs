@@ -1,6 +1,10 @@
 //! Reports idle keyspaces: those that no client has used on this node for a while. When all nodes of a keyspace have reported it, the
 //! keyspace sleeps: each node ends its loop, until a client asks for one of its keys
 //! ([`State::sleeps`](quorate_control::swami::State::sleeps)).
+//!
+//! Watchers keep only a few chains of a node awake. Those of the others wait in the frontend until the loop runs again, and miss nothing:
+//! no write to a chain is acknowledged before each member's loop has it, or that member has left. A majority can write without this node,
+//! so watchers keep the other kinds awake.
 
 use std::time::Duration;
 
@@ -8,7 +12,7 @@ use quorate_control::swami::Command;
 use quorate_protocols::paxos::log::Request;
 
 use super::instance::NodeContext;
-use super::{LocalBackend, Mount};
+use super::{LocalBackend, Mount, WATCHED_AWAKE_COUNT, watched_chains};
 
 /// How long a keyspace must be unused before it counts as idle.
 pub(super) const UNUSED_FOR: Duration = Duration::from_secs(5);
@@ -26,6 +30,11 @@ pub(super) async fn run(context: NodeContext) {
         }
         let (mut idle, mut used) = (Vec::new(), Vec::new());
         let mounts = context.mounts.borrow().clone();
+        let mut watched = Vec::from_iter(watched_chains(&mounts));
+        watched.sort_by_cached_key(|keyspace| keyspace.usage().elapsed());
+        for (rank, keyspace) in watched.into_iter().enumerate() {
+            keyspace.set_sleeps_watched(rank >= WATCHED_AWAKE_COUNT);
+        }
         for mount in mounts.iter() {
             let Some(backend) = &mount.backend else { continue };
             let (is_reported, is_unused) = (state.rests(mount.number, me), backend.unused_for() >= UNUSED_FOR);

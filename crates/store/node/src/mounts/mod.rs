@@ -19,6 +19,7 @@ use bytes::Bytes;
 use quorate_control::settings::Values;
 use quorate_control::swami::{self, DEFAULT, Replication};
 use quorate_kv::{Revision, Span};
+use quorate_model::NodeId;
 use quorate_model::hash::Shard;
 use tokio::sync::{Notify, watch};
 
@@ -26,6 +27,9 @@ use crate::keyspace::{Directory, Keyspace, LoopMetrics, Registers, Usage};
 pub(crate) use instance::LogStart;
 pub use reshard::Shards;
 pub use supervisor::KeyspaceSupervisor;
+
+/// So many of the chains that are watched at a node stay awake: those that were used last. Their next write then waits for no start.
+const WATCHED_AWAKE_COUNT: usize = 4;
 
 /// A keyspace other than the default one, as this node knows it.
 #[derive(Clone, Debug)]
@@ -70,6 +74,11 @@ impl Mount {
     #[must_use]
     pub fn is_internal(&self) -> bool {
         self.prefix.is_empty()
+    }
+
+    /// Whether each member takes part in each write.
+    fn is_chain(&self) -> bool {
+        matches!(self.replication, Replication::Chain | Replication::Local)
     }
 
     /// The handle to its loop, if the loop runs here and has a store.
@@ -208,6 +217,23 @@ impl Mounts {
         self.known.wake_if_asleep(number);
     }
 
+    /// The revision of a sleeping chain with the member `me`. After a write, this returns `None` as soon as this node hears that
+    /// the chain is awake.
+    #[must_use]
+    pub fn asleep_at(&self, number: u32, me: NodeId) -> Option<Revision> {
+        let mounts = self.all();
+        let mount = &mounts[mounts.binary_search_by_key(&number, |mount| mount.number).ok()?];
+        let state = &self.known.directory.borrow().state;
+        let sleeps = mount.backend.is_none() && state.sleeps(number) && state.members(number).contains(&me);
+        mount.slept_at.filter(|_| sleeps && mount.is_chain())
+    }
+
+    /// Whether watchers keep as many chains awake here as they may.
+    #[must_use]
+    pub fn has_many_watched(&self) -> bool {
+        watched_chains(&self.all()).count() >= WATCHED_AWAKE_COUNT
+    }
+
     /// Whether a log orders the commands of this keyspace, so that it can remember which ones were executed.
     #[must_use]
     pub fn is_on_log(&self, number: u32) -> bool {
@@ -255,6 +281,12 @@ impl Mounts {
             _ => Vec::new(),
         }
     }
+}
+
+/// The running chains that have watchers on this node.
+fn watched_chains(mounts: &[Mount]) -> impl Iterator<Item = &Keyspace> {
+    let chains = mounts.iter().filter(|mount| mount.is_chain() && !mount.is_internal());
+    chains.filter_map(Mount::keyspace).filter(|keyspace| keyspace.is_watched())
 }
 
 /// Whether these are two shards of the same keyspace.

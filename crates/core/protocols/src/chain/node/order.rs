@@ -144,6 +144,7 @@ impl<M: Machine> Node<M> {
 
     /// Writes entries into the log.
     pub(super) fn write(&mut self, first: u64, entries: Batch<M::Command>, cx: &mut Context<'_, Self>) {
+        entries.iter().for_each(|entry| self.machine.prefetch(&entry.command));
         self.mark_beside_entries(cx);
         cx.append(self, Record::Entries { first, entries });
         self.recent_records.add(first);

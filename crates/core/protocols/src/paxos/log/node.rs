@@ -231,7 +231,18 @@ impl<M: Machine> Node<M> {
         }
     }
 
+    fn prefetch(&self, items: &[Item<M::Command>]) {
+        for item in items {
+            if let Item::Entry(Entry { command: Order::Command(command), .. }) = item {
+                self.replica.machine.prefetch(command);
+            }
+        }
+    }
+
     fn append(&mut self, record: Record<M>, cx: &mut Context<'_, Self>) {
+        if let Record::Voted { items, .. } = &record {
+            self.prefetch(items);
+        }
         let (first, is_loose) = match &record {
             Record::Voted { items, .. } if items.is_empty() => (self.acceptor.last() + 1, true), // nothing depends on a mark
             Record::Voted { ballot, first, .. } => (*first, *ballot <= self.acceptor.promised()),
@@ -372,6 +383,7 @@ impl<M: Machine> Node<M> {
             LocalMessage::Read { operation, query } => self.on_read(Read { operation, query }, cx),
             LocalMessage::Peek { operation, query } => self.answer_read(Read { operation, query }, cx),
             LocalMessage::Checkpoint => self.checkpoint(),
+            LocalMessage::Keep(bytes) => self.options.kept_weight_max = bytes,
             LocalMessage::Sweep => self.replica.machine.sweep(),
             LocalMessage::NoSpace => self.on_no_space(cx),
             LocalMessage::SpaceAgain => self.on_space_again(cx),

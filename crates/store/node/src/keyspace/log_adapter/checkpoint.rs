@@ -69,7 +69,32 @@ impl LogAdapter {
         }
         self.log_bytes_min = log_bytes;
         self.previous_checkpoint = Some(self.stored(cx));
+        self.options.memory.on_checkpoint();
         self.release_views(cx);
+    }
+
+    /// Orders a checkpoint between those that cut the log, if the writes take too much [memory](crate::memory).
+    pub(super) fn checkpoint_for_memory(&mut self, cx: &mut AdapterContext<'_, Role>) {
+        let before = std::mem::replace(&mut self.log_bytes, cx.wal().bytes());
+        if self.log_bytes > before {
+            self.options.memory.on_growth(self.log_bytes - before);
+        }
+        if before == 0 && self.member(cx).standing().last <= self.stored(cx) {
+            self.options.memory.on_checkpoint(); // the store has all of the log with which the loop started
+        }
+        let (member, memory) = (self.member(cx), &self.options.memory);
+        let next_at = self.log_bytes_min + self.options.bounds.checkpoint_growth_bytes(self.options.me);
+        let is_next_near = self.log_bytes + memory.grown_bytes() / 2 > next_at;
+        let is_due =
+            memory.is_exceeded() || (memory.is_much_for(member.machine().view().bytes_in_use()) && !is_next_near);
+        // A checkpoint that waits for another one would free nothing.
+        if !is_due || member.machine().table().checkpoints_waiting() > 0 || cx.wal().is_short_of_space() {
+            return;
+        }
+        if member.standing().applied > self.stored(cx) && self.send_to_member(LocalMessage::Checkpoint, cx).is_ok() {
+            self.options.memory.on_checkpoint();
+            self.release_views(cx);
+        }
     }
 
     /// Makes sure that no view holds the state of the store before a checkpoint.

@@ -135,6 +135,10 @@ pub struct LogAdapter {
     secondary: Option<SecondaryKeyspace>,
     /// The smallest size of the log since the last checkpoint began, in bytes.
     log_bytes_min: u64,
+    /// The size of the log after the last batch.
+    log_bytes: u64,
+    /// How many bytes of applied entries the member was last told to keep.
+    told_kept_bytes: usize,
     /// The index of the last checkpoint at the time when the next one was ordered. `None` if none was ordered since the log was last cut.
     previous_checkpoint: Option<u64>,
     /// Whether the node was a joiner when the size of the log was last checked.
@@ -205,6 +209,8 @@ impl LogAdapter {
             system,
             secondary,
             log_bytes_min: 0,
+            log_bytes: 0,
+            told_kept_bytes: 0,
             previous_checkpoint: None,
             was_joining: false,
             chores: BTreeSet::new(),
@@ -450,6 +456,7 @@ impl HostAdapter<Role> for LogAdapter {
         let member = self.member(cx);
         self.signals.on_change(member.machine().view());
         let standing = member.standing();
+        self.signals.set_settled(standing.applied >= standing.last);
         if let Member::Chain(node) = member {
             self.report_configuration(node.configuration());
         }
@@ -466,6 +473,7 @@ impl HostAdapter<Role> for LogAdapter {
         self.update_quota_alarm(cx);
         self.raise_feature_level(cx);
         self.checkpoint_grown_log(cx);
+        self.checkpoint_for_memory(cx);
         self.checkpoint_new_members(cx);
         self.update_metrics(cx);
     }

@@ -5,6 +5,7 @@ use quorate_storage::Store;
 
 use super::{OrderedBy, Schedule};
 use crate::config::{AutoCompaction, Bounds};
+use crate::memory::MemoryShare;
 
 /// The settings of an adapter.
 pub struct AdapterOptions {
@@ -24,4 +25,6 @@ pub struct AdapterOptions {
     pub schedule: Schedule,
     /// The store of the keyspace.
     pub store: Store,
+    /// Its share of the node's memory.
+    pub memory: MemoryShare,
 }

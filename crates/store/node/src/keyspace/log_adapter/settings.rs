@@ -15,9 +15,6 @@ use quorate_runtime::host::AdapterContext;
 use super::{LogAdapter, Member, Role};
 use crate::config::AutoCompaction;
 
-/// How many bytes of entries all chains of a node together keep for nodes that have left.
-const KEPT_FOR_ABSENT_BYTES: usize = 1 << 30;
-
 impl LogAdapter {
     /// The newest decisions of the cluster.
     pub(super) fn decisions(&self) -> Arc<State> {
@@ -38,6 +35,10 @@ impl LogAdapter {
         self.comparison.set_interval(time(Setting::Compare).unwrap_or(Duration::from_millis(own.bounds.compare_ms)));
         self.tune_consensus(&state, cx);
         self.limit_kept_log(&state, cx);
+        let kept_bytes = self.options.memory.kept_bytes();
+        if kept_bytes != self.told_kept_bytes && self.send_to_member(LocalMessage::Keep(kept_bytes), cx).is_ok() {
+            self.told_kept_bytes = kept_bytes; // else the next tick tries again
+        }
     }
 
     /// Tells this loop's member of a chain how much of its log to keep for a node that has left: nothing if the chain misses no node, as
@@ -50,7 +51,8 @@ impl LogAdapter {
         let is_short = |chain: &swami::Chain| chain.configuration.members().len() < chain.wanted_len as usize;
         let short =
             state.chains.values().filter(|chain| is_short(chain) && chain.configuration.is_member(self.options.me));
-        let share = (KEPT_FOR_ABSENT_BYTES / short.count().max(1)).min(NodeOptions::default().absent_weight_max);
+        let all = self.options.memory.all_kept_for_absent_bytes();
+        let share = (all / short.count().max(1)).min(NodeOptions::default().absent_weight_max);
         let is_state_old = own.configuration.prefix_len() < member.configuration().prefix_len();
         let wanted = if is_short(own) || is_state_old { share } else { 0 };
         if kept != wanted {

@@ -6,7 +6,7 @@ use quorate_model::Pid;
 use quorate_protocols::gossip::push_pull::{Replica, ReplicaOptions};
 use quorate_runtime::clock;
 use quorate_runtime::wal::FolderIdentity;
-use quorate_storage::{Store, StoreOptions};
+use quorate_storage::Store;
 
 use super::{KeyspaceInstance, Opened};
 use crate::keyspace::{GossipAdapter, Keyspace, KeyspaceRequest, Kv, REQUESTS_LEN_MAX, Role, TickTimer};
@@ -24,7 +24,7 @@ impl KeyspaceInstance {
         if view.exists() {
             fs::remove_dir_all(&view)?; // it is rebuilt from the replica
         }
-        let store = Store::open(view, &StoreOptions::default())?;
+        let store = Store::open(view, &self.context.memory.store_options)?;
         let kv = Kv::new(store.table("kv")?, bounds.quota_bytes);
         let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, bounds.request_timeout());
 

@@ -32,6 +32,7 @@ use super::{KnownCluster, LocalBackend, Mount};
 use crate::config::Config;
 use crate::keyspace::{Directory, Keyspace, LoopMetrics, Message, MoveReporter, Role, Schedule, TickTimer};
 use crate::keyspace::{Processes, host_config, until_stopped};
+use crate::memory::MemoryBudget;
 use crate::parse::prefix_end;
 use crate::repair;
 
@@ -52,6 +53,7 @@ pub(super) struct NodeContext {
     pub system: Keyspace,
     pub mounts: Arc<watch::Sender<Arc<Vec<Mount>>>>,
     pub known: Arc<KnownCluster>,
+    pub memory: Arc<MemoryBudget>,
 }
 
 impl NodeContext {

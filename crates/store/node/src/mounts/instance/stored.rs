@@ -3,7 +3,7 @@
 use quorate_control::swami::{LEASE, PATIENCE_MAX, Replication};
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::paxos::log;
-use quorate_storage::{Store, StoreOptions};
+use quorate_storage::Store;
 
 use super::log_start::first_voters;
 use super::{KeyspaceInstance, LogStart, Opened};
@@ -14,9 +14,7 @@ use crate::keyspace::{
 use crate::mounts::LocalBackend;
 use crate::repair::MismatchedFiles;
 
-/// The cache of a keyspace gets the size of the default keyspace's cache divided by this number.
-const CACHE_SHARE: u64 = 4;
-/// An internal keyspace gets this share of a user's keyspace's cache, and of its growth between checkpoints. Its writes have many small
+/// An internal keyspace gets this share of a user's keyspace's growth between checkpoints. Its writes have many small
 /// keys, which take several times their bytes in memory until the next checkpoint, and a node has several such keyspaces.
 const INTERNAL_SHARE: u64 = 4;
 
@@ -26,12 +24,10 @@ impl KeyspaceInstance {
         let (me, mut bounds) = (config.node_id(), config.bounds.clone());
         if self.keyspace.is_internal() {
             bounds.checkpoint_bytes = bounds.checkpoint_bytes.div_ceil(INTERNAL_SHARE);
-            bounds.cache_bytes /= INTERNAL_SHARE;
         }
         let (disk, log_start) = self.open_log().await?;
         let folder = self.context.folder(self.number);
-        let options = StoreOptions { cache_bytes: bounds.cache_bytes / CACHE_SHARE };
-        let store = Store::open(folder.join("store"), &options)?;
+        let store = Store::open(folder.join("store"), &self.context.memory.store_options)?;
         let kv = Kv::new(store.table("kv")?, bounds.quota_bytes);
         let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, bounds.request_timeout());
 
@@ -52,6 +48,7 @@ impl KeyspaceInstance {
             auto_compaction: config.auto_compaction(Some(self.keyspace.called())),
             schedule: self.schedule.clone(),
             store: store.clone(),
+            memory: self.context.memory.share(),
         };
         let secondary = SecondaryKeyspace::new(replication, self.move_reporter(), self.context.system.clone());
         let side = KeyspaceSide::Secondary(Box::new(secondary));

@@ -24,6 +24,7 @@ use super::{KnownCluster, Mount, Mounts, handover, idle};
 use crate::bootstrap::known_cluster;
 use crate::config::Config;
 use crate::keyspace::{Directory, Keyspace, LoopMetrics, Message, Schedule, until_stopped};
+use crate::memory::MemoryBudget;
 use crate::repair;
 
 /// See the module.
@@ -84,12 +85,20 @@ impl KeyspaceSupervisor {
         exchange: Exchange<Message>,
         directory: watch::Receiver<Directory>,
         system: Keyspace,
+        memory: Arc<MemoryBudget>,
     ) -> (Self, Mounts) {
         let (mounts, seen) = watch::channel(Arc::default());
         let known = Arc::new(KnownCluster::of(directory.clone(), config.settings()));
         let seen = Mounts { table: seen, known: Arc::clone(&known) };
-        let context =
-            NodeContext { config: config.clone(), exchange, directory, system, mounts: Arc::new(mounts), known };
+        let context = NodeContext {
+            config: config.clone(),
+            exchange,
+            directory,
+            system,
+            mounts: Arc::new(mounts),
+            known,
+            memory,
+        };
         let mut supervisor = Self {
             context,
             running: BTreeMap::new(),

@@ -33,15 +33,22 @@ impl KeyspaceSupervisor {
     /// Ends the loop of a sleeping keyspace.
     fn let_sleep(&mut self, number: u32) {
         let Some(running) = self.running.remove(&number) else { return };
+        let mut chain = None;
         self.context.mounts.send_modify(|mounts| {
             let mount = Arc::make_mut(mounts).iter_mut().find(|mount| mount.number == number);
             if let Some(mount) = mount {
                 mount.slept_at = mount.keyspace().map(Keyspace::revision).filter(|revision| revision.0 > 0);
+                chain = mount.keyspace().filter(|_| mount.is_chain()).cloned().zip(mount.slept_at);
                 mount.backend = None;
             }
         });
         self.slept.insert(number, Instant::now());
+        let known = Arc::clone(&self.context.known);
         self.end(number, running, move |folder| {
+            // Watchers rely on `slept_at`, and the node that took a last write may have died before it could wake the others.
+            if chain.is_some_and(|(keyspace, slept_at)| keyspace.revision() > slept_at || !keyspace.is_settled()) {
+                known.wake_if_asleep(number);
+            }
             if let Err(error) = Folder::existing(folder.join("log")).and_then(|log| log.free_trailing_zeros()) {
                 tracing::debug!("cannot free the unused space in the log of keyspace {number}: {error}");
             }

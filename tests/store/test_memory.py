@@ -1,0 +1,29 @@
+"""All keyspaces of a node share one budget of memory."""
+
+from rig import Cluster, b64, until
+
+BUDGET = 16 << 20
+VALUE = b64("v" * 20_000)
+
+
+def test_keyspaces_share_the_budget_and_lose_nothing(binary, folder):
+    node = Cluster(binary, folder, settings=f"[bounds]\nmemory_bytes = {BUDGET}\nfailover_min_ms = 2000\nrequest_timeout_ms = 30000").up()[0]
+    kinds = ("chain", "consensus", "local")
+    for kind in kinds:
+        node.quorate("keyspace", "create", kind, "--prefix", f"/{kind}/", "--replication", kind)
+    keys = [b64(f"/{kind}/{number}") for number in range(150) for kind in (*kinds, "default")]
+    for key in keys:
+        node.call("kv/put", key=key, value=VALUE)
+    until("the writes are within their half", lambda: node.metric("quorate_memory_writes_bytes") <= BUDGET / 2)
+    until("a checkpoint came long before `checkpoint_bytes`", lambda: node.metric("quorate_store_checkpoint_index") > 20)
+    node.restart()
+    for kind in kinds:
+        node.insist("get", f"/{kind}/0")
+    assert all(node.call("kv/range", key=key)["kvs"][0]["value"] == VALUE for key in keys)
+    assert 0 < node.metric("quorate_memory_cache_bytes") <= BUDGET / 8
+
+
+def test_the_budget_follows_the_memory_of_the_process(binary, folder):
+    cluster = Cluster(binary, folder, 1)
+    cluster[0].prefix = ["prlimit", f"--rss={2 << 30}"]
+    assert cluster.up()[0].metric("quorate_memory_budget_bytes") == 128 << 20
