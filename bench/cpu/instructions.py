@@ -18,13 +18,12 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from common import Cluster, failed, load, result, say, settle, spread, table
+from rig.callgrind import under_callgrind
 
 LOADS = ("put", "get")
 #: Nodes under valgrind are slow enough to be taken for dead.
 SETTINGS = "bounds.failover_min_ms = 2000"
 KEYS = 100
-#: `rustix` asks `prctl` where the vDSO is, which valgrind 3.19 has unmapped. If that call fails, it reads a file that valgrind corrects.
-WITHOUT_PRCTL = ["strace", "-D", "--seccomp-bpf", "-f", "-qq", "-o", "/dev/null", "-e", "trace=prctl", "-e", "inject=prctl:error=EINVAL"]
 
 
 def executed(cluster: Cluster) -> int:
@@ -48,7 +47,7 @@ def measure(binary: str, generator: str, rounds: int, count: int, records: bool)
     with tempfile.TemporaryDirectory(prefix="instructions-") as home:
         cluster = Cluster(binary, home, settings=SETTINGS)
         for node in cluster:
-            node.prefix = [*WITHOUT_PRCTL, "valgrind", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={home}/counts-%p"]
+            node.prefix = under_callgrind(home)
         try:
             cluster.up()
             settle(cluster)

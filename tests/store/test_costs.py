@@ -1,16 +1,24 @@
 """Budgets for what a request costs a node. They count, and need no clock."""
 
+import pathlib
+import re
 import socket
 import struct
 
 import h2.connection
 import h2.events
-from rig import Cluster
+from rig import Cluster, run, until
+from rig.callgrind import under_callgrind
 
 #: Where Linux's `tcp_info` has `tcpi_data_segs_in`. On loopback, each small write of the other side is one segment.
 DATA_SEGMENTS_IN = struct.Struct("152xI")
-GET = b"\0\0\0\0\x03\x0a\x01k"
 VALUE = "v" * 300
+MESSAGES = {"Range": b"\x0a\x01k", "Put": b"\x0a\x01k\x12\xac\x02" + VALUE.encode()}
+#: For one of 48 calls that come together. Copies that the compiler makes inline are not counted.
+BUDGETS = {
+    "Put": {"system calls": 2.2, "allocations": 36, "copied bytes": 51_000},
+    "Range": {"system calls": 1.4, "allocations": 29, "copied bytes": 60_000},
+}
 
 
 class Caller:
@@ -21,13 +29,13 @@ class Caller:
         self.connection = h2.connection.H2Connection()
         self.connection.initiate_connection()
 
-    def ranges(self, count, *headers):
+    def call(self, method, count, *headers):
         """The bytes of all answers, and each one's status."""
-        head = [(":method", "POST"), (":scheme", "http"), (":authority", "node"), (":path", "/etcdserverpb.KV/Range")]
+        head = [(":method", "POST"), (":scheme", "http"), (":authority", "node"), (":path", f"/etcdserverpb.KV/{method}")]
         for _ in range(count):
             stream = self.connection.get_next_available_stream_id()
             self.connection.send_headers(stream, [*head, ("content-type", "application/grpc"), *headers])
-            self.connection.send_data(stream, GET, end_stream=True)
+            self.connection.send_data(stream, struct.pack(">xI", len(MESSAGES[method])) + MESSAGES[method], end_stream=True)
         self.socket.sendall(self.connection.data_to_send())
         answers, statuses = b"", []
         while len(statuses) < count:
@@ -36,6 +44,7 @@ class Caller:
             for event in self.connection.receive_data(data):
                 answers += event.data if isinstance(event, h2.events.DataReceived) else b""
                 statuses += [int(value) for name, value in getattr(event, "headers", ()) if name == b"grpc-status"]
+        self.connection.increment_flow_control_window(len(answers) + 1)
         return answers, statuses
 
     def segments(self):
@@ -46,8 +55,42 @@ def test_gets_that_come_together_are_answered_in_a_few_writes(binary, folder):
     node = Cluster(binary, folder, 1).up()[0]
     node.etcdctl("put", "k", VALUE)
     caller = Caller(node)
-    assert caller.ranges(1, ("grpc-encoding", "gzip")) == (b"", [12])
+    assert caller.call("Range", 1, ("grpc-encoding", "gzip")) == (b"", [12])
     before = caller.segments()
-    answers, statuses = caller.ranges(48, ("grpc-encoding", "identity"))
+    answers, statuses = caller.call("Range", 48, ("grpc-encoding", "identity"))
     assert (answers.count(VALUE.encode()), statuses) == (48, [0] * 48)
     assert 1 <= caller.segments() - before <= 6
+
+
+def costs_in(dump):
+    def calls(function):
+        return sum(map(int, re.findall(rf"^cfn={function}\ncalls=(\d+)", dump, re.MULTILINE)))
+
+    events, totals = (re.findall(rf"^{line}: (.*)", dump, re.MULTILINE)[0].split() for line in ("events", "totals"))
+    return {
+        "system calls": int(dict(zip(events, totals))["sysCount"]) - calls(r"(?:\S*::)?clock_gettime(?:@.*|_via_syscall)?"),  # valgrind has no vDSO
+        "allocations": calls("mi_(?:m|z|re)alloc_aligned"),
+        "copied bytes": 16 * calls("copied_16_bytes"),
+    }
+
+
+def test_puts_and_gets_stay_within_their_budgets(binary, folder):
+    run("gcc", "-O1", "-fno-builtin", "-shared", "-fPIC", "-o", folder / "copies.so", pathlib.Path(__file__).with_name("copies.c"))
+    [node] = cluster = Cluster(binary, folder, 1, settings="bounds.request_timeout_ms = 60000")
+    node.prefix = under_callgrind(folder, "--collect-systime=yes", "--compress-strings=no", "--dump-before=accept4")
+    node.environment["LD_PRELOAD"] = str(folder / "copies.so")
+    caller = Caller(cluster.up()[0])
+
+    def keeps_to_its_budget(method):
+        assert caller.call(method, 48)[1] == [0] * 48
+        node.do("GET /version")  # a new connection makes callgrind write its counts
+        dumps = sorted(folder.glob("counts-*.*"), key=lambda dump: dump.stat().st_size)
+        costs = {what: count / 48 for what, count in costs_in(dumps[-1].read_text()).items()}
+        for dump in dumps:
+            dump.unlink()
+        print(method, costs)
+        return all(0 < costs[what] <= most for what, most in BUDGETS[method].items())
+
+    # What the node does by the clock can only add to the counts, so one burst within the budget is the proof.
+    until("puts keep to their budget", lambda: keeps_to_its_budget("Put"), 120)
+    until("gets keep to their budget", lambda: keeps_to_its_budget("Range"), 120)
