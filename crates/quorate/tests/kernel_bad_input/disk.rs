@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use crate::cluster::{Cluster, Node, PATIENCE, until};
 
 /// No checkpoint starts before the disk is full, so the log runs out of space first.
-const SETTINGS: &str = "patience_ms = 2000\ncheckpoint_bytes = 268435456";
+const SETTINGS: &str = "patience_ms = 2000\ncheckpoint_bytes = 268435456\nmemory_bytes = 4294967296";
 /// Room for two segments of the log and not for three.
 const SMALL_MEBIBYTES: usize = 150;
 /// The number of concurrent writers; each puts `VALUE_BYTES`. Together they stay below the head's limit of uncommitted bytes, so the head

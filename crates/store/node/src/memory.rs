@@ -25,7 +25,8 @@ const DEFAULT_BYTES_MIN: u64 = 64 << 20;
 const DEFAULT_BYTES_MAX: u64 = 512 << 20;
 /// A byte of the log takes about so many in memory until the next checkpoint.
 const BYTES_PER_LOG_BYTE: u64 = 4;
-/// A checkpoint is due when the log has grown by this part of the store, and at least by so many bytes.
+/// A checkpoint is due when the log has grown by this part of the store, and at least by so many bytes, or by a third of a larger
+/// `checkpoint_bytes`.
 const STORE_PART: u64 = 8;
 const GROWTH_BYTES_MIN: u64 = 12 << 20;
 /// With a smaller part, a keyspace would spend its syncs on checkpoints and marks.
@@ -34,6 +35,7 @@ const PART_BYTES_MIN: u64 = 512 << 10;
 /// The budget of one node.
 pub struct MemoryBudget {
     bytes: u64,
+    growth_bytes_min: u64,
     /// With the cache of all stores.
     pub(crate) store_options: StoreOptions,
     /// By how much all logs have grown since their last checkpoints.
@@ -45,7 +47,8 @@ impl MemoryBudget {
     pub(crate) fn of(bounds: &Bounds) -> Arc<Self> {
         let bytes = bounds.memory_bytes.unwrap_or_else(|| default_bytes(process_bytes_max()));
         let store_options = StoreOptions::with_cache(bounds.cache_bytes.unwrap_or(bytes / 8));
-        Arc::new(Self { bytes, store_options, grown_bytes: 0.into(), share_count: 0.into() })
+        let growth_bytes_min = GROWTH_BYTES_MIN.max(bounds.checkpoint_bytes / 3);
+        Arc::new(Self { bytes, growth_bytes_min, store_options, grown_bytes: 0.into(), share_count: 0.into() })
     }
 
     /// The share of a loop that starts.
@@ -95,7 +98,7 @@ impl MemoryShare {
 
     /// Whether the writes are many for a store of this size.
     pub(crate) fn is_much_for(&self, store_bytes: u64) -> bool {
-        self.grown_bytes > GROWTH_BYTES_MIN.max(store_bytes / STORE_PART)
+        self.grown_bytes > self.budget.growth_bytes_min.max(store_bytes / STORE_PART)
     }
 
     /// How many bytes of applied entries the keyspace may keep.

@@ -421,7 +421,7 @@ mod tests {
                 std::thread::yield_now();
             }
         };
-        (0..32).for_each(|_| table.stored.coldness.time(|| std::thread::sleep(std::time::Duration::from_millis(1))));
+        (0..32).for_each(|_| table.stored.coldness.on_read(std::time::Duration::from_millis(1)));
         for (index, value) in (1..).zip([Some(Bytes::from("a")), Some("b".into()), None]) {
             prefetch(&table);
             table.change(key, value.clone());
