@@ -5,7 +5,7 @@
     bench/etcd/headline.py --loads put-64 get-64 --rounds 5
     bench/etcd/headline.py --keys 2000000 --rounds 1
 
-Each round starts three new nodes of each system, with default settings, on the same disk, and fills them. The clients share one connection to
+Each round starts three new nodes of each system, with default settings but for etcd's quota, on the same disk, and fills them. The clients share one connection to
 each node, and choose their keys at random.
 """
 
@@ -19,6 +19,7 @@ import re
 import statistics
 import sys
 import tempfile
+import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from common import ROOT, Cluster, cpu_seconds, new_cluster, say, settle, short, spread, table
@@ -34,6 +35,8 @@ LOADS = {
     "range-16": "range of 100 keys, 16 clients",
 }
 SYSTEMS = ("etcd", "quorate")
+#: By default, etcd takes 2 GiB.
+ETCD_QUOTA = f"--quota-backend-bytes={64 << 30}"
 Figures = dict[str, float]
 
 
@@ -51,13 +54,24 @@ def memory(cluster: Cluster) -> Figures:
     return {field: max(map(int, re.findall(rf"{field}:\s+(\d+)", status))) / 1024 for field in ("VmRSS", "RssAnon", "VmHWM")}
 
 
+def restart(cluster: Cluster) -> Figures:
+    """Seconds from killing all nodes until each passes a linearizable read."""
+    cluster.kill()
+    began = time.monotonic()
+    for node in cluster:
+        node.start()
+    for node in cluster:
+        node.wait_until("the node serves again", node.serves, 1800)
+    return {"seconds": time.monotonic() - began}
+
+
 def one_round(system: str, args: argparse.Namespace) -> dict[str, Figures]:
     with tempfile.TemporaryDirectory(prefix="bench-", dir=ROOT / "target") as home:
-        cluster = new_cluster(system, home, 3, getattr(args, system))
+        cluster = new_cluster(system, home, args.nodes, getattr(args, system), flags=[ETCD_QUOTA] if system == "etcd" else [])
         try:
             settle(cluster.up())
-            measure(cluster, "fill-8", args)
-            return {**{load: measure(cluster, load, args) for load in args.loads}, "memory": memory(cluster)}
+            loads = {load: measure(cluster, load, args) for load in ("fill-8", *args.loads)}
+            return {**loads, "memory": memory(cluster), "restart": restart(cluster)}
         finally:
             cluster.kill()
 
@@ -76,11 +90,13 @@ def report(rounds: dict[str, list[dict[str, Figures]]], args: argparse.Namespace
             latencies = [short(statistics.median(values(system, load, figure))) for figure in ("p50_ms", "p99_ms", "p999_ms")]
             rows.append([LOADS[load], system, *compared(system, load, "rate"), *compared(system, load, "cpu_us"), *latencies])
     sizes = [[system, *(spread(values(system, "memory", field)) for field in rounds[system][0]["memory"])] for system in SYSTEMS]
+    times = [[system, *(spread(values(system, step, "seconds")) for step in ("fill-8", "restart"))] for system in SYSTEMS]
     build = pathlib.Path(args.quorate).parent.name
     return "\n\n".join([
         f"The build `{build}`, next to etcd {run(args.etcd, '--version').split()[2]}; {args.keys:,} keys of {args.value_bytes:,} bytes.",
         table(["load", "system", "a second", "times etcd's", "CPU of all nodes, us", "times etcd's", "p50, ms", "p99, ms", "p99.9, ms"], rows),
         table(["MiB of the largest node afterwards", "resident", "of that anonymous", "resident at most"], sizes),
+        table(["seconds", "to fill", "to serve again after a kill"], times),
     ])
 
 
@@ -91,6 +107,7 @@ def main() -> None:
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=list(LOADS))
     parser.add_argument("--keys", type=int, default=10_000, help="at least 100")
     parser.add_argument("--value-bytes", type=int, default=256, help="at most 15,000")
+    parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=10, help="of each load in a round")
     args = parser.parse_args()

@@ -5,11 +5,11 @@ listens on loopback.
 """
 
 import http.server
-import ssl
 import threading
 
 import pytest
-from rig import HOST, Authority, Client, Cluster, Dev, Process, free_port, run, until
+from rig import HOST, Authority, Client, Cluster, Dev, Process, free_port, until
+from rig.kubernetes import CONFIG_MAPS, start_api_server
 from rig.pki import RSA
 from rig.programs import from_conda
 
@@ -44,32 +44,14 @@ def start_like_kubeadm(binary, folder):
 
 
 def test_the_api_server_of_kubernetes_keeps_objects_and_reads_them_in_pages(binary, folder):
-    cluster, port = start_like_kubeadm(binary, folder), free_port()
-    run("openssl", "genrsa", "-out", folder / "sa.key", 2048)
-    (folder / "tokens.csv").write_text("secret,admin,1,system:masters\n")
-    server = Process(folder / "kube-apiserver.log").spawn(
-        from_conda("kube-apiserver", "kubernetes-server"),
+    cluster, maps = start_like_kubeadm(binary, folder), CONFIG_MAPS
+    api = start_api_server(
+        folder,
         f"--etcd-servers={','.join(f'https://{address}' for address in cluster.addresses)}",
         "--etcd-cafile=pki/etcd/ca.crt",
         "--etcd-certfile=pki/apiserver-etcd-client.crt",
         "--etcd-keyfile=pki/apiserver-etcd-client.key",
-        f"--bind-address={HOST}",
-        f"--secure-port={port}",
-        "--advertise-address=192.0.2.1",
-        "--endpoint-reconciler-type=none",
-        f"--cert-dir={folder}/certificates",
-        "--service-cluster-ip-range=10.0.0.0/24",
-        "--service-account-issuer=https://kubernetes.default.svc",
-        "--service-account-key-file=sa.key",
-        "--service-account-signing-key-file=sa.key",
-        "--token-auth-file=tokens.csv",
-        "--authorization-mode=RBAC",
-        cwd=folder,
     )
-    api, maps = client_of(port), "/api/v1/namespaces/default/configmaps"
-    api.context, api.token = ssl._create_unverified_context(), "Bearer secret"  # its certificate is self-signed
-    server.wait_until("the API server is ready", lambda: api.request("GET /readyz").status == 200)
-    until("the namespace is there", lambda: api.request(f"GET {maps}").status == 200)
 
     def make(name):
         return api.request(f"POST {maps}", {"metadata": {"name": name}, "data": {"a": "1"}}, JSON).status in (201, 409)
