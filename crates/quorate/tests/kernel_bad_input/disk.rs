@@ -16,8 +16,9 @@ use tonic::transport::Channel;
 use crate::cluster::{Cluster, Node, PATIENCE, until};
 
 /// No checkpoint starts before the disk is full, so the log runs out of space first.
-const SETTINGS: &str = "patience_ms = 2000\ncheckpoint_bytes = 268435456\nmemory_bytes = 4294967296";
-/// Room for two segments of the log and not for three.
+const SETTINGS: &str =
+    "patience_ms = 2000\nlog_bytes = 4294967296\ncheckpoint_bytes = 1073741824\nmemory_bytes = 4294967296";
+/// Less than a third of `checkpoint_bytes`, after which a small store makes its first checkpoint.
 const SMALL_MEBIBYTES: usize = 150;
 /// The number of concurrent writers; each puts `VALUE_BYTES`. Together they stay below the head's limit of uncommitted bytes, so the head
 /// refuses only after puts have timed out without a commit. That limit is not a multiple of the size of a put.
