@@ -7,7 +7,7 @@ import struct
 
 import h2.connection
 import h2.events
-from rig import Cluster, run, until
+from rig import Cluster, b64, run, until
 from rig.callgrind import under_callgrind
 
 #: Where Linux's `tcp_info` has `tcpi_data_segs_in`. On loopback, each small write of the other side is one segment.
@@ -60,6 +60,28 @@ def test_gets_that_come_together_are_answered_in_a_few_writes(binary, folder):
     answers, statuses = caller.call("Range", 48, ("grpc-encoding", "identity"))
     assert (answers.count(VALUE.encode()), statuses) == (48, [0] * 48)
     assert 1 <= caller.segments() - before <= 6
+
+
+def test_a_page_of_a_megabyte_is_read_from_the_files_once(binary, folder):
+    node = Cluster(binary, folder, 1, settings="[bounds]\ncache_bytes = 65536\ncheckpoint_bytes = 1048576").up()[0]
+    value = b64("v" * 20_000)
+    written = [node.call("kv/put", key=b64(f"k{number:03}"), value=value) for number in range(50)][-1]
+
+    def bytes_read():
+        return int(pathlib.Path(f"/proc/{node.pid}/io").read_text().split()[1])
+
+    def is_read_once(**options):
+        node.call("kv/put", key=b64("later"), value="")  # the store lets go of what a checkpoint has
+        before = bytes_read()
+        page = node.call("kv/range", key=b64("k"), range_end=b64("l"), **options)
+        assert ([kv["value"] for kv in page["kvs"]], page["count"]) == ([value] * 50, "50")
+        return 900_000 < bytes_read() - before < 1_500_000
+
+    for number in range(200):
+        node.call("kv/put", key=b64(f"z{number}"), value=value)
+    until("a checkpoint has all keys of the page", lambda: node.metric("quorate_store_checkpoint_index") > 80)
+    until("the present is read once", is_read_once)
+    until("so is an old revision", lambda: is_read_once(revision=written["header"]["revision"]))
 
 
 def costs_in(dump):

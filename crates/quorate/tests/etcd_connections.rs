@@ -46,6 +46,8 @@ async fn a_long_range_returns_the_same_as_reads_of_single_keys() {
     let whole = soon(server.kv().range(all.clone())).await.expect("keys").into_inner();
     assert!(whole.kvs == each, "{} keys", whole.kvs.len());
     assert_eq!((whole.count, whole.more), (KEYS as i64, false));
+    let past = pb::RangeRequest { revision: each[54].mod_revision, ..all.clone() };
+    assert!(soon(server.kv().range(past)).await.expect("keys").get_ref().kvs == each[..55]);
 
     let newest = pb::RangeRequest {
         sort_target: SortTarget::Mod as i32,

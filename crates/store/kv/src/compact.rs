@@ -27,11 +27,14 @@ use super::record::Record;
 use super::table::Table;
 use super::view::View;
 
-/// How much each command sweeps, besides twice what it writes. Each change and each of its [`pages`] counts as one. Tests use a small
+/// How much each command sweeps, besides twice what it writes, unless the table is cold.
+/// Each change and each of its [`pages`] counts as one. Tests use a small
 /// number, so that keys stay unburied for some commands.
 pub(crate) const SWEPT_PER_COMMAND: u32 = if cfg!(test) { 1 } else { 8 };
 /// How much is swept at once when there is time. That takes a few milliseconds.
 pub(crate) const SWEPT_AT_REST: u32 = 1_000;
+/// How many changes are swept at rest while the table is cold, since each takes two reads from the disk.
+pub(crate) const COLD_LEN_MAX: usize = 128;
 
 /// The next change to sweep, among the many changes of one range tombstone, which all have the same place. It is not part of the state: a
 /// sweep that begins again at that place has the same result.
@@ -68,6 +71,15 @@ impl<T: Table> View<T> {
     /// Sweeps until it has passed `work_max` changes and pages. Keys that a range tombstone deleted are buried first, since that creates
     /// changes to sweep.
     pub(crate) fn sweep(&mut self, work_max: u32) {
+        self.sweep_within(work_max, usize::MAX);
+    }
+
+    /// Sweeps for a few milliseconds.
+    pub(crate) fn sweep_at_rest(&mut self) {
+        self.sweep_within(SWEPT_AT_REST, if self.is_cold() { COLD_LEN_MAX } else { usize::MAX });
+    }
+
+    fn sweep_within(&mut self, work_max: u32, len_max: usize) {
         let mut left = self.bury_some(work_max);
         let is_due = self.is_sweeping() && self.range_tombstones.is_empty() && left > 0;
         let Some(compacted) = self.meta.compacted.filter(|_| is_due) else { return };
@@ -78,16 +90,22 @@ impl<T: Table> View<T> {
         // One more change is read than can be swept, so that the sweep knows where to go on.
         let (mut piece, mut read) = (Vec::new(), 0_u32);
         for (at, bytes) in self.table.range(&first, Some(&last)) {
-            let is_beyond = read >= left;
+            let is_beyond = read >= left || piece.len() == len_max;
             read = read.saturating_add(1 + pages(bytes.len()));
             piece.push((at, bytes));
             if is_beyond {
                 break;
             }
         }
+        if self.is_cold()
+            && let Some((_, swept)) = piece.split_last()
+        {
+            swept.iter().for_each(|(at, bytes)| self.prefetch_for_sweep(at, bytes));
+        }
         let mut piece = piece.into_iter();
+        let mut due = piece.by_ref().take(len_max);
         while left > 0
-            && let Some((at, bytes)) = piece.next()
+            && let Some((at, bytes)) = due.next()
         {
             let ((place, key), read, before) = (layout::split_change(&at), bytes.len(), self.meta.bytes);
             self.sweep_one(&key, Record::of(bytes), compacted);
@@ -102,6 +120,14 @@ impl<T: Table> View<T> {
             }
             Some(_) => {}
         }
+    }
+
+    fn prefetch_for_sweep(&self, at: &Bytes, change: &Bytes) {
+        let (_, key) = layout::split_change(at);
+        if let Some(previous) = Record::of(change.clone()).previous {
+            layout::with_joined(&layout::change_head(previous), &key, |at| self.table.prefetch(at));
+        }
+        self.prefetch(&key);
     }
 
     fn sweep_one(&mut self, key: &Bytes, record: Record, compacted: Revision) {

@@ -301,7 +301,8 @@ impl<T: Table> Kv<T> {
             self.view.meta.digest = hash::fold_bytes(self.view.meta.digest, &command.to_bytes());
         }
         let written = changes.saturating_add(budget::pages(weight::weight(command)));
-        self.view.sweep(compact::SWEPT_PER_COMMAND.saturating_add(written.saturating_mul(2)));
+        let extra = if self.view.is_cold() { 0 } else { compact::SWEPT_PER_COMMAND };
+        self.view.sweep(extra.saturating_add(written.saturating_mul(2)));
         Answer { revision: self.view.revision(), outcome: outcome.map(|(done, _)| done) }
     }
 }
@@ -419,7 +420,7 @@ impl<T: Table> Machine for Kv<T> {
     /// Sweeps what compaction forgot. Commands do that too, but this frees the bytes sooner. It also counts keys for `ranks`.
     fn sweep(&mut self) {
         self.compared.take_if(|compared| compared.is_taken());
-        self.view.sweep(compact::SWEPT_AT_REST);
+        self.view.sweep_at_rest();
         self.view.count_more();
     }
 

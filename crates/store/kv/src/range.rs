@@ -55,11 +55,20 @@ impl<T: Table> View<T> {
     /// # Errors
     /// When the revision is compacted or not reached.
     pub fn range(&self, range: &Range) -> Result<Found, Refused> {
+        Ok(self.range_for(range, Budget::unlimited())?.expect("the budget is unlimited"))
+    }
+
+    /// Reads keys; `None` if that exceeds the budget. Counting is free, so the budget bounds only the memory, and not the time.
+    ///
+    /// # Errors
+    /// When the revision is compacted or not reached.
+    pub fn range_for(&self, range: &Range, mut budget: Budget) -> Result<Option<Found>, Refused> {
         let when = match self.when(range.revision)? {
             When::At(revision) if revision == self.meta.revision => When::Now, // no step is unfinished here
             when => when,
         };
-        Ok(self.range_on(range, when, &mut Budget::unlimited()).expect("the budget is unlimited"))
+        let found = if range.count_only { Some(Found::default()) } else { self.scan(range, when, &mut budget) };
+        Ok(found.map(|found| self.with_count(found, range, when, &mut Budget::unlimited())))
     }
 
     /// Reads keys like [`View::range`] if that looks at no more than about `bytes_max` bytes of keys and values. Otherwise returns `None`.
@@ -109,11 +118,17 @@ impl<T: Table> View<T> {
         if budget.is_over() {
             return None;
         }
-        let mut found = if range.count_only { Found::default() } else { self.scan(range, when, budget)? };
+        let found = if range.count_only { Found::default() } else { self.scan(range, when, budget)? };
+        let found = self.with_count(found, range, when, budget);
+        (!budget.is_over()).then_some(found)
+    }
+
+    /// Counts the keys of the range, unless the scan has seen all of them.
+    fn with_count(&self, mut found: Found, range: &Range, when: When, budget: &mut Budget) -> Found {
         if range.count_only || (found.more && sorted(range).is_none()) {
             found.count = self.count_when(&range.span, when, budget);
         }
-        (!budget.is_over()).then_some(found)
+        found
     }
 
     /// Finds keys, without counting those after the limit unless it sorts. `None` if that exceeds the budget.

@@ -18,7 +18,6 @@ use core::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::budget::PAGES_AT_ONCE;
 use super::command::{LeaseId, Span};
 use super::layout::{self, Bounds, CURRENT_HEAD_BYTES};
 use super::present::Present;
@@ -30,6 +29,8 @@ use block::{BLOCK_LEN_MAX, Block};
 
 /// How many keys are counted at once when there is time. That takes a few milliseconds.
 pub(crate) const COUNTED_AT_REST: usize = if cfg!(test) { 3 } else { 8_192 };
+/// How many bytes are read for that at most. After a start they come from the disk, while requests and leases wait.
+const COUNTED_BYTES_MAX: usize = 1 << 20;
 
 /// The number of keys in each block.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +64,11 @@ impl Ranks {
     /// Whether some keys are in no block.
     pub fn is_partial(&self) -> bool {
         matches!(self.reach, Reach::Before(_))
+    }
+
+    /// How many keys are in blocks.
+    pub fn counted(&self) -> u64 {
+        self.blocks.len()
     }
 
     fn has(&self, key: &[u8]) -> bool {
@@ -227,13 +233,13 @@ impl Ranks {
     pub fn count_more<T: Table>(&mut self, present: &Present<'_, T>) -> Emptied {
         let Some(from) = self.uncounted().cloned() else { return Vec::new() };
         let bounds = Bounds::of(layout::CURRENT, &Span::From(from.clone()));
-        let (mut piece, mut pages) = (Vec::new(), 0);
+        let (mut piece, mut bytes) = (Vec::new(), 0);
         let scanned = present.scan(&bounds.from, &bounds.end, &mut |at, version| {
             let has_ended = present.tombstones.has_ended(&version);
+            bytes += at.len() + version.len();
             let counted = Counted::of(&Record::of(version));
-            pages += counted.pages;
             piece.push((at.slice(CURRENT_HEAD_BYTES..), Some(counted).filter(|_| !has_ended)));
-            let is_full = piece.len() == COUNTED_AT_REST || pages >= PAGES_AT_ONCE;
+            let is_full = piece.len() == COUNTED_AT_REST || bytes >= COUNTED_BYTES_MAX;
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         if from.is_empty() {

@@ -23,7 +23,7 @@ use super::present::Present;
 use super::queue::Queues;
 use super::range::When;
 use super::range_tombstone::RangeTombstones;
-use super::ranks::{COUNTED_AT_REST, Ranks};
+use super::ranks::Ranks;
 use super::record::Record;
 use super::share::{self, Owned};
 use super::table::{Table, decoded};
@@ -146,9 +146,15 @@ impl<T: Table> View<T> {
         self.current(key).and_then(|record| record.key_value(key.clone()))
     }
 
+    /// Whether a read would probably wait for a disk.
+    #[must_use]
+    pub fn is_cold(&self) -> bool {
+        self.table.is_cold()
+    }
+
     /// Begins to fetch a key, if reading it would probably wait for a disk. Returns whether it did.
     pub fn prefetch(&self, key: &[u8]) -> bool {
-        let is_cold = self.table.is_cold();
+        let is_cold = self.is_cold();
         if is_cold {
             layout::with_joined(&[layout::CURRENT], key, |at| self.table.prefetch(at));
         }
@@ -237,8 +243,9 @@ impl<T: Table> View<T> {
     /// A count may have scanned so many keys, because the ranks are partial. Adds as many keys to the ranks, so that any number of counts
     /// together look at each key only a few times.
     pub(crate) fn count_ahead(&mut self, scanned: u64) {
-        if scanned > Ranks::LOOKS {
-            (0..scanned.div_ceil(COUNTED_AT_REST as u64)).for_each(|_| self.count_more());
+        let wanted = self.ranks.counted() + scanned;
+        while scanned > Ranks::LOOKS && self.is_counting() && self.ranks.counted() < wanted {
+            self.count_more();
         }
     }
 

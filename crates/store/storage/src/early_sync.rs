@@ -22,6 +22,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 const QUIET_PAUSE: Duration = Duration::from_millis(50);
 /// The thread sleeps when no file has grown for this time. Merges start within this time after a checkpoint.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
+/// Only so many of a table's files are looked at. The engine numbers them as it creates them, and writes three at once at most.
+const NEWEST_COUNT: usize = 16;
 
 /// The handle of the thread. Dropping the handle ends the thread.
 pub(super) struct EarlySync {
@@ -74,7 +76,7 @@ impl Drop for EarlySync {
     }
 }
 
-/// The files of all tables, with the length that each had in the last round.
+/// The newest files of all tables, with the length that each had in the last round.
 struct Growing {
     folder: PathBuf,
     lengths: BTreeMap<PathBuf, u64>,
@@ -84,19 +86,44 @@ impl Growing {
     /// Syncs all files that have grown since the last round. Returns whether there were any. The first round only records the lengths.
     fn sync_growing(&mut self) -> io::Result<bool> {
         let is_first = self.lengths.is_empty();
-        let mut any = false;
+        let (mut any, mut lengths) = (false, BTreeMap::new());
         for keyspace in std::fs::read_dir(&self.folder)? {
-            for file in std::fs::read_dir(keyspace?.path().join("tables"))? {
-                let file = file?;
-                let length = file.metadata()?.len();
-                let path = file.path();
-                let before = self.lengths.insert(path.clone(), length).unwrap_or(0);
-                if !is_first && length > before {
+            for path in newest_files(&keyspace?.path().join("tables"))? {
+                let Ok(length) = path.metadata().map(|file| file.len()) else { continue }; // a merge has removed it
+                if !is_first && length > self.lengths.get(&path).copied().unwrap_or(0) {
                     any = true;
                     File::open(&path)?.sync_data()?;
                 }
+                lengths.insert(path, length);
             }
         }
+        self.lengths = lengths;
         Ok(any)
+    }
+}
+
+fn newest_files(folder: &Path) -> io::Result<impl Iterator<Item = PathBuf>> {
+    let files = std::fs::read_dir(folder)?;
+    let mut numbers: Vec<u64> = files.filter_map(|file| file.ok()?.file_name().to_str()?.parse().ok()).collect();
+    numbers.sort_unstable();
+    Ok(numbers.into_iter().rev().take(NEWEST_COUNT).map(|number| folder.join(number.to_string())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_files_are_synced_and_old_ones_forgotten() -> io::Result<()> {
+        let folder = tempfile::TempDir::new()?;
+        let tables = folder.path().join("1/tables");
+        std::fs::create_dir_all(&tables)?;
+        let mut growing = Growing { folder: folder.path().to_owned(), lengths: BTreeMap::new() };
+        for number in 80..120 {
+            std::fs::write(tables.join(number.to_string()), "entries")?;
+            assert_eq!((growing.sync_growing()?, growing.sync_growing()?), (number > 80, false));
+        }
+        assert_eq!(growing.lengths.len(), NEWEST_COUNT);
+        Ok(())
     }
 }

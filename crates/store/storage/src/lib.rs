@@ -247,6 +247,16 @@ impl Store {
         self.flusher.shared.run_count.load(Ordering::Relaxed)
     }
 
+    /// Whether merges were far behind at the last checkpoint, and have ended. Until further checkpoints, reads still search the files from
+    /// before, and these keep their space.
+    #[must_use]
+    pub fn has_outdated_runs(&self) -> bool {
+        let shared = &self.flusher.shared;
+        self.run_count() >= runs::BEHIND_COUNT
+            && shared.database.active_compactions() == 0
+            && shared.reclaiming().as_ref().is_none_or(|thread| thread.is_finished())
+    }
+
     /// How often all files of a table were merged to free space. The old files are deleted when no snapshot holds them. A table itself
     /// releases them in the checkpoint after the next one.
     #[must_use]

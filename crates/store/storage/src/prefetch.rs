@@ -19,7 +19,9 @@ const THREAD_COUNT: usize = 16;
 /// How many more may wait for a thread.
 const QUEUE_LEN_MAX: usize = 1024;
 /// A larger entry stays only in the cache.
-const PREFETCHED_BYTES_MAX: usize = 2048;
+const ENTRY_BYTES_MAX: usize = 16 << 10;
+/// How much of what was found may wait for the loop.
+const PREFETCHED_BYTES_MAX: usize = 2 << 20;
 /// A read that takes longer has probably waited for the disk.
 const SLOW: Duration = Duration::from_micros(120);
 /// So many quick reads make up for a slow one.
@@ -52,24 +54,40 @@ fn serve(reads: &Mutex<Receiver<Read>>) {
 
 /// What prefetches have found in one snapshot of the engine, so that the loop need not search again.
 #[derive(Default)]
-pub(super) struct Prefetched(Mutex<HashMap<Bytes, Option<Bytes>>>);
+pub(super) struct Prefetched(Mutex<Found>);
+
+#[derive(Default)]
+struct Found {
+    entries: HashMap<Bytes, Option<Bytes>>,
+    bytes: usize,
+}
+
+fn entry_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
+    key.len() + value.map_or(0, <[u8]>::len)
+}
 
 impl Prefetched {
     pub(super) fn insert(&self, key: Bytes, value: Option<&[u8]>) {
-        if key.len() + value.map_or(0, <[u8]>::len) > PREFETCHED_BYTES_MAX {
+        let bytes = entry_bytes(&key, value);
+        if bytes > ENTRY_BYTES_MAX {
             return;
         }
         let value = value.map(Bytes::copy_from_slice);
         let mut found = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if found.len() >= QUEUE_LEN_MAX {
-            found.clear(); // those that came too late are never taken
+        if found.entries.len() >= QUEUE_LEN_MAX || found.bytes + bytes > PREFETCHED_BYTES_MAX {
+            *found = Found::default(); // those that came too late are never taken
         }
-        found.insert(key, value);
+        if found.entries.insert(key, value).is_none() {
+            found.bytes += bytes; // a key has only one value in a snapshot
+        }
     }
 
     /// `Some(None)` if the key is known to be absent.
     pub(super) fn take(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.0.try_lock().ok()?.remove(key)
+        let mut found = self.0.try_lock().ok()?;
+        let value = found.entries.remove(key)?;
+        found.bytes -= entry_bytes(key, value.as_deref());
+        Some(value)
     }
 }
 
@@ -99,6 +117,14 @@ impl Coldness {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn entries_that_nobody_takes_are_bounded() {
+        let prefetched = Prefetched::default();
+        (0..=u8::MAX).for_each(|key| prefetched.insert(vec![key].into(), Some(&[0; ENTRY_BYTES_MAX - 1])));
+        let kept = (0..=u8::MAX).filter_map(|key| prefetched.take(&[key])).count();
+        assert_eq!(kept, PREFETCHED_BYTES_MAX / ENTRY_BYTES_MAX);
+    }
 
     #[test]
     fn a_table_is_cold_while_many_reads_are_slow() {

@@ -14,6 +14,8 @@ use super::flusher::Shared;
 
 /// The most runs that may wait to be merged. Merges start at four.
 pub(super) const RUN_COUNT_MAX: usize = 100;
+/// With so many, merges are far behind.
+pub(super) const BEHIND_COUNT: u64 = 8;
 
 impl Shared {
     /// Checks that the engine's merging thread is still running.

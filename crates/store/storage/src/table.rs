@@ -21,6 +21,8 @@ const LAYER_COUNT_MAX: usize = 4;
 
 /// The approximate size of the parts in which an incoming copy is written to disk.
 const COPY_PART_BYTES: usize = 16 << 20;
+/// The first entry of a range is searched in all runs, which takes about as long as so many reads of a key.
+const READS_PER_SEEK: u32 = 4;
 
 /// A table that is larger than memory. A clone is a snapshot of it.
 #[derive(Clone)]
@@ -225,7 +227,11 @@ impl Table for DiskTable {
                 sources.push(Box::new(changes.range(from, end)));
             }
             let range = self.snapshot.range(&entry_bounds(from, end));
-            sources.push(Box::new(range.map(|entry| {
+            let mut began = Some(Instant::now());
+            sources.push(Box::new(range.map(move |entry| {
+                if let Some(began) = began.take() {
+                    self.stored.coldness.on_read(began.elapsed() / READS_PER_SEEK);
+                }
                 let (key, value) = self.read(entry);
                 let mut key = Bytes::from(key);
                 key.advance(1);

@@ -10,6 +10,8 @@ use crate::error::{Error, Pending};
 
 /// How many long reads run at once. More would only occupy the memory of more answers.
 static READS: Semaphore = Semaphore::const_new(2);
+/// How many reads that mostly wait for the disk run at once.
+static COLD_READS: Semaphore = Semaphore::const_new(8);
 /// How many long messages are encoded, decoded or freed at once.
 static MESSAGES: Semaphore = Semaphore::const_new(2);
 
@@ -19,6 +21,11 @@ static MESSAGES: Semaphore = Semaphore::const_new(2);
 /// [`Error::Stopped`] when the node is shutting down.
 pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
     run_within(&READS, work).await
+}
+
+/// Runs a read of a bounded size that waits for the disk on another thread.
+pub(crate) async fn offload_cold<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    run_within(&COLD_READS, work).await
 }
 
 /// Encodes, decodes or frees a long message on another thread.

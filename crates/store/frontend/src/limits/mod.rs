@@ -17,6 +17,7 @@ mod read_times;
 use std::time::Duration;
 
 pub use answers::{AnswerSender, Answers};
+pub(crate) use long_work::offload_cold;
 pub use long_work::{offload, offload_message};
 pub use memory::MemoryPermit;
 pub(crate) use memory::{LONG, SHORT, WATCHES_BYTES};

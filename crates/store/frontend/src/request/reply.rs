@@ -160,7 +160,7 @@ impl WholeRange {
         Self { revision, found, permit, is_slow_to_encode }
     }
 
-    /// An answer that was received from another node.
+    /// An answer that holds no memory yet, such as one from another node.
     pub fn received(revision: Revision, found: Found) -> Self {
         Self { revision, is_slow_to_encode: are_slow_to_encode(&found.kvs), found, permit: None }
     }

@@ -1,17 +1,20 @@
 //! Reads from views of the store. A gateway may share its thread with the event loop of a keyspace, which must renew
 //! its leases in time. So every read that may take long runs on another thread.
 
+use bytes::Bytes;
 use quorate_kv::budget::{Budget, COST_MAX};
-use quorate_kv::{Done, Found, Range, SortTarget, Txn};
+use quorate_kv::{Done, Found, Range, SortTarget, Span, Txn};
 use quorate_node::keyspace::{Keyspace, View};
 
 use super::streamed_range::{LONG_BYTES, Measured, piece, sorting_bytes};
 use crate::error::{Error, Pending};
-use crate::limits::{LONG, MemoryPermit, SHORT, offload};
+use crate::limits::{LONG, MemoryPermit, SHORT, offload, offload_cold};
 use crate::request::{RangeReply, TxnReply, WholeRange, kvs_bytes, txn_bytes};
 
 /// A read of no more than this many bytes takes less than a millisecond.
 pub(super) const SHORT_READ_BYTES: usize = 256 << 10;
+/// A range of up to so many bytes, such as a page of Kubernetes, is read once. A longer one is measured first, and then read again.
+const READ_ONCE_BYTES: usize = 2 << 20;
 
 /// How much a transaction that writes nothing may read. It may read more than others, because only one node executes
 /// it.
@@ -34,7 +37,8 @@ pub(crate) async fn read_range(
     range: Range,
     accepts_stream: bool,
 ) -> Result<RangeReply, Error> {
-    let found = if range.count_only { None } else { view.range_within(&range, SHORT_READ_BYTES)? };
+    let may_take_long = range.count_only || (!matches!(range.span, Span::Key(_)) && view.is_cold());
+    let found = if may_take_long { None } else { view.range_within(&range, SHORT_READ_BYTES)? };
     let Some(found) = found else { return read_long_range(keyspace, view, range, accepts_stream).await };
     let bytes = COPIES_IN_MEMORY * kvs_bytes(&found.kvs);
     let permit = if bytes > FREE_BYTES { SHORT.try_take(bytes) } else { None };
@@ -66,6 +70,9 @@ fn read_long_range<'a>(
             let found = Found { count: count_keys(view, &range).await?, ..Found::default() };
             return Ok(RangeReply::Whole(WholeRange { revision, found, ..WholeRange::default() }));
         }
+        if let Some(whole) = read_once(view, &range).await? {
+            return Ok(RangeReply::Whole(whole));
+        }
         let room =
             if range.is_sorted() { Some(reserve_for_sorting(view, &range, accepts_stream).await?) } else { None };
         // The other thread holds the memory, since it goes on if the client leaves.
@@ -83,6 +90,25 @@ fn read_long_range<'a>(
         }
         offload(move || RangeReply::Whole(WholeRange::held(revision, measured.found(), Some(permit)))).await
     })
+}
+
+/// Reads a range in one pass on another thread. `None` if it is too long for that, or if no memory is to spare.
+async fn read_once(view: &View, range: &Range) -> Result<Option<WholeRange>, Error> {
+    let (is_cold, view, range) = (view.is_cold(), view.clone(), range.clone());
+    let read = move || {
+        let reserve = |bytes| Some((bytes, SHORT.try_take_spare(COPIES_IN_MEMORY * bytes)?));
+        let Some((bytes, room)) = reserve(READ_ONCE_BYTES).or_else(|| reserve(SHORT_READ_BYTES)) else {
+            return Ok(None);
+        };
+        let Some(mut found) = view.range_for(&range, Budget::of(bytes))? else { return Ok(None) };
+        if range.keys_only {
+            // A key from a disk shares its memory with values.
+            found.kvs.iter_mut().for_each(|kv| kv.key = Bytes::copy_from_slice(&kv.key));
+        }
+        let permit = Some(room.shrunk_to(COPIES_IN_MEMORY * kvs_bytes(&found.kvs) + size_of_val(&found.kvs[..])));
+        Ok(Some(WholeRange { permit, ..WholeRange::received(view.revision(), found) }))
+    };
+    if is_cold { offload_cold(read).await? } else { offload(read).await? }
 }
 
 /// Reserves the memory for sorting a range and for its answer at once, so that no request holds one part while it waits for the other.

@@ -13,6 +13,7 @@ pub(super) struct Scanned {
     pub looks: Arc<AtomicU64>,
     /// Each entry that is read, written or removed counts as one, and so does each page that is read.
     pub work: Arc<AtomicU64>,
+    pub is_cold: bool,
 }
 
 impl Scanned {
@@ -48,6 +49,10 @@ impl Table for Scanned {
     fn remove(&mut self, key: &[u8]) {
         self.count_work(None);
         self.table.remove(key);
+    }
+
+    fn is_cold(&self) -> bool {
+        self.is_cold
     }
 
     fn blank(&self) -> Self {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 
 use super::super::budget::{LOOK_COST, PAGES_AT_ONCE};
-use super::super::compact::SWEPT_AT_REST;
+use super::super::compact::{COLD_LEN_MAX, SWEPT_AT_REST};
 use super::super::prepared::{Branch, Commit};
 use super::super::*;
 use super::paging::Scanned;
@@ -203,6 +203,44 @@ fn large_values_count_as_work() {
         assert!(apply(&mut store, &compaction).is_ok());
         sweep_bounded(&mut store, &format!("after {command:?}"));
     }
+}
+
+#[test]
+fn a_cold_store_sweeps_in_smaller_steps_to_the_same_end() {
+    let [(warm_work, warm), (cold_work, cold)] = [false, true].map(|is_cold| {
+        let mut store = filled(KEYS, &b("v"), |_| LeaseId(0));
+        store.view.table.is_cold = is_cold;
+        for number in (0..KEYS).step_by(3) {
+            assert!(apply(&mut store, &Command::Put(Put::new(name(number), "w"))).is_ok());
+        }
+        let compaction = Command::Compact(store.view().revision());
+        assert!(apply(&mut store, &compaction).is_ok());
+        let mut most = 0;
+        while store.view().is_sweeping() {
+            most = counted(&mut store, |store| store.view.sweep_at_rest()).1.max(most);
+        }
+        (most, Vec::from_iter(store.table().range(b"", None)))
+    });
+    assert!((cold_work..warm_work).contains(&(8 * COLD_LEN_MAX as u64)), "{cold_work} and {warm_work}");
+    assert_eq!(cold, warm);
+}
+
+#[test]
+fn a_command_sweeps_twice_what_it_writes_in_a_cold_store_too() {
+    let mut store = filled(500, &b("v"), |_| LeaseId(0));
+    store.view.table.is_cold = true;
+    let compaction = Command::Compact(store.view().revision());
+    assert!(apply(&mut store, &compaction).is_ok() && store.view().is_sweeping());
+    assert!(apply(&mut store, &Command::Put(Put::new(name(0), vec![0; 1 << 20]))).is_ok());
+    assert!(!store.view().is_sweeping());
+}
+
+#[test]
+fn a_step_of_counting_ends_after_a_megabyte() {
+    let mut store = filled(10, &Bytes::from(vec![0; 600_000]), |_| LeaseId(0));
+    store.view.ranks = Default::default();
+    store.view.count_more();
+    assert_eq!(store.view.ranks.counted(), 2);
 }
 
 /// On a disk, each buried key leaves a mark that a scan has to pass.

@@ -50,6 +50,9 @@ impl LogAdapter {
         if !self.ticked {
             return;
         }
+        if self.options.store.has_outdated_runs() && self.member(cx).machine().table().checkpoints_waiting() == 0 {
+            self.space.releases_left = RELEASES;
+        }
         let bytes = self.member(cx).machine().view().bytes_in_use();
         let worth = self.options.bounds.checkpoint_growth_bytes(self.options.me);
         if self.space.is_due(bytes, worth, self.options.store.reclaimed(), cx.now)
