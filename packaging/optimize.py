@@ -2,7 +2,7 @@
 """Builds the profile `dist` with profile-guided optimization, as target/optimized/quorate.
 
 It builds a program that counts its branches, trains it on loopback as a store, a workflow engine and a proxy, and builds again with the counts.
-It adds rustup's component `llvm-tools`, and fetches nginx and h2load from Debian.
+It needs boto3, adds rustup's component `llvm-tools`, and fetches nginx and h2load from Debian.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ STORE_LOADS = (
 )
 
 
-def build(flag: str) -> str:
+def build(name: str, flag: str) -> str:
     """With `--target`, the flag does not reach build scripts."""
     host = run("rustc", "--print", "host-tuple", cwd=ROOT).strip()
-    command = ["cargo", "build", "--locked", "--profile", "dist", "--target", host, "--target-dir", FOLDER / "build"]
+    command = ["cargo", "build", "--locked", "--profile", "dist", "--target", host, "--target-dir", FOLDER / name]
     subprocess.run(command, cwd=ROOT, env={**os.environ, "CARGO_ENCODED_RUSTFLAGS": flag}, check=True)
-    return str(FOLDER / "build" / host / "dist/quorate")
+    return str(FOLDER / name / host / "dist/quorate")
 
 
 def train_nodes(binary: str, home: pathlib.Path) -> None:
@@ -42,8 +42,8 @@ def train_nodes(binary: str, home: pathlib.Path) -> None:
         cluster.quorate("bench", *load.split(), "--duration", "4s", "--keep", environment={"LLVM_PROFILE_FILE": str(home / "load.profraw")})
     api = StepFunctions(cluster)
     machine = api.create("passes", sequence(*[{"Type": "Pass"}] * 10))
-    for number in range(1000):
-        api.begin(machine, f"e{number}")
+    for execution in [api.begin(machine, f"e{number}") for number in range(1000)]:
+        api.ended(execution)
     for node in cluster:
         assert node.stop() == 0, node.said()  # a process writes its counts as it ends
 
@@ -68,13 +68,17 @@ def main() -> None:
     argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter).parse_args()
     run("rustup", "component", "add", "llvm-tools", cwd=ROOT, timeout=600)
     tools = pathlib.Path(run("rustc", "--print", "target-libdir", cwd=ROOT).strip()).with_name("bin")
-    counting = build(f"-Cprofile-generate={COUNTS}")
+    os.environ.pop("LLVM_PROFILE_FILE", None)
+    for name in ("nginx", "h2load"):
+        program(name)  # a failure should come before the first build
+    counting = build("build", f"-Cprofile-generate={COUNTS}")
     shutil.rmtree(COUNTS, ignore_errors=True)
     for train in (train_nodes, train_proxy):
         with workspace() as home:
             train(counting, home)
     run(tools / "llvm-profdata", "merge", "-o", FOLDER / "merged.profdata", COUNTS)
-    print(shutil.copy(build(f"-Cprofile-use={FOLDER}/merged.profdata"), FOLDER))
+    shutil.rmtree(FOLDER / "guided", ignore_errors=True)  # cargo would keep libraries that it built with older counts
+    print(shutil.copy(build("guided", f"-Cprofile-use={FOLDER}/merged.profdata"), FOLDER))
 
 
 if __name__ == "__main__":

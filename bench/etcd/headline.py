@@ -5,8 +5,8 @@
     bench/etcd/headline.py --loads put-64 get-64 --rounds 5
     bench/etcd/headline.py --keys 2000000 --rounds 1
 
-Each round starts three new nodes of each system, with default settings but for etcd's quota, on the same disk, and fills them. The clients share one connection to
-each node, and choose their keys at random.
+Each round starts three new nodes of each system, with default settings but for etcd's quota, on the same disk, fills them, and lets them come to rest.
+The clients share one connection to each node, and choose their keys at random.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from __future__ import annotations
 import argparse
 import collections
 import json
+import math
 import pathlib
 import re
 import statistics
@@ -37,6 +38,9 @@ LOADS = {
 SYSTEMS = ("etcd", "quorate")
 #: By default, etcd takes 2 GiB.
 ETCD_QUOTA = f"--quota-backend-bytes={64 << 30}"
+#: A node that takes less rests.
+RESTING_CORES = 0.04
+REST_S_MAX = 600
 Figures = dict[str, float]
 
 
@@ -46,6 +50,17 @@ def measure(cluster: Cluster, load: str, args: argparse.Namespace) -> Figures:
     report = json.loads(run(*words, timeout=3600))
     used = cpu_seconds(cluster) - before
     return {**report, "rate": report["count"] / report["seconds"], "cpu_us": 1e6 * used / report["count"]}
+
+
+def rest(cluster: Cluster) -> Figures:
+    """Seconds until the nodes have ended what the fill has left them to do, such as merging files."""
+    began, before = time.monotonic(), 0.0
+    while cpu_seconds(cluster) - before > RESTING_CORES * len(cluster):
+        if time.monotonic() - began > REST_S_MAX:
+            return {"seconds": math.inf}
+        before = cpu_seconds(cluster)
+        time.sleep(1)
+    return {"seconds": time.monotonic() - began}
 
 
 def memory(cluster: Cluster) -> Figures:
@@ -70,7 +85,8 @@ def one_round(system: str, args: argparse.Namespace) -> dict[str, Figures]:
         cluster = new_cluster(system, home, args.nodes, getattr(args, system), flags=[ETCD_QUOTA] if system == "etcd" else [])
         try:
             settle(cluster.up())
-            loads = {load: measure(cluster, load, args) for load in ("fill-8", *args.loads)}
+            loads = {"fill-8": measure(cluster, "fill-8", args), "rest": rest(cluster)}
+            loads |= {load: measure(cluster, load, args) for load in args.loads}
             return {**loads, "memory": memory(cluster), "restart": restart(cluster)}
         finally:
             cluster.kill()
@@ -90,13 +106,13 @@ def report(rounds: dict[str, list[dict[str, Figures]]], args: argparse.Namespace
             latencies = [short(statistics.median(values(system, load, figure))) for figure in ("p50_ms", "p99_ms", "p999_ms")]
             rows.append([LOADS[load], system, *compared(system, load, "rate"), *compared(system, load, "cpu_us"), *latencies])
     sizes = [[system, *(spread(values(system, "memory", field)) for field in rounds[system][0]["memory"])] for system in SYSTEMS]
-    times = [[system, *(spread(values(system, step, "seconds")) for step in ("fill-8", "restart"))] for system in SYSTEMS]
+    times = [[system, *(spread(values(system, step, "seconds")) for step in ("fill-8", "rest", "restart"))] for system in SYSTEMS]
     build = pathlib.Path(args.quorate).parent.name
     return "\n\n".join([
         f"The build `{build}`, next to etcd {run(args.etcd, '--version').split()[2]}; {args.keys:,} keys of {args.value_bytes:,} bytes.",
         table(["load", "system", "a second", "times etcd's", "CPU of all nodes, us", "times etcd's", "p50, ms", "p99, ms", "p99.9, ms"], rows),
         table(["MiB of the largest node afterwards", "resident", "of that anonymous", "resident at most"], sizes),
-        table(["seconds", "to fill", "to serve again after a kill"], times),
+        table(["seconds", "to fill", "to come to rest", "to serve again after a kill"], times),
     ])
 
 
