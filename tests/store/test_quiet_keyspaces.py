@@ -7,7 +7,7 @@ import time
 
 import grpc
 import pytest
-from rig import Cluster, b64, until
+from rig import Cluster, Process, b64, until
 
 COUNT = 8
 AWAKE = 4
@@ -111,3 +111,22 @@ def test_a_client_that_does_not_read_keeps_no_keyspace_from_waking(cluster, watc
     revision = int(put(first, 0))
     until("this node has the put", lambda: first.metric('quorate_keyspace_revision{keyspace="k0"}') == revision)
     assert stuck.versions(21) == list(range(1, 22))
+
+
+@pytest.mark.needs("strace")
+@pytest.mark.parametrize("cluster", [1], indirect=True)
+def test_a_watcher_that_requires_a_leader_waits_for_a_slow_wake(cluster, folder):
+    first = cluster[0]
+    with contextlib.ExitStack() as programs:
+        def start(name, *words):
+            return programs.enter_context(Process(folder / f"{name}.log").spawn(*words))
+
+        watchers = [start(n, "etcdctl", f"--endpoints={first.url}", "watch", f"--rev={put(first, n, 'early')}", f"/k{n}/a") for n in range(COUNT)]
+        until("all watch", lambda: all("early" in watcher.said() for watcher in watchers))
+        one, *_ = asleep(first)
+        # A keyspace locks its log and its store when it opens them.
+        tracers = [start(node.pid, "strace", "-f", "-o/dev/null", "-etrace=flock", "-einject=flock:delay_enter=5s", f"-p{node.pid}") for node in cluster]
+        until("all nodes are slow to open files", lambda: all("attached" in tracer.said() for tracer in tracers))
+        first.insist("put", f"/k{one}/a", "late")
+        until("the watcher says more", lambda: "late" in watchers[one].said() or not watchers[one].pid)
+        assert "late" in watchers[one].said()

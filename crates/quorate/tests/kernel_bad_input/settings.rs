@@ -21,7 +21,7 @@ fn each_wrong_setting_has_its_message() {
         (HEAD.replace("node = 1", "node = 3") + MEMBER, &["`node` is 3, but the members are 1"]),
         (
             HEAD.replace("node = 1", "node = \"one\"") + MEMBER,
-            &["line 2", "invalid type: string \"one\", expected u32"],
+            &["line 2", "invalid type: string \"one\", expected u32", "a whole number"],
         ),
         (HEAD.replace("\"c\"", "\"\"") + MEMBER, &["`cluster` is empty", "the same on all"]),
         (

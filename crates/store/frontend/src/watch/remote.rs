@@ -36,6 +36,8 @@ use crate::request::{Call, Listener, NO_WATCH_ID, WatchAnswer, WatchEnd, WatchRe
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a member may take to open a stream.
 const OPEN_WITHIN: Duration = Duration::from_secs(2);
+/// How long a client that requires a leader waits for a keyspace that wakes. Many may open their files at once.
+const WAKE_WITHIN: Duration = Duration::from_secs(30);
 /// How often to ask the member for its progress, and to check whether it is still the right node to relay from. Knowing
 /// the progress keeps a watcher that receives no events from asking the next member for revisions that are compacted by
 /// then.
@@ -183,7 +185,7 @@ struct Relay {
 
 impl Relay {
     async fn run(mut self, mut incoming: mpsc::Receiver<SourceRequest>) -> Result<(), Error> {
-        let mut answered_at = Instant::now();
+        let mut deadline = Instant::now() + LEADERLESS_MAX;
         for attempt in 0.. {
             while let Ok(request) = incoming.try_recv() {
                 self.on_request(request).await?; // these requests are sent when the next stream opens
@@ -191,16 +193,16 @@ impl Relay {
             if self.watches.topology.asleep_at(self.number).is_some() {
                 self.answer_while_asleep(&mut incoming).await?;
                 self.watches.topology.awake(self.number).await;
-                answered_at = Instant::now();
+                deadline = Instant::now() + WAKE_WITHIN;
             }
             self.end_moved().await?;
             if let Some(upstream) = self.open_upstream(attempt).await
                 && self.relay_answers(upstream, &mut incoming).await?
             {
-                answered_at = Instant::now();
+                deadline = deadline.max(Instant::now() + LEADERLESS_MAX);
             }
             // Any other client waits: Go's client would give up a refused watcher for good.
-            if self.listener.requires_leader && answered_at.elapsed() >= LEADERLESS_MAX {
+            if self.listener.requires_leader && Instant::now() >= deadline {
                 return Err(Error::NoLeader);
             }
             sleep(RETRY_INTERVAL).await;

@@ -166,7 +166,10 @@ impl Config {
             let at = error.span().map_or(0, |span| span.start).min(text.len());
             let line = 1 + text.as_bytes()[..at].iter().filter(|&&byte| byte == b'\n').count();
             let why = error.message().replace('\n', " ");
-            invalid(format!("line {line}: {why}. See `quorate serve --help` for an example"))
+            let is_number =
+                ["u16", "u32", "u64", "usize"].iter().any(|name| why.ends_with(&format!("expected {name}")));
+            let plainly = if is_number { ", that is, a whole number without a sign, a unit or quotes" } else { "" };
+            invalid(format!("line {line}: {why}{plainly}. See `quorate serve --help` for an example"))
         })?;
         config.backup.prepare().map_err(invalid)?;
         config.check().map_err(invalid)?;
