@@ -64,7 +64,7 @@ impl Store {
                         answers.push((answer, self.apply(&command, &mut expiry, now())));
                     }
                     KeyspaceRequest::Read(_, answer) => {
-                        let _ = answer.send(Ok(self.kv.view().clone()));
+                        let _ = answer.send(Ok(self.kv.view().clone().into()));
                     }
                     KeyspaceRequest::KeepAlive(lease, answer) => {
                         let _ = answer.send(Ok(expiry.renewed(lease, now())));

@@ -67,7 +67,7 @@ impl Keys {
             self.topology.check_revision_is_local(&range.span, range.revision)?;
             let view = self.stores.view_for(&store, self.stores.freshness(serializable, range.revision), spans).await?;
             let count = count_keys(&view, range).await?;
-            Ok((view, store.keyspace.in_use(), count))
+            Ok((Arc::unwrap_or_clone(view), store.keyspace.in_use(), count))
         })
     }
 

@@ -199,7 +199,8 @@ impl Stores {
 
     /// A linearizable view of `spans`, from `store` or from the store to which they were moved.
     pub fn view<'a>(&'a self, store: &'a Store, spans: &'a [Span]) -> Pending<'a, View, Declined> {
-        Box::pin(async move { self.view_for(store, self.freshness(false, Revision(0)), spans).await })
+        let freshness = self.freshness(false, Revision(0));
+        Box::pin(async move { self.view_for(store, freshness, spans).await.map(Arc::unwrap_or_clone) })
     }
 
     /// How fresh a view has to be for a read at `revision`; 0 is the newest.
@@ -215,12 +216,17 @@ impl Stores {
     }
 
     /// The view from which to answer a read of `spans`, from `store` or from the store to which they were moved.
-    pub(crate) async fn view_for(&self, store: &Store, freshness: Freshness, spans: &[Span]) -> Result<View, Declined> {
+    pub(crate) async fn view_for(
+        &self,
+        store: &Store,
+        freshness: Freshness,
+        spans: &[Span],
+    ) -> Result<Arc<View>, Declined> {
         let view = store.view(freshness, spans).await?;
         if has_keys(&view, spans) { Ok(view) } else { self.view_after_move(freshness, spans).await }
     }
 
-    fn view_after_move<'a>(&'a self, freshness: Freshness, spans: &'a [Span]) -> Pending<'a, View, Declined> {
+    fn view_after_move<'a>(&'a self, freshness: Freshness, spans: &'a [Span]) -> Pending<'a, Arc<View>, Declined> {
         Box::pin(async move {
             let asked_at = Instant::now();
             loop {

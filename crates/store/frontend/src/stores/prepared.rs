@@ -3,6 +3,7 @@
 //! A request that waits looks at this node's copy of the store, at growing intervals. Branches end within milliseconds unless a node dies.
 //! Rejected: waking requests by published views, which would make every write of the keyspace copy what it changes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,15 +19,15 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_m
 
 /// A linearizable view of everything. It does not wait for prepared branches.
 pub(super) fn view_of_all(keyspace: &Keyspace) -> Pending<'_, View, Declined> {
-    Box::pin(async move { Ok(keyspace.read(vec![Span::all()]).await?) })
+    Box::pin(async move { Ok(Arc::unwrap_or_clone(keyspace.read(vec![Span::all()]).await?)) })
 }
 
 /// Waits until no prepared branch may write a key of `spans`, and returns a view from then. `view` is linearizable.
 pub(crate) fn view_without_doubt<'a>(
     keyspace: &'a Keyspace,
-    view: View,
+    view: Arc<View>,
     spans: &'a [Span],
-) -> Pending<'a, View, Declined> {
+) -> Pending<'a, Arc<View>, Declined> {
     Box::pin(async move {
         // A branch that is prepared after the read began may come after it. For several keys that does not help: the view could show a
         // write that followed this branch's transaction.
@@ -36,7 +37,7 @@ pub(crate) fn view_without_doubt<'a>(
             Some(first) => view.prepared_runs().any(|run| first.contains(run)),
             None => spans.iter().any(|span| view.is_in_doubt(span)),
         };
-        view_after_doubt(keyspace, view, is_in_doubt).await
+        view_after_doubt(keyspace, Arc::unwrap_or_clone(view), is_in_doubt).await.map(Arc::new)
     })
 }
 

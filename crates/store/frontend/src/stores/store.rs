@@ -193,10 +193,10 @@ impl Store {
     }
 
     /// A view of this keyspace alone, even if some keys of `spans` were moved to another one.
-    pub(super) async fn view(&self, freshness: Freshness, spans: &[Span]) -> Result<View, Declined> {
+    pub(super) async fn view(&self, freshness: Freshness, spans: &[Span]) -> Result<Arc<View>, Declined> {
         self.keyspace.usage().count_read();
         let awaited = match freshness {
-            Freshness::Local => return self.local_view().await,
+            Freshness::Local => return self.local_view().await.map(Arc::new),
             Freshness::OfKeys => spans.to_vec(),
             Freshness::OfAll => vec![Span::all()],
         };

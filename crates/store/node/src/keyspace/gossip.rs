@@ -385,14 +385,12 @@ impl HostAdapter<Role> for GossipAdapter {
         self.fill_store(cx);
         match request {
             KeyspaceRequest::Propose(_, caller) if self.is_away => drop(caller.send(Err(Refusal::NotMember))),
-            KeyspaceRequest::Read(_, caller) | KeyspaceRequest::Peek(caller) if self.is_away => {
-                drop(caller.send(Err(Refusal::NotMember)));
-            }
+            KeyspaceRequest::Read(_, caller) if self.is_away => drop(caller.send(Err(Refusal::NotMember))),
+            KeyspaceRequest::Peek(caller) if self.is_away => drop(caller.send(Err(Refusal::NotMember))),
             KeyspaceRequest::Propose(command, caller) => self.propose(command, caller, cx),
             // Each replica answers on its own: there is no newer data to wait for.
-            KeyspaceRequest::Read(_, caller) | KeyspaceRequest::Peek(caller) => {
-                drop(caller.send(Ok(self.store.view().clone())));
-            }
+            KeyspaceRequest::Read(_, caller) => drop(caller.send(Ok(Arc::new(self.store.view().clone())))),
+            KeyspaceRequest::Peek(caller) => drop(caller.send(Ok(self.store.view().clone()))),
             KeyspaceRequest::Observe => self.publish(),
             // The keyspace has no leases.
             KeyspaceRequest::KeepAlive(_, caller) => drop(caller.send(Ok(None))),

@@ -104,7 +104,7 @@ pub enum KeyspaceRequest {
     /// Order a command. The answer comes when the command is committed and applied on this node.
     Propose(Command, ReplyTo<Result<Answer, Refusal>>),
     /// A view that has every write to `spans` that was acknowledged anywhere before this request.
-    Read(Vec<Span>, ReplyTo<Result<View, Refusal>>),
+    Read(Vec<Span>, ReplyTo<Result<Arc<View>, Refusal>>),
     /// Renew a lease; `None` when it does not exist.
     KeepAlive(LeaseId, ReplyTo<Result<Option<i64>, Refusal>>),
     /// How long a lease has left, and how long it was granted for; `None` when it does not exist.
@@ -132,7 +132,8 @@ impl KeyspaceRequest {
     fn on_taken(&self) {
         match self {
             Self::Propose(_, caller) => caller.on_taken(),
-            Self::Read(_, caller) | Self::Peek(caller) => caller.on_taken(),
+            Self::Read(_, caller) => caller.on_taken(),
+            Self::Peek(caller) => caller.on_taken(),
             Self::KeepAlive(_, caller) => caller.on_taken(),
             Self::Remaining(_, caller) => caller.on_taken(),
             Self::Status(caller) => caller.on_taken(),
@@ -297,7 +298,7 @@ impl Keyspace {
     }
 
     /// A linearizable view of `spans`: it has every write to them that was acknowledged anywhere before this call.
-    pub async fn read(&self, spans: Vec<Span>) -> Result<View, Refusal> {
+    pub async fn read(&self, spans: Vec<Span>) -> Result<Arc<View>, Refusal> {
         self.signals.used.note();
         self.ask("Read", |answer| KeyspaceRequest::Read(spans, answer)).await?
     }

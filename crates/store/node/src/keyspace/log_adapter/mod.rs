@@ -25,10 +25,12 @@ mod narrator;
 mod notices;
 mod options;
 mod ordered_by;
+mod pending;
 mod retention;
 mod schedule;
 mod secondary;
 mod settings;
+mod shared_reads;
 mod space;
 mod standing;
 mod system;
@@ -38,7 +40,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use quorate_control::swami;
-use quorate_kv::{Answer, Command, LeaseId, Query, Reply, Revision};
+use quorate_kv::{Command, Query, Reply, Revision};
 use quorate_model::{Instant, NodeId, Pid, Wire};
 use quorate_protocols::chain::{self, Configuration, Fault, Request, membership};
 use quorate_protocols::operation::{Local, LocalMessage};
@@ -52,7 +54,7 @@ use super::lessor::Lessor;
 use super::peer_rpc::{PeerRpc, PeerRpcBody, PeerRpcId};
 use super::processes::{Message, Role};
 use super::tick_timer::TickTimer;
-use super::{DirectorySender, KeyspaceEnd, KeyspaceRequest, Kv, LoopMetrics, Refusal, ReplyTo, Signals, View};
+use super::{DirectorySender, KeyspaceEnd, KeyspaceRequest, Kv, LoopMetrics, Refusal, Signals, View};
 use auto_compaction::Compactor;
 use catch_up::CatchUp;
 use comparison::Comparison;
@@ -61,43 +63,17 @@ pub(super) use member::Member;
 use member::Standing;
 pub use options::AdapterOptions;
 pub use ordered_by::OrderedBy;
+use pending::{Chore, PendingRequest};
 use retention::Retention;
 pub use schedule::Schedule;
 pub use secondary::SecondaryKeyspace;
+use shared_reads::answer_readers;
 use space::Space;
 pub use system::Founding;
 use system::SystemAdapter;
 
 /// A log of at most this size can be rewritten in a moment.
 const SMALL_LOG_BYTES: u64 = 1 << 20;
-
-/// A request that waits for its answer: who or what it was sent for.
-enum PendingRequest {
-    Propose(ReplyTo<Result<Answer, Refusal>>),
-    Read(ReplyTo<Result<View, Refusal>>),
-    /// From the adapter: ends an expired lease.
-    Revoke(LeaseId),
-    Chore(Chore),
-    /// The [`Chore::Alarm`] for the comparison at this index.
-    Corrupt(u64),
-}
-
-/// A request of the adapter itself, of which only one is in flight at a time.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Chore {
-    /// Raises or lowers an alarm.
-    Alarm,
-    /// Forgets operation ids.
-    Forget,
-    /// Raises the feature level.
-    Level,
-    /// Finds out how far the log is committed.
-    CatchUp,
-    /// Forgets old versions.
-    Compaction,
-    /// Lets the members compare their stores.
-    Comparison,
-}
 
 /// How the adapter takes part in the `_system` keyspace.
 pub enum KeyspaceSide {
@@ -120,6 +96,8 @@ pub struct LogAdapter {
     /// Whether this batch had a tick.
     ticked: bool,
     pending: HashMap<u64, PendingRequest>,
+    /// The token of the read that further reads of this batch may join.
+    shared_read: Option<u64>,
     rpcs: HashMap<PeerRpcId, PendingRpc>,
     /// RPCs of other adapters about leases that this node does not know yet.
     deferred_rpcs: Vec<(Pid, PeerRpc)>,
@@ -199,6 +177,7 @@ impl LogAdapter {
             is_observing: false,
             ticked: false,
             pending: HashMap::new(),
+            shared_read: None,
             rpcs: HashMap::new(),
             deferred_rpcs: Vec::new(),
             // RPCs of an earlier epoch may still be answered, so no token is ever used twice.
@@ -253,49 +232,6 @@ impl LogAdapter {
         self.head(cx) == Some(self.options.me)
     }
 
-    fn request(
-        &mut self,
-        pending: PendingRequest,
-        request: Request<Command, Query>,
-        cx: &mut AdapterContext<'_, Role>,
-    ) {
-        if self.withholds(&pending) {
-            return self.refuse(pending, Refusal::NotMember);
-        }
-        let token = self.token_next;
-        self.token_next += 1;
-        let client = Pid::client(self.options.me.0, self.options.keyspace);
-        match cx.push(self.outside(), client, Message::Local(LocalMessage::Ask { token, request })) {
-            Ok(()) => {
-                self.pending.insert(token, pending);
-            }
-            Err(Busy) => self.refuse(pending, Refusal::Busy),
-        }
-    }
-
-    /// Proposes the command of a chore.
-    fn order(&mut self, chore: Chore, command: Command, cx: &mut AdapterContext<'_, Role>) {
-        self.chores.insert(chore);
-        self.request(PendingRequest::Chore(chore), Request::Command(command), cx);
-    }
-
-    /// Ends a request that gets no answer.
-    fn refuse(&mut self, pending: PendingRequest, refusal: Refusal) {
-        match pending {
-            PendingRequest::Propose(sender) => drop(sender.send(Err(refusal))),
-            PendingRequest::Read(sender) => drop(sender.send(Err(refusal))),
-            PendingRequest::Revoke(lease) => self.lessor.ended(lease),
-            PendingRequest::Chore(chore) => _ = self.chores.remove(&chore),
-            PendingRequest::Corrupt(_) => _ = self.chores.remove(&Chore::Alarm),
-        }
-    }
-
-    fn on_refused(&mut self, token: u64, refusal: Refusal) {
-        if let Some(pending) = self.pending.remove(&token) {
-            self.refuse(pending, refusal);
-        }
-    }
-
     fn send_rpc(&self, rpc: PeerRpc, to: NodeId, cx: &mut AdapterContext<'_, Role>) {
         // An RPC that cannot leave is like one that is lost: it is sent again.
         let message = self.options.ordered_by.relay(rpc.to_bytes());
@@ -327,9 +263,8 @@ impl HostAdapter<Role> for LogAdapter {
         request.on_taken();
         match request {
             KeyspaceRequest::Propose(_, sender) if self.is_lost() => drop(sender.send(Err(Refusal::Lost))),
-            KeyspaceRequest::Read(_, sender) | KeyspaceRequest::Peek(sender) if self.is_lost() => {
-                drop(sender.send(Err(Refusal::Lost)))
-            }
+            KeyspaceRequest::Read(_, sender) if self.is_lost() => drop(sender.send(Err(Refusal::Lost))),
+            KeyspaceRequest::Peek(sender) if self.is_lost() => drop(sender.send(Err(Refusal::Lost))),
             KeyspaceRequest::Peek(sender) if !self.catch_up.is_done() => drop(sender.send(Err(Refusal::Behind))),
             KeyspaceRequest::Propose(command, sender) => {
                 // Under load the adapter still accepts compaction, which shrinks the store, and the lowering of an alarm, which is small
@@ -341,9 +276,7 @@ impl HostAdapter<Role> for LogAdapter {
                 }
                 self.request(PendingRequest::Propose(sender), Request::Command(command), cx);
             }
-            KeyspaceRequest::Read(spans, sender) => {
-                self.request(PendingRequest::Read(sender), Request::Query(Query(spans)), cx);
-            }
+            KeyspaceRequest::Read(spans, reader) => self.on_read(spans, reader, cx),
             KeyspaceRequest::KeepAlive(lease, sender) => {
                 self.call_head(PeerRpcBody::KeepAlive(lease), PeerRpcCaller::KeepAlive(sender), cx);
             }
@@ -352,7 +285,7 @@ impl HostAdapter<Role> for LogAdapter {
             }
             KeyspaceRequest::Status(sender) => drop(sender.send(self.status(cx))),
             KeyspaceRequest::Peek(sender) => {
-                self.request(PendingRequest::Read(sender), Request::Peek(Query::default()), cx);
+                self.request(PendingRequest::Peek(sender), Request::Peek(Query::default()), cx);
             }
             KeyspaceRequest::Observe => self.update_observation(cx),
             KeyspaceRequest::System(request, sender) => match &mut self.system {
@@ -403,7 +336,8 @@ impl HostAdapter<Role> for LogAdapter {
         match message {
             Message::Local(LocalMessage::Answered { token, answer }) => match (self.pending.remove(&token), answer) {
                 (Some(PendingRequest::Propose(sender)), Reply::Done(answer)) => drop(sender.send(Ok(answer))),
-                (Some(PendingRequest::Read(sender)), Reply::View(view)) => drop(sender.send(Ok(*view))),
+                (Some(PendingRequest::Read(readers)), Reply::View(view)) => answer_readers(readers, &Ok(view.into())),
+                (Some(PendingRequest::Peek(sender)), Reply::View(view)) => drop(sender.send(Ok(*view))),
                 (Some(PendingRequest::Revoke(lease)), _) => self.lessor.ended(lease),
                 (Some(PendingRequest::Chore(chore)), answer) => {
                     self.chores.remove(&chore);
@@ -446,6 +380,7 @@ impl HostAdapter<Role> for LogAdapter {
     }
 
     fn after_batch(&mut self, cx: &mut AdapterContext<'_, Role>) {
+        self.shared_read = None;
         let member = self.member(cx);
         if member.head(self.options.me) == Some(self.options.me) {
             self.lessor.update(member, cx.now);

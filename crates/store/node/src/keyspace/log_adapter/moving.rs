@@ -1,6 +1,7 @@
 //! The adapter's part in a move of its keyspace to other nodes, if consensus orders the log or if the keyspace is on one node. The swami
 //! moves chains.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_control::swami::{self, Pass, State, Step};
@@ -32,7 +33,7 @@ pub(super) struct Moving {
     /// This node is handing the keyspace over to another node, and accepts no new requests.
     hands_over: bool,
     /// On a newcomer to a log that is ordered by consensus: a read. Its answer proves that the newcomer has followed the log to its end.
-    newcomer_read: Option<oneshot::Receiver<Result<View, Refusal>>>,
+    newcomer_read: Option<oneshot::Receiver<Result<Arc<View>, Refusal>>>,
     /// On the leader: the change of the members that was last requested.
     member_change: Option<MemberChange>,
     /// The slot of the change of members for which a checkpoint was last ordered, and when.
@@ -184,7 +185,7 @@ impl LogAdapter {
             None | Some(_) => {
                 let (sender, answer) = oneshot::channel();
                 secondary.moving.newcomer_read = Some(answer);
-                self.request(PendingRequest::Read(sender.into()), Request::Query(Query::default()), cx);
+                self.request(PendingRequest::Read(vec![sender.into()]), Request::Query(Query::default()), cx);
             }
         }
     }

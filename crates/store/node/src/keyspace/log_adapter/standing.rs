@@ -31,7 +31,8 @@ impl LogAdapter {
     /// Whether the node refuses a request although its member might answer: another node is about to have the keyspace, or too few
     /// founders have agreed on the cluster.
     pub(super) fn withholds(&self, pending: &PendingRequest) -> bool {
-        let is_of_client = matches!(pending, PendingRequest::Propose(_) | PendingRequest::Read(_));
+        let is_of_client =
+            matches!(pending, PendingRequest::Propose(_) | PendingRequest::Read(_) | PendingRequest::Peek(_));
         (is_of_client && self.hands_over()) || self.system.as_ref().is_some_and(SystemAdapter::awaits_founders)
     }
 
