@@ -55,12 +55,15 @@ def put(node, number, value="v"):
     return node.call("kv/put", key=b64(f"/k{number}/a"), value=b64(value))["header"]["revision"]
 
 
+def sleeping(node):
+    return [row for row in json.loads(node.quorate("keyspace", "list", "--output", "json"))["keyspaces"] if row.get("sleeps")]
+
+
 def asleep(node):
     """Waits until all loops that may end have ended. Returns their keyspaces."""
     def look():
         threads = {name.read_text().strip() for name in pathlib.Path(f"/proc/{node.pid}/task").glob("*/comm")}
-        rows = json.loads(node.quorate("keyspace", "list", "--output", "json"))["keyspaces"]
-        ended = [int(row["name"][1:]) for row in rows if row.get("sleeps") and f"keyspace-{row['keyspace']}" not in threads]
+        ended = [int(row["name"][1:]) for row in sleeping(node) if f"keyspace-{row['keyspace']}" not in threads]
         return len(ended) >= COUNT - AWAKE and ended
 
     return until("all but four keyspaces sleep", look, 120, despite=(OSError,))
@@ -125,8 +128,12 @@ def test_a_watcher_that_requires_a_leader_waits_for_a_slow_wake(cluster, folder)
         until("all watch", lambda: all("early" in watcher.said() for watcher in watchers))
         one, *_ = asleep(first)
         # A keyspace locks its log and its store when it opens them.
-        tracers = [start(node.pid, "strace", "-f", "-o/dev/null", "-etrace=flock", "-einject=flock:delay_enter=5s", f"-p{node.pid}") for node in cluster]
+        tracers = [start(node.pid, "strace", "-f", "-o/dev/null", "-etrace=flock", "-einject=flock:delay_enter=7s", f"-p{node.pid}") for node in cluster]
         until("all nodes are slow to open files", lambda: all("attached" in tracer.said() for tracer in tracers))
+        start("waker", "etcdctl", f"--endpoints={first.url}", "get", f"/k{one}/a")
+        until("the keyspace is waking", lambda: f"k{one}" not in (row["name"] for row in sleeping(first)))
+        newcomer = start("newcomer", "etcdctl", f"--endpoints={first.url}", "watch", "--rev=1", f"/k{one}/a")
         first.insist("put", f"/k{one}/a", "late")
-        until("the watcher says more", lambda: "late" in watchers[one].said() or not watchers[one].pid)
-        assert "late" in watchers[one].said()
+        for watcher in watchers[one], newcomer:
+            until("the watcher says more", lambda watcher=watcher: "late" in watcher.said() or not watcher.pid)
+            assert "late" in watcher.said()

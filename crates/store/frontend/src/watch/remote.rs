@@ -37,7 +37,7 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a member may take to open a stream.
 const OPEN_WITHIN: Duration = Duration::from_secs(2);
 /// How long a client that requires a leader waits for a keyspace that wakes. Many may open their files at once.
-const WAKE_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const WAKE_WITHIN: Duration = Duration::from_secs(30);
 /// How often to ask the member for its progress, and to check whether it is still the right node to relay from. Knowing
 /// the progress keeps a watcher that receives no events from asking the next member for revisions that are compacted by
 /// then.
@@ -68,8 +68,9 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    /// Relays the events of a keyspace. `watchers` continue at the revisions that they have reached.
-    pub fn of(watches: Watches, number: u32, listener: Listener, watchers: Vec<WatchSpec>) -> Self {
+    /// Relays the events of a keyspace. `watchers` continue at the revisions that they have reached. A client that requires a leader
+    /// waits `patience` for the first answer.
+    pub fn of(watches: Watches, number: u32, listener: Listener, watchers: Vec<WatchSpec>, patience: Duration) -> Self {
         let (requests, incoming) = mpsc::channel(REQUESTS_MAX);
         let watcher_count = watchers.len();
         let answers = Answers::of(|sender| async move {
@@ -89,7 +90,7 @@ impl Remote {
             for spec in watchers {
                 relay.add(Watcher { spec, is_created: true, exists_upstream: false, had_events: false });
             }
-            relay.run(incoming).await
+            relay.run(incoming, patience).await
         });
         Self { requests, answers, watcher_count, room: None }
     }
@@ -184,8 +185,8 @@ struct Relay {
 }
 
 impl Relay {
-    async fn run(mut self, mut incoming: mpsc::Receiver<SourceRequest>) -> Result<(), Error> {
-        let mut deadline = Instant::now() + LEADERLESS_MAX;
+    async fn run(mut self, mut incoming: mpsc::Receiver<SourceRequest>, patience: Duration) -> Result<(), Error> {
+        let mut deadline = Instant::now() + patience;
         for attempt in 0.. {
             while let Ok(request) = incoming.try_recv() {
                 self.on_request(request).await?; // these requests are sent when the next stream opens

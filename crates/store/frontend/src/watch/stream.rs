@@ -15,10 +15,10 @@ use futures_util::future::BoxFuture;
 use quorate_kv::Revision;
 use tokio::time::{Instant, Sleep};
 
-use super::remote::{RETRY_INTERVAL, Remote, SourceRequest};
+use super::remote::{RETRY_INTERVAL, Remote, SourceRequest, WAKE_WITHIN};
 use super::{WatchRequests, Watches};
 use crate::auth::WatchGuard;
-use crate::cluster::Leaderless;
+use crate::cluster::{LEADERLESS_MAX, Leaderless};
 use crate::declined::Declined;
 use crate::error::Error;
 use crate::hub::Subscription;
@@ -190,7 +190,7 @@ impl WatchStream {
         let has_waited_for_keyspace = std::mem::take(&mut self.has_waited_for_keyspace);
         match (here, self.listener.forwarded_for) {
             (_, Some(expected_number)) if expected_number != number => self.end_forwarded(),
-            _ if relayed.is_some() => self.watch_remotely(number, spec),
+            _ if relayed.is_some() => self.watch_remotely(number, spec, WAKE_WITHIN),
             (None, _) if !has_waited_for_keyspace && self.watches.topology.may_wake(number) => {
                 let topology = Arc::clone(&self.watches.topology);
                 self.has_waited_for_keyspace = true;
@@ -201,7 +201,8 @@ impl WatchStream {
             }
             (Some(store), _) => self.watch_locally(store, spec),
             (None, Some(_)) => self.end_forwarded(),
-            (None, None) => self.watch_remotely(number, spec),
+            (None, None) if has_waited_for_keyspace => self.watch_remotely(number, spec, WAKE_WITHIN),
+            (None, None) => self.watch_remotely(number, spec, LEADERLESS_MAX),
         }
     }
 
@@ -233,10 +234,10 @@ impl WatchStream {
         }
     }
 
-    fn watch_remotely(&mut self, number: u32, spec: WatchSpec) {
+    fn watch_remotely(&mut self, number: u32, spec: WatchSpec, patience: Duration) {
         let is_of = |(of, source): &(u32, Source)| *of == number && matches!(source, Source::Remote(_));
         let at = self.sources.iter().position(is_of).unwrap_or_else(|| {
-            let remote = Remote::of(self.watches.clone(), number, self.listener, Vec::new());
+            let remote = Remote::of(self.watches.clone(), number, self.listener, Vec::new(), patience);
             self.sources.push((number, Source::Remote(remote)));
             self.sources.len() - 1
         });
@@ -358,7 +359,7 @@ impl WatchStream {
             return true;
         }
         for (number, watchers) in left {
-            let remote = Remote::of(self.watches.clone(), number, self.listener, watchers);
+            let remote = Remote::of(self.watches.clone(), number, self.listener, watchers, LEADERLESS_MAX);
             self.sources.push((number, Source::Remote(remote)));
         }
         has_left
