@@ -247,8 +247,8 @@ impl Store {
         self.flusher.shared.run_count.load(Ordering::Relaxed)
     }
 
-    /// Whether merges were far behind at the last checkpoint, and have ended. Until further checkpoints, reads still search the files from
-    /// before, and these keep their space.
+    /// Whether merges were far behind at the last checkpoint, and none runs now. Until further checkpoints, reads still search the files
+    /// from before, and these keep their space.
     #[must_use]
     pub fn has_outdated_runs(&self) -> bool {
         let shared = &self.flusher.shared;

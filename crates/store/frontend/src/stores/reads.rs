@@ -94,7 +94,9 @@ fn read_long_range<'a>(
 
 /// Reads a range in one pass on another thread. `None` if it is too long for that, or if no memory is to spare.
 async fn read_once(view: &View, range: &Range) -> Result<Option<WholeRange>, Error> {
-    let (is_cold, view, range) = (view.is_cold(), view.clone(), range.clone());
+    // Until the store has counted its keys, a page also scans all keys after it. That must not hold up the short reads of a cold store.
+    let is_short_and_cold = view.is_cold() && !(range.limit > 0 && view.is_counting());
+    let (view, range) = (view.clone(), range.clone());
     let read = move || {
         let reserve = |bytes| Some((bytes, SHORT.try_take_spare(COPIES_IN_MEMORY * bytes)?));
         let Some((bytes, room)) = reserve(READ_ONCE_BYTES).or_else(|| reserve(SHORT_READ_BYTES)) else {
@@ -108,7 +110,7 @@ async fn read_once(view: &View, range: &Range) -> Result<Option<WholeRange>, Err
         let permit = Some(room.shrunk_to(COPIES_IN_MEMORY * kvs_bytes(&found.kvs) + size_of_val(&found.kvs[..])));
         Ok(Some(WholeRange { permit, ..WholeRange::received(view.revision(), found) }))
     };
-    if is_cold { offload_cold(read).await? } else { offload(read).await? }
+    if is_short_and_cold { offload_cold(read).await? } else { offload(read).await? }
 }
 
 /// Reserves the memory for sorting a range and for its answer at once, so that no request holds one part while it waits for the other.
