@@ -4,6 +4,7 @@
     bench/etcd/headline.py
     bench/etcd/headline.py --loads put-64 get-64 --rounds 5
     bench/etcd/headline.py --keys 2000000 --rounds 1
+    bench/etcd/headline.py --quorate target/release/quorate target/optimized/quorate
 
 Each round starts three new nodes of each system, with default settings but for etcd's quota, on the same disk, fills them, and lets them come to rest.
 The clients share one connection to each node, and choose their keys at random.
@@ -15,6 +16,7 @@ import argparse
 import collections
 import json
 import math
+import os
 import pathlib
 import re
 import statistics
@@ -35,7 +37,6 @@ LOADS = {
     "mixed-64": "90 % gets, 64 clients",
     "range-16": "range of 100 keys, 16 clients",
 }
-SYSTEMS = ("etcd", "quorate")
 #: By default, etcd takes 2 GiB.
 ETCD_QUOTA = f"--quota-backend-bytes={64 << 30}"
 #: A node that takes less rests.
@@ -46,10 +47,16 @@ Figures = dict[str, float]
 
 def measure(cluster: Cluster, load: str, args: argparse.Namespace) -> Figures:
     words = [load_generator(), cluster.endpoints, *load.split("-"), args.keys, args.value_bytes, args.seconds]
-    before = cpu_seconds(cluster)
+    before, load_before = cpu_seconds(cluster), ended_children_cpu_seconds()
     report = json.loads(run(*words, timeout=3600))
-    used = cpu_seconds(cluster) - before
-    return {**report, "rate": report["count"] / report["seconds"], "cpu_us": 1e6 * used / report["count"]}
+    used, load_used = cpu_seconds(cluster) - before, ended_children_cpu_seconds() - load_before
+    count = report["count"]
+    return {**report, "rate": count / report["seconds"], "cpu_us": 1e6 * used / count, "load_cpu_us": 1e6 * load_used / count}
+
+
+def ended_children_cpu_seconds() -> float:
+    times = os.times()
+    return times.children_user + times.children_system
 
 
 def rest(cluster: Cluster) -> Figures:
@@ -80,9 +87,9 @@ def restart(cluster: Cluster) -> Figures:
     return {"seconds": time.monotonic() - began}
 
 
-def one_round(system: str, args: argparse.Namespace) -> dict[str, Figures]:
+def one_round(kind: str, binary: str, args: argparse.Namespace) -> dict[str, Figures]:
     with tempfile.TemporaryDirectory(prefix="bench-", dir=ROOT / "target") as home:
-        cluster = new_cluster(system, home, args.nodes, getattr(args, system), flags=[ETCD_QUOTA] if system == "etcd" else [])
+        cluster = new_cluster(kind, home, args.nodes, binary, flags=[ETCD_QUOTA] if kind == "etcd" else [])
         try:
             settle(cluster.up())
             loads = {"fill-8": measure(cluster, "fill-8", args), "rest": rest(cluster)}
@@ -102,15 +109,15 @@ def report(rounds: dict[str, list[dict[str, Figures]]], args: argparse.Namespace
 
     rows = []
     for load in args.loads:
-        for system in SYSTEMS:
-            latencies = [short(statistics.median(values(system, load, figure))) for figure in ("p50_ms", "p99_ms", "p999_ms")]
-            rows.append([LOADS[load], system, *compared(system, load, "rate"), *compared(system, load, "cpu_us"), *latencies])
-    sizes = [[system, *(spread(values(system, "memory", field)) for field in rounds[system][0]["memory"])] for system in SYSTEMS]
-    times = [[system, *(spread(values(system, step, "seconds")) for step in ("fill-8", "rest", "restart"))] for system in SYSTEMS]
-    build = pathlib.Path(args.quorate).parent.name
+        for system in rounds:
+            medians = [short(statistics.median(values(system, load, figure))) for figure in ("load_cpu_us", "p50_ms", "p99_ms", "p999_ms")]
+            rows.append([LOADS[load], system, *compared(system, load, "rate"), *compared(system, load, "cpu_us"), *medians])
+    sizes = [[system, *(spread(values(system, "memory", field)) for field in rounds[system][0]["memory"])] for system in rounds]
+    times = [[system, *(spread(values(system, step, "seconds")) for step in ("fill-8", "rest", "restart"))] for system in rounds]
+    heads = ["load", "system", "a second", "times etcd's", "CPU of all nodes, us", "times etcd's", "CPU of the load, us", "p50, ms", "p99, ms", "p99.9, ms"]
     return "\n\n".join([
-        f"The build `{build}`, next to etcd {run(args.etcd, '--version').split()[2]}; {args.keys:,} keys of {args.value_bytes:,} bytes.",
-        table(["load", "system", "a second", "times etcd's", "CPU of all nodes, us", "times etcd's", "p50, ms", "p99, ms", "p99.9, ms"], rows),
+        f"Each build of Quorate is named by its folder. Next to etcd {run(args.etcd, '--version').split()[2]}; {args.keys:,} keys of {args.value_bytes:,} bytes.",
+        table(heads, rows),
         table(["MiB of the largest node afterwards", "resident", "of that anonymous", "resident at most"], sizes),
         table(["seconds", "to fill", "to come to rest", "to serve again after a kill"], times),
     ])
@@ -119,7 +126,7 @@ def report(rounds: dict[str, list[dict[str, Figures]]], args: argparse.Namespace
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--etcd", help="default: that of Debian 13, which is fetched")
-    parser.add_argument("--quorate", default=str(ROOT / "target/release/quorate"), help="default: the release build")
+    parser.add_argument("--quorate", nargs="+", type=os.path.abspath, default=[str(ROOT / "target/release/quorate")], help="default: the release build")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=list(LOADS))
     parser.add_argument("--keys", type=int, default=10_000, help="at least 100")
     parser.add_argument("--value-bytes", type=int, default=256, help="at most 15,000")
@@ -129,11 +136,15 @@ def main() -> None:
     args = parser.parse_args()
     args.etcd = args.etcd or server()
 
+    builds = {f"Quorate, {pathlib.Path(binary).parent.name}": ("quorate", binary) for binary in args.quorate}
+    if len(builds) < len(args.quorate):
+        parser.error("a build is named by its folder, so give each one a folder with a name of its own")
+
     rounds = collections.defaultdict(list)
     for number in range(1, args.rounds + 1):
-        for system in SYSTEMS:
+        for system, (kind, binary) in {"etcd": ("etcd", args.etcd), **builds}.items():
             print(f"round {number} of {args.rounds}: {system}", file=sys.stderr, flush=True)
-            rounds[system].append(one_round(system, args))
+            rounds[system].append(one_round(kind, binary, args))
     say(report(rounds, args))
 
 
