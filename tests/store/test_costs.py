@@ -17,7 +17,7 @@ MESSAGES = {"Range": b"\x0a\x01k", "Put": b"\x0a\x01k\x12\xac\x02" + VALUE.encod
 #: For one of 48 calls that come together. Copies that the compiler makes inline are not counted.
 BUDGETS = {
     "Put": {"system calls": 2.2, "allocations": 36, "copied bytes": 51_000},
-    "Range": {"system calls": 1.4, "allocations": 29, "copied bytes": 60_000},
+    "Range": {"system calls": 1.4, "allocations": 29, "copied bytes": 43_000},
 }
 
 
