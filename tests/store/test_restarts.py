@@ -3,7 +3,7 @@
 import json
 import time
 
-from rig import HOST, UNREACHABLE, Cluster, attempt, b64, free_port, until
+from rig import HOST, UNREACHABLE, Cluster, Process, attempt, b64, free_port, until
 
 KEY = b64("restart")
 #: How long a restarted node is questioned, counted from its death.
@@ -78,3 +78,18 @@ def test_from_its_first_answer_a_restarted_node_shows_no_empty_store_and_begins_
                 assert int(created["header"].get("revision", 0)) >= revision, node.number
                 has_served = True
         assert has_served, node.number
+
+
+def test_a_watcher_that_requires_a_leader_waits_for_a_node_that_starts(cluster, folder):
+    first, *others = cluster
+    cluster.kill()
+    first.start()
+    wait_for_port(first)
+    with Process(folder / "watcher.log").spawn("etcdctl", f"--endpoints={first.url}", "watch", "--rev=1", "a") as watcher:
+        started = 'grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}'
+        until("the node has the stream", lambda: first.metric(started))
+        for node in others:
+            node.start()
+        first.insist("put", "a", "seen")
+        until("the watcher says something", lambda: "seen" in watcher.said() or not watcher.pid)
+        assert "seen" in watcher.said()

@@ -69,6 +69,12 @@ impl CallContext {
         Ok(call)
     }
 
+    /// The same for a stream that its client opens again when the node has restarted.
+    pub(crate) async fn call_of_stream(&self) -> Answer<Call> {
+        self.frontend.leader.wait_for_first(&self.call()?).await;
+        self.call_under_leader()
+    }
+
     /// The header of an answer at `revision`.
     pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
         Some(convert::header(&self.frontend, revision))

@@ -48,7 +48,8 @@ pub async fn revoke(cx: &CallContext, request: pb::LeaseRevokeRequest) -> Answer
 }
 
 pub async fn keep_alive(cx: &CallContext, requests: Streaming<pb::LeaseKeepAliveRequest>) -> Answer<Renewals> {
-    Ok(renewals(&cx.frontend, &cx.call_under_leader()?, requests.boxed()))
+    let call = cx.call_of_stream().await?;
+    Ok(renewals(&cx.frontend, &call, requests.boxed()))
 }
 
 pub async fn time_to_live(

@@ -24,7 +24,7 @@ type Requests = BoxStream<'static, Result<pb::WatchRequest, Status>>;
 pub type Answers = BoxStream<'static, Result<pb::WatchResponse, Status>>;
 
 pub async fn watch(cx: &mut CallContext, requests: Streaming<pb::WatchRequest>) -> Answer<Answers> {
-    let call = cx.call_under_leader()?;
+    let call = cx.call_of_stream().await?;
     let (answers, slow_item) = open_watch(&cx.frontend, &call, requests.boxed()).await.or_status()?;
     cx.response.extensions_mut().insert(slow_item);
     Ok(answers)

@@ -9,6 +9,7 @@
 //! counts as cut off when none is answered for [`DOUBT_MAX`], or for longer if recent probes were slow. A node that is not a
 //! member forwards its requests, and counts as cut off when gossip reaches no member.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
@@ -22,9 +23,9 @@ use quorate_node::keyspace::{Hindrance, Refusal, Status, View};
 use quorate_node::membership::Standing;
 use quorate_node::metrics::Metrics;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::topology::Topology;
+use super::topology::{REROUTE_WAIT_MAX, Topology};
 use crate::error::{Error, Pending};
 use crate::limits::{Answers, ReadTimes};
 use crate::lock;
@@ -67,6 +68,14 @@ impl LeaderStatus {
     /// [`Error::NoLeader`] if so.
     pub fn check(&self, call: &Call) -> Result<(), Error> {
         if call.requires_leader && !self.has_leader() { Err(Error::NoLeader) } else { Ok(()) }
+    }
+
+    /// Lets a call that requires a leader wait, for a limited time, until a node that has just started knows one. etcd accepts no client
+    /// that early, so Go's client takes the refusal for a partition, and gives up its watchers.
+    pub async fn wait_for_first(&self, call: &Call) {
+        if call.requires_leader && !self.detector.has_had_leader.load(Ordering::Relaxed) {
+            let _ = timeout(REROUTE_WAIT_MAX, self.changes().wait_for(Option::is_none)).await; // `check` has the outcome
+        }
     }
 
     /// Whether there is a leader, as of the last status.
@@ -204,6 +213,8 @@ struct Detector {
     probe: Notify,
     /// Since when there is no leader; `None` while there is one.
     leaderless: watch::Sender<Option<Instant>>,
+    /// Since the node started.
+    has_had_leader: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -215,7 +226,8 @@ struct Doubt {
 
 impl Default for Detector {
     fn default() -> Self {
-        Self { doubt: Mutex::default(), probe: Notify::new(), leaderless: watch::Sender::new(Some(Instant::now())) }
+        let leaderless = watch::Sender::new(Some(Instant::now()));
+        Self { doubt: Mutex::default(), probe: Notify::new(), leaderless, has_had_leader: false.into() }
     }
 }
 
@@ -256,6 +268,7 @@ impl Detector {
 
     /// Records whether there is a leader. If not, there has been none for `leaderless_for` already.
     fn set_leader(&self, has_leader: bool, leaderless_for: Duration) {
+        self.has_had_leader.fetch_or(has_leader, Ordering::Relaxed);
         self.leaderless.send_if_modified(|since| {
             let changes = since.is_none() != has_leader;
             if changes {
