@@ -27,3 +27,21 @@ def test_the_budget_follows_the_memory_of_the_process(binary, folder):
     cluster = Cluster(binary, folder, 1)
     cluster[0].prefix = ["prlimit", f"--rss={2 << 30}"]
     assert cluster.up()[0].metric("quorate_memory_budget_bytes") == 128 << 20
+
+
+def test_a_keyspace_cuts_its_log_before_it_sleeps(binary, folder):
+    """Otherwise all keyspaces that wake together would have their logs in memory."""
+    cluster = Cluster(binary, folder, settings="[bounds]\nfailover_min_ms = 2000\nrequest_timeout_ms = 30000").up()
+    kinds = ("chain", "consensus")
+    for kind in kinds:
+        cluster[0].quorate("keyspace", "create", kind, "--prefix", f"/{kind}/", "--replication", kind)
+    keys = [b64(f"/{kind}/{number}") for kind in kinds for number in range(150)]
+    for key in keys:
+        cluster[0].call("kv/put", key=key, value=VALUE)
+    for node in cluster:
+        until("the logs are short", lambda node=node: all(node.metric(f'quorate_keyspace_wal_bytes{{keyspace="{kind}"}}') < 1 << 20 for kind in kinds))
+    cluster.kill()
+    cluster.up()
+    for kind in kinds:
+        cluster[1].insist("get", f"/{kind}/0")
+    assert all(cluster[1].call("kv/range", key=key)["kvs"][0]["value"] == VALUE for key in keys)

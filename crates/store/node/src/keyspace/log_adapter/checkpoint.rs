@@ -3,7 +3,7 @@
 use quorate_kv::Query;
 use quorate_model::Machine as _;
 use quorate_protocols::operation::LocalMessage;
-use quorate_runtime::host::AdapterContext;
+use quorate_runtime::host::{AdapterContext, Busy};
 
 use super::{LogAdapter, Member, Role, SMALL_LOG_BYTES};
 
@@ -64,13 +64,11 @@ impl LogAdapter {
         if !has_grown && !is_wanted {
             return;
         }
-        if self.send_to_member(LocalMessage::Checkpoint, cx).is_err() {
+        if self.order_checkpoint(cx).is_err() {
             return; // the next batch tries again
         }
         self.log_bytes_min = log_bytes;
         self.previous_checkpoint = Some(self.stored(cx));
-        self.options.memory.on_checkpoint();
-        self.release_views(cx);
     }
 
     /// Orders a checkpoint between those that cut the log, if the writes take too much [memory](crate::memory).
@@ -91,10 +89,17 @@ impl LogAdapter {
         if !is_due || member.machine().table().checkpoints_waiting() > 0 || cx.wal().is_short_of_space() {
             return;
         }
-        if member.standing().applied > self.stored(cx) && self.send_to_member(LocalMessage::Checkpoint, cx).is_ok() {
-            self.options.memory.on_checkpoint();
-            self.release_views(cx);
+        if member.standing().applied > self.stored(cx) {
+            let _ = self.order_checkpoint(cx); // else the next batch tries again
         }
+    }
+
+    /// Orders a checkpoint, and lets go of the memory of the writes before it.
+    pub(super) fn order_checkpoint(&mut self, cx: &mut AdapterContext<'_, Role>) -> Result<(), Busy> {
+        self.send_to_member(LocalMessage::Checkpoint, cx)?;
+        self.options.memory.on_checkpoint();
+        self.release_views(cx);
+        Ok(())
     }
 
     /// Makes sure that no view holds the state of the store before a checkpoint.

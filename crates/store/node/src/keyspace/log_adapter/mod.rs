@@ -18,6 +18,7 @@ mod checkpoint;
 mod comparison;
 mod configuration;
 mod leases;
+mod lull;
 mod member;
 mod metrics;
 mod moving;
@@ -109,6 +110,7 @@ pub struct LogAdapter {
     compactor: Compactor,
     comparison: Comparison,
     space: Space,
+    lull: lull::Lull,
     system: Option<SystemAdapter>,
     secondary: Option<SecondaryKeyspace>,
     /// The smallest size of the log since the last checkpoint began, in bytes.
@@ -169,6 +171,7 @@ impl LogAdapter {
             compactor,
             comparison,
             space: Space::default(),
+            lull: lull::Lull::default(),
             options,
             revisions: end.revisions.clone(),
             views: end.views.clone(),
@@ -404,6 +407,7 @@ impl HostAdapter<Role> for LogAdapter {
         self.forget_operation_ids(cx);
         self.order_compaction(cx);
         self.checkpoint_for_space(cx);
+        self.checkpoint_in_lull(cx);
         self.revoke_expired_leases(cx);
         self.update_quota_alarm(cx);
         self.raise_feature_level(cx);
@@ -419,6 +423,9 @@ impl HostAdapter<Role> for LogAdapter {
     }
 
     fn wants_compaction(&mut self, cx: &mut AdapterContext<'_, Role>) -> bool {
+        if self.wants_cut_in_lull(cx) {
+            return true;
+        }
         // A cut rewrites all entries that are not in a checkpoint, and writes wait for that. So there must not be many.
         self.system.as_mut().is_some_and(|system| system.wants_log_rewrite(cx))
             && (cx.wal().bytes() <= SMALL_LOG_BYTES || self.has_new_checkpoint(cx))
@@ -426,6 +433,7 @@ impl HostAdapter<Role> for LogAdapter {
 
     fn compaction_began(&mut self, cx: &mut AdapterContext<'_, Role>) {
         self.previous_checkpoint = None;
+        self.lull.on_cut();
         if let Some(system) = &mut self.system {
             system.on_log_rewrite(cx);
         }

@@ -79,6 +79,10 @@ impl KeyspaceSupervisor {
         self.context.system.submit_to_system(Request::Command(Command::Wake([number].into())));
         let Some(keyspace) = state.keyspaces.get(&number) else { return };
         if state.has_part(number, self.context.config.node_id()) && self.mark(number, AWAKE) {
+            tracing::info!(
+                keyspace = keyspace.called(),
+                "the keyspace wakes from its sleep; its requests wait until it serves"
+            );
             self.woken.insert(number);
             let metrics = self.mount(number, keyspace);
             self.start(number, keyspace, metrics);
