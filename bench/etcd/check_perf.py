@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """`etcdctl check perf` on new clusters of etcd 3.5 and of Quorate. Each run takes a minute.
 
+It fetches etcd from Debian, and needs etcdctl on the PATH.
+
     bench/etcd/check_perf.py --nodes 1 3
     bench/etcd/check_perf.py --load m
 """
@@ -41,9 +43,9 @@ def check(system: str, nodes: int, args: argparse.Namespace) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", help="default: the release build")
-    parser.add_argument("--systems", nargs="+", choices=("etcd", "quorate"), default=["etcd", "quorate"])
-    parser.add_argument("--nodes", nargs="+", type=int, default=[3])
-    parser.add_argument("--load", choices=("s", "m", "l", "xl"), default="l")
+    parser.add_argument("--systems", nargs="+", choices=("etcd", "quorate"), default=["etcd", "quorate"], help="default: both")
+    parser.add_argument("--nodes", nargs="+", type=int, default=[3], help="the sizes of the clusters; default: 3")
+    parser.add_argument("--load", choices=("s", "m", "l", "xl"), default="l", help="as in etcdctl; default: %(default)s")
     args = parser.parse_args()
     rows = [check(system, nodes, args) for nodes in args.nodes for system in args.systems]
     say(table(["nodes", "system", "puts a second", "slowest, s", "CPU of all nodes for a put, us", "the check"], rows))

@@ -7,7 +7,8 @@
     bench/etcd/headline.py --quorate target/release/quorate target/optimized/quorate
 
 Each round starts three new nodes of each system, with default settings but for etcd's quota, on the same disk, fills them, and lets them come to rest.
-The clients share one connection to each node, and choose their keys at random.
+The clients share one connection to each node, and choose their keys at random. The number in a load's name counts its clients.
+With the defaults, each system takes about 4 minutes. This builds the load, which needs protoc, but not Quorate.
 """
 
 from __future__ import annotations
@@ -127,12 +128,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--etcd", help="default: that of Debian 13, which is fetched")
     parser.add_argument("--quorate", nargs="+", type=os.path.abspath, default=[str(ROOT / "target/release/quorate")], help="default: the release build")
-    parser.add_argument("--loads", nargs="+", choices=LOADS, default=list(LOADS))
-    parser.add_argument("--keys", type=int, default=10_000, help="at least 100")
-    parser.add_argument("--value-bytes", type=int, default=256, help="at most 15,000")
-    parser.add_argument("--nodes", type=int, default=3)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=10, help="of each load in a round")
+    parser.add_argument("--loads", nargs="+", choices=LOADS, default=list(LOADS), help="default: all")
+    parser.add_argument("--keys", type=int, default=10_000, help="at least 100; default: %(default)s")
+    parser.add_argument("--value-bytes", type=int, default=256, help="at most 15,000; default: %(default)s")
+    parser.add_argument("--nodes", type=int, default=3, help="of each cluster; default: %(default)s")
+    parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
+    parser.add_argument("--seconds", type=float, default=10, help="of each load in a round; default: %(default)s")
     args = parser.parse_args()
     args.etcd = args.etcd or server()
 

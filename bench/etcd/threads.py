@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""The CPU that each kind of thread takes for one operation, at the busiest of three nodes, with one gateway and with several."""
+"""The CPU that each kind of thread takes for one operation, at the busiest of three nodes, with one gateway and with two.
+
+The loads are the puts of 1,000 clients, the gets and the ranges of headline.py.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +32,8 @@ def nanoseconds(pid: int) -> collections.Counter[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quorate", default=str(ROOT / "target/release/quorate"))
-    parser.add_argument("--seconds", type=float, default=5, help="of each load")
+    parser.add_argument("--quorate", default=str(ROOT / "target/release/quorate"), help="default: the release build")
+    parser.add_argument("--seconds", type=float, default=5, help="of each load; default: %(default)s")
     args = parser.parse_args(namespace=argparse.Namespace(keys=10_000, value_bytes=256))
     rows = []
     for gateways in (1, 2):
