@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use quorate_model::NodeId;
+use quorate_runtime::wal::format::{BATCH_HEAD_BYTES, RECORD_HEAD_BYTES};
 use quorate_runtime::wal::memory::{Fault, MemoryDisk};
-use quorate_runtime::wal::{Folder, Identity, OpenError, Options, Recovered, Wal, inspect};
+use quorate_runtime::wal::{Folder, Identity, Log, OpenError, Options, Recovered, Wal, WriteBuffer, inspect};
 
 use crate::support::TemporaryFolder;
 
@@ -48,6 +49,22 @@ fn a_folder_is_locked_by_one_process_and_belongs_to_one_node_of_one_cluster() {
     wal.close().expect("the log works");
     std::fs::remove_file(folder.0.join("identity")).expect("it is there");
     assert!(matches!(refused("test", 1), OpenError::Identity { .. }));
+}
+
+#[test]
+fn a_last_record_that_ends_in_zeros_is_not_taken_for_unwritten_space() {
+    let folder = TemporaryFolder::new("wal-zeros");
+    // It fills its last sector, so no filler follows it. Without a `Wal`, no mark does either.
+    let payload = Bytes::from(vec![0; (192 << 10) - BATCH_HEAD_BYTES - RECORD_HEAD_BYTES]);
+    let opened = Log::open(Arc::new(disk(&folder)), &identity("test", 1), Options::default(), |_, _| {});
+    let (mut log, _) = opened.expect("the log opens");
+    let mut buffer = WriteBuffer::default();
+    buffer.put(1, |out| out.extend_from_slice(&payload));
+    log.write(&mut buffer).expect("the log works");
+    drop(log);
+    let (_, recovered, records) = open(&folder);
+    assert_eq!(recovered.torn, None);
+    assert!(records == [(1, payload)]);
 }
 
 #[test]

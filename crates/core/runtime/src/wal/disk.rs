@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
+use super::format::is_zero;
+
 /// A folder that holds one log. All errors are those of the operating system.
 pub trait Disk: Send + Sync {
     /// The names of all files, in any order.
@@ -76,6 +78,22 @@ pub trait File: Send {
         Ok(bytes)
     }
 
+    /// Its length without the zeros at its end, rounded up to whole blocks of 64 KiB or to the end of the file.
+    fn bytes_before_zeros(&self) -> io::Result<u64> {
+        let mut end = self.bytes()?;
+        let mut block = vec![0; end.min(ZEROS_BYTES) as usize];
+        while end > 0 {
+            let from = (end - 1) / ZEROS_BYTES * ZEROS_BYTES;
+            let block = &mut block[..(end - from) as usize];
+            self.read_at(from, block)?;
+            if !is_zero(block) {
+                break;
+            }
+            end = from;
+        }
+        Ok(end)
+    }
+
     /// Writes all of `bytes` at `offset`. Until [`File::sync`], a crash may lose any part of them.
     ///
     /// # Errors
@@ -133,16 +151,7 @@ impl Folder {
         for entry in fs::read_dir(&self.path)? {
             let file = fs::File::options().read(true).write(true).open(entry?.path())?;
             let bytes = file.metadata()?.len();
-            let (mut end, mut block) = (bytes, vec![0; ZEROS_BYTES as usize]);
-            while end > 0 {
-                let from = (end - 1) / ZEROS_BYTES * ZEROS_BYTES;
-                let block = &mut block[..(end - from) as usize];
-                file.read_exact_at(block, from)?;
-                if block.iter().any(|byte| *byte != 0) {
-                    break;
-                }
-                end = from;
-            }
+            let end = file.bytes_before_zeros()?;
             if end < bytes {
                 rustix::fs::fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, end, bytes - end)?;
             }

@@ -132,7 +132,7 @@ impl<'d> Segments<'d> {
     /// Visits all items from segment `from`, which must begin a generation, up to the end of the log.
     pub fn walk(&self, from: u64, visit: &mut dyn FnMut(Item<'_>) -> ControlFlow<()>) -> Result<WalkEnd, WalkError> {
         let mut number = from;
-        let mut bytes = self.read(number)?;
+        let (mut bytes, mut file_bytes) = self.read(number)?;
         let Some(mut head) = SegmentHead::decode(&bytes) else {
             return Err(Damage::at(Place { segment: number, offset: 0 }, "the segment's head").into());
         };
@@ -145,9 +145,9 @@ impl<'d> Segments<'d> {
         };
         let mut base_index = Some(0);
         loop {
-            self.check_head(&head, number, number == from, &bytes, &walked)?;
+            self.check_head(&head, number, number == from, file_bytes, &walked)?;
             visit_or_stop(visit(Item::Segment(&head)))?;
-            walked.segments.push((number, bytes.len() as u64));
+            walked.segments.push((number, file_bytes));
             walked.end = Place { segment: number, offset: SECTOR_BYTES as u64 };
             let bad = loop {
                 match self.batch_at(&bytes, &walked, base_index) {
@@ -169,6 +169,8 @@ impl<'d> Segments<'d> {
                         }
                     }
                     BatchAt::End => break None,
+                    // The batch may end in zeros that were left out.
+                    BatchAt::Bad { .. } if (bytes.len() as u64) < file_bytes => bytes.resize(file_bytes as usize, 0),
                     BatchAt::Bad { damage, looks_torn } => break Some((damage, looks_torn)),
                 }
             };
@@ -180,7 +182,7 @@ impl<'d> Segments<'d> {
                 Some(next) if next.is_base && base_index.is_none() => return Ok(walked), // the start of an interrupted compaction
                 Some(next) => {
                     number += 1;
-                    bytes = self.read(number)?;
+                    (bytes, file_bytes) = self.read(number)?;
                     head = next;
                 }
                 None if base_index.is_some() => {
@@ -200,12 +202,12 @@ impl<'d> Segments<'d> {
         head: &SegmentHead,
         number: u64,
         is_first: bool,
-        bytes: &[u8],
+        file_bytes: u64,
         walked: &WalkEnd,
     ) -> Result<(), WalkError> {
         let what = if head.folder != self.folder || head.segment != number {
             "the segment belongs to another place or folder"
-        } else if (bytes.len() as u64) < head.bytes {
+        } else if file_bytes < head.bytes {
             "the file is shorter than it was made"
         } else if is_first && !head.is_base {
             "the segments before are gone"
@@ -264,7 +266,7 @@ impl<'d> Segments<'d> {
         let mut synced = self.last_synced(rest, end);
         let mut not_torn = bad.as_ref().is_some_and(|(_, looks_torn)| !looks_torn);
         for &number in self.numbers.iter().filter(|&&number| number > end.segment) {
-            let later = self.read(number)?;
+            let (later, _) = self.read(number)?;
             let start = Place { segment: number, offset: 0 };
             synced = synced.max(self.last_synced(&later, start));
             torn_bytes += written_bytes(&later);
@@ -309,11 +311,14 @@ impl<'d> Segments<'d> {
         }
     }
 
-    fn read(&self, number: u64) -> Result<Vec<u8>, OpenError> {
+    /// The content of a segment without most zeros at its end, and the length of its file. The last segment and the prepared one are mostly
+    /// zeros, and many logs may open at once.
+    fn read(&self, number: u64) -> Result<(Vec<u8>, u64), OpenError> {
         let read = || {
             let file = self.disk.open(&segment_name(number))?;
             file.forget_cache()?;
-            file.read_start(u64::MAX)
+            let content = file.read_start(file.bytes_before_zeros()?)?;
+            Ok((content, file.bytes()?))
         };
         read().map_err(|source| self.read_error(number, source))
     }
