@@ -16,7 +16,7 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests"))
 from proxy.harness import Nginx, Proxy, program, service
-from rig import HOST, ROOT, TARGET, Authority, Cluster, free_port, run, workspace
+from rig import HOST, ROOT, TARGET, Authority, Cluster, Process, free_port, run, workspace
 from workflows.states import StepFunctions, sequence
 
 FOLDER = TARGET / "optimized"
@@ -35,6 +35,12 @@ def build(name: str, flag: str) -> str:
     return str(FOLDER / name / host / "dist/quorate")
 
 
+def collect_counts(process: Process) -> None:
+    """A process writes its counts as it ends."""
+    if process.stop() != 0:
+        sys.exit(f"the training did not end cleanly:\n{process.said()}")
+
+
 def train_nodes(binary: str, home: pathlib.Path) -> None:
     cluster = Cluster(binary, home, settings="bounds.failover_min_ms = 2000").up()
     for load in STORE_LOADS:
@@ -45,7 +51,7 @@ def train_nodes(binary: str, home: pathlib.Path) -> None:
     for execution in [api.begin(machine, f"e{number}") for number in range(1000)]:
         api.ended(execution)
     for node in cluster:
-        assert node.stop() == 0, node.said()  # a process writes its counts as it ends
+        collect_counts(node)
 
 
 def train_proxy(binary: str, home: pathlib.Path) -> None:
@@ -61,7 +67,7 @@ def train_proxy(binary: str, home: pathlib.Path) -> None:
                 for version in ("--h1", "-m2"):
                     report = run(program("h2load"), version, "-c50", f"-n{count}", url)
                     assert f"{count} 2xx" in report, report
-        assert proxy.stop() == 0, proxy.said()
+        collect_counts(proxy)
 
 
 def main() -> None:
