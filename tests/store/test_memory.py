@@ -1,5 +1,7 @@
 """All keyspaces of a node share one budget of memory."""
 
+import time
+
 from rig import Cluster, b64, until
 
 BUDGET = 16 << 20
@@ -38,6 +40,7 @@ def test_a_keyspace_cuts_its_log_before_it_sleeps(binary, folder):
     keys = [b64(f"/{kind}/{number}") for kind in kinds for number in range(150)]
     for key in keys:
         cluster[0].call("kv/put", key=key, value=VALUE)
+    time.sleep(2)  # the metric lags by a second, and would still show the logs from before the puts
     for node in cluster:
         until("the logs are short", lambda node=node: all(node.metric(f'quorate_keyspace_wal_bytes{{keyspace="{kind}"}}') < 1 << 20 for kind in kinds))
     cluster.kill()
