@@ -44,8 +44,8 @@ from collections.abc import Awaitable, Callable
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path[1:1] = [str(HERE.parent), str(HERE.parent / "pause")]
 from common import create_keyspace, etcd_leader, get, is_whole, new_cluster, percentile, say, settle, short, table
-from links import delayed
 from rig import Network, RefusedError, workspace
+from rig.links import delayed
 import probe
 
 CLONE_NEWNET = 0x40000000

@@ -6,6 +6,7 @@
 | `client`     | requests and commands to a node                             |
 | `process`    | any other program, and the promise that none is left behind |
 | `network`    | a network namespace for each node, with links to cut        |
+| `links`      | delay on those links                                        |
 | `namespaces` | a network and mounts for the test itself                    |
 | `ports`      | free ports                                                  |
 | `pki`        | certificates                                                |

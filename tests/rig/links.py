@@ -18,7 +18,7 @@ import struct
 import time
 from collections.abc import Iterable, Iterator
 
-from rig.network import Network, ip
+from .network import Network, ip
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 PACKET_BYTES_MAX = 2048
