@@ -156,6 +156,7 @@ OTHER_ROUTES: list[Row] = [
     ("GET /v1/figures/own", None, USER),
     ("GET /v1/alarms", None, USER), ("DELETE /v1/alarms", None, ROOT), ("GET /v1/stream?topics=locks&locks.prefix=q/", None, OWNER),
     *((f"GET /v1/stream?topics={topic}", None, ROOT) for topic in ("events", "figures", "nodes", "chains", "keyspaces", "status", "locks")),
+    ("GET /v1/rebalance", None, ROOT), ("POST /v1/rebalance", {}, ROOT, "400"), ("POST /v1/keyspaces/absent/release", None, ROOT, "404"),
     ("GET /v1/chains", None, ROOT), ("POST /v1/chains/0/length", {}, ROOT, "400"), ("POST /v1/chains/0/head", {}, ROOT, "400"),
     ("POST /v1/chains/0/copies", {}, ROOT, "400"),
     ("GET /v1/settings", None, ROOT), ("PUT /v1/settings/quota_bytes", {}, ROOT, "400"), ("DELETE /v1/settings/quota_bytes", None, ROOT),

@@ -179,11 +179,16 @@ def test_the_cluster_shows_zones_round_trips_leases_and_sizes(binary, folder, vi
     tab = visit(f"{cluster[0].url}/console/#/cluster")
     tab.excuse(UNAVAILABLE)
     expect(tab.card("Zones")).to_contain_text("All copies of orders are in one zone")
+    tab.shows("The cluster can lose any one node. The loss of zone east would stop default.")
+    expect(tab.card("Rebalancing")).to_contain_text("Pinned: orders")
+    tab.do("Switch off")
+    assert not cluster[0].do("GET /v1/rebalance").json()["on"]
     expect(tab.row("from 1").get_by_role("cell")).to_have_text(["–", re.compile(r"\d"), re.compile(r"\d")])
     expect(tab.page.get_by_role("list", name="Chain of default").get_by_role("listitem")).to_have_text([re.compile(r"lag 0 · lease \d")] * 3)
     expect(tab.row("orders").get_by_role("cell").nth(3)).to_have_text("1")
     cluster[2].kill()
     expect(tab.row("from 1")).to_contain_text("no answer")
+    tab.shows("The cluster can lose nothing: default has no copy to spare.")
     tab.audit()
 
 

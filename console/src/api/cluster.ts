@@ -83,7 +83,21 @@ interface Status {
   system: number[];
   system_answered: number[];
   has_majority: boolean;
+  /** A keyspace of `null` is the `_system` log. */
+  can_lose?: {
+    nodes: number;
+    keyspace: number | null;
+    zones: { zone: string; can_lose: boolean; keyspace: number | null }[];
+  } | null;
   chains: Chain[];
+}
+
+/** How the cluster would place its chains better. */
+export interface Plan {
+  on: boolean;
+  moving: string[];
+  shifts: { name: string; before: number[]; after: number[]; why: string }[];
+  pinned: string[];
 }
 
 export interface Cluster extends Status {
@@ -164,6 +178,8 @@ export function chainName(cluster: Cluster, chain: { keyspace: number }): string
   return keyspaceOf(cluster, chain)?.name ?? (chain.keyspace === 0 ? "default" : `keyspace ${chain.keyspace}`);
 }
 
+export const loadPlan = (signal: AbortSignal) => get<Plan>("v1/rebalance", signal);
+export const switchRebalancing = (on: boolean) => request("POST", "v1/rebalance", { json: { on } });
 export const disarm = ({ node, alarm }: Alarm) => request("DELETE", `v1/alarms?node=${node}&alarm=${alarm}`);
 export const drain = (node: number) => request("POST", `v1/nodes/${node}/drain`);
 export const restore = (node: number) => request("POST", `v1/nodes/${node}/restore`);

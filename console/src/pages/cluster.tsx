@@ -25,6 +25,7 @@ import { Badge, Card, Denied, Loaded, Notice, Page, Table, type Tone } from "../
 import { ChainDiagram, troubledFirst } from "../parts/chain";
 import { FaultCard } from "../parts/faults";
 import { RoundTrips, Zones } from "./network";
+import { CanLose, Rebalancing } from "./placement";
 
 const ROWS_AT_FIRST = 25;
 const NODE_COLUMNS = [
@@ -83,6 +84,7 @@ export function ClusterPage({ user }: { user: User }) {
           <>
             {cluster.undecided && <Notice tone="error">Chains and keyspaces are not known: {cluster.undecided}</Notice>}
             <Card title="Nodes">
+              <CanLose cluster={cluster} />
               <Table label="nodes" columns={NODE_COLUMNS}>
                 {cluster.nodes.map((node) => (
                   <NodeRow key={node.node} {...{ cluster, user, node }} />
@@ -104,6 +106,7 @@ export function ClusterPage({ user }: { user: User }) {
                 )}
               </FirstRows>
             </Card>
+            <Rebalancing cluster={cluster} user={user} />
             <Card title="Keyspaces">
               {cluster.keyspacesFailure && !polled.failure && (
                 <Notice tone="error">Keyspaces may be missing or outdated: {cluster.keyspacesFailure}</Notice>

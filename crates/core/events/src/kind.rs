@@ -86,6 +86,7 @@ kinds! {
     KeyspaceDeleted "keyspace.deleted" Info;
     KeyspaceMoving "keyspace.moving" Info;
     KeyspaceMoved "keyspace.moved" Info;
+    KeyspaceShifted "keyspace.shifted" Info;
     KeyspaceStalled "keyspace.stalled" Error;
     KeyspaceFailed "keyspace.failed" Error;
     KeyspaceDamaged "keyspace.damaged" Warning;
@@ -102,6 +103,8 @@ kinds! {
     CertificateChanged "certificate.changed" Info;
     CertificateRefused "certificate.refused" Error;
     ClusterUpgraded "cluster.upgraded" Info;
+    ClusterRebalancing "cluster.rebalancing" Info;
+    ClusterVoters "cluster.voters" Info;
     CompensationParked "compensation.parked" Error;
     CommitReported "commit.reported" Error;
     CommitResolved "commit.resolved" Info;

@@ -22,6 +22,7 @@
 //! | 9     | nodes ask each other about themselves; all that `/v1` and live traces need from other nodes |
 //! | 10    | the third version of executions, which have mocked responses |
 //! | 11    | tasks of workflows that change services and read verdicts |
+//! | 12    | zones of nodes in the `_system` log, weights and pins of keyspaces, and shifts |
 
 /// The highest level that this build supports. It supports all below, too.
-pub const LEVEL_MAX: u32 = 11;
+pub const LEVEL_MAX: u32 = 12;

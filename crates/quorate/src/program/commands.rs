@@ -10,7 +10,7 @@ use crate::bench;
 use crate::cli::jlb;
 use crate::cli::jlb::machine::{MachineArgs, Role, machine};
 use crate::cli::operate::{
-    alarm, chain, debug, events, import, log_level, node, recover, settings, snapshot, status, time, wal,
+    alarm, chain, debug, events, import, log_level, node, rebalance, recover, settings, snapshot, status, time, wal,
 };
 use crate::cli::prove::{self, latency};
 use crate::cli::proxy::{self, proxies, rollout, service, targets};
@@ -110,6 +110,8 @@ pub enum Command {
     Keyspace(WithVerb<keyspace::KeyspaceCommand>),
     /// Show the members of chains, and change how many there are.
     Chain(WithVerb<chain::ChainCommand>),
+    /// Let the cluster spread its chains over zones and nodes, or show the plan.
+    Rebalance(WithArgs<rebalance::RebalanceArgs>),
     /// Show which nodes there are; add, drain and remove nodes.
     Node(WithVerb<node::NodeCommand>),
     /// Show and change the quota, automatic compaction, and other settings of the whole cluster.
@@ -262,6 +264,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Rollout(WithVerb { remote, verb }) => block_on(rollout::rollout(&remote, verb)),
         Command::Jlb(WithVerb { remote, verb }) => block_on(jlb::jlb(&remote, verb)),
         Command::Chain(WithVerb { remote, verb }) => block_on(chain::chain(&remote, verb)),
+        Command::Rebalance(WithArgs { remote, args }) => block_on(rebalance::rebalance(&remote, args)),
         Command::Node(WithVerb { remote, verb }) => block_on(node::node(&remote, verb)),
         Command::Settings(WithVerb { remote, verb }) => block_on(settings::settings(&remote, verb)),
         Command::Alarm(WithVerb { remote, verb }) => block_on(alarm::alarm(&remote, verb)),

@@ -24,6 +24,7 @@ pub const GROUPS: [(&str, &[&str]); 9] = [
             "events",
             "node",
             "chain",
+            "rebalance",
             "settings",
             "alarm",
             "log-level",

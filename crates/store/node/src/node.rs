@@ -139,7 +139,7 @@ impl Node {
         let kv = Kv::new(store.table("kv")?, config.bounds.quota_bytes);
         let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, config.bounds.request_timeout());
 
-        let founding = founding(&config, &agreement);
+        let founding = founding(&config, bootstrap, &agreement);
         let options = AdapterOptions {
             me,
             keyspace: 0,
@@ -245,9 +245,15 @@ fn metrics(of_loop: LoopMetrics, store: Store, memory: Arc<MemoryBudget>, net: A
 }
 
 /// The nodes and the chain with which the cluster is founded, from the configuration.
-fn founding(config: &Config, agreement: &Agreement) -> Founding {
+fn founding(config: &Config, bootstrap: Bootstrap, agreement: &Agreement) -> Founding {
     let nodes = config.members.iter().map(|member| (NodeId(member.id), member.addresses())).collect();
-    Founding { nodes, chain: config.chain(), is_awaited: Arc::clone(&agreement.is_awaited) }
+    Founding {
+        nodes,
+        chain: config.chain(),
+        is_awaited: Arc::clone(&agreement.is_awaited),
+        is_new: bootstrap == Bootstrap::Founds,
+        zone: config.zone.clone(),
+    }
 }
 
 /// The members of the chain as the node sees them before it receives a configuration. A node whose folder was lost does not count itself,

@@ -31,7 +31,7 @@ pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), HerdErr
     let chains: Vec<_> = chains(&state).map(|(_, _, members)| members).collect();
     let roster = frontend.membership.as_ref().map(Membership::roster).unwrap_or_default();
     let down: Vec<_> = roster.iter().filter(|(_, entry)| is_down(entry)).map(|(node, _)| node).collect();
-    let mut nodes = choose(nodes, &chains, &down);
+    let mut nodes = choose(nodes, &chains, &down, &state);
     // The swami turns the nodes of an internal keyspace to the left, once for each keyspace that there has been.
     let earlier = (1..).take_while(|number| state.keyspaces.contains_key(number) || state.was_deleted(*number));
     let turn = earlier.count() % nodes.len();
@@ -45,15 +45,19 @@ pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), HerdErr
     }
 }
 
-/// The members of a new shard, out of at least one node. Its head is a node that heads the fewest shards, and its other members are in
-/// the fewest. A node that is down has lost its places in the chains, which would make it the first choice. It is the last.
-fn choose(mut nodes: Vec<NodeId>, chains: &[&[NodeId]], down: &[NodeId]) -> Vec<NodeId> {
+/// The members of a new shard, out of at least one node. Its head is a node that heads the fewest shards, and its other members are from
+/// other zones, and in the fewest. A node that is down has lost its places in the chains, which would make it the first choice.
+/// It is the last.
+fn choose(mut nodes: Vec<NodeId>, chains: &[&[NodeId]], down: &[NodeId], state: &State) -> Vec<NodeId> {
     let headed = |node: &NodeId| chains.iter().filter(|members| members.first() == Some(node)).count();
     let held = |node: &NodeId| chains.iter().filter(|members| members.contains(node)).count();
     nodes.sort_by_key(|node| (down.contains(node), headed(node), held(node)));
-    nodes[1..].sort_by_key(|node| (down.contains(node), held(node)));
-    nodes.truncate(NODE_COUNT);
-    nodes
+    let mut chosen = vec![nodes.remove(0)];
+    nodes.sort_by_key(held);
+    let (down, up) = nodes.into_iter().partition(|node| down.contains(node));
+    state.spread(&mut chosen, up, NODE_COUNT);
+    state.spread(&mut chosen, down, NODE_COUNT);
+    chosen
 }
 
 fn is_down(entry: &RosterEntry) -> bool {
@@ -85,7 +89,8 @@ mod tests {
     fn a_node_that_is_down_is_chosen_only_for_want_of_others() {
         let nodes = |numbers: &[u32]| Vec::from_iter(numbers.iter().copied().map(NodeId));
         let (first, second) = (nodes(&[1, 2, 3]), nodes(&[2, 3]));
-        let chosen = |down: &[u32]| choose(nodes(&[1, 2, 3, 4, 5]), &[&first, &second], &nodes(down));
+        let chosen =
+            |down: &[u32]| choose(nodes(&[1, 2, 3, 4, 5]), &[&first, &second], &nodes(down), &State::default());
         assert_eq!(chosen(&[]), nodes(&[4, 5, 1]));
         assert_eq!(chosen(&[4, 5]), nodes(&[3, 1, 2]));
         assert_eq!(chosen(&[3, 4, 5]), nodes(&[1, 2, 4]));

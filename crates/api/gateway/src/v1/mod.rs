@@ -17,7 +17,7 @@
 //! | several of these lists, as one stream | `stream` |
 //! | live traces: which step happened before which | `traces` |
 //! | tickets, and the CA of the nodes | `trust` |
-//! | keyspaces | `keyspaces` |
+//! | keyspaces | `keyspaces`, and `rebalance` for where the cluster puts them |
 //! | services and their targets, for proxies | `services` |
 //! | the machines and flows of JLB | `jlb` |
 //! | proxies, and live figures of services | `proxies` |
@@ -59,6 +59,7 @@ mod page;
 mod permission;
 mod proxies;
 mod questions;
+mod rebalance;
 mod request;
 mod roles;
 mod routes;
@@ -79,6 +80,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use quorate_control::swami::Command;
+use quorate_control::swami::placement::PlacementCommand;
 use quorate_fleet_catalog::change::Change;
 use quorate_frontend::auth::Action;
 use quorate_model::NodeId;
@@ -109,11 +111,12 @@ pub use log_level::{LogLevel, NewLogLevel, PATH as LOG_LEVEL_PATH};
 pub use nodes::{NodeList, NodeRow, PATH as NODES_PATH, ProfileRow};
 pub use questions::respondent;
 pub use quorate_node::registration::{Newcomer, NodeAddress, Welcome};
+pub use rebalance::{PATH as REBALANCE_PATH, RebalancePlan, ShiftRow, Switch};
 pub(super) use request::read_body;
 use request::{IDEMPOTENCY_KEY, decoded};
 use routes::{DESCRIPTION, ROUTES, Route, parameter};
 pub use settings::{NewValue, PATH as SETTINGS_PATH};
-pub use status::{ChainReport, Chains, Condition, MemberReport, OwnRows, PATH as STATUS_PATH};
+pub use status::{CanLose, ChainReport, Chains, Condition, MemberReport, OwnRows, PATH as STATUS_PATH, ZoneLoss};
 pub use time::{PATH as TIME_PATH, TimeRow};
 pub use traces::{Awaited, PATH as TRACES_PATH, RequestList, TraceList, TraceRow, TraceState, TraceWish};
 pub use trust::{AcceptedTicket, CaStatus, NewTicket};
@@ -256,6 +259,12 @@ async fn answer(
             let Head { node } = admin::read(body).await?;
             admin::execute(frontend, Command::Lead { chain: number()?, node: NodeId(node) }).await?
         }
+        Route::ShowRebalance => rebalance::show(frontend).await?,
+        Route::SwitchRebalance => {
+            let Switch { on } = admin::read(body).await?;
+            rebalance::execute(frontend, PlacementCommand::Switch(on)).await?
+        }
+        Route::Release => rebalance::execute(frontend, PlacementCommand::Release(parameter.to_owned())).await?,
         Route::ListKeyspaces => keyspaces::list(frontend).await?,
         Route::ShowKeyspace => keyspaces::show(frontend, parameter).await?,
         Route::Create => {

@@ -99,9 +99,10 @@ pub(super) async fn check(
         Route::Drain | Route::Restore | Route::Remove => Action::On(Verb::Change, Resource::Node, &node),
         Route::Lengthen | Route::SetCopies | Route::Lead => Action::On(Verb::Change, Resource::Keyspace, &keyspace),
         Route::SetSetting | Route::UnsetSetting => Action::Administer("change settings"), // nobody lifts their own quota
-        Route::ListKeyspaces | Route::ShowSettings => Action::List(Resource::Keyspace),
+        Route::SwitchRebalance => Action::Administer("switch rebalancing"),
+        Route::ListKeyspaces | Route::ShowSettings | Route::ShowRebalance => Action::List(Resource::Keyspace),
         Route::ShowKeyspace => Action::On(Verb::See, Resource::Keyspace, called(parameter)),
-        Route::Move | Route::Compact | Route::Reshard | Route::Delete => {
+        Route::Move | Route::Release | Route::Compact | Route::Reshard | Route::Delete => {
             Action::On(Verb::Change, Resource::Keyspace, called(parameter))
         }
         Route::ShowLogLevel => Action::List(Resource::Node),

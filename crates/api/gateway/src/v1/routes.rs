@@ -80,10 +80,13 @@ routes! {
     Lengthen: POST "/v1/chains/{keyspace}/length";
     SetCopies: POST "/v1/chains/{keyspace}/copies";
     Lead: POST "/v1/chains/{keyspace}/head";
+    ShowRebalance: GET "/v1/rebalance";
+    SwitchRebalance: POST "/v1/rebalance";
     ListKeyspaces: GET "/v1/keyspaces";
     Create: POST "/v1/keyspaces";
     ShowKeyspace: GET "/v1/keyspaces/{name}";
     Move: POST "/v1/keyspaces/{name}/move";
+    Release: POST "/v1/keyspaces/{name}/release";
     Compact: POST "/v1/keyspaces/{name}/compact";
     Reshard: POST "/v1/keyspaces/{name}/shards";
     Delete: DELETE "/v1/keyspaces/{name}";

@@ -8,12 +8,13 @@ use anyhow::Context;
 use http::Method;
 use quorate_cluster_client::{Cluster, Credentials};
 use quorate_gateway::v1::{
-    CHAINS_PATH, ChainList, ChainReport, Chains, Condition, Copies, Head, KEYSPACES_PATH, KeyspaceList, Length,
-    MemberReport, OwnRows, STATUS_PATH,
+    CHAINS_PATH, CanLose, ChainList, ChainReport, Chains, Condition, Copies, Head, KEYSPACES_PATH, KeyspaceList,
+    Length, MemberReport, OwnRows, STATUS_PATH,
 };
 use quorate_protocols::chain::membership::Pace;
 use serde::Serialize;
 
+use super::status::can_lose;
 use crate::cli::shared::{Line, Output, Remote, Table, left, right, say};
 
 /// The keyspace with the number 0, which every cluster has.
@@ -227,9 +228,16 @@ async fn completed(remote: &Remote, list: &ChainList, status: Option<Chains>, an
     chains
 }
 
-/// What `quorate status` says about the chains of one cluster: where writes wait. `lists` are its endpoints, each with its answer.
-pub(super) async fn warnings(remote: &Remote, lists: &[(&String, &ChainList)]) -> Vec<String> {
-    let Some(&(endpoint, list)) = lists.iter().max_by_key(|(_, list)| list.revision) else { return Vec::new() };
+/// What `quorate status` says about one cluster.
+#[derive(Default)]
+pub(super) struct Verdict {
+    pub warnings: Vec<String>,
+    pub can_lose: Option<CanLose>,
+}
+
+/// Finds where writes wait, and what the cluster can lose. `lists` are its endpoints, each with its answer.
+pub(super) async fn verdict(remote: &Remote, lists: &[(&String, &ChainList)]) -> Verdict {
+    let Some(&(endpoint, list)) = lists.iter().max_by_key(|(_, list)| list.revision) else { return Verdict::default() };
     let status = remote.http_each(slice::from_ref(endpoint), &fresh_status_path()).await.pop().flatten();
     // An endpoint may be another address of a node than the registered one.
     let answered: Vec<_> = lists.iter().map(|(_, list)| *list).collect();
@@ -238,7 +246,8 @@ pub(super) async fn warnings(remote: &Remote, lists: &[(&String, &ChainList)]) -
         // A lease proves that there is a majority, which only this machine does not reach.
         let members = chains.chains.iter().flat_map(|chain| &chain.members);
         let has_lease = members.filter_map(|member| member.own.as_ref()).any(|own| own.lease_ms > 0);
-        return if has_lease { Vec::new() } else { vec![warning] };
+        let warnings = if has_lease { Vec::new() } else { vec![warning] };
+        return Verdict { warnings, can_lose: chains.can_lose };
     }
     let mut waiting = BTreeMap::<_, Vec<_>>::new();
     for chain in &chains.chains {
@@ -249,11 +258,13 @@ pub(super) async fn warnings(remote: &Remote, lists: &[(&String, &ChainList)]) -
     let warning = |(why, keyspaces): (&str, Vec<String>)| {
         format!("keyspace {}: {why}. `quorate chain show` has the members", keyspaces.join(", "))
     };
-    waiting.into_iter().map(warning).collect()
+    let mut warnings: Vec<_> = waiting.into_iter().map(warning).collect();
+    warnings.extend(chains.can_lose.as_ref().and_then(|it| can_lose::warning(it, |number| names.of(number))));
+    Verdict { warnings, can_lose: chains.can_lose }
 }
 
 /// A warning, if the cluster has chains and too few members of the `_system` log answer to decide on them.
-fn no_majority(Chains { system, system_answered, has_majority, chains }: &Chains) -> Option<String> {
+fn no_majority(Chains { system, system_answered, has_majority, chains, .. }: &Chains) -> Option<String> {
     (!chains.is_empty() && !has_majority).then(|| {
         format!(
             "Only {} of the {} nodes that decide on members answer with their data, and nothing is decided without a majority. \

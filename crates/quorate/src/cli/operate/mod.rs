@@ -8,6 +8,7 @@ pub mod events;
 pub mod import;
 pub mod log_level;
 pub mod node;
+pub mod rebalance;
 pub mod recover;
 pub mod settings;
 pub mod snapshot;

@@ -9,6 +9,7 @@ use quorate_model::NodeId;
 
 use super::keyspaces::NewKeyspace;
 use super::moves::Step;
+use super::placement::PlacementCommand;
 use super::refusal::Refusal;
 use super::shard::ReshardStep;
 use super::system::{Addresses, Chain, Founded, State};
@@ -87,6 +88,8 @@ pub enum Command {
     Trust(TrustCommand),
     /// Change the settings. From feature level 5 on.
     Settings(crate::settings::Change),
+    /// Record a zone, or rebalance. From feature level 12 on.
+    Placement(PlacementCommand),
     /// Create a keyspace.
     Create(NewKeyspace),
     /// Delete the keyspace with this name, and all its keys.

@@ -12,7 +12,7 @@
 //! | 8 | has a joiner | it is quick, or the chain cannot do without it | invite it: the tail lets commits wait for it |
 //! | 9 | is too short, or full with a member to replace | no joiner, and a wanted spare answered recently and is not suspected | the spare joins |
 //! | 10 | is too long, or has a removed or slow member, and more than its least copies | that member has retired | it leaves |
-//! | 11 | as in 10 | it has not retired | ask it to retire; the surplus member is an unwanted one, a slow one, or else the tail |
+//! | 11 | as in 10 | it has not retired | ask it to retire; the surplus member is an unwanted one, a slow one, or else the last of the zone with the most members |
 //! | 12 | anything else, or no other member is responsive in 10 and 11 | | none |
 //!
 //! A node is *wanted* if it is in service and, during a move, is one of the move's targets. So a member is replaced before it leaves, and
@@ -38,13 +38,15 @@
 //! A joiner serves no requests, so it can leave at once, even with a lease (6). Its lease only shows that it is alive.
 //!
 //! A healthy member that has to leave (10, 11) gives up its lease first, so the chain does not wait for the lease to expire. Among several
-//! spares, the swami prefers a quick one, then the one that never left this chain or left it longest ago, then the one in the fewest chains.
+//! spares, the swami prefers a quick one, then one from the zone with the fewest members, then the one that never left this chain or left
+//! it longest ago, then the one in the fewest chains.
 //!
 //! Rejected: removing the head of a chain that is too long. Removing the tail keeps the members ordered by age, and the oldest in its
 //! place. Also rejected: removing a dead member and holding the chain, as in 3. A removed node forgets the entries that it does not know to
 //! be committed, and they may have been acknowledged.
 
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 
 use quorate_model::NodeId;
 
@@ -171,7 +173,8 @@ impl Case<'_> {
         let is_removed = |node| self.state.nodes.get(&node).is_none_or(|node| node.wanted == Wanted::Leaving);
         let unwanted = self.members().find(|node| !self.is_wanted(*node)).filter(|node| is_long || is_removed(*node));
         let slow = self.members().find(|node| self.is_slow(*node));
-        let surplus = unwanted.or(slow).or(is_long.then(|| self.chain.configuration.tail()))?;
+        let crowded = || self.state.most_crowded(self.chain.configuration.members()).filter(|_| is_long);
+        let surplus = unwanted.or(slow).or_else(crowded)?;
         if !self.members().any(|node| node != surplus && self.observed.there.contains(&node)) {
             return None;
         }
@@ -227,7 +230,11 @@ impl Case<'_> {
         let spares = self.observed.heard.iter().copied().filter(|node| {
             self.may_join(*node) && !self.observed.suspected.contains(node) && !is_in(self.chain, *node)
         });
-        spares.min_by_key(|node| (!self.is_wanted(*node), self.is_slow(*node), left(*node), chains(*node), *node))
+        let staying: Vec<_> = self.members().filter(|node| self.is_wanted(*node) && !self.is_dead(*node)).collect();
+        let mates = |node| self.state.zone_mates(node, &staying);
+        spares.min_by_key(|node| {
+            (!self.is_wanted(*node), self.is_slow(*node), mates(*node), left(*node), chains(*node), *node)
+        })
     }
 }
 

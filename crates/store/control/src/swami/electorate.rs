@@ -4,9 +4,13 @@
 //! |-------------|-----|----------|
 //! | a member that is not in service | another node is in service and reachable | that node replaces the member |
 //! | a member that is not in service | no node can replace it, and other members stay | drop the member if it is being removed |
-//! | fewer than three, or than five members | enough nodes are in service, and the new ones are reachable | grow to three, or five |
+//! | fewer than three, or than five members | enough nodes are in service, and the new ones are reachable | grow to three, or five; but not to five if only three survive the loss of any zone |
+//! | two members more in one zone than in another one with a free node | all are reachable, and the cluster rebalances | that node replaces one of them |
+//! | half of its members in one zone, and no such node | as above, and they are in three zones | shrink to three |
 //! | any members | no majority of the next members is reachable | none: the log could not decide any more |
 //! | anything else | | none |
+//!
+//! Newcomers are from the zones with the fewest members.
 //!
 //! A member that is down but in service stays: it has promised and voted, and may come back. If one of five members is removed, four
 //! remain, which tolerate as many failures as three.
@@ -30,16 +34,43 @@ impl State {
         let others =
             self.nodes.keys().copied().filter(|node| !members.contains(node) && serves(node) && reached(*node));
         let others: Vec<_> = others.collect();
-        let safe_len = SAFE_LENS.into_iter().find(|len| next.len() + others.len() >= *len);
-        let len = members.len().max(safe_len.unwrap_or(0));
-        let lacking = len.saturating_sub(next.len());
-        next.extend(others.into_iter().take(lacking));
+        let len = members.len().max(self.safe_len(&next, &others).unwrap_or(0));
+        self.spread(&mut next, others.clone(), len);
+        if next == members && self.rebalances() && members.iter().all(|node| reached(*node)) {
+            return self.spread_better(members, &others);
+        }
         // A draining member stays until it can be replaced. A member that is being removed goes in any case.
         let drains = members.iter().copied().filter(|node| wanted(*node) == Some(Wanted::Draining));
         let lacking = len.saturating_sub(next.len());
         next.extend(drains.take(lacking));
         let there = next.iter().filter(|node| reached(**node)).count();
         (there > next.len() / 2 && next != members).then_some(next)
+    }
+
+    /// The size to which `staying` can grow with `others`: the largest that survives the loss of any zone, or else the largest.
+    fn safe_len(&self, staying: &[NodeId], others: &[NodeId]) -> Option<usize> {
+        let mut lens = SAFE_LENS.into_iter().filter(|len| staying.len() + others.len() >= *len);
+        let survives_zone = |len: &usize| {
+            let kept_len = if self.rebalances() { 0 } else { staying.len() }; // swaps reach the best spread
+            let mut voters = staying[..kept_len].to_vec();
+            self.spread(&mut voters, [&staying[kept_len..], others].concat(), *len);
+            self.survives_any_zone(&voters)
+        };
+        lens.clone().find(survives_zone).or_else(|| lens.next())
+    }
+
+    /// Members that are spread over the zones better than `members`: with one of the `others`, or fewer.
+    fn spread_better(&self, members: &[NodeId], others: &[NodeId]) -> Option<Vec<NodeId>> {
+        if let Some((leaver, newcomer)) = self.better_spread(members, others) {
+            return Some(members.iter().copied().filter(|node| *node != leaver).chain([newcomer]).collect());
+        }
+        let mut three = Vec::new();
+        self.spread(&mut three, members.to_vec(), 3);
+        (!self.survives_any_zone(members) && self.survives_any_zone(&three)).then_some(three)
+    }
+
+    fn survives_any_zone(&self, voters: &[NodeId]) -> bool {
+        voters.iter().all(|node| 2 * (self.zone_mates(*node, voters) + 1) < voters.len())
     }
 }
 

@@ -24,6 +24,7 @@ use bytes::Bytes;
 use quorate_model::hash::Shard;
 use quorate_model::{NodeId, wire_enum, wire_struct};
 
+use super::placement;
 use super::refusal::Refusal;
 use super::system::{Answer, CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, Chain, State};
 use quorate_protocols::abd;
@@ -67,7 +68,8 @@ impl Replication {
 
     /// Whether a log orders all commands. Only such a keyspace can contain another one: all its nodes must start to refuse the inner
     /// keyspace's keys at the same command.
-    pub(super) fn has_log(self) -> bool {
+    #[must_use]
+    pub fn has_log(self) -> bool {
         matches!(self, Self::Local | Self::Chain | Self::Consensus)
     }
 }
@@ -83,7 +85,7 @@ pub struct NewKeyspace {
     pub replication: Replication,
     /// How many nodes hold it.
     pub node_count: u32,
-    /// Which nodes hold it, head first. If empty, the nodes with the fewest keyspaces are chosen.
+    /// Which nodes hold it, head first. If empty, the nodes with the fewest keyspaces are chosen, in as many zones as possible.
     pub nodes: Vec<NodeId>,
     /// Over how many shards its keys are hashed, or `None` if it is not hashed.
     pub shard_count: Option<NonZeroU32>,
@@ -144,6 +146,12 @@ impl State {
         (1..=self.last_keyspace_number).contains(&number) && !self.keyspaces.contains_key(&number)
     }
 
+    /// The name of a keyspace that exists.
+    #[must_use]
+    pub fn name_of(&self, number: u32) -> &str {
+        self.keyspaces.get(&number).map_or(DEFAULT, |keyspace| &keyspace.name)
+    }
+
     pub(super) fn create(&mut self, wish: &NewKeyspace) -> Result<Answer, Refusal> {
         check(wish, self.level)?;
         for (number, keyspace) in &self.keyspaces {
@@ -188,6 +196,14 @@ impl State {
         let turn = turn as usize % founders.len();
         founders.rotate_left(turn);
         let (revision, number) = (self.revision + 1, self.last_keyspace_number + 1);
+        if wish.nodes.is_empty() || wish.is_internal() {
+            if self.level >= placement::LEVEL && wish.replication == Replication::Chain && !wish.is_internal() {
+                let turn = (0..founders.len()).min_by_key(|at| self.led_count(founders[*at]));
+                founders.rotate_left(turn.unwrap_or(0));
+            }
+            founders = self.grouped(&founders);
+            self.release(number);
+        }
         if wish.replication == Replication::Chain {
             let (configuration, changes) = (Configuration::new(1, founders.clone()), VecDeque::new());
             self.chains.insert(number, Chain { revision, wanted_len: wish.node_count, configuration, changes });
@@ -197,6 +213,11 @@ impl State {
         let keyspace = Keyspace { name, prefix, replication, founders, begun, is_open, registers, shard, quorums };
         self.keyspaces.insert(number, keyspace);
         self.last_keyspace_number = number;
+    }
+
+    /// How many chains the node leads, besides the default one.
+    fn led_count(&self, node: NodeId) -> usize {
+        self.chains.range(1..).filter(|(_, chain)| chain.configuration.head() == node).count()
     }
 
     /// Chooses the first nodes of the requested keyspace.
@@ -211,9 +232,10 @@ impl State {
             return Ok(wish.nodes.clone());
         }
         let in_service = self.nodes.iter().filter(|(_, node)| node.is_in_service());
-        let mut nodes: Vec<_> = in_service.map(|(node, _)| *node).collect();
-        nodes.sort_by_key(|node| (self.load(*node), *node));
-        nodes.truncate(wish.node_count as usize);
+        let mut candidates: Vec<_> = in_service.map(|(node, _)| *node).collect();
+        candidates.sort_by_cached_key(|node| self.load(*node));
+        let mut nodes = Vec::new();
+        self.spread(&mut nodes, candidates, wish.node_count as usize);
         let is_enough = match wish.replication {
             Replication::Chain => !nodes.is_empty(), // a chain grows when nodes are added
             _ => nodes.len() == wish.node_count as usize,
@@ -239,6 +261,7 @@ impl State {
         self.least_copies.remove(&number);
         self.moves.remove(&number);
         self.resting.remove(&number);
+        self.placement.forget_keyspace(number);
     }
 
     pub(super) fn open(&mut self, number: u32) -> Result<Answer, Refusal> {

@@ -61,6 +61,7 @@ mod mutant;
 mod nodes;
 mod paces;
 mod patience;
+pub mod placement;
 mod refusal;
 mod rest;
 mod settings;

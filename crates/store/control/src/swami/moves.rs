@@ -91,30 +91,40 @@ pub enum Step {
 impl State {
     /// Starts to move a keyspace to these nodes. `name` may be a whole hashed keyspace, or one of its shards.
     pub(super) fn move_to(&mut self, name: &str, to: &[NodeId]) -> Result<Answer, Refusal> {
-        let is_named = |keyspace: &Keyspace| keyspace.name == name || keyspace.called() == name;
-        let found = self.keyspaces.iter().filter(|(_, keyspace)| is_named(keyspace)).map(|(number, _)| *number);
-        let numbers: Vec<_> = found.chain((name == DEFAULT).then_some(0)).collect();
-        if numbers.is_empty() {
-            return Err(Refusal::UnknownKeyspace(name.into()));
-        }
-        if check_members(to).is_err() || to.len() > CHAIN_LENGTH_MAX as usize {
-            return Err(Refusal::Length);
-        }
-        for node in to {
-            if !self.node_mut(*node)?.is_in_service() {
-                return Err(Refusal::OutOfService(*node));
-            }
-        }
+        let numbers = self.numbers_of(name)?;
+        self.check_targets(to)?;
         let mut next = self.clone();
         for number in numbers {
             next.start_move(number, to.to_vec())?;
             next.finish_move_if_done(number);
+            next.pin(number);
+            next.placement.last.take_if(|(_, shift)| shift.keyspace == number);
         }
         *self = next;
         Ok(self.done())
     }
 
-    fn start_move(&mut self, number: u32, to: Vec<NodeId>) -> Result<(), Refusal> {
+    /// The number of the keyspace with this name, or those of all its shards.
+    pub(super) fn numbers_of(&self, name: &str) -> Result<Vec<u32>, Refusal> {
+        let is_named = |keyspace: &Keyspace| keyspace.name == name || keyspace.called() == name;
+        let found = self.keyspaces.iter().filter(|(_, keyspace)| is_named(keyspace)).map(|(number, _)| *number);
+        let numbers: Vec<_> = found.chain((name == DEFAULT).then_some(0)).collect();
+        if numbers.is_empty() { Err(Refusal::UnknownKeyspace(name.into())) } else { Ok(numbers) }
+    }
+
+    pub(super) fn check_targets(&self, to: &[NodeId]) -> Result<(), Refusal> {
+        if check_members(to).is_err() || to.len() > CHAIN_LENGTH_MAX as usize {
+            return Err(Refusal::Length);
+        }
+        for node in to {
+            if !self.nodes.get(node).ok_or(Refusal::UnknownNode(*node))?.is_in_service() {
+                return Err(Refusal::OutOfService(*node));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn start_move(&mut self, number: u32, to: Vec<NodeId>) -> Result<(), Refusal> {
         let (at, before) = (self.revision + 1, self.moves.get(&number).map(|ongoing| ongoing.stage.clone()));
         let stage = match (self.chains.get_mut(&number), self.keyspaces.get_mut(&number)) {
             (Some(chain), _) => {
@@ -211,7 +221,7 @@ impl State {
         for (number, keyspace) in self.keyspaces.iter().filter(|(number, _)| !self.chains.contains_key(number)) {
             let mut to = self.moves.get(number).map_or_else(|| keyspace.founders.clone(), |ongoing| ongoing.to.clone());
             let Some(place) = to.iter().position(|other| *other == node) else { continue };
-            let is_given = next.substitute(&to).is_some_and(|other| {
+            let is_given = next.substitute(&to, node).is_some_and(|other| {
                 to[place] = other;
                 next.start_move(*number, to).is_ok()
             });
@@ -257,20 +267,22 @@ impl State {
         Ok(answer)
     }
 
-    /// The node in service with the fewest keyspaces, other than `nodes`.
-    fn substitute(&self, nodes: &[NodeId]) -> Option<NodeId> {
+    /// The node in service that replaces `leaver` among `nodes`: from the zone that has the fewest of them, the one with the fewest keyspaces.
+    fn substitute(&self, nodes: &[NodeId], leaver: NodeId) -> Option<NodeId> {
+        let staying: Vec<_> = nodes.iter().copied().filter(|node| *node != leaver).collect();
         let others = self.nodes.iter().filter(|(node, it)| it.is_in_service() && !nodes.contains(node));
-        others.map(|(node, _)| *node).min_by_key(|node| (self.load(*node), *node))
+        others.map(|(node, _)| *node).min_by_key(|node| (self.zone_mates(*node, &staying), self.load(*node), *node))
     }
 
-    /// How many keyspaces the node holds, or will hold after the current moves.
-    pub(super) fn load(&self, node: NodeId) -> usize {
-        let chains = self.chains.values().filter(|chain| chain.configuration.replicas().any(|other| other == node));
+    /// The weights of the keyspaces that the node holds, or will hold after the current moves.
+    pub(super) fn load(&self, node: NodeId) -> u32 {
+        let chains = self.chains.iter().filter(|(_, chain)| chain.configuration.replicas().any(|other| other == node));
         let fixed = self.keyspaces.iter().filter(|(number, keyspace)| {
             let nodes = self.moves.get(number).map_or(&keyspace.founders, |ongoing| &ongoing.to);
             !self.chains.contains_key(number) && nodes.contains(&node)
         });
-        chains.count() + fixed.count()
+        let numbers = chains.map(|(number, _)| number).chain(fixed.map(|(number, _)| number));
+        numbers.map(|number| self.weight_of(*number)).sum()
     }
 
     /// Records in the keyspace's move that the node has lost its disk, and copies the registers again.

@@ -97,6 +97,7 @@ impl State {
         let left: Vec<_> = left.map(|(id, _)| *id).collect();
         for node in left {
             self.nodes.remove(&node);
+            self.placement.forget_node(node);
         }
     }
 }

@@ -123,9 +123,13 @@ impl State {
         let node_count = self.chains.get(number).map_or(first.founders.len() as u32, |chain| chain.wanted_len);
         let wish = NewKeyspace::new(name, first.prefix.clone(), first.replication, node_count);
         let wish = NewKeyspace { shard_count: Some(to), ..wish };
+        let is_pinned = !self.is_movable(*number);
         for (name, shard) in wish.parts().into_iter().skip(from.get() as usize) {
             let founders = self.founders(&wish)?; // if this succeeds for the first shard, it does for all
             self.found_keyspace(&wish, name, shard, founders);
+            if is_pinned {
+                self.pin(self.last_keyspace_number);
+            }
         }
         self.resharding.insert(name.into(), Resharding { from, to, claim: 0, is_decided: false });
         Ok(self.done())

@@ -19,8 +19,8 @@
 //! | `Rest`, `Wake` | record on which nodes a keyspace is idle: see `rest` | |
 //! | `Change` | changes a chain's [`Configuration`] | the chain's revision is not the expected one; the change is invalid |
 //!
-//! `keyspaces` creates and deletes keyspaces, and `moves` moves them. A node that is drained or removed hands over all its keyspaces. The
-//! command is refused if no other node can take one of them.
+//! `keyspaces` creates and deletes keyspaces, `moves` moves them, and `placement` spreads them. A node that is drained or removed hands over
+//! all its keyspaces. The command is refused if no other node can take one of them.
 //!
 //! Only the swami may propose `Change`, because only it knows which leases may still be valid. Operators use `Drain`.
 
@@ -36,6 +36,7 @@ use quorate_model::{DecodeError, Machine, NodeId, Wire};
 pub use super::command::{Answer, Command, Query};
 use super::keyspaces::{Keyspace, Replication};
 use super::moves::Move;
+use super::placement::Placement;
 use super::refusal::{Refusal, check, check_len};
 use super::shard::Resharding;
 use super::trust::Trust;
@@ -139,6 +140,8 @@ pub struct State {
     pub(super) least_copies: BTreeMap<u32, u32>,
     /// The settings of keyspaces and of the cluster, which clones of the state share. Encoded from feature level 5 on.
     pub settings: Arc<Settings>,
+    /// Zones, and what may be rebalanced. Encoded from feature level 12 on.
+    pub placement: Placement,
 }
 
 /// The state machine of the `_system` log.
@@ -240,7 +243,15 @@ impl State {
         Answer::Everything(Box::new(self.clone()))
     }
 
-    fn change(&mut self, number: u32, change: Change, expected: Option<u64>) -> Result<Answer, Refusal> {
+    fn lead(&mut self, number: u32, node: NodeId) -> Result<Answer, Refusal> {
+        let answer = self.change(number, Change::Lead(node), None)?;
+        if number > 0 {
+            self.pin(number); // no shift changes the head of the default keyspace
+        }
+        Ok(answer)
+    }
+
+    pub(super) fn change(&mut self, number: u32, change: Change, expected: Option<u64>) -> Result<Answer, Refusal> {
         let revision = self.revision + 1;
         let chain = self.chains.get_mut(&number).ok_or(Refusal::UnknownChain(number))?;
         if expected.is_some_and(|expected| expected != chain.revision) {
@@ -283,7 +294,7 @@ impl Machine for System {
             Command::Lose(node) => state.lose(*node),
             Command::SetLength { chain, len } => state.set_len(*chain, *len),
             Command::SetLeastCopies { chain, copies } => state.set_least_copies(*chain, *copies),
-            Command::Lead { chain, node } => state.change(*chain, Change::Lead(*node), None),
+            Command::Lead { chain, node } => state.lead(*chain, *node),
             Command::TakeOver => Ok(state.take_over()),
             Command::Change { chain, change, expected } => {
                 state.change(*chain, *change, Some(*expected).filter(|_| !self.ignores_revision))
@@ -294,6 +305,7 @@ impl Machine for System {
             Command::Auth(change) => Ok(state.change_users(change)),
             Command::Trust(command) => state.change_trust(command),
             Command::Settings(change) => state.change_settings(change),
+            Command::Placement(command) => state.change_placement(command),
             Command::Create(wish) => state.create(wish),
             Command::Delete(name) => state.delete(name),
             Command::Open(number) => state.open(*number),
@@ -353,6 +365,7 @@ impl Machine for System {
             Command::Auth(change) => change.to_bytes().len(),
             Command::Trust(command) => command.to_bytes().len(),
             Command::Settings(change) => change.to_bytes().len(),
+            Command::Placement(command) => command.to_bytes().len(),
             Command::Create(wish) => 16 + wish.name.len() + wish.prefix.len() + 5 * wish.nodes.len(),
             Command::Delete(name) | Command::Reshard(name, _) => 16 + name.len(),
             Command::Move { name, to } => 8 + name.len() + 5 * to.len(),

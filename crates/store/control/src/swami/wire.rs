@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 
+use super::placement::{self, Placement};
 use super::system::{Addresses, Answer, Chain, Command, Founded, Registered, State, Wanted};
 use super::trust::{self, Trust};
 use crate::{auth, settings};
@@ -55,6 +56,9 @@ impl Wire for State {
         if self.level >= settings::LEVEL {
             self.settings.encode(out);
         }
+        if self.level >= placement::LEVEL {
+            self.placement.encode(out);
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -77,6 +81,7 @@ impl Wire for State {
             trust: if level >= trust::LEVEL { Wire::decode(input)? } else { Trust::default() },
             least_copies: if level >= membership::LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
             settings: if level >= settings::LEVEL { Wire::decode(input)? } else { Arc::default() },
+            placement: if level >= placement::LEVEL { Wire::decode(input)? } else { Placement::default() },
         })
     }
 }
@@ -108,6 +113,7 @@ wire_enum! { Command, "system command",
     40 => Auth(change),
     50 => Trust(command),
     60 => Settings(change),
+    70 => Placement(command),
 }
 
 wire_enum! { Answer, "system answer",

@@ -83,7 +83,7 @@ pub struct Config {
     /// TLS on the port for clients.
     #[serde(default, skip_serializing_if = "is_default")]
     pub client_tls: ClientTlsConfig,
-    /// Where this node stands, such as a rack or a site. Other nodes and `quorate node list` show it.
+    /// Where this node stands, such as a rack or a site. The cluster spreads the copies of each keyspace over the zones.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
     /// The keys that encrypt gossip: the first one encrypts, and each of them decrypts. Without any, it is [`GossipKey::PUBLIC`].

@@ -15,6 +15,8 @@ impl Membership {
                 page.gauge("quorate_gossip_members", help, roster.count(standing));
             });
         }
+        let help = "The share of the cluster's processors that would be free without its largest zone.";
+        page.gauge("quorate_headroom_ratio", help, roster.headroom());
         page.gauge("quorate_gossip_health_signs", "Signs that this node hears badly; 0 is well.", self.health_signs());
         page.gauge("quorate_gossip_rumours", "Rumours that this node tells.", &self.0.gauges.rumours);
 

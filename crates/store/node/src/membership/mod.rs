@@ -17,6 +17,7 @@
 //!
 //! No decision that must be correct depends on membership.
 
+mod headroom;
 mod load;
 mod metrics;
 mod resolver;

@@ -9,6 +9,7 @@ mod idle;
 mod instance;
 pub mod reshard;
 mod supervisor;
+mod weights;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::CanLose;
 use crate::v1::chains::{ChainList, ChainRow, OwnRow};
 
 /// All chains, with how far each member is.
@@ -18,6 +19,8 @@ pub struct Chains {
     pub system_answered: BTreeSet<u32>,
     /// Whether a majority of them is there, so that something can be decided.
     pub has_majority: bool,
+    /// What can fail, as the node that was asked sees it. Earlier releases do not say.
+    pub can_lose: Option<CanLose>,
     /// The chains, in the order of their keyspaces.
     pub chains: Vec<ChainReport>,
 }
@@ -96,18 +99,31 @@ impl From<&ChainList> for OwnRows {
     }
 }
 
+impl OwnRows {
+    /// Whether the node knows any chain.
+    pub(super) fn has_data(&self) -> bool {
+        self.revision > 0
+    }
+}
+
 impl Chains {
     /// The chains of `list`, before any member has answered. [`Chains::hear`] adds the answers, and [`Chains::judge`] comes last.
     #[must_use]
     pub fn of(list: &ChainList) -> Self {
         let chains = list.chains.iter().map(|row| ChainReport::of(list, row)).collect();
-        Self { system: list.system.clone(), system_answered: BTreeSet::new(), has_majority: false, chains }
+        Self {
+            system: list.system.clone(),
+            system_answered: BTreeSet::new(),
+            has_majority: false,
+            can_lose: None,
+            chains,
+        }
     }
 
     /// Adds what `node` says about itself.
     pub fn hear(&mut self, node: u32, own: &OwnRows) {
-        if own.revision == 0 {
-            return; // it knows of no chain
+        if !own.has_data() {
+            return;
         }
         if self.system.contains(&node) {
             self.system_answered.insert(node);

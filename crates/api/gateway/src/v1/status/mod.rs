@@ -2,13 +2,14 @@
 //!
 //! | request | what it shows |
 //! |---------|---------------|
-//! | `GET /v1/status` | each node, each chain with the lag and lease of its members, the alarms, and how much waits for a person |
+//! | `GET /v1/status` | each node, each chain with the lag and lease of its members, the alarms, what can be lost, and how much waits for a person |
 //! | `GET /v1/status/keyspaces` | each keyspace with its keys, bytes and rates |
 //! | `GET /v1/status/round-trips` | how long each node takes to reach each other one |
 //!
 //! The node asks all others (`own`), and its clients share their answers for `max_age`. Which members a chain has is always as new as the
 //! node knows it.
 
+mod can_lose;
 mod chains;
 mod own;
 mod round_trips;
@@ -19,7 +20,9 @@ use std::time::Duration;
 
 use http::request::Parts;
 use quorate_frontend::{Frontend, offload_message};
+use quorate_model::NodeId;
 use quorate_node::figures::Rates;
+use quorate_node::keyspace::Cluster;
 use quorate_node::membership::Standing;
 use serde::Serialize;
 
@@ -31,6 +34,7 @@ use super::request::Query;
 use crate::pages::to_json;
 use crate::service::Services;
 use crate::survey::{Answers, SilentNode, ask_all};
+pub use can_lose::{CanLose, ZoneLoss};
 pub use chains::{ChainReport, Chains, Condition, MemberReport, OwnRows};
 pub(super) use own::HowAreYou;
 use own::{NodeStatus, OwnStatus};
@@ -86,7 +90,7 @@ pub(super) async fn show(services: &Services, head: &Parts) -> Result<String, Re
     let answers = own_statuses(services, head).await?;
     let decided = frontend.topology.decided().await?;
     let (me, presumed) = (frontend.cluster.me(), alive_in_gossip(frontend, &answers.answered));
-    let status = move || Status::of(&ChainList::of(me, &decided, &BTreeMap::new()), &answers, &presumed);
+    let status = move || Status::of(me, &decided, &answers, &presumed);
     Ok(offload_message(move || to_json(&status())).await?)
 }
 
@@ -132,8 +136,9 @@ fn alive_in_gossip(frontend: &Frontend, answered: &[(u32, OwnStatus)]) -> BTreeS
 }
 
 impl Status {
-    fn of(list: &ChainList, answers: &Answers<OwnStatus>, presumed: &BTreeSet<u32>) -> Self {
-        let (mut chains, mut alarms) = (Chains::of(list), BTreeSet::new());
+    fn of(me: NodeId, cluster: &Cluster, answers: &Answers<OwnStatus>, presumed: &BTreeSet<u32>) -> Self {
+        let list = ChainList::of(me, cluster, &BTreeMap::new());
+        let (mut chains, mut alarms) = (Chains::of(&list), BTreeSet::new());
         for (node, own) in &answers.answered {
             chains.hear(*node, &own.chains);
             for (&keyspace, store) in &own.stores {
@@ -141,6 +146,8 @@ impl Status {
             }
         }
         chains.judge(presumed);
+        let up = answers.answered.iter().filter(|(_, own)| own.chains.has_data()).map(|(node, _)| node).chain(presumed);
+        chains.can_lose = CanLose::of(cluster, &up.copied().map(NodeId).collect());
         let owns = || answers.answered.iter().map(|(_, own)| own);
         Self {
             asked: list.asked,

@@ -9,6 +9,7 @@ use quorate_node::bootstrap::note_new;
 use quorate_node::config::{ClientTlsConfig, Config, MemberConfig, PeerTlsConfig};
 use quorate_node::folder;
 use quorate_node::peer_tls::{Admission, Secrets, Ticket};
+use quorate_protocols::gossip::ZONE_BYTES_MAX;
 use quorate_tls::{Identity, Trust};
 
 use crate::cli::shared::{Output, Remote, say};
@@ -37,8 +38,8 @@ pub struct JoinArgs {
     /// Where other nodes will reach it, and where it listens for them: TCP and UDP.
     #[arg(long)]
     peer: String,
-    /// Where it stands, such as a rack or a site; others see it.
-    #[arg(long, default_value = "")]
+    /// Where it stands, such as a rack or a site. The copies of each keyspace spread over the zones.
+    #[arg(long, default_value = "", value_parser = zone)]
     zone: String,
     /// The configuration of another node of this cluster, from which to copy the gossip keys.
     #[arg(long, value_parser = folder::named)]
@@ -157,4 +158,10 @@ async fn register_as_client(
         );
     }
     Ok(Admission { welcome, secrets: Secrets { ca: None, gossip_keys } })
+}
+
+/// Refuses a zone with which the node would not start.
+fn zone(text: &str) -> anyhow::Result<String> {
+    ensure!(text.len() <= ZONE_BYTES_MAX, "a zone has at most {ZONE_BYTES_MAX} bytes");
+    Ok(text.to_owned())
 }

@@ -1,5 +1,6 @@
 //! `quorate status`: shows every endpoint, side by side.
 
+pub(super) mod can_lose;
 mod clusters;
 
 use std::collections::BTreeSet;
@@ -10,7 +11,7 @@ use anyhow::bail;
 use quorate_cluster_client::{Error, START};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_gateway::v1::{CHAINS_PATH, ChainList, SETTINGS_PATH};
+use quorate_gateway::v1::{CHAINS_PATH, CanLose, ChainList, SETTINGS_PATH};
 use quorate_node::settings::Overview;
 use serde::Serialize;
 
@@ -30,6 +31,9 @@ struct Row {
     error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<pb::StatusResponse>,
+    /// The same for all endpoints of a cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    can_lose: Option<CanLose>,
     /// What an operator should look at.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -76,16 +80,18 @@ async fn add_warnings(remote: &Remote, rows: &mut [Row]) {
         let cluster_id = row.status.as_ref()?.header?.cluster_id;
         Some(clusters::ClusterView { endpoint: &row.endpoint, cluster_id, list: list.as_ref() })
     });
-    let warnings = match clusters::warning(&claims.collect::<Vec<_>>()) {
-        Some(warning) => vec![warning], // the chains of several clusters cannot be judged together
+    let verdict = match clusters::warning(&claims.collect::<Vec<_>>()) {
+        // The chains of several clusters cannot be judged together.
+        Some(warning) => chain::Verdict { warnings: vec![warning], can_lose: None },
         None => {
             let answers = endpoints.iter().zip(&lists).filter_map(|(endpoint, list)| Some((endpoint, list.as_ref()?)));
-            chain::warnings(&remote, &answers.collect::<Vec<_>>()).await
+            chain::verdict(&remote, &answers.collect::<Vec<_>>()).await
         }
     };
     let overviews = remote.http_each::<Overview>(&endpoints, SETTINGS_PATH).await;
     for (row, overview) in rows.iter_mut().zip(&overviews) {
-        row.warnings.extend(warnings.clone());
+        row.can_lose.clone_from(&verdict.can_lose);
+        row.warnings.extend(verdict.warnings.clone());
         row.warnings.extend(overview.iter().flat_map(|own| settings::warnings(own, overviews.iter().flatten())));
     }
 }
@@ -117,6 +123,7 @@ fn lines(rows: &[Row]) -> Vec<Line> {
     }
     let warnings: BTreeSet<_> = rows.iter().flat_map(|row| &row.warnings).collect();
     let mut lines = table.lines();
+    lines.extend(rows.iter().find_map(|row| can_lose::answer(row.can_lose.as_ref()?)).map(Line::from));
     lines.extend(warnings.iter().map(|warning| format!("warning: {warning}").into()));
     lines
 }

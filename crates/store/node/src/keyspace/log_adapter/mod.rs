@@ -27,6 +27,7 @@ mod notices;
 mod options;
 mod ordered_by;
 mod pending;
+mod placement;
 mod retention;
 mod schedule;
 mod secondary;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_control::swami::{Chain, DEFAULT, Explanation, Finding, LEASE, PATIENCE_MAX, State, Wanted};
+use quorate_control::swami::{Chain, Explanation, Finding, LEASE, PATIENCE_MAX, State, Wanted};
 use quorate_events::{Kind, Notice};
 use quorate_model::NodeId;
 use quorate_protocols::chain::{Change, Configuration};
@@ -39,11 +39,12 @@ impl Narrator {
         let mut notices = Vec::new();
         if leads {
             notices.extend(of_nodes(before, now));
+            notices.extend(of_placement(before, now));
             notices.extend(of_keyspaces(before, now));
         }
         for (number, chain) in &now.chains {
             if let Some(old) = before.chains.get(number).filter(|old| old.revision != chain.revision) {
-                let story = Story { before, now, number: *number, name: name_of(now, *number), chain };
+                let story = Story { before, now, number: *number, name: now.name_of(*number), chain };
                 let explanations = self.explanations.get(number).map_or(&[][..], Vec::as_slice);
                 notices.extend(story.since(old, explanations, leads));
             }
@@ -78,6 +79,28 @@ fn of_nodes(before: &State, now: &State) -> Vec<Notice> {
 
 const ASKED: &str = "an operator asked for that";
 
+/// Tells that the `_system` log has other members than before.
+pub(super) fn of_voters(before: &[NodeId], now: &[NodeId]) -> Option<Notice> {
+    let message = format!("nodes {} keep the `_system` log, instead of {}", listed(now, ", "), listed(before, ", "));
+    let reason = "it is kept by nodes in service, and by as many as survive the most failures of nodes and zones";
+    (!before.is_empty() && before != now).then(|| Notice::new(Kind::ClusterVoters, message).because(reason))
+}
+
+fn of_placement(before: &State, now: &State) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    if now.rebalances() != before.rebalances() {
+        let message = if now.rebalances() { "rebalancing is on" } else { "rebalancing is off" };
+        notices.push(Notice::new(Kind::ClusterRebalancing, message.to_owned()));
+    }
+    if let Some((_, shift)) = now.placement.last.as_ref().filter(|(revision, _)| *revision > before.revision) {
+        let name = now.name_of(shift.keyspace);
+        let (from, to) = (listed(&shift.before, " > "), listed(&shift.after, " > "));
+        let message = format!("the chain of {name} shifts from {from} to {to}");
+        notices.push(Notice::new(Kind::KeyspaceShifted, message).keyspace(name).because(shift.why()));
+    }
+    notices
+}
+
 fn of_keyspaces(before: &State, now: &State) -> Vec<Notice> {
     let mut notices = Vec::new();
     let about = |kind, name: &str, what: &str| Notice::new(kind, format!("keyspace {name} {what}")).keyspace(name);
@@ -92,12 +115,20 @@ fn of_keyspaces(before: &State, now: &State) -> Vec<Notice> {
     for (number, ongoing) in &now.moves {
         if before.moves.get(number).is_none_or(|old| old.to != ongoing.to) {
             let what = format!("moves to nodes {}", listed(&ongoing.to, ", "));
-            notices.push(about(Kind::KeyspaceMoving, name_of(now, *number), &what));
+            notices.push(about(Kind::KeyspaceMoving, now.name_of(*number), &what));
         }
     }
     for number in before.moves.keys().filter(|number| !now.moves.contains_key(number) && !now.was_deleted(**number)) {
-        let what = format!("has moved to nodes {}", listed(now.members(*number), ", "));
-        notices.push(about(Kind::KeyspaceMoved, name_of(now, *number), &what));
+        let members = now.members(*number);
+        let is_shift = before.shifting().is_some_and(|(_, shift)| shift.keyspace == *number);
+        let is_given_up = is_shift && !before.moves[number].to.iter().all(|node| members.contains(node));
+        let (name, members) = (now.name_of(*number), listed(members, ", "));
+        notices.push(if is_given_up {
+            let reason = "one of its targets has failed, was too slow, or was drained";
+            about(Kind::KeyspaceMoved, name, &format!("ends its move early, on nodes {members}")).because(reason)
+        } else {
+            about(Kind::KeyspaceMoved, name, &format!("has moved to nodes {members}"))
+        });
     }
     notices
 }
@@ -126,12 +157,19 @@ impl Story<'_> {
             let Ok(next) = configuration.after(change) else { break };
             let fits = |it: &&Explanation| it.change == change && (decided_after..revision).contains(&it.revision);
             let finding = explanations.iter().rfind(fits).map(|explanation| explanation.finding);
-            if leads || finding.is_some() {
+            if (leads && !self.is_reordering(revision, change)) || finding.is_some() {
                 notices.extend(self.of_change(change, finding, &configuration, &next));
             }
             (configuration, decided_after) = (next, revision);
         }
         notices.into_iter().map(|notice| notice.keyspace(name)).collect()
+    }
+
+    /// Whether the change is a part of a shift, which has an event of its own.
+    fn is_reordering(&self, revision: u64, change: Change) -> bool {
+        let Some((end, shift)) = &self.now.placement.last else { return false };
+        let is_within = revision <= *end && end - revision < shift.after.len() as u64;
+        matches!(change, Change::Lead(_)) && shift.keyspace == self.number && shift.newcomer().is_none() && is_within
     }
 
     fn of_change(
@@ -237,16 +275,13 @@ fn has_waited_longest(finding: Option<Finding>) -> bool {
     matches!(finding, Some(Finding::Silent(Some((silence, _)))) if longest.contains(&silence))
 }
 
-fn name_of(state: &State, number: u32) -> &str {
-    state.keyspaces.get(&number).map_or(DEFAULT, |keyspace| &keyspace.name)
-}
-
 fn listed(nodes: &[NodeId], separator: &str) -> String {
     nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(separator)
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_control::swami::placement::{self, PlacementCommand};
     use quorate_control::swami::{Addresses, Command, Founded, System};
     use quorate_model::Machine as _;
 
@@ -294,6 +329,23 @@ mod tests {
         ];
         assert_eq!(told(&mut narrator, &before, &system, true), expected);
         assert!(told(&mut Narrator::default(), &before, &system, false).is_empty(), "a follower says nothing");
+    }
+
+    #[test]
+    fn a_shift_that_reorders_is_one_event_with_its_reason() {
+        let mut system = founded();
+        system.apply(0, &Command::Level(placement::LEVEL));
+        let before = system.state().clone();
+        system.apply(0, &Command::Placement(PlacementCommand::Begin { is_default_movable: true }));
+        system.apply(0, &Command::Placement(PlacementCommand::Zone(NodeId(1), "a".into())));
+        system.apply(0, &Command::Placement(PlacementCommand::Zone(NodeId(3), "a".into())));
+        let shift = system.state().plan(&(1..=3).map(NodeId).collect(), &[].into()).next().expect("1 and 3 are apart");
+        system.apply(0, &Command::Placement(PlacementCommand::Shift(shift)));
+        let expected = [
+            "rebalancing is on",
+            "the chain of default shifts from 1 > 2 > 3 to 1 > 3 > 2: its writes enter a zone more than once",
+        ];
+        assert_eq!(told(&mut Narrator::default(), &before, &system, true), expected);
     }
 
     #[test]

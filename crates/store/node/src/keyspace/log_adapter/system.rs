@@ -1,6 +1,6 @@
 //! The adapter's part for the `_system` keyspace, in the loop of the default keyspace. It passes on requests to the `_system` log, founds
-//! the cluster, keeps this node's address up to date, and on the leader's node, proposes changes of the log's members and of the feature
-//! level.
+//! the cluster, keeps this node's address and zone up to date, and on the leader's node, proposes changes of the log's members, of the
+//! feature level, and of the placement.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -20,7 +20,8 @@ use quorate_runtime::net::Levels;
 
 use super::super::{Cluster, Directory, DirectorySender, Own, Refusal, ReplyTo};
 use super::Role;
-use super::narrator::Narrator;
+use super::narrator::{self, Narrator};
+use super::placement::Placer;
 
 /// How long the adapter waits between two of its own requests to the log.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -47,6 +48,10 @@ pub struct Founding {
     pub chain: Vec<NodeId>,
     /// True until a majority of these nodes has agreed on them. Meanwhile this node serves no request.
     pub is_awaited: Arc<AtomicBool>,
+    /// Whether this start of the node founds the cluster.
+    pub is_new: bool,
+    /// The zone of this node; empty if it names none.
+    pub zone: String,
 }
 
 impl Founding {
@@ -86,6 +91,7 @@ pub(super) struct SystemAdapter {
     /// The feature levels that the nodes support.
     levels: Arc<Levels>,
     narrator: Narrator,
+    placer: Placer,
     /// The node that has last led the log, as far as this node knows.
     leader: Option<NodeId>,
 }
@@ -96,6 +102,7 @@ impl SystemAdapter {
         let peers = others.map(|(node, addresses)| (*node, addresses.peer.clone())).collect();
         Self {
             me,
+            placer: Placer::new(me, founding.zone.clone()),
             founding,
             own_token: None,
             own_request_due: Instant::default(),
@@ -201,13 +208,15 @@ impl SystemAdapter {
         let Some(log) = log_of(self.me, cx) else { return };
         let is_founded = log.machine().state().revision > 0;
         let is_member = log.members().nodes().contains(&self.me);
-        let address_change = self.address_change(log.machine().state());
+        // The zone comes first, since a new node gets work once it has an address for clients.
+        let news = self.placer.news(log.machine().state(), &self.founding).map(Command::Placement);
+        let news = news.or_else(|| self.address_change(log.machine().state()));
         if self.own_token.is_none() && cx.now >= self.own_request_due {
             if is_member && !is_founded {
                 let command = self.founding.command();
                 self.request_own(Request::Command(command), cx);
                 self.founding_request = self.own_token.map(|token| (token, cx.now));
-            } else if let Some(command) = address_change {
+            } else if let Some(command) = news {
                 self.request_own(Request::Command(command), cx);
             } else if !is_member {
                 // Members do not send decisions to other nodes. A node that is no member learns them from the answers to its own queries.
@@ -216,6 +225,7 @@ impl SystemAdapter {
         }
         self.replace_member(cx);
         self.raise_feature_level(cx);
+        self.rebalance(cx);
         self.notice_leader(cx);
         self.update_peers(cx);
     }
@@ -261,9 +271,12 @@ impl SystemAdapter {
         self.known_version = known;
         let published = self.published();
         let state = newer(&published, log);
-        let notices = self.narrator.notices(&published, state, log.status().leads);
+        let mut notices = self.narrator.notices(&published, state, log.status().leads);
         // A removed node that is still a member of the log stays connected, because its vote may be needed to replace it as a member.
         let members = log.members().nodes();
+        if log.status().leads && published.revision > 0 {
+            notices.extend(narrator::of_voters(&self.directory.borrow().system, members));
+        }
         let is_needed = |node: &NodeId| state.nodes.contains_key(node) || members.contains(node);
         if is_over {
             self.peers.retain(|node, _| is_needed(node));
@@ -307,6 +320,19 @@ impl SystemAdapter {
         if let Some(nodes) = log.machine().state().electorate(log.members().nodes(), is_reachable) {
             let next = NextMembers { nodes, instead_of: Some(log.members().since()) };
             self.request_own(Request::Members(next), cx);
+        }
+    }
+
+    /// On the leader's node, proposes the next shift.
+    fn rebalance(&mut self, cx: &mut AdapterContext<'_, Role>) {
+        let Some(log) = log_of(self.me, cx).filter(|log| log.status().leads) else {
+            return self.placer.stop_rebalancing();
+        };
+        if self.own_token.is_none()
+            && cx.now >= self.own_request_due
+            && let Some(command) = self.placer.rebalance(log.machine().state(), &self.reachable, cx.now)
+        {
+            self.request_own(Request::Command(command), cx);
         }
     }
 

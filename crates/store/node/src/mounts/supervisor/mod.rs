@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use super::instance::{KeyspaceInstance, NodeContext};
-use super::{KnownCluster, Mount, Mounts, handover, idle};
+use super::{KnownCluster, Mount, Mounts, handover, idle, weights};
 use crate::bootstrap::known_cluster;
 use crate::config::Config;
 use crate::keyspace::{Directory, Keyspace, LoopMetrics, Message, Schedule, until_stopped};
@@ -130,7 +130,8 @@ impl KeyspaceSupervisor {
         let mut directory = self.context.directory.clone();
         let mut unserved = self.context.exchange.unserved_shards();
         let (handovers, idle_reports) = (handover::run(self.context.clone()), idle::run(self.context.clone()));
-        tokio::pin!(handovers, idle_reports);
+        let weight_reports = weights::run(self.context.clone());
+        tokio::pin!(handovers, idle_reports, weight_reports);
         let known = Arc::clone(&self.context.known);
         let mut ticks = tokio::time::interval(idle::CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -140,6 +141,7 @@ impl KeyspaceSupervisor {
                 () = &mut shutdown => break,
                 () = &mut handovers => break, // the node stops
                 () = &mut idle_reports => break, // the node stops
+                () = &mut weight_reports => break, // the node stops
                 () = known.wake_signal.notified() => self.wake_wanted(),
                 Ok(number) = unserved.recv() => self.on_unserved_link(number),
                 _ = ticks.tick() => self.update_sleeping(),
