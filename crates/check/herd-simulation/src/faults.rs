@@ -89,7 +89,8 @@ impl Faults {
                 // Two heads make the same call, and only one of them reaches the service.
                 let is_wanted = |mishap| matches!(mishap, Mishap::Unsent | Mishap::Slow | Mishap::AnswerSlow);
                 let mishaps = MISHAPS.into_iter().filter(|(mishap, _)| is_wanted(*mishap)).collect();
-                Self { calls_per_mille: 700, mishaps, events: vec![Event::NewHead], ..quiet }
+                let is_before_upgrade = draw.below(3) == 0;
+                Self { calls_per_mille: 700, mishaps, events: vec![Event::NewHead], is_before_upgrade, ..quiet }
             }
             _ => {
                 let events: Vec<_> = EVENTS.into_iter().filter(|_| draw.below(2) == 0).collect();
@@ -187,6 +188,9 @@ pub async fn inflict(world: &Arc<World>) {
         let state = &mut *world.state();
         state.faults.are_active = true;
         state.log.note(format_args!("faults begin: {:?}", state.faults.events));
+        if state.faults.is_before_upgrade {
+            state.log.note(format_args!("the cluster is at the feature level of the previous release"));
+        }
         state.faults.events.clone()
     };
     // Faults of one kind follow each other, and those of different kinds overlap.

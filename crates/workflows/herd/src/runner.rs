@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::callers::Term;
+use crate::callers::{Term, Untermed};
 use crate::children::Iteration;
 use crate::layout::Id;
 use crate::operations::Owner;
@@ -40,13 +40,14 @@ type Returned = (TaskId, Result<Value, CallFailure>);
 
 struct Runner {
     term: Term,
+    untermed: Untermed,
     calls: JoinSet<Returned>,
     /// The calls that were started and are still on the agenda.
     started: BTreeMap<TaskId, AbortHandle>,
     /// Results that are not committed yet.
     returned: Vec<Arc<Returned>>,
     /// Whether an earlier head may have made the next calls already, judged by time. `callers` knows it for sure, but only for operations
-    /// of the ledger, and from the second version on.
+    /// of the ledger.
     inherits: bool,
 }
 
@@ -69,8 +70,14 @@ impl Herd {
         term: Term,
         inherits: bool,
     ) -> Id {
-        let mut runner =
-            Runner { term, calls: JoinSet::new(), started: BTreeMap::new(), returned: Vec::new(), inherits };
+        let mut runner = Runner {
+            term,
+            untermed: Untermed::default(),
+            calls: JoinSet::new(),
+            started: BTreeMap::new(),
+            returned: Vec::new(),
+            inherits,
+        };
         let (mut backoff, mut has_warned) = (BACKOFF, false);
         loop {
             match AssertUnwindSafe(self.advance(id, &mut runner, &mut news)).catch_unwind().await {
@@ -121,9 +128,10 @@ impl Herd {
             before < BATCH_BYTES_MAX
         };
         let batch: Vec<_> = runner.returned.iter().take_while(is_small).cloned().collect();
-        let term = runner.term;
+        let (term, untermed) = (runner.term, runner.untermed);
         let apply = move |record: &mut Record, step: &mut Step<'_>| {
-            let takes_over = record.take_over_calls(term, step);
+            let mut untermed = untermed;
+            let takes_over = record.take_over_calls(term, step) || untermed.take_over_calls(record, step);
             // Timers first, so that many results cannot hold a timeout back.
             if record.due().is_some_and(|due| due <= step.now) {
                 record.release_unconfirmed(step);
@@ -137,16 +145,19 @@ impl Herd {
                 if count > 0 && (step.events.len() >= BATCH_EVENTS_MAX || event_bytes >= BATCH_EVENT_BYTES_MAX) {
                     break;
                 }
-                let outcome = outcome.clone().map_err(|failure| record.weigh(*task, failure));
+                let outcome = outcome.clone().map_err(|failure| record.weigh(*task, failure, untermed));
                 let _ = record.execution.on(Input::Returned { task: *task, outcome }, step); // it may be gone
                 count += 1;
             }
             record.claim_new_calls(term, step);
-            Ok(count)
+            Ok((count, untermed))
         };
         let _permit = self.0.background_steps.acquire().await;
         let Some((record, applied)) = self.step(id, Arc::new(apply)).await? else { return Ok(None) };
-        runner.returned.drain(..applied.unwrap_or(0));
+        let (count, untermed) = applied.unwrap_or((0, untermed));
+        runner.returned.drain(..count);
+        runner.untermed = untermed;
+        runner.untermed.revision = record.revision;
         Ok(Some(record))
     }
 
