@@ -122,7 +122,8 @@ def test_weights_limits_and_services_change_without_a_restart(lab, fleet):
     lab.quorate(f"jlb set {limited.address} --limit 0")
     lab.quorate(f"jlb set {heavy.address} --reset")
     fleet.spreads_over(heavy, fleet.hosts[2])
-    assert fleet.report(limited)["rejections"]["limit"] > 0
+    # Once its load is known, it is offered only few flows.
+    until("it has rejected an offer", lambda: hosts_of(lab, 50) and fleet.report(limited)["rejections"].get("limit"))
 
     serve_tcp(limited, 81)
     lab.quorate(f"jlb set {limited.address} --limit none --serve {SERVICE}:80-81")
