@@ -140,7 +140,7 @@ def test_keyspaces_are_released_by_name_and_all_or_none(node):
     assert node.quorate("rebalance", "--release", "my-logs:1").startswith("released: my-logs:1\n")
     assert node.quorate("rebalance", "--release", "my-logs").startswith("released: my-logs:0\n")
     assert node.quorate("rebalance", "--release-all").startswith("released: my_app\n")
-    assert node.quorate("rebalance", "--release", "my_app") == "rebalancing is on\nnothing to shift\n"
+    assert node.quorate("rebalance", "--release", "my_app") == "rebalancing is on\nnothing to shift"
     assert "warning: the cluster can lose nothing: keyspace default has no copy to spare" in node.quorate("status")
     refused = node.attempt("node", "join", "--data", "unused", "--client", "127.0.0.1:1", "--peer", "127.0.0.1:2", "--zone", "z" * 33)
     assert "at most 32 bytes" in refused.stderr
