@@ -80,10 +80,10 @@ fn of_nodes(before: &State, now: &State) -> Vec<Notice> {
 const ASKED: &str = "an operator asked for that";
 
 /// Tells that the `_system` log has other members than before.
-pub(super) fn of_voters(before: &[NodeId], now: &[NodeId]) -> Option<Notice> {
+pub(super) fn of_voters(before: &[NodeId], now: &[NodeId]) -> Notice {
     let message = format!("nodes {} keep the `_system` log, instead of {}", listed(now, ", "), listed(before, ", "));
     let reason = "it is kept by nodes in service, and by as many as survive the most failures of nodes and zones";
-    (!before.is_empty() && before != now).then(|| Notice::new(Kind::ClusterVoters, message).because(reason))
+    Notice::new(Kind::ClusterVoters, message).because(reason)
 }
 
 fn of_placement(before: &State, now: &State) -> Vec<Notice> {

@@ -71,6 +71,8 @@ pub(super) struct SystemAdapter {
     own_request_due: Instant,
     /// The token of the adapter's request to found the cluster, and when it was sent.
     founding_request: Option<(u64, Instant)>,
+    /// The token of the adapter's request for other members of the log, and the event for its success. This node may not lead then.
+    members_request: Option<(u64, Notice)>,
     /// When this adapter founded the cluster, if it was the one whose request did.
     founded_at: Option<Instant>,
     /// The revision of the state, and the slot of the last change of the log's members, that the links were last updated from.
@@ -107,6 +109,7 @@ impl SystemAdapter {
             own_token: None,
             own_request_due: Instant::default(),
             founding_request: None,
+            members_request: None,
             founded_at: None,
             known_version: (0, 0),
             peers,
@@ -196,6 +199,11 @@ impl SystemAdapter {
             self.founded_at = matches!(answer, Answer::Done { .. }).then_some(sent_at);
             self.own_request_due = sent_at; // the level follows at once, since the chain keeps no least copies before it
         }
+        if let Some((_, notice)) = self.members_request.take_if(|(asked, _)| *asked == token)
+            && matches!(answer, Ok(Outcome::Changed))
+        {
+            notice.record();
+        }
         self.own_token = self.own_token.filter(|own| *own != token);
         if let Some(sender) = self.callers.remove(&token) {
             let _ = sender.send(answer);
@@ -271,12 +279,9 @@ impl SystemAdapter {
         self.known_version = known;
         let published = self.published();
         let state = newer(&published, log);
-        let mut notices = self.narrator.notices(&published, state, log.status().leads);
+        let notices = self.narrator.notices(&published, state, log.status().leads);
         // A removed node that is still a member of the log stays connected, because its vote may be needed to replace it as a member.
         let members = log.members().nodes();
-        if log.status().leads && published.revision > 0 {
-            notices.extend(narrator::of_voters(&self.directory.borrow().system, members));
-        }
         let is_needed = |node: &NodeId| state.nodes.contains_key(node) || members.contains(node);
         if is_over {
             self.peers.retain(|node, _| is_needed(node));
@@ -318,8 +323,10 @@ impl SystemAdapter {
         let Some(log) = log_of(self.me, cx).filter(|log| log.status().leads && may_ask) else { return };
         let is_reachable = |node| node == self.me || self.reachable.contains(&node);
         if let Some(nodes) = log.machine().state().electorate(log.members().nodes(), is_reachable) {
+            let notice = narrator::of_voters(log.members().nodes(), &nodes);
             let next = NextMembers { nodes, instead_of: Some(log.members().since()) };
             self.request_own(Request::Members(next), cx);
+            self.members_request = self.own_token.map(|token| (token, notice));
         }
     }
 
