@@ -36,7 +36,8 @@ async fn a_dead_tail_is_replaced_before_it_leaves_and_then_any_disk_may_be_lost(
     cluster.nodes[0].put("on two", "1").await.expect("two disks are enough");
     let shown = quorate(&cluster.nodes[0], &["chain", "show"]);
     assert!(shown.contains("2 of 3 members") && shown.contains("no copy to spare"), "{shown}");
-    assert!(!quorate(&cluster.nodes[0], &["status"]).contains("writes wait"), "writes go on");
+    let shown = quorate(&cluster.nodes[0], &["status"]).replace("warning: the cluster can lose nothing", "");
+    assert!(!shown.contains("warning"), "writes go on: {shown}");
     until("a metric says that the chain is short", || {
         (cluster.nodes[0].counter("quorate_chain_members_missing{keyspace=\"default\"}") == 1).then_some(())
     });

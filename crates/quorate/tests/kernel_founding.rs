@@ -166,7 +166,7 @@ async fn status_warns_when_its_endpoints_are_of_two_clusters() {
         let endpoints = [0, other].map(|at| clusters[at].nodes[0].settings.members[0].0.as_str()).join(",");
         quorate(&clusters[0].nodes[0], &["status", "--endpoints", &endpoints])
     };
-    assert!(!status(0).contains("different clusters"));
+    assert!(!status(0).replace("warning: the cluster can lose nothing", "").contains("warning"));
     assert!(status(1).contains("different clusters under one name"));
     assert!(status(2).contains("warning: these endpoints belong to different clusters"));
 }

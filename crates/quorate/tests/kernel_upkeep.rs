@@ -121,7 +121,8 @@ async fn a_joined_node_compacts_and_keeps_the_quota_as_the_head() {
     until("it compacts", || run(joined, &["get", "a", "--rev", &first]).1.contains("compacted").then_some(()));
     fills_up(joined, "big");
     assert_eq!(joined.counter("etcd_server_quota_backend_bytes"), 200_000);
-    assert!(!quorate(joined, &["status"]).contains("differ"), "its file need not repeat anything");
+    let shown = quorate(joined, &["status"]).replace("warning: the cluster can lose nothing", "");
+    assert!(!shown.contains("warning"), "its file need not repeat anything: {shown}");
 }
 
 #[tokio::test]
