@@ -192,6 +192,16 @@ def test_the_cluster_shows_zones_round_trips_leases_and_sizes(binary, folder, vi
     tab.audit()
 
 
+def test_a_limit_is_set_and_shown(node, visit):
+    tab = visit(f"{node.url}/console/#/cluster")
+    tab.shows("No keyspace or user has a limit.")
+    with tab.asked("Set a limit") as dialog:
+        dialog.get_by_label("Name").fill("default")
+        dialog.get_by_label("Value").fill("500")
+    expect(tab.card("Rates and quotas")).to_contain_text("500 requests a second at each node")
+    tab.audit()
+
+
 @pytest.mark.long
 @pytest.mark.quiet
 def test_ten_tabs_leave_connections_free_while_a_node_is_paused(cluster, visit):

@@ -7,6 +7,7 @@
 | `process`    | any other program, and the promise that none is left behind |
 | `network`    | a network namespace for each node, with links to cut        |
 | `links`      | delay on those links                                        |
+| `disks`      | a file system for each node, to fill and to slow            |
 | `namespaces` | a network and mounts for the test itself                    |
 | `ports`      | free ports                                                  |
 | `pki`        | certificates                                                |

@@ -1,4 +1,4 @@
-"""Kubernetes' API server from conda-forge, on loopback."""
+"""Kubernetes' API server from conda-forge, by default on loopback."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from .waiting import until
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 
 
-def start_api_server(folder: Path, *store_flags: str) -> Client:
-    """Returns a client with all rights. Paths in the flags count from `folder`."""
+def start_api_server(folder: Path, *store_flags: str, host: str = HOST) -> Client:
+    """Returns a client with all rights. Paths in the flags count from `folder`. The certificate names loopback and 192.0.2.1, which `host` may be."""
     port = free_port()
     run("openssl", "genrsa", "-out", folder / "sa.key", 2048)
     (folder / "tokens.csv").write_text("secret,admin,1,system:masters\n")
     server = Process(folder / "kube-apiserver.log").spawn(
         from_conda("kube-apiserver", "kubernetes-server"),
         *store_flags,
-        f"--bind-address={HOST}",
+        f"--bind-address={host}",
         f"--secure-port={port}",
         "--advertise-address=192.0.2.1",
         "--endpoint-reconciler-type=none",
@@ -35,7 +35,7 @@ def start_api_server(folder: Path, *store_flags: str) -> Client:
         "--authorization-mode=RBAC",
         cwd=folder,
     )
-    api = Client("", f"{HOST}:{port}")
+    api = Client("", f"{host}:{port}")
     api.context, api.token = ssl._create_unverified_context(), "Bearer secret"  # its certificate is self-signed
     server.wait_until("the API server is ready", lambda: api.request("GET /readyz").status == 200)
     until("the namespace is there", lambda: api.request("GET /api/v1/namespaces/default").status == 200)

@@ -70,6 +70,10 @@ class Network:
         for here, there in self.links(node):
             ip("-n", self.space(here), "neigh", "del", self.address(there), "dev", "eth0")
 
+    def heal_link(self, one: int, other: int) -> None:
+        for here, there in ((one, other), (other, one)):
+            ip("-n", self.space(here), "neigh", "del", self.address(there), "dev", "eth0")
+
     def cut_clients(self, node: int) -> None:
         """Cuts the link from the clients to the node."""
         ip("neigh", "replace", self.address(node), *NOBODY, "dev", self.bridge)

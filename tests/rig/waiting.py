@@ -11,7 +11,7 @@ PAUSE_S = 0.02
 T = TypeVar("T")
 
 
-def until(what: str, look: Callable[[], T], patience_s: float = PATIENCE_S, despite: tuple[type[Exception], ...] = ()) -> T:
+def until(what: str, look: Callable[[], T], patience_s: float = PATIENCE_S, despite: tuple[type[Exception], ...] = (), pause_s: float = PAUSE_S) -> T:
     """Waits until `look` returns something true, and returns that. The errors in `despite` mean "not yet"."""
     __tracebackhide__ = True
     deadline = time.monotonic() + patience_s
@@ -24,4 +24,4 @@ def until(what: str, look: Callable[[], T], patience_s: float = PATIENCE_S, desp
             last = repr(error)
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited {patience_s} s in vain until {what}; the last look gave {last}")
-        time.sleep(PAUSE_S)
+        time.sleep(pause_s)

@@ -11,6 +11,7 @@ export interface Node {
   wanted?: "in service" | "draining" | "leaving" | "removed";
   client?: string;
   zone?: string;
+  roles?: string[];
   version?: string;
 }
 

@@ -24,6 +24,7 @@ import { Action } from "../parts/action";
 import { Badge, Card, Denied, Loaded, Notice, Page, Table, type Tone } from "../parts/basics";
 import { ChainDiagram, troubledFirst } from "../parts/chain";
 import { FaultCard } from "../parts/faults";
+import { Limits } from "./limits";
 import { RoundTrips, Zones } from "./network";
 import { CanLose, Rebalancing } from "./placement";
 
@@ -107,6 +108,7 @@ export function ClusterPage({ user }: { user: User }) {
               </FirstRows>
             </Card>
             <Rebalancing cluster={cluster} user={user} />
+            <Limits user={user} />
             <Card title="Keyspaces">
               {cluster.keyspacesFailure && !polled.failure && (
                 <Notice tone="error">Keyspaces may be missing or outdated: {cluster.keyspacesFailure}</Notice>
@@ -158,7 +160,8 @@ function NodeRow({ cluster, user, node }: View & { node: Node }) {
     <tr>
       <th scope="row">
         node {number} {node.name !== `node${number}` && <span class="quiet">{node.name}</span>}{" "}
-        {number === cluster.asked && <Badge>this one</Badge>}
+        {number === cluster.asked && <Badge>this one</Badge>}{" "}
+        {node.roles && !node.roles.includes("store") && <Badge>workflows only</Badge>}
       </th>
       <td>
         <Badge tone={TONES[node.standing]}>{node.standing}</Badge>{" "}

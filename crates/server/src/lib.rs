@@ -2,6 +2,7 @@
 //!
 //! | step | what happens | where |
 //! |------|--------------|-------|
+//! | 0 | a pod of a StatefulSet finds out which node it is | [`Server::prepare_pod`], `pod` |
 //! | 1 | the configuration is read, and checked with the files that it names | [`Server::prepare`], `check`, `exposure` |
 //! | 2 | the node opens its ports, asks the others whether it is new, and opens or repairs its folder | `start` |
 //! | 3 | gossip, the keyspaces, the gateways and the background tasks begin | `start`, `journal`, `gateway`, `tasks` |
@@ -14,6 +15,7 @@ mod gateway;
 mod journal;
 mod listen;
 mod metrics;
+mod pod;
 mod restart;
 mod running;
 mod start;
@@ -23,6 +25,7 @@ mod workflows;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 
 use anyhow::Context;
 use quorate_node::config::{AuthConfig, ClientTlsConfig, Config, KeyspaceConfig, PeerTlsConfig};
@@ -33,6 +36,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 pub use check::{Report, Setting};
+use pod::Pod;
+pub use pod::StatefulSet;
 
 /// A node whose configuration is valid, and that has not started yet.
 pub struct Server {
@@ -41,6 +46,8 @@ pub struct Server {
     overrides: Overrides,
     config: Config,
     report: Report,
+    /// The pod in which the node runs, and whether that may found the cluster.
+    pod: Option<(Pod, bool)>,
 }
 
 /// Settings from flags and variables. Each replaces its key of the configuration file.
@@ -88,6 +95,27 @@ impl Server {
         Self::inspect(path, overrides)
     }
 
+    /// Like [`Server::prepare`], for a pod that shares the file with the other pods of its cluster. Waits until the pod knows which node
+    /// it is. Returns `None` if it is told to stop before that.
+    ///
+    /// # Errors
+    /// As [`Server::prepare`], and when the host name is not that of a pod, or the data folder is another cluster's.
+    pub fn prepare_pod(path: &Path, overrides: Overrides, founders: StatefulSet) -> anyhow::Result<Option<Self>> {
+        let pod = Pod::here(founders)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
+        let arrived = runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = interrupted() => Ok(None),
+                arrived = pod::arrive(&pod, path, &overrides) => arrived.map(Some),
+            }
+        });
+        runtime.shutdown_background(); // a lookup of a name may still wait
+        let Some(arrived) = arrived? else { return Ok(None) };
+        let server = Self::prepare(&arrived.config.own_path(), overrides)?;
+        Ok(Some(Self { pod: Some((pod, arrived.may_found)), ..server }))
+    }
+
     /// Only reads and checks the configuration, which works beside a running node.
     ///
     /// # Errors
@@ -95,7 +123,7 @@ impl Server {
     pub fn inspect(path: &Path, overrides: Overrides) -> anyhow::Result<Self> {
         let config = overrides.clone().apply(Config::read(path)?)?;
         let report = Report::of(&config, path)?;
-        Ok(Self { path: path.to_owned(), overrides, config, report })
+        Ok(Self { path: path.to_owned(), overrides, config, report, pod: None })
     }
 
     /// The configuration, with the overrides.
@@ -122,8 +150,10 @@ impl Server {
         let local = tokio::task::LocalSet::new();
         let began = Instant::now();
         let outcome = local.block_on(&runtime, async {
-            let running = start::start(self, launch).await?;
-            running.run().await
+            match &self.pod {
+                Some((pod, may_found)) => self.run_in(pod, &Launch { may_found: *may_found, ..launch.clone() }).await,
+                None => start::start(self, launch).await?.run(interrupted()).await,
+            }
         });
         drop(local); // this also drops everything that holds the node's folder open
         journal::end(self.config.node, &outcome);
@@ -133,6 +163,18 @@ impl Server {
             }
             outcome => outcome,
         }
+    }
+
+    /// The first process of a container gets only the signals that it listens for, so this listens from the beginning.
+    async fn run_in(&self, pod: &Pod, launch: &Launch) -> anyhow::Result<()> {
+        let mut signal = pin!(interrupted());
+        let running = tokio::select! {
+            biased;
+            () = &mut signal => return Ok(()),
+            running = start::start(self, launch) => running?,
+        };
+        let system = running.system.clone();
+        running.run(pod::until_stopped(pod, &self.config, &system, signal)).await
     }
 }
 

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::LocalBoxFuture;
+use quorate_node::keyspace::Keyspace;
 use quorate_node::membership::Membership;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::{interrupted, journal};
+use crate::journal;
 
 /// How long calls may go on after the node was told to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,6 +18,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The parts that a node waits for.
 pub(crate) struct Running {
     pub first_loop: LocalBoxFuture<'static, anyhow::Result<()>>,
+    /// The handle to the first loop, which has the client of the `_system` log.
+    pub system: Keyspace,
     pub membership: Membership,
     /// Ends only when gossip fails.
     pub gossip: LocalBoxFuture<'static, anyhow::Result<()>>,
@@ -31,15 +34,15 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Runs the first loop until a signal comes or a part fails, and then stops all parts.
-    pub async fn run(mut self) -> anyhow::Result<()> {
+    /// Runs the first loop until `stop` ends or a part fails, and then stops all parts.
+    pub async fn run(mut self, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
         let outcome = tokio::select! {
             outcome = &mut self.first_loop => outcome,
             outcome = &mut self.gateway => {
                 outcome.context("the gateway broke").and_then(|outcome| outcome.context("the gateway failed"))
             }
             outcome = &mut self.gossip => outcome,
-            () = interrupted() => {
+            () = stop => {
                 journal::on_signal(self.membership.me().0);
                 // First the other nodes hear that this node leaves, and running calls get their answers. Then the log writes what waits.
                 self.stop_gateways.send_replace(true);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures_util::FutureExt as _;
-use quorate_frontend::NodeParts;
 use quorate_frontend::auth::Auth;
 use quorate_frontend::snapshot::SharedSchedule;
+use quorate_frontend::{NodeParts, Tenants};
 use quorate_gateway::{ClientTls, serve_metrics};
 use quorate_node::config::Config;
 use quorate_node::membership::Membership;
@@ -47,6 +47,9 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
     let (supervisor, mounts) =
         KeyspaceSupervisor::new(&config, node.exchange.clone(), node.directory.clone(), node.keyspace.clone(), memory);
     metrics::add(&node, membership.clone(), peer_tls.clone(), ports.client_tls.clone(), Arc::clone(&auth));
+    let tenants = Arc::<Tenants>::default();
+    let measured = Arc::clone(&tenants);
+    node.metrics.also(move |page| measured.put_metrics(page));
 
     let parts = GatewayParts {
         keyspace: node.keyspace.clone(),
@@ -62,6 +65,7 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
             mounts,
             membership: Some(membership.clone()),
             auth,
+            tenants,
             exchange: Some(node.exchange.clone()),
             client_ports: Some(quorate_etcd::previous::nodes()),
         },
@@ -93,8 +97,8 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
     let supervisor = spawn_local(supervisor.run(loops_stopped));
     spawn_local(systemd::report(node.keyspace.clone()));
     let gossip = gossip.map(|outcome| outcome.context("the node failed")).boxed_local();
-    let first_loop = node.first_loop;
-    Ok(Running { first_loop, membership, gossip, gateway, threads, supervisor, stop_gateways, stop_loops })
+    let (first_loop, system) = (node.first_loop, node.keyspace);
+    Ok(Running { first_loop, system, membership, gossip, gateway, threads, supervisor, stop_gateways, stop_loops })
 }
 
 /// The open ports of a node.

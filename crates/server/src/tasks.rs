@@ -28,8 +28,10 @@ pub(crate) fn start(server: &Server, node: &Node, tls: &PeerTls, membership: &Me
     spawn_local(tls.clone().run(config.clone(), node.keyspace.clone(), node.directory.clone(), membership.clone()));
     spawn_local(settings::run(config.node_id(), config.settings(), node.keyspace.clone(), node.directory.clone()));
     spawn_local(frontend.users.clone().serve_root_resets(config.data.clone()));
-    answer_questions(node, tls, frontend.clone());
+    let domain = server.pod.as_ref().map(|(pod, _)| pod.founders.domain.clone());
+    answer_questions(node, tls, frontend.clone(), domain);
     spawn_local(frontend.users.follow());
+    spawn_local(frontend.tenants.clone().follow(frontend.topology.clone()));
     spawn_local(frontend.transactions.recover());
     spawn_local(frontend.journals.follow());
     spawn_local(sampler::run(node.metrics.clone(), node.keyspace.clone(), frontend.mounts.clone()));
@@ -44,7 +46,7 @@ pub(crate) fn link_gossip(node: &Node, membership: &Membership) {
 }
 
 /// Answers the nodes that found a cluster, join it or repair their folders.
-fn answer_questions(node: &Node, tls: &PeerTls, frontend: Frontend) {
+fn answer_questions(node: &Node, tls: &PeerTls, frontend: Frontend, domain: Option<String>) {
     let auth = frontend.auth.clone();
     let audit = Box::new(move |admitted: Result<u32, &anyhow::Error>| auth.audit_ticket(admitted));
     let serves = Box::new(move |span: Span| {
@@ -53,7 +55,7 @@ fn answer_questions(node: &Node, tls: &PeerTls, frontend: Frontend) {
         async move { frontend.keys.range_whole(&Call::of_node(), request).await.is_ok() }.boxed_local()
     });
     let cluster = node.config.cluster.clone();
-    let responder = Responder { cluster, keyspace: node.keyspace.clone(), tls: tls.clone(), serves, audit };
+    let responder = Responder { cluster, keyspace: node.keyspace.clone(), tls: tls.clone(), serves, domain, audit };
     spawn_local(responder.run(node.exchange.clone()));
 }
 

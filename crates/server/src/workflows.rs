@@ -22,8 +22,7 @@ pub(crate) fn start(
         if running.exists() { running } else { std::env::current_exe().context("cannot find this program")? };
     let sandbox = Sandbox::new(program, jsonata_arguments);
     let for_engine = parts.clone();
-    let workflows =
-        Workflows::new(config.workflows.clone(), sandbox, Arc::new(Services), move || for_engine.frontend());
+    let workflows = Workflows::new(config, sandbox, Arc::new(Services), move || for_engine.frontend());
     let measured = workflows.clone();
     parts.metrics.also(move |page| measured.put_metrics(page));
     tokio::task::spawn_local(workflows.clone().start_when_used(parts.frontend()));

@@ -7,7 +7,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
 use quorate_control::auth::Refusal;
-use quorate_etcd_messages::metadata::{ADVICE, ASK_ANOTHER};
+use quorate_etcd_messages::metadata::{ADVICE, ASK_ANOTHER, RETRY_AFTER_MS};
 use quorate_frontend::Error;
 
 /// The gRPC code of an error, and the prefix of its text.
@@ -25,7 +25,7 @@ fn code_and_prefix(error: &Error) -> (Code, &'static str) {
         | Error::RequestTooLarge
         | Error::ReadsTooMuch => (Code::InvalidArgument, ETCD),
         Error::Compacted | Error::FutureRevision => (Code::OutOfRange, MVCC),
-        Error::NoSpace => (Code::ResourceExhausted, MVCC),
+        Error::NoSpace | Error::UserOverQuota => (Code::ResourceExhausted, MVCC),
         Error::LeaseNotFound => (Code::NotFound, ETCD),
         Error::LeaseExists => (Code::FailedPrecondition, ETCD),
         Error::TooManyRequests => (Code::ResourceExhausted, ETCD),
@@ -69,7 +69,7 @@ fn code_and_prefix(error: &Error) -> (Code, &'static str) {
         Error::InvalidSignature => (Code::Unauthenticated, OWN),
         Error::PermissionDenied => (Code::PermissionDenied, ETCD),
         Error::NoPassword => (Code::Unknown, "auth: "),
-        Error::TooManyLogins => (Code::ResourceExhausted, OWN),
+        Error::TooManyLogins | Error::OverRate { .. } => (Code::ResourceExhausted, OWN),
         Error::Deadlock(_) => (Code::FailedPrecondition, ""),
         Error::LockHeld | Error::ReshardedByAnother => (Code::Aborted, ""),
         Error::SessionExpired | Error::ElectionNoLeader | Error::ElectionNotLeader => (Code::Unknown, ""),
@@ -99,6 +99,9 @@ pub fn status(error: &Error) -> Status {
     }
     if matches!(error, Error::NoLeader | Error::KeyspaceLeaderless(_)) {
         metadata.insert(ASK_ANOTHER, MetadataValue::from_static("true"));
+    }
+    if let Error::OverRate { wait_ms, .. } = error {
+        metadata.insert(RETRY_AFTER_MS, (*wait_ms).into());
     }
     Status::with_metadata(code(error), text(error), metadata)
 }

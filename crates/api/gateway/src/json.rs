@@ -283,7 +283,11 @@ fn error_response(status: &Status) -> Response<Body> {
     let body = serde_json::json!({
         "code": status.code() as i32, "details": [], "error": status.message(), "message": status.message(),
     });
-    pages::json_response(http_status(status.code()), &body)
+    let mut response = pages::json_response(http_status(status.code()), &body);
+    if status.metadata().contains_key(metadata::RETRY_AFTER_MS) {
+        response.headers_mut().insert(http::header::RETRY_AFTER, pages::RETRY_AFTER);
+    }
+    response
 }
 
 /// The HTTP status to which grpc-gateway maps a gRPC code.

@@ -5,16 +5,18 @@ use std::slice;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use quorate_kv::{AlarmKind, Span};
+use quorate_kv::{AlarmKind, Range, Span};
 use serde::Serialize;
 use tonic::body::Body;
 
 use quorate_etcd::{CLUSTER_VERSION, VERSION, errors};
-use quorate_frontend::Frontend;
+use quorate_frontend::{Call, Frontend, RangeRequest};
 use quorate_node::keyspace::Refusal;
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
+/// When a client that sent too much may try again. The header counts whole seconds, and no rate makes a request wait for longer than one.
+pub(super) const RETRY_AFTER: http::HeaderValue = http::HeaderValue::from_static("1");
 
 /// A response with a short body.
 pub(super) fn response(status: StatusCode, kind: &'static str, body: impl Into<bytes::Bytes>) -> Response<Body> {
@@ -171,10 +173,12 @@ enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
+    ForwardedRead,
 }
 
 const LIVE: &[Check] = &[Check::SerializableRead];
 const READY: &[Check] = &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
+const SPARE: &[Check] = &[Check::ForwardedRead];
 
 impl Check {
     fn name(self) -> &'static str {
@@ -183,6 +187,7 @@ impl Check {
             Self::SerializableRead => "serializable_read",
             Self::LinearizableRead => "linearizable_read",
             Self::NonLearner => "non_learner",
+            Self::ForwardedRead => "forwarded_read",
         }
     }
 
@@ -206,11 +211,15 @@ impl Check {
             Self::LinearizableRead if frontend.stores.store_of(&[]).is_err() => {
                 Some("it is not known yet which keyspaces there are".to_owned())
             }
-            Self::LinearizableRead if !frontend.auth.knows_users().await => {
+            Self::LinearizableRead | Self::ForwardedRead if !frontend.auth.knows_users().await => {
                 Some("it is not known which permissions users have now".to_owned())
             }
             Self::LinearizableRead => {
                 frontend.keyspace.read(vec![Span::all()]).await.err().map(|refusal| refusal.to_string())
+            }
+            Self::ForwardedRead => {
+                let request = RangeRequest::new(Range::of(Span::Key("\0".into())));
+                frontend.keys.range_whole(&Call::of_node(), request).await.err().map(|error| errors::text(&error))
             }
             Self::NonLearner => match frontend.leader.status().await {
                 Ok(status) if status.serving => None,
@@ -221,6 +230,14 @@ impl Check {
     }
 }
 
+/// Whether the chain of the default keyspace neither has this node, nor waits for it.
+fn is_spare(frontend: &Frontend) -> bool {
+    let (state, me) = (frontend.mounts.directory().borrow().state.clone(), frontend.cluster.me());
+    let Some(chain) = state.chains.get(&0).filter(|_| state.nodes.contains_key(&me)) else { return false };
+    let is_whole = chain.configuration.members().len() >= chain.wanted_len as usize;
+    chain.configuration.replicas().all(|node| node != me) && (is_whole || !state.fits(me, 0))
+}
+
 /// Why this node does not answer from its own data.
 async fn why_behind(frontend: &Frontend) -> String {
     let hindrance = frontend.topology.decided().await.ok().and_then(|cluster| cluster.hindrance());
@@ -229,6 +246,7 @@ async fn why_behind(frontend: &Frontend) -> String {
 
 async fn checked(frontend: &Frontend, checks: &[Check], query: Query<'_>) -> Response<Body> {
     let (mut lines, mut failed) = (String::new(), false);
+    let checks = if checks == READY && query.has("spare", "true") && is_spare(frontend) { SPARE } else { checks };
     for check in checks.iter().filter(|check| !query.has("exclude", check.name())) {
         match check.fails(frontend).await {
             None => lines += &format!("[+]{} ok\n", check.name()),

@@ -71,6 +71,9 @@ impl<'a> Asked<'a> {
             Code::Unavailable | Code::DataLoss => self.on_failure(text),
             // With other texts, these are for a message that is too long or cannot be decoded.
             Code::ResourceExhausted | Code::Internal if plain_text_in(text).is_some() => self.on_failure(text),
+            _ if status.metadata().contains_key(quorate_etcd_messages::metadata::RETRY_AFTER_MS) => {
+                self.on_failure(text)
+            }
             _ => self.on_mistake(&format_args!("{code:?}"), text),
         }
     }
@@ -87,6 +90,8 @@ impl<'a> Asked<'a> {
 
     /// Logs a request that the node could not serve.
     pub fn on_failure(self, cause: &str) {
+        // Lines are merged by their cause, and a rate names another time in each refusal.
+        let cause = cause.split_once("; try again in ").map_or(cause, |(cause, _)| cause);
         tracing::warn!(call = %self, cause, client = self.client.map(display), "a request failed");
     }
 

@@ -40,6 +40,11 @@ impl Services {
         Self(Arc::clone(&self.0), caller)
     }
 
+    /// See [`Caller::admitted`].
+    pub fn admitted(&self) -> Self {
+        self.for_caller(self.1.clone().admitted())
+    }
+
     pub fn for_sender<B>(&self, request: &Request<B>) -> Self {
         self.for_caller(Caller::of(request.headers(), request.extensions().get()))
     }

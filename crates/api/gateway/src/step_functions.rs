@@ -73,5 +73,5 @@ async fn answer(services: &Services, workflows: &Workflows, request: Request<Inc
     let target = text(TARGET).to_owned();
     let invocation_id = Some(text(INVOCATION_ID)).filter(|id| (1..=INVOCATION_ID_BYTES_MAX).contains(&id.len()));
     let invocation_id = invocation_id.map(str::to_owned);
-    workflows.respond(quorate_workflow_host::Request { target, region, caller, invocation_id, body }).await
+    workflows.respond(frontend, quorate_workflow_host::Request { target, region, caller, invocation_id, body }).await
 }

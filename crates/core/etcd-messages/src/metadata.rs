@@ -10,3 +10,5 @@ pub const OPERATION_ID: &str = "quorate-operation-id";
 pub const ADVICE: &str = "quorate-advice";
 /// In an error: nothing was done, and another node may be able to serve the request.
 pub const ASK_ANOTHER: &str = "quorate-ask-another";
+/// In an error: after how many milliseconds the request may be sent again. gRPC's own policies for retries obey it.
+pub const RETRY_AFTER_MS: &str = "grpc-retry-pushback-ms";

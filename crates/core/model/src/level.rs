@@ -23,6 +23,7 @@
 //! | 10    | the third version of executions, which have mocked responses |
 //! | 11    | tasks of workflows that change services and read verdicts |
 //! | 12    | zones of nodes in the `_system` log, weights and pins of keyspaces, and shifts |
+//! | 13    | roles of nodes; rates of requests, quotas of users, and the sizes of keyspaces |
 
 /// The highest level that this build supports. It supports all below, too.
-pub const LEVEL_MAX: u32 = 12;
+pub const LEVEL_MAX: u32 = 13;

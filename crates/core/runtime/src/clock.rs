@@ -56,8 +56,9 @@ fn read(clock: ClockId) -> u64 {
 /// The wall clock, in milliseconds since 1970. It may jump in either direction, so nothing that must be correct may depend on it.
 #[must_use]
 pub fn wall_ms() -> u64 {
-    let reading = clock_gettime(ClockId::Realtime);
-    (reading.tv_sec.max(0) as u64).saturating_mul(1_000).saturating_add(reading.tv_nsec as u64 / 1_000_000)
+    // Unlike the other clocks it is read through libc, so that libfaketime can make it jump in tests.
+    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The smallest epoch of a process that starts now: the milliseconds since a moment before any data folder was made. Counted from there,

@@ -44,7 +44,7 @@ async fn a_killed_node_is_dead_until_it_returns_in_a_later_epoch_and_a_stopped_n
         let third = list.nodes[2].profile.clone().expect("it said so");
         let (client, peer) = &node.settings.members[2];
         assert_eq!((&third.client, &third.peer, third.zone.as_str()), (client, peer, "attic"));
-        assert_eq!(third.roles, ["store", "gateway"]);
+        assert_eq!(third.roles, ["store", "gateway", "workflow"]);
     }
     let before = knows(&cluster.nodes[0], 3, "is alive", |row| row.standing == Standing::Alive).incarnation;
     cluster.nodes[2].kill();

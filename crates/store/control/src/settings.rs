@@ -21,6 +21,8 @@ use quorate_model::{NodeId, wire_enum, wire_struct};
 
 /// The feature level from which the cluster holds settings.
 pub const LEVEL: u32 = 5;
+/// The feature level from which there are rates of requests, and settings for users.
+pub const TENANTS_LEVEL: u32 = 13;
 /// The most values from one source: four for each of the 1,024 keyspaces that a cluster may have.
 pub const VALUES_LEN_MAX: usize = 4_096;
 
@@ -41,13 +43,26 @@ pub enum Setting {
     FailoverMin,
     /// How long an execution of a workflow is kept after its end.
     WorkflowRetention,
+    /// How many requests a second each node takes. From [`TENANTS_LEVEL`] on.
+    Rate,
 }
 
-/// A setting, for the cluster or for one keyspace.
+/// What a value holds for.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Scope {
+    /// The cluster, and each keyspace without a value of its own.
+    Cluster,
+    /// The keyspace with this name.
+    Keyspace(String),
+    /// The user with this name. From [`TENANTS_LEVEL`] on.
+    User(String),
+}
+
+/// A setting, for the cluster, a keyspace or a user.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Key {
-    /// The name of the keyspace; `None` for the cluster.
-    pub keyspace: Option<String>,
+    /// What it holds for.
+    pub scope: Scope,
     /// The setting.
     pub setting: Setting,
 }
@@ -63,6 +78,8 @@ pub enum Value {
     Revisions(u64),
     /// On or off.
     Switch(bool),
+    /// A number of requests in each second.
+    PerSecond(u32),
 }
 
 /// The values from one source.
@@ -112,7 +129,25 @@ impl Key {
     /// The setting for the whole cluster.
     #[must_use]
     pub fn of_cluster(setting: Setting) -> Self {
-        Self { keyspace: None, setting }
+        Self { scope: Scope::Cluster, setting }
+    }
+
+    /// The name of the keyspace, if the setting is for one.
+    #[must_use]
+    pub fn keyspace(&self) -> Option<&String> {
+        if let Scope::Keyspace(name) = &self.scope { Some(name) } else { None }
+    }
+
+    /// The name of the user, if the setting is for one.
+    #[must_use]
+    pub fn user(&self) -> Option<&String> {
+        if let Scope::User(name) = &self.scope { Some(name) } else { None }
+    }
+
+    /// The feature level from which all nodes can read it.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        if self.setting == Setting::Rate || self.user().is_some() { TENANTS_LEVEL } else { LEVEL }
     }
 }
 
@@ -122,7 +157,7 @@ impl Settings {
     pub fn get(&self, key: &Key, own: &Values) -> Option<(Value, Source)> {
         let sources = [(&self.commanded, Source::Command), (&self.adopted, Source::Files), (own, Source::OwnFile)];
         let find = |key: &Key| sources.iter().find_map(|(values, source)| Some((*values.get(key)?, *source)));
-        find(key).or_else(|| find(&Key::of_cluster(key.setting)))
+        find(key).or_else(|| key.keyspace().and_then(|_| find(&Key::of_cluster(key.setting))))
     }
 
     /// The cluster's value of a setting that is a time; `None` if the cluster has none, and the node's own file decides.
@@ -156,15 +191,24 @@ wire_enum! { Setting, "setting",
     5 => ReadRounds,
     6 => FailoverMin,
     7 => WorkflowRetention,
+    8 => Rate,
 }
 
-wire_struct!(Key { keyspace, setting });
+// The first two tags are those of the `Option` that earlier releases have here.
+wire_enum! { Scope, "scope of a setting",
+    0 => Cluster,
+    1 => Keyspace(name),
+    2 => User(name),
+}
+
+wire_struct!(Key { scope, setting });
 
 wire_enum! { Value, "value of a setting",
     1 => Bytes(bytes),
     2 => Time(time),
     3 => Revisions(count),
     4 => Switch(is_on),
+    5 => PerSecond(count),
 }
 
 wire_struct!(Settings { commanded, adopted, files });

@@ -76,6 +76,16 @@ macro_rules! table {
                  ask for the keys of the other keyspaces"
             )]
             KeyspaceTimedOut(String),
+            /// A keyspace or a user has sent all that its rate allows. Never sent to another node.
+            #[error("{whose} may have {per_second} requests a second at this node: nothing was done; try again in {wait_ms} ms")]
+            OverRate {
+                /// `keyspace NAME` or `user NAME`.
+                whose: String,
+                /// Its rate.
+                per_second: u32,
+                /// When it admits the next request; at most a second from now.
+                wait_ms: u32,
+            },
             /// An error from a node of the previous release for which this release has no variant.
             #[error("{text}")]
             Other {
@@ -125,6 +135,10 @@ table! {
     NoSpace: "database space exceeded",
         "Delete keys, and compact (`quorate compact`, `quorate keyspace compact`; one of the kind `quorum` has nothing to compact); then disarm the alarm of the default keyspace with \
          `etcdctl alarm disarm`, that of others ends by itself";
+    /// The user's keyspaces together are over the user's quota. Never sent to another node.
+    UserOverQuota: "database space exceeded",
+        "This user's keyspaces hold more than the user's quota. Try again a few seconds after keys were deleted and compacted \
+         (`quorate keyspace compact`), or after root has raised it (`quorate settings show`)";
     /// No such lease.
     LeaseNotFound: "requested lease not found", "It ran out or was revoked; `quorate lease list` shows which there are";
     /// A lease with this id exists already.
@@ -279,6 +293,7 @@ wire_enum! { Error, "error",
     70 => TooManyLogins, 71 => InvalidHash, 72 => VerifyOnly,
     80 => KeysPrepared,
     90 => ReadTimedOut, 91 => KeyspaceLeaderless(name), 92 => KeyspaceTimedOut(name),
+    93 => OverRate { whose, per_second, wait_ms }, 94 => UserOverQuota,
 }
 
 impl From<Refused> for Error {

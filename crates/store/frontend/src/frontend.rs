@@ -27,6 +27,7 @@ use crate::route::Router;
 use crate::snapshot::{SharedSchedule, Snapshots};
 use crate::stores::Stores;
 use crate::survey::Survey;
+use crate::tenants::Tenants;
 use crate::two_phase_commit::Transactions;
 use crate::watch::Watches;
 
@@ -52,6 +53,8 @@ pub struct Roles {
     pub membership: Option<Membership>,
     /// The node's copy of the users; logins.
     pub auth: Arc<Auth>,
+    /// The rates and quotas of keyspaces and users.
+    pub tenants: Arc<Tenants>,
 
     /// Which keyspace has a key, and which nodes have a keyspace.
     pub topology: Arc<Topology>,
@@ -102,6 +105,8 @@ pub struct NodeParts {
     pub membership: Option<Membership>,
     /// The users of the cluster. One gateway of the node must run [`Users::follow`].
     pub auth: Arc<Auth>,
+    /// The rates and quotas. One gateway of the node must run [`Tenants::follow`].
+    pub tenants: Arc<Tenants>,
     /// Reaches the node ports of other nodes.
     pub exchange: Option<Exchange<Message>>,
     /// Reaches their client ports.
@@ -112,7 +117,7 @@ impl Frontend {
     /// The frontend of one gateway thread, for the node whose default keyspace is `keyspace`. All frontends of a process share `metrics`.
     #[must_use]
     pub fn new(keyspace: Keyspace, cluster: Cluster, limits: Limits, metrics: Arc<Metrics>, node: NodeParts) -> Self {
-        let NodeParts { config, schedule, mounts, membership, auth, exchange, client_ports } = node;
+        let NodeParts { config, schedule, mounts, membership, auth, tenants, exchange, client_ports } = node;
         let topology = Arc::new(Topology {
             keyspace: keyspace.clone(),
             mounts: mounts.clone(),
@@ -130,7 +135,12 @@ impl Frontend {
             request_bytes_max: limits.request_bytes_max,
         };
         let router = Arc::new(Router::new(local, topology.clone(), peers.clone()));
-        let gate = Arc::new(Gate { auth: auth.clone(), topology: topology.clone(), router: router.clone() });
+        let gate = Arc::new(Gate {
+            auth: auth.clone(),
+            topology: topology.clone(),
+            router: router.clone(),
+            tenants: tenants.clone(),
+        });
         let internals = Internals { topology: topology.clone(), stores: stores.clone(), router: router.clone() };
         let transactions = Transactions {
             topology: topology.clone(),
@@ -184,6 +194,7 @@ impl Frontend {
             metrics,
             membership,
             auth,
+            tenants,
             topology,
             leader,
             peers,

@@ -18,7 +18,7 @@
 //! access internal alarms resharder     # the gate, and changes of users; the cluster's own keyspaces; alarms; moving keys between shards
 //! route snapshot journals survey       # here or at another member; snapshots and scheduled backups; other nodes' events; questions to them
 //! local                                # carries out each request at this node
-//! stores peers auth                    # this node's keyspaces; other nodes; this node's copy of the users
+//! stores peers auth tenants            # this node's keyspaces; other nodes; this node's copy of the users; rates and quotas
 //! cluster hub                          # where keyspaces are, and whether there is a leader; the watchers of one keyspace
 //! request compare_and_set              # all requests and replies; writes with conditions
 //! limits declined                      # bounds on memory, threads and connections; "not here"
@@ -48,6 +48,7 @@ mod serve;
 pub mod snapshot;
 mod stores;
 mod survey;
+mod tenants;
 pub mod two_phase_commit;
 mod watch;
 
@@ -74,6 +75,7 @@ pub use resharder::{RESHARD_BYTES_MAX, Resharder};
 pub use serve::serve_nodes;
 pub use stores::{Store, Stores, after, message_bytes, piece};
 pub use survey::{Respondent, Survey, Unanswered};
+pub use tenants::Tenants;
 pub use watch::{WatchRequests, WatchStream, Watches};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

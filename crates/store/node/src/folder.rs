@@ -52,7 +52,10 @@ pub fn check_owner(folder: &Path, identity: &Identity) -> anyhow::Result<()> {
 }
 
 /// Replaces the content of a small file in `folder`, atomically and durably.
-pub(crate) fn replace_file(folder: &Path, name: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
+///
+/// # Errors
+/// When the folder cannot be written.
+pub fn replace_file(folder: &Path, name: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
     Folder::existing(folder)?.replace(name, content.as_ref())
 }
 

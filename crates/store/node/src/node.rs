@@ -253,6 +253,7 @@ fn founding(config: &Config, bootstrap: Bootstrap, agreement: &Agreement) -> Fou
         is_awaited: Arc::clone(&agreement.is_awaited),
         is_new: bootstrap == Bootstrap::Founds,
         zone: config.zone.clone(),
+        purpose: config.purpose(),
     }
 }
 

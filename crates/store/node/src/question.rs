@@ -19,6 +19,13 @@ pub(crate) enum Question {
     SecretOf(String),
     /// Register this node for the secret of a ticket. The answer is an `Admission`.
     Join(Secret, Newcomer),
+    /// Register this pod of a StatefulSet, whose certificate names its host. The answer is a `Welcome`.
+    Enter {
+        cluster: String,
+        newcomer: Newcomer,
+        /// The peer address of a pod that is to get its number first.
+        after: Option<String>,
+    },
 }
 
 impl Question {
@@ -31,6 +38,16 @@ impl Question {
         address: &str,
     ) -> Result<T, AskError> {
         decode(&security.ask(&config.cluster, config.node_id(), to, address, encode(self)).await?)
+    }
+
+    /// Asks whichever node of the cluster of `config` is at `address`.
+    pub async fn ask_unnumbered<T: DeserializeOwned>(
+        &self,
+        config: &Config,
+        security: &Security,
+        address: &str,
+    ) -> Result<T, AskError> {
+        decode(&security.ask_unnumbered(&config.cluster, address, encode(self)).await?)
     }
 
     /// Asks as a stranger.

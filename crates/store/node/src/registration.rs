@@ -12,7 +12,7 @@ use quorate_protocols::paxos::log::{Outcome, Request};
 use quorate_runtime::clock;
 use serde::{Deserialize, Serialize};
 
-use crate::config::is_address;
+use crate::config::{Config, MemberConfig, is_address};
 use crate::keyspace::{Keyspace, Refusal};
 
 /// A node that wants to be registered.
@@ -48,6 +48,22 @@ pub struct Welcome {
     pub system: Vec<u32>,
     /// The members of the chain, head first, as far as the node that answered knows.
     pub chain: Vec<u32>,
+}
+
+impl Welcome {
+    /// `config` for this node of this cluster.
+    #[must_use]
+    pub fn configure(&self, config: Config) -> Config {
+        let member = |NodeAddress { node, peer, client }| MemberConfig { id: node, name: None, client, peer };
+        Config {
+            cluster: self.cluster.clone(),
+            node: self.node,
+            chain: Some(self.chain.clone()),
+            system: Some(self.system.clone()),
+            members: self.nodes.iter().cloned().map(member).collect(),
+            ..config
+        }
+    }
 }
 
 /// The addresses of a node.

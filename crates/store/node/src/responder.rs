@@ -5,6 +5,7 @@
 //! | has this node run? do you serve these keys? | a node of the cluster |
 //! | the secret of a CA | a node of the cluster, with TLS and its certificate |
 //! | join | the holder of a ticket, with TLS |
+//! | enter | a pod in this node's own domain, with a certificate for its host |
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
@@ -14,12 +15,13 @@ use quorate_control::swami::{Registered, State};
 use quorate_kv::Span;
 use quorate_model::NodeId;
 use quorate_runtime::net::{self, Asker, Exchange};
+use quorate_tls::host_of;
 
 use crate::config::Secret;
 use crate::keyspace::{Keyspace, Message};
 use crate::peer_tls::{Admission, PeerTls, ticket_digest};
 use crate::question::{Question, decode, encode};
-use crate::registration::{Newcomer, Registrar, current_state};
+use crate::registration::{Newcomer, Registrar, Welcome, current_state};
 
 /// How many questions are answered at once.
 const ANSWERING_COUNT_MAX: usize = 8;
@@ -37,6 +39,8 @@ pub struct Responder {
     pub tls: PeerTls,
     /// Says whether a linearizable read of these keys succeeds.
     pub serves: Box<dyn Fn(Span) -> LocalBoxFuture<'static, bool>>,
+    /// If this node is a pod: the domain in which all pods of its cluster have their names.
+    pub domain: Option<String>,
     /// The audit log.
     pub audit: Audit,
 }
@@ -51,12 +55,12 @@ impl Responder {
     }
 
     async fn on_question(&self, question: net::Question) {
-        let answer = self.answer(question.asker, &question.body).await;
+        let answer = self.answer(&question).await;
         let _ = question.answer.send(answer.map_err(|error| format!("{error:#}"))); // the asker may be gone
     }
 
-    async fn answer(&self, asker: Asker, body: &[u8]) -> anyhow::Result<Bytes> {
-        Ok(match (decode(body)?, asker) {
+    async fn answer(&self, question: &net::Question) -> anyhow::Result<Bytes> {
+        Ok(match (decode(&question.body)?, question.asker) {
             (Question::HasRun(node), Asker::PlainNode | Asker::CertifiedNode(_)) => {
                 encode(&self.has_run(NodeId(node)).await?)
             }
@@ -73,6 +77,11 @@ impl Responder {
                 (self.audit)(admission.as_ref().map(|admission| admission.welcome.node));
                 encode(&admission?)
             }
+            (Question::Enter { cluster, newcomer, after }, Asker::Stranger) => {
+                self.tls.security().check_unnumbered(&question.chain, &self.cluster, &newcomer.peer)?;
+                ensure!(cluster == self.cluster, "this is the cluster {}, not {cluster}", self.cluster);
+                encode(&self.enter(newcomer, after).await?)
+            }
             _ => bail!("only a node of the cluster may ask this, with its certificate"),
         })
     }
@@ -83,10 +92,26 @@ impl Responder {
         Ok(has_run(&self.keyspace.cluster().await?.state) || has_run(&*current_state(&self.keyspace).await?))
     }
 
-    async fn admit(&self, ticket: Secret, newcomer: Newcomer) -> anyhow::Result<Admission> {
+    async fn enter(&self, newcomer: Newcomer, after: Option<String>) -> anyhow::Result<Welcome> {
+        let domain = host_of(&newcomer.peer).split_once('.').map(|(_, domain)| domain);
+        ensure!(domain.is_some() && domain == self.domain.as_deref(), "this node admits only pods of its own domain");
+        let state = current_state(&self.keyspace).await?;
+        let is_registered = |peer: &String| state.nodes.values().any(|node| node.addresses.peer == *peer);
+        if let Some(after) = after.filter(|after| !is_registered(after) && !is_registered(&newcomer.peer)) {
+            bail!("{after} is to get its number first");
+        }
+        let welcome = self.registrar().register(newcomer, None).await?;
+        tracing::info!("a pod has entered as node {}", welcome.node);
+        Ok(welcome)
+    }
+
+    fn registrar(&self) -> Registrar<'_> {
         let keyed = !self.tls.secrets().gossip_keys.is_empty();
-        let registrar = Registrar { keyspace: &self.keyspace, cluster: &self.cluster, keyed, has_tls: true };
-        let welcome = registrar.register(newcomer, Some(ticket_digest(ticket))).await?;
+        Registrar { keyspace: &self.keyspace, cluster: &self.cluster, keyed, has_tls: true }
+    }
+
+    async fn admit(&self, ticket: Secret, newcomer: Newcomer) -> anyhow::Result<Admission> {
+        let welcome = self.registrar().register(newcomer, Some(ticket_digest(ticket))).await?;
         tracing::info!("a ticket has admitted node {}", welcome.node);
         Ok(Admission { welcome, secrets: self.tls.secrets() })
     }

@@ -8,8 +8,8 @@ use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use quorate_control::settings::{Change, Key, LEVEL, Settings, Source, Values};
-use quorate_control::swami::{Command, State};
+use quorate_control::settings::{Change, Key, LEVEL, Setting, Settings, Source, Values};
+use quorate_control::swami::{Command, State, called};
 use quorate_metrics::Page;
 use quorate_model::NodeId;
 use quorate_protocols::paxos::log::Request;
@@ -29,7 +29,7 @@ const FOUNDING_REVISION: u64 = 1;
 pub struct Overview {
     /// Whether the cluster holds the settings. Below feature level 5, each node follows its own file.
     pub is_shared: bool,
-    /// The values for the cluster, and then those for single keyspaces.
+    /// The values for the cluster, and then those for single keyspaces and users.
     pub settings: Vec<Row>,
     /// Where files differ from these.
     pub differences: Vec<Difference>,
@@ -42,10 +42,25 @@ pub struct Row {
     pub name: String,
     /// The keyspace; `None` for the cluster.
     pub keyspace: Option<String>,
+    /// The user, if the value is for one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// The value.
     pub value: String,
     /// Where it comes from: `command`, `files`, `own file` or `default`.
     pub source: String,
+    /// For the quota of a user: what counts for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<Used>,
+}
+
+/// What counts for the quota of a user.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Used {
+    /// The names of the keyspaces.
+    pub keyspaces: BTreeSet<String>,
+    /// What they hold together.
+    pub bytes: u64,
 }
 
 /// A value in a node's file that is not in force.
@@ -70,6 +85,12 @@ impl Overview {
         let settings = &state.settings;
         let named = settings.commanded.keys().chain(settings.adopted.keys()).chain(own.keys()).cloned();
         let keys: BTreeSet<_> = named.chain(NAMES.map(|(setting, _)| Key::of_cluster(setting))).collect();
+        let quotas: Vec<_> = state.user_quotas().collect();
+        let used = |key: &Key| {
+            let quota = quotas.iter().find(|quota| key.setting == Setting::Quota && key.user() == Some(&quota.user))?;
+            let keyspaces = quota.keyspaces.iter().map(|number| called(state.name_of(*number)).to_owned()).collect();
+            Some(Used { keyspaces, bytes: state.used_bytes(quota) })
+        };
         let row = |key: Key| {
             let source = match settings.get(&key, own) {
                 Some((_, Source::Command)) => "command",
@@ -78,7 +99,15 @@ impl Overview {
                 None => "default",
             };
             let value = text(in_force(settings, &key, own));
-            Row { name: name(key.setting).to_owned(), keyspace: key.keyspace, value, source: source.to_owned() }
+            let (keyspace, user) = (key.keyspace().cloned(), key.user().cloned());
+            Row {
+                name: name(key.setting).to_owned(),
+                keyspace,
+                user,
+                value,
+                source: source.to_owned(),
+                used: used(&key),
+            }
         };
         Self {
             is_shared: state.level >= LEVEL,
@@ -145,7 +174,7 @@ fn differences(state: &State) -> Vec<Difference> {
         for key in file.keys().chain(settings.adopted.keys().filter(is_expected)).collect::<BTreeSet<_>>() {
             let (alone, shared) = (in_force(&Settings::default(), key, file), in_force(settings, key, file));
             if alone != shared {
-                let (name, keyspace) = (name(key.setting).to_owned(), key.keyspace.clone());
+                let (name, keyspace) = (name(key.setting).to_owned(), key.keyspace().cloned());
                 found.push(Difference { node: node.0, name, keyspace, file: text(alone), cluster: text(shared) });
             }
         }

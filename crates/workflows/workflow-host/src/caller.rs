@@ -35,6 +35,18 @@ impl<'t> Sender<'t> {
         Ok(Self { tasks, call: Call { caller, ..Call::default() }, user, region, account, invocation_id: None })
     }
 
+    /// Counts an operation that begins new work for the user's rate. A refusal of any other would only delay work that goes on.
+    pub fn admit(&self, target: &str) -> Result<(), Exception> {
+        let begins_work =
+            matches!(target.rsplit('.').next(), Some("StartExecution" | "StartSyncExecution" | "TestState"));
+        match &self.user {
+            Some(user) if begins_work => {
+                self.tasks.frontend.tenants.admit_user(user).map_err(|error| exception(&error))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub fn author_of(tasks: &'t NodeTasks, invocation: &Invocation) -> Self {
         let field = |at| invocation.execution_arn.split(':').nth(at).unwrap_or_default().to_owned();
         let invocation_id = Some(format!("{}/{}/{}", invocation.run, invocation.operation_id, invocation.attempt));
@@ -110,6 +122,7 @@ pub fn exception(error: &Error) -> Exception {
         Error::InvalidToken | Error::OldToken => (401, "UnrecognizedClientException"),
         Error::InvalidSignature => (403, "InvalidSignatureException"),
         Error::PermissionDenied | Error::Users(_) => (403, "AccessDeniedException"),
+        Error::OverRate { .. } => (400, "ThrottlingException"),
         _ => (503, "ServiceUnavailable"),
     };
     Exception::new(status, name, error.to_string())

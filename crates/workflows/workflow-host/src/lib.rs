@@ -22,7 +22,7 @@
 //! ```
 //!
 //! Workflows have a thread of their own, since a gateway's thread may have leases to renew. It starts when somebody in the cluster first
-//! uses them.
+//! uses them. On a node without the role `workflow` it starts only for a shard that the node still has to hand over.
 
 mod caller;
 mod dispatch;
@@ -37,13 +37,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
+use quorate_control::swami::purpose::Roles;
 use quorate_frontend::Frontend;
 use quorate_frontend::auth::Caller;
 use quorate_herd::Herd;
 pub use quorate_herd::Queue;
 use quorate_jsonata::Sandbox;
 use quorate_metrics::Page;
-use quorate_node::config::WorkflowsConfig;
+use quorate_node::config::{Config, WorkflowsConfig};
 pub use quorate_states_language::execution::CallFailure;
 pub use quorate_states_language::time::parse as parse_timestamp;
 use quorate_stepfunctions::Api;
@@ -78,6 +79,8 @@ pub struct Workflows(Arc<Shared>);
 
 struct Shared {
     config: WorkflowsConfig,
+    /// Whether this node has the role `workflow`.
+    has_role: bool,
     sandbox: Sandbox,
     services: Arc<dyn ServiceTasks>,
     new_frontend: Box<dyn Fn() -> Frontend + Send + Sync>,
@@ -111,13 +114,14 @@ impl Workflows {
     /// Prepares the engine, and starts nothing. `new_frontend` makes a frontend for another thread.
     #[must_use]
     pub fn new(
-        config: WorkflowsConfig,
+        config: &Config,
         sandbox: Sandbox,
         services: Arc<dyn ServiceTasks>,
         new_frontend: impl Fn() -> Frontend + Send + Sync + 'static,
     ) -> Self {
         let (room, new_frontend) = (Arc::new(Semaphore::new(REQUESTS_KIB_MAX)), Box::new(new_frontend));
-        Self(Arc::new(Shared { config, sandbox, services, new_frontend, room, engine: OnceLock::new() }))
+        let (config, has_role) = (config.workflows.clone(), config.purpose().roles.has(Roles::WORKFLOW));
+        Self(Arc::new(Shared { config, has_role, sandbox, services, new_frontend, room, engine: OnceLock::new() }))
     }
 
     /// Checks the settings as a start of the engine would.
@@ -143,8 +147,9 @@ impl Workflows {
     pub fn start_when_used(self, frontend: Frontend) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             tokio::select! {
-                () = stores::until_exists(&frontend, quorate_herd::FIRST_SHARD) => {}
-                () = tasks::watch_databases(frontend.clone(), &self.0.config) => {}
+                () = stores::until_exists(&frontend, quorate_herd::FIRST_SHARD), if self.0.has_role => {}
+                () = tasks::watch_databases(frontend.clone(), &self.0.config), if self.0.has_role => {}
+                () = placement::until_holds_shard(&frontend), if !self.0.has_role => {}
             }
             if let Err(why) = self.engine() {
                 tracing::error!("this node runs no workflows: {why}");
@@ -152,10 +157,24 @@ impl Workflows {
         })
     }
 
+    /// Refuses a client of a node without the role `workflow`, and names the nodes that it may ask.
+    /// After the status 503, clients try their next endpoint.
+    fn check_role(&self, frontend: &Frontend) -> Result<(), Exception> {
+        if self.0.has_role {
+            return Ok(());
+        }
+        let advice = match placement::nodes_with_role(frontend).as_slice() {
+            [] => "nor has any other node in service: add one with `quorate node join --roles workflow`".to_owned(),
+            nodes => format!("ask one that has, like node {}", nodes[0].0),
+        };
+        Err(Exception::new(503, "ServiceUnavailable", format!("this node has not the role `workflow`; {advice}")))
+    }
+
     /// Answers a request with its JSON. Dropping the future cancels the request.
     #[must_use]
-    pub fn respond(&self, request: Request) -> BoxFuture<'_, Result<String, Exception>> {
+    pub fn respond<'a>(&'a self, frontend: &'a Frontend, request: Request) -> BoxFuture<'a, Result<String, Exception>> {
         Box::pin(async move {
+            self.check_role(frontend)?;
             let unavailable = |why: &str| Exception::new(503, "ServiceUnavailable", why.to_owned());
             let kib = (request.body.len() >> 10).max(REQUEST_KIB_MIN) as u32;
             let busy = |_| Exception::new(400, "ThrottlingException", "too many requests are under way".to_owned());
@@ -166,6 +185,7 @@ impl Workflows {
             let answer = async move {
                 let mut sender = Sender::identified(&tasks, request.caller, request.region, account).await?;
                 sender.invocation_id = request.invocation_id;
+                sender.admit(&request.target)?;
                 if Api::only_reads(&request.target) {
                     let is_used = stores::exists(&tasks.frontend, quorate_herd::FIRST_SHARD).await;
                     if !is_used.map_err(|error| exception(&error.of_read()))? {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_control::swami::purpose::Roles;
 use quorate_control::swami::{Answer, Command, NewKeyspace, Refusal, Replication, State};
 use quorate_frontend::{Error, Frontend};
 use quorate_herd::{Error as HerdError, shard_name};
@@ -78,12 +79,30 @@ pub(crate) fn chains(state: &State) -> impl Iterator<Item = (String, u32, &[Node
 }
 
 pub(crate) fn in_service(state: &State) -> impl Iterator<Item = NodeId> {
-    state.nodes.iter().filter(|(_, node)| node.is_in_service()).map(|(node, _)| *node)
+    state.serving_as(Roles::WORKFLOW)
+}
+
+/// The nodes that may get shards, as far as this node knows.
+pub(crate) fn nodes_with_role(frontend: &Frontend) -> Vec<NodeId> {
+    in_service(&frontend.mounts.directory().borrow().state).collect()
+}
+
+/// Waits until this node is a member of a shard. It may then become the head, without which the shard's executions stand still.
+pub(crate) async fn until_holds_shard(frontend: &Frontend) {
+    let (me, mut directory) = (frontend.cluster.me(), frontend.mounts.directory());
+    if directory.wait_for(|known| chains(&known.state).any(|(.., members)| members.contains(&me))).await.is_err() {
+        std::future::pending().await // the node stops
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cluster_knows_each_shard_by_its_name() {
+        assert!((0..3).map(shard_name).all(|name| quorate_control::swami::purpose::role_for(&name) == Roles::WORKFLOW));
+    }
 
     #[test]
     fn a_node_that_is_down_is_chosen_only_for_want_of_others() {

@@ -37,6 +37,7 @@ impl Workflows {
     /// # Errors
     /// When the cluster or the first shard does not answer.
     pub async fn shards(&self, frontend: &Frontend) -> Result<ShardList, Exception> {
+        self.check_role(frontend)?;
         if !stores::exists(frontend, FIRST_SHARD).await.map_err(unread)? {
             return Ok(ShardList::default());
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_control::settings::Setting;
 use quorate_control::swami::Replication;
+use quorate_control::swami::purpose::Roles;
 use quorate_frontend::{Error, Frontend, Internal};
 use quorate_herd::{Cluster, Error as HerdError, Store};
 use quorate_kv::{Event, Revision, Span, Txn, TxnDone};
@@ -40,7 +41,9 @@ impl Cluster for NodeCluster {
     }
 
     fn shard_count(&self) -> u32 {
-        self.shard_count.unwrap_or_else(|| self.frontend.mounts.directory().borrow().state.nodes.len() as u32)
+        let state = Arc::clone(&self.frontend.mounts.directory().borrow().state);
+        let with_role = state.nodes.keys().filter(|node| state.purpose(**node).roles.has(Roles::WORKFLOW));
+        self.shard_count.unwrap_or_else(|| with_role.count() as u32)
     }
 
     fn retention(&self) -> Option<Duration> {

@@ -131,6 +131,7 @@ impl Lab {
                 hosts: Vec::new(),
                 client_tls: Default::default(),
                 zone: String::new(),
+                roles: None,
                 feature_level_max: None,
                 auth: Default::default(),
                 auto_compaction_mode: None,

@@ -114,7 +114,9 @@ pub(super) async fn submit(frontend: &Frontend, command: Command) -> Result<Answ
 
 fn refused(refusal: &Refusal) -> Refused {
     let status = match refusal {
-        Refusal::UnknownNode(_) | Refusal::UnknownChain(_) | Refusal::UnknownKeyspace(_) => StatusCode::NOT_FOUND,
+        Refusal::UnknownNode(_) | Refusal::UnknownChain(_) | Refusal::UnknownKeyspace(_) | Refusal::UnknownUser(_) => {
+            StatusCode::NOT_FOUND
+        }
         Refusal::Address | Refusal::Length | Refusal::Name | Refusal::Places(_) | Refusal::Copies(_) => {
             StatusCode::BAD_REQUEST
         }

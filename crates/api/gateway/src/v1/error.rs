@@ -5,7 +5,7 @@ use tonic::Code;
 use tonic::body::Body;
 
 use crate::json;
-use crate::pages::json_response;
+use crate::pages::{RETRY_AFTER, json_response};
 use quorate_control::auth::Refusal::{AccessKeyNotFound, RoleNotFound, UserNotFound};
 use quorate_etcd::errors;
 use quorate_frontend::{Declined, Error};
@@ -38,6 +38,9 @@ impl Refused {
             // Not `Basic`: a browser would keep the password, and send it for the pages of other sites, too.
             response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
+        if self.0 == StatusCode::TOO_MANY_REQUESTS {
+            response.headers_mut().insert(header::RETRY_AFTER, RETRY_AFTER);
+        }
         response
     }
 }
@@ -65,7 +68,7 @@ impl From<Error> for Refused {
             Error::NoCredentials | Error::OldToken | Error::AuthFailed | Error::NoPassword => StatusCode::UNAUTHORIZED,
             Error::Users(UserNotFound | RoleNotFound | AccessKeyNotFound) => StatusCode::NOT_FOUND,
             Error::Compacted => StatusCode::GONE,
-            Error::NoSpace | Error::LogFull => StatusCode::INSUFFICIENT_STORAGE,
+            Error::NoSpace | Error::UserOverQuota | Error::LogFull => StatusCode::INSUFFICIENT_STORAGE,
             Error::TimedOut => StatusCode::GATEWAY_TIMEOUT, // unlike with 503, it may have been done
             Error::ReadTimedOut | Error::KeyspaceTimedOut(_) => StatusCode::GATEWAY_TIMEOUT,
             Error::OperationIdReused => StatusCode::UNPROCESSABLE_ENTITY, // as the IETF draft on `Idempotency-Key` says

@@ -36,7 +36,7 @@ async fn was_created(services: &Services, fence: &Fence) -> Result<bool, Refused
     match there {
         Ok((_, found)) => Ok(found.kvs.iter().any(|kv| kv.create_revision == fence.created)),
         // The revision or its history does not exist here, so the write will be refused.
-        Err(Refused(status, _)) if status.is_client_error() => Ok(false),
+        Err(Refused(status, _)) if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => Ok(false),
         Err(refused) => Err(refused),
     }
 }

@@ -62,7 +62,6 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
         return Err(Refused::bad_request(why));
     }
     let named = wish.lease.as_deref().map(parse::lease).transpose().map_err(Refused::bad_request)?;
-    let lease = grant(services, named.unwrap_or(LeaseId(0)), duration_ms).await?;
     let within = wish.within.unwrap_or_default();
     let has_other_locks = !within.is_empty();
     let says = Saying {
@@ -74,8 +73,13 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
     let value = wish.value.unwrap_or_else(|| to_json(&says));
     let mode = if wish.shared { Mode::Shared } else { Mode::Exclusive };
     let (is_resumable, wait_ms) = (named.is_some(), wish.wait_ms);
+    let lease = named.unwrap_or(LeaseId(0));
     let request =
         LockRequest { name: name.clone(), lease, mode, value: value.into(), has_other_locks, is_resumable, wait_ms };
+    let caller = services.frontend().gate.admit_ahead(&services.call(), &Request::Lock(request.clone())).await?;
+    let services = &services.for_caller(caller);
+    let lease = grant(services, lease, duration_ms).await?;
+    let request = LockRequest { lease, ..request };
     // Whether somebody else holds the lock. The status alone does not say so.
     let mut is_held = false;
     let locking = async {
@@ -137,7 +141,7 @@ async fn held_by_others(services: &Services, name: &Bytes) -> Result<Response<Bo
 
 /// Renews a lock.
 pub(super) async fn renew(services: &Services, name: &Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, &["lease", "fence"])?;
+    let (services, query) = (&services.admitted(), Query::of(head, &["lease", "fence"])?);
     let lease = query.lease()?.ok_or_else(|| Refused::bad_request(NO_LEASE))?;
     let fence =
         query.number("fence", 1..=i64::MAX)?.ok_or_else(|| Refused::bad_request("say which lock: `&fence=`"))?;
@@ -191,7 +195,7 @@ async fn places(services: &Services, name: &Bytes) -> Result<Vec<KeyValue>, Refu
 
 /// Gives a lock back, or takes it from its holder.
 pub(super) async fn release(services: &Services, name: &Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, &["lease", "break", "fence"])?;
+    let (services, query) = (&services.admitted(), Query::of(head, &["lease", "break", "fence"])?);
     let fences = query.get("fence").map(|list| fences_in(&text(list))).transpose()?;
     if let Some(reason) = query.get("break") {
         return break_lock(services, name, &text(reason), fences).await;

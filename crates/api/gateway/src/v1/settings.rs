@@ -3,13 +3,13 @@
 //! | request | what it does |
 //! |---------|--------------|
 //! | `GET /v1/settings` | shows what is in force, and where the files of nodes differ |
-//! | `PUT /v1/settings/NAME` `{"value": "72h"}` | sets a value; with `?keyspace=K` for that keyspace |
+//! | `PUT /v1/settings/NAME` `{"value": "72h"}` | sets a value; with `?keyspace=K` or `?user=U` for that keyspace or user |
 //! | `DELETE /v1/settings/NAME` | lets the files decide again |
 
 use std::time::Duration;
 
 use http::request::Parts;
-use quorate_control::settings::{Change, Key, LEVEL};
+use quorate_control::settings::{Change, Key, LEVEL, Scope, Value};
 use quorate_control::swami::{Command, State};
 use quorate_frontend::Frontend;
 use quorate_node::config::settings::{parse_key, parse_value};
@@ -47,14 +47,14 @@ pub(super) async fn show(frontend: &Frontend) -> Result<String, Refused> {
 pub(super) async fn set(frontend: &Frontend, name: &str, head: &Parts, new: NewValue) -> Result<String, Refused> {
     let key = key(name, head)?;
     let value = parse_value(key.setting, &new.value).map_err(Refused::bad_request)?;
-    change(frontend, Change::Set(key, Some(value))).await
+    change(frontend, key, Some(value)).await
 }
 
 /// Takes back what was set.
 pub(super) async fn unset(frontend: &Frontend, name: &str, head: &Parts) -> Result<String, Refused> {
     let key = key(name, head)?;
     newest_state(frontend).await?.check_unset(&key).map_err(|refusal| Refused::not_found(refusal.to_string()))?;
-    change(frontend, Change::Set(key, None)).await
+    change(frontend, key, None).await
 }
 
 async fn newest_state(frontend: &Frontend) -> Result<State, Refused> {
@@ -65,12 +65,21 @@ async fn newest_state(frontend: &Frontend) -> Result<State, Refused> {
 }
 
 fn key(name: &str, head: &Parts) -> Result<Key, Refused> {
-    let query = Query::of(head, &["keyspace"])?;
-    let keyspace = query.get("keyspace").map(|name| String::from_utf8_lossy(name).into_owned());
-    parse_key(name, keyspace).map_err(Refused::bad_request)
+    let query = Query::of(head, &["keyspace", "user"])?;
+    let named = |what| query.get(what).map(|name| String::from_utf8_lossy(name).into_owned());
+    let scope = match (named("keyspace"), named("user")) {
+        (None, None) => Scope::Cluster,
+        (Some(keyspace), None) => Scope::Keyspace(keyspace),
+        (None, Some(user)) => Scope::User(user),
+        (Some(_), Some(_)) => {
+            return Err(Refused::bad_request("a value is for a keyspace or for a user: name only one"));
+        }
+    };
+    parse_key(name, scope).map_err(Refused::bad_request)
 }
 
-async fn change(frontend: &Frontend, change: Change) -> Result<String, Refused> {
+async fn change(frontend: &Frontend, key: Key, value: Option<Value>) -> Result<String, Refused> {
     admin::reach_level(frontend, LEVEL, "the cluster holds settings, instead of the nodes' files,").await?;
-    admin::execute(frontend, Command::Settings(change)).await
+    admin::reach_level(frontend, key.level(), "there are rates, and quotas of users,").await?;
+    admin::execute(frontend, Command::Settings(Change::Set(key, value))).await
 }

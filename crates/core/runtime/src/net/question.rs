@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_model::{NodeId, Wire};
-use quorate_tls::Stream;
+use quorate_tls::{Certificate, Stream};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -24,6 +24,9 @@ const WAITING_LEN_MAX: usize = 16;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest answer, which may list all nodes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+/// Stands for a node whose number is not known. No node has it.
+const UNNUMBERED: NodeId = NodeId(0);
 
 /// The payload of a question: the asker's cluster and node, and the body.
 type Asked = (Option<(String, NodeId)>, Bytes);
@@ -43,6 +46,8 @@ pub enum Asker {
 pub struct Question {
     /// Who asks.
     pub asker: Asker,
+    /// The certificates that the asker has shown. Those of a stranger are not checked.
+    pub chain: Vec<Certificate>,
     /// What it asks.
     pub body: Bytes,
     /// Takes the answer, or the reason why there is none.
@@ -104,6 +109,25 @@ impl Security {
         let stream = self.connect(ExpectedNode { cluster, node: to, address }).await?;
         send(stream, &(Some((cluster.to_owned(), from)), body)).await
     }
+
+    /// Asks whichever node is at `address` as a stranger, and shows the certificate. That of the node must name its host.
+    ///
+    /// # Errors
+    /// See [`AskError`].
+    pub async fn ask_unnumbered(&self, cluster: &str, address: &str, body: Bytes) -> Result<Bytes, AskError> {
+        ask(self.connect(ExpectedNode { cluster, node: UNNUMBERED, address }).await?, body).await
+    }
+
+    /// Checks that a stranger with these certificates would pass for a node at `address`.
+    ///
+    /// # Errors
+    /// When it would not.
+    pub fn check_unnumbered(&self, chain: &[Certificate], cluster: &str, address: &str) -> Result<(), HelloError> {
+        if self.tls().is_none() || chain.is_empty() {
+            return Err(HelloError::NoCertificate);
+        }
+        self.check_dialer(Some(chain), ExpectedNode { cluster, node: UNNUMBERED, address })
+    }
 }
 
 async fn send(mut stream: Stream, asked: &Asked) -> Result<Bytes, AskError> {
@@ -124,7 +148,7 @@ pub(super) async fn on_question<M>(common: &Common<M>, mut stream: Stream, paylo
     let answer = match &asker {
         Ok(asker) => {
             let (answer, answered) = oneshot::channel();
-            let _ = common.questions.0.try_send(Question { asker: *asker, body, answer }); // a full inbox drops `answer`
+            let _ = common.questions.0.try_send(Question { asker: *asker, chain: stream.peer_chain(), body, answer }); // a full inbox drops `answer`
             let answer = timeout(ANSWER_TIMEOUT, answered).await.ok().and_then(Result::ok);
             answer.unwrap_or_else(|| Err("the node is busy: ask again".to_owned()))
         }

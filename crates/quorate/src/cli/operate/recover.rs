@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use indicatif::ProgressBar;
-use quorate_node::config::Config;
-use quorate_node::recovery::{CONFIG_NAME, Draft, Holding, KeyspaceSurvey, Survey};
+use quorate_node::config::{CONFIG_NAME, Config};
+use quorate_node::recovery::{Draft, Holding, KeyspaceSurvey, Survey};
 use quorate_runtime::clock;
 use quorate_timing::duration::approximate;
 

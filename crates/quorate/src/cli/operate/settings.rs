@@ -1,10 +1,11 @@
-//! `quorate settings`: shows and changes the settings that concern a keyspace or the cluster.
+//! `quorate settings`: shows and changes the settings that concern the cluster, a keyspace or a user.
 
 use http::Method;
 use quorate_client::api::encoded;
+use quorate_control::settings::Setting;
 use quorate_gateway::v1::{NewValue, SETTINGS_PATH};
-use quorate_node::config::settings::NAMES;
-use quorate_node::settings::Overview;
+use quorate_node::config::settings::{NAMES, name};
+use quorate_node::settings::{Overview, Used};
 use serde_json::Value;
 
 use crate::cli::shared::{Line, Remote, Table, left, right};
@@ -16,6 +17,8 @@ use crate::cli::shared::{Line, Remote, Table, left, right};
   quorate settings set quota_bytes 8589934592
   quorate settings set auto_compaction_retention 72h
   quorate settings set auto_compaction_retention '10000 revisions' --keyspace logs
+  quorate settings set requests_per_second 500 --keyspace logs
+  quorate settings set quota_bytes 1073741824 --for-user shop
   quorate settings unset quota_bytes")]
 pub enum SettingsCommand {
     /// Show what is in force, and the nodes whose files differ.
@@ -41,6 +44,9 @@ pub struct KeyArgs {
     /// Only for this keyspace.
     #[arg(long, value_name = "NAME")]
     keyspace: Option<String>,
+    /// For this user: `requests_per_second` or `quota_bytes`.
+    #[arg(long, value_name = "NAME", conflicts_with = "keyspace")]
+    for_user: Option<String>,
 }
 
 /// Runs `quorate settings`.
@@ -54,26 +60,47 @@ pub async fn settings(remote: &Remote, command: SettingsCommand) -> anyhow::Resu
             let done = format!("is {value}");
             (Method::PUT, key, serde_json::to_vec(&NewValue { value })?, done)
         }
-        SettingsCommand::Unset(key) => (Method::DELETE, key, Vec::new(), "follows the files".to_owned()),
+        SettingsCommand::Unset(key) => {
+            let is_in_files = key.for_user.is_none() && key.name != name(Setting::Rate);
+            (Method::DELETE, key, Vec::new(), if is_in_files { "follows the files" } else { "is not set" }.to_owned())
+        }
     };
-    let KeyArgs { name, keyspace } = key;
-    let query = keyspace.as_ref().map(|keyspace| format!("?keyspace={}", encoded(keyspace))).unwrap_or_default();
+    let KeyArgs { name, keyspace, for_user } = key;
+    let scope = keyspace.map(|keyspace| ("keyspace", keyspace)).or(for_user.map(|user| ("user", user)));
+    let query = scope.as_ref().map(|(kind, whose)| format!("?{kind}={}", encoded(whose))).unwrap_or_default();
     let answer: Value = remote.http_once(method, &format!("{SETTINGS_PATH}/{name}{query}"), body.into()).await?;
-    let of = keyspace.map(|keyspace| format!(" of keyspace {keyspace}")).unwrap_or_default();
+    let of = scope.map(|(kind, whose)| format!(" of {kind} {whose}")).unwrap_or_default();
     remote.output.say(&answer, format!("{name}{of} {done}"))
 }
 
 fn lines(overview: &Overview) -> Vec<Line> {
     let mut table = Table::new(&[left("setting"), left("keyspace"), right("value"), left("from")]);
-    for row in &overview.settings {
+    for row in overview.settings.iter().filter(|row| row.user.is_none()) {
         table.row(&[&row.name, &row.keyspace.as_deref().unwrap_or("*"), &row.value, &row.source]);
     }
     let mut lines = table.lines();
+    lines.extend(lines_of_users(overview));
     lines.extend(overview.differences.iter().map(|difference| format!("warning: {difference}").into()));
     if !overview.is_shared {
         lines.push("These are the values of one node: below feature level 5, each node follows its own file.".into());
     }
     lines
+}
+
+fn lines_of_users(overview: &Overview) -> Vec<Line> {
+    let mut table = Table::new(&[left("setting"), left("user"), right("value"), left("used")]);
+    let rows: Vec<_> = overview.settings.iter().filter_map(|row| Some((row, row.user.as_ref()?))).collect();
+    for (row, user) in &rows {
+        let used = match &row.used {
+            None => String::new(),
+            Some(used) if used.keyspaces.is_empty() => {
+                "nothing counts: the user may write no whole keyspace".to_owned()
+            }
+            Some(Used { keyspaces, bytes }) => format!("{bytes} in {}", Vec::from_iter(keyspaces.clone()).join(", ")),
+        };
+        table.row(&[&row.name, user, &row.value, &used]);
+    }
+    if rows.is_empty() { Vec::new() } else { [String::new().into()].into_iter().chain(table.lines()).collect() }
 }
 
 /// What `quorate status` says about the settings of one endpoint, among `all` that answered.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use quorate_node::config::{AuthConfig, ClientTlsConfig, KeyspaceConfig, PeerTlsConfig};
 use quorate_node::folder;
-use quorate_server::{Launch, Overrides, Report, Server, Setting};
+use quorate_server::{Launch, Overrides, Report, Server, Setting, StatefulSet};
 
 use crate::cli::DIE_WITH_PARENT;
 use crate::cli::jlb::machine::NodeRole;
@@ -21,6 +21,15 @@ pub struct ServeArgs {
     /// If the data folder is empty, found the cluster with the other nodes of the configuration. Refused when one of them has met this node.
     #[arg(long)]
     found: bool,
+    /// Run as a pod in Kubernetes: the first three pods of this StatefulSet found the cluster, and all others join it.
+    #[arg(long, value_name = "NAME", requires = "domain", conflicts_with_all = ["found", "check"])]
+    stateful_set: Option<String>,
+    /// The domain in which the pods have their host names, like quorate-nodes.default.svc.
+    #[arg(long, requires = "stateful_set")]
+    domain: Option<String>,
+    /// If the pods' cluster has never run, it begins from the newest backup of this cluster.
+    #[arg(long, value_name = "CLUSTER", requires = "stateful_set")]
+    restore_from: Option<String>,
     /// Check the configuration and the files that it names, explain it, and start nothing.
     #[arg(long)]
     check: bool,
@@ -72,8 +81,15 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<()> {
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
             .context("cannot ask to die with the parent")?;
     }
-    let read = if args.check { Server::inspect } else { Server::prepare };
-    let server = read(&args.config, args.overrides())?;
+    let server = match args.stateful_set.clone().zip(args.domain.clone()) {
+        Some((name, domain)) => {
+            let founders = StatefulSet { name, domain, restore_from: args.restore_from.clone() };
+            let Some(server) = Server::prepare_pod(&args.config, args.overrides(), founders)? else { return Ok(()) };
+            server
+        }
+        None if args.check => Server::inspect(&args.config, args.overrides())?,
+        None => Server::prepare(&args.config, args.overrides())?,
+    };
     let role = args.jlb.as_deref().map(|line| NodeRole::read(line, &server.config().me().client)).transpose()?;
     if args.check {
         return print(server.report(), args.output);

@@ -65,6 +65,15 @@ impl Table {
     pub fn is_enabled(&self) -> bool {
         matches!(self.status, Status::On { .. })
     }
+
+    /// Whether one permission of the user allows writing all keys with this prefix.
+    #[must_use]
+    pub fn may_write_all(&self, user: &str, prefix: &[u8]) -> bool {
+        let Some(user) = self.users.get(user) else { return false };
+        let mut permissions =
+            user.roles.iter().filter_map(|name| self.roles.get(name)).flat_map(|role| &role.permissions);
+        user.roles.contains(ROOT) || permissions.any(|(range, access)| *access != Access::Read && range.has_all(prefix))
+    }
 }
 
 /// Whether permissions are checked.
@@ -129,6 +138,13 @@ pub struct KeyRange {
     pub key: Bytes,
     /// The key after the last one. Empty means only `key`, and one zero byte means no end.
     pub range_end: Bytes,
+}
+
+impl KeyRange {
+    fn has_all(&self, prefix: &[u8]) -> bool {
+        let (first, end) = (&self.key[..], &self.range_end[..]);
+        (first <= prefix || first == b"\0") && (end == b"\0" || (end > prefix && !end.starts_with(prefix)))
+    }
 }
 
 /// What a permission allows.

@@ -32,6 +32,7 @@ impl State {
         next.last_node_number = next.last_node_number.max(node.0);
         next.nodes = [(node, Registered { addresses, added: revision, wanted })].into();
         next.moves.clear();
+        next.purposes.clear();
         self.nodes.keys().for_each(|old| next.placement.forget_node(*old));
         next.trust = super::trust::Trust::default(); // the new cluster has a CA of its own
         for chain in next.chains.values_mut() {

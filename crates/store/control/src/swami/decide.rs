@@ -15,8 +15,9 @@
 //! | 11 | as in 10 | it has not retired | ask it to retire; the surplus member is an unwanted one, a slow one, or else the last of the zone with the most members |
 //! | 12 | anything else, or no other member is responsive in 10 and 11 | | none |
 //!
-//! A node is *wanted* if it is in service and, during a move, is one of the move's targets. So a member is replaced before it leaves, and
-//! the chain has at most one complete copy more than its wanted length. While writes wait, a node that is not wanted may join too.
+//! A node is *wanted* if it is in service, has the role that the keyspace needs and, during a move, is one of the move's targets. So a member is replaced before it leaves, and
+//! the chain has at most one complete copy more than its wanted length. While writes wait, a node that is not wanted may join too,
+//! as far as `purpose` allows.
 //! A node is *dead* when its lease has expired and its timeout is over.
 //!
 //! **Why no write is acknowledged on too few disks.** A commit needs the disk of every member, and a member leaves only while more than the
@@ -38,7 +39,7 @@
 //! A joiner serves no requests, so it can leave at once, even with a lease (6). Its lease only shows that it is alive.
 //!
 //! A healthy member that has to leave (10, 11) gives up its lease first, so the chain does not wait for the lease to expire. Among several
-//! spares, the swami prefers a quick one, then one from the zone with the fewest members, then the one that never left this chain or left
+//! spares, the swami prefers one that makes the calls of workflows as the head does, then a quick one, then one from the zone with the fewest members, then the one that never left this chain or left
 //! it longest ago, then the one in the fewest chains.
 //!
 //! Rejected: removing the head of a chain that is too long. Removing the tail keeps the members ordered by age, and the oldest in its
@@ -204,10 +205,12 @@ impl Case<'_> {
         self.observed.slow.contains(&node) && !self.state.moves.contains_key(&self.number)
     }
 
-    /// Whether the node is in service and, if the chain is moving, is a target of the move.
+    /// Whether the node is in service with the chain's role and, if the chain is moving, is a target of the move.
     fn is_wanted(&self, node: NodeId) -> bool {
         let is_in_service = self.state.nodes.get(&node).is_some_and(Registered::is_in_service);
-        is_in_service && self.state.moves.get(&self.number).is_none_or(|ongoing| ongoing.to.contains(&node))
+        is_in_service
+            && self.state.fits(node, self.number)
+            && self.state.moves.get(&self.number).is_none_or(|ongoing| ongoing.to.contains(&node))
     }
 
     /// Whether writes wait for a member that is dead or has lost its data.
@@ -218,7 +221,7 @@ impl Case<'_> {
     /// Whether the node is wanted, or is better than letting writes wait.
     fn may_join(&self, node: NodeId) -> bool {
         let stays = self.state.nodes.get(&node).is_some_and(|node| node.wanted != Wanted::Leaving);
-        self.is_wanted(node) || (stays && self.is_blocked())
+        self.is_wanted(node) || (stays && self.is_blocked() && self.state.can_stand_in(node, self.number))
     }
 
     /// The best node to join the chain.
@@ -232,8 +235,17 @@ impl Case<'_> {
         });
         let staying: Vec<_> = self.members().filter(|node| self.is_wanted(*node) && !self.is_dead(*node)).collect();
         let mates = |node| self.state.zone_mates(node, &staying);
+        let differs = |node| !self.state.calls_alike(node, self.chain.configuration.head(), self.number);
         spares.min_by_key(|node| {
-            (!self.is_wanted(*node), self.is_slow(*node), mates(*node), left(*node), chains(*node), *node)
+            (
+                (!self.is_wanted(*node), !self.state.fits(*node, self.number)),
+                differs(*node),
+                self.is_slow(*node),
+                mates(*node),
+                left(*node),
+                chains(*node),
+                *node,
+            )
         })
     }
 }

@@ -10,7 +10,7 @@
 //! | any members | no majority of the next members is reachable | none: the log could not decide any more |
 //! | anything else | | none |
 //!
-//! Newcomers are from the zones with the fewest members.
+//! Newcomers are from the zones with the fewest members. A node without the role `store` counts as one that is drained.
 //!
 //! A member that is down but in service stays: it has promised and voted, and may come back. If one of five members is removed, four
 //! remain, which tolerate as many failures as three.
@@ -19,7 +19,8 @@ use alloc::vec::Vec;
 
 use quorate_model::NodeId;
 
-use super::system::{Registered, State, Wanted};
+use super::purpose::Roles;
+use super::system::{State, Wanted};
 
 /// The sizes at which a log survives the loss of two members, and of one.
 const SAFE_LENS: [usize; 2] = [5, 3];
@@ -29,7 +30,7 @@ impl State {
     #[must_use]
     pub fn electorate(&self, members: &[NodeId], reached: impl Fn(NodeId) -> bool) -> Option<Vec<NodeId>> {
         let wanted = |node: NodeId| self.nodes.get(&node).map(|node| node.wanted);
-        let serves = |node: &NodeId| self.nodes.get(node).is_some_and(Registered::is_in_service);
+        let serves = |node: &NodeId| self.serves_as(*node, Roles::STORE);
         let mut next: Vec<_> = members.iter().copied().filter(serves).collect();
         let others =
             self.nodes.keys().copied().filter(|node| !members.contains(node) && serves(node) && reached(*node));
@@ -40,7 +41,11 @@ impl State {
             return self.spread_better(members, &others);
         }
         // A draining member stays until it can be replaced. A member that is being removed goes in any case.
-        let drains = members.iter().copied().filter(|node| wanted(*node) == Some(Wanted::Draining));
+        let is_drained = |node: NodeId| match wanted(node) {
+            Some(Wanted::InService) => !self.purpose(node).roles.has(Roles::STORE),
+            wanted => wanted == Some(Wanted::Draining),
+        };
+        let drains = members.iter().copied().filter(|node| is_drained(*node));
         let lacking = len.saturating_sub(next.len());
         next.extend(drains.take(lacking));
         let there = next.iter().filter(|node| reached(**node)).count();
@@ -61,7 +66,7 @@ impl State {
 
     /// Members that are spread over the zones better than `members`: with one of the `others`, or fewer.
     fn spread_better(&self, members: &[NodeId], others: &[NodeId]) -> Option<Vec<NodeId>> {
-        if let Some((leaver, newcomer)) = self.better_spread(members, others) {
+        if let Some((leaver, newcomer)) = self.better_spread(members, others.iter().copied()) {
             return Some(members.iter().copied().filter(|node| *node != leaver).chain([newcomer]).collect());
         }
         let mut three = Vec::new();
@@ -79,7 +84,7 @@ mod tests {
     use alloc::format;
     use alloc::vec;
 
-    use super::super::system::Addresses;
+    use super::super::system::{Addresses, Registered};
     use super::*;
 
     fn state(wanted: &[Wanted]) -> State {

@@ -25,6 +25,7 @@ use quorate_model::hash::Shard;
 use quorate_model::{NodeId, wire_enum, wire_struct};
 
 use super::placement;
+use super::purpose::role_for;
 use super::refusal::Refusal;
 use super::system::{Answer, CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, Chain, State};
 use quorate_protocols::abd;
@@ -222,17 +223,12 @@ impl State {
 
     /// Chooses the first nodes of the requested keyspace.
     pub(super) fn founders(&self, wish: &NewKeyspace) -> Result<Vec<NodeId>, Refusal> {
-        for node in &wish.nodes {
-            let registered = self.nodes.get(node).ok_or(Refusal::UnknownNode(*node))?;
-            if !registered.is_in_service() {
-                return Err(Refusal::OutOfService(*node));
-            }
-        }
+        let role = role_for(&wish.name);
+        self.check_serving(&wish.nodes, role)?;
         if !wish.nodes.is_empty() {
             return Ok(wish.nodes.clone());
         }
-        let in_service = self.nodes.iter().filter(|(_, node)| node.is_in_service());
-        let mut candidates: Vec<_> = in_service.map(|(node, _)| *node).collect();
+        let mut candidates: Vec<_> = self.serving_as(role).collect();
         candidates.sort_by_cached_key(|node| self.load(*node));
         let mut nodes = Vec::new();
         self.spread(&mut nodes, candidates, wish.node_count as usize);
@@ -261,6 +257,7 @@ impl State {
         self.least_copies.remove(&number);
         self.moves.remove(&number);
         self.resting.remove(&number);
+        self.sizes.remove(&number);
         self.placement.forget_keyspace(number);
     }
 

@@ -62,6 +62,8 @@ mod nodes;
 mod paces;
 mod patience;
 pub mod placement;
+pub mod purpose;
+mod quotas;
 mod refusal;
 mod rest;
 mod settings;
@@ -77,6 +79,7 @@ pub use explanation::{Explanation, Finding};
 pub use keyspaces::{DEFAULT, INTERNAL_LEVEL, Keyspace, NAME_BYTES_MAX, NewKeyspace, PREFIX_BYTES_MAX, Replication};
 pub use moves::{Move, Pass, Stage, Step};
 pub use mutant::Mutant;
+pub use quotas::UserQuota;
 pub use refusal::Refusal;
 pub use shard::{ReshardStep, Resharding, called};
 pub use system::{

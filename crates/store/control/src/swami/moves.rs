@@ -32,6 +32,7 @@ use alloc::vec::Vec;
 use quorate_model::NodeId;
 
 use super::keyspaces::{DEFAULT, Keyspace, Replication};
+use super::purpose::{Roles, role_for};
 use super::refusal::Refusal;
 use super::system::{Answer, CHAIN_LENGTH_MAX, State};
 pub use duty::Pass;
@@ -92,7 +93,7 @@ impl State {
     /// Starts to move a keyspace to these nodes. `name` may be a whole hashed keyspace, or one of its shards.
     pub(super) fn move_to(&mut self, name: &str, to: &[NodeId]) -> Result<Answer, Refusal> {
         let numbers = self.numbers_of(name)?;
-        self.check_targets(to)?;
+        self.check_targets(to, role_for(name))?;
         let mut next = self.clone();
         for number in numbers {
             next.start_move(number, to.to_vec())?;
@@ -112,13 +113,20 @@ impl State {
         if numbers.is_empty() { Err(Refusal::UnknownKeyspace(name.into())) } else { Ok(numbers) }
     }
 
-    pub(super) fn check_targets(&self, to: &[NodeId]) -> Result<(), Refusal> {
+    pub(super) fn check_targets(&self, to: &[NodeId], role: Roles) -> Result<(), Refusal> {
         if check_members(to).is_err() || to.len() > CHAIN_LENGTH_MAX as usize {
             return Err(Refusal::Length);
         }
-        for node in to {
+        self.check_serving(to, role)
+    }
+
+    pub(super) fn check_serving(&self, nodes: &[NodeId], role: Roles) -> Result<(), Refusal> {
+        for node in nodes {
             if !self.nodes.get(node).ok_or(Refusal::UnknownNode(*node))?.is_in_service() {
                 return Err(Refusal::OutOfService(*node));
+            }
+            if !self.serves_as(*node, role) {
+                return Err(Refusal::LacksRole(*node));
             }
         }
         Ok(())
@@ -233,13 +241,18 @@ impl State {
             return Err(Refusal::Irreplaceable(node, keeps));
         }
         for number in self.chains.keys() {
-            if let Some(ongoing) = next.moves.get_mut(number) {
-                ongoing.to.retain(|other| *other != node);
-                next.finish_move_if_done(*number);
-            }
+            next.drop_target(*number, node);
         }
         *self = next;
         Ok(())
+    }
+
+    /// Lets the move of a chain, if there is one, end without this node.
+    pub(super) fn drop_target(&mut self, number: u32, node: NodeId) {
+        if let Some(ongoing) = self.moves.get_mut(&number) {
+            ongoing.to.retain(|other| *other != node);
+            self.finish_move_if_done(number);
+        }
     }
 
     /// Removes a node that will never return. Data that only this node had is lost. If that is a whole keyspace, an operator must delete
@@ -270,8 +283,8 @@ impl State {
     /// The node in service that replaces `leaver` among `nodes`: from the zone that has the fewest of them, the one with the fewest keyspaces.
     fn substitute(&self, nodes: &[NodeId], leaver: NodeId) -> Option<NodeId> {
         let staying: Vec<_> = nodes.iter().copied().filter(|node| *node != leaver).collect();
-        let others = self.nodes.iter().filter(|(node, it)| it.is_in_service() && !nodes.contains(node));
-        others.map(|(node, _)| *node).min_by_key(|node| (self.zone_mates(*node, &staying), self.load(*node), *node))
+        let others = self.serving_as(Roles::STORE).filter(|node| !nodes.contains(node));
+        others.min_by_key(|node| (self.zone_mates(*node, &staying), self.load(*node), *node))
     }
 
     /// The weights of the keyspaces that the node holds, or will hold after the current moves.

@@ -152,7 +152,7 @@ impl State {
             return Err(Refusal::Late);
         }
         if shift.newcomer().is_some() {
-            self.check_targets(after)?;
+            self.check_targets(after, self.role_of(*number))?;
             self.start_move(*number, after.clone())?;
             self.next_revision();
         } else {
@@ -164,7 +164,7 @@ impl State {
 
     /// Puts the members into `order`, by moving as few of them to the front as that takes.
     fn reorder(&mut self, number: u32, order: &[NodeId]) -> Result<(), Refusal> {
-        self.check_targets(order)?;
+        self.check_targets(order, self.role_of(number))?;
         let mut behind = self.members(number).iter().rev();
         let staying_len = order.iter().rev().take_while(|node| behind.any(|member| member == *node)).count();
         let leads: Vec<_> = order.iter().rev().skip(staying_len).collect();

@@ -123,6 +123,12 @@ pub enum Refusal {
     /// The command needs this feature level.
     #[error("this needs feature level {0}: upgrade all nodes")]
     Level(u32),
+    /// There is no user of this name.
+    #[error("there is no user {0}")]
+    UnknownUser(String),
+    /// The node lacks the role that the keyspace needs.
+    #[error("node {} has not the role that this keyspace needs: `quorate node list` shows the roles", .0.0)]
+    LacksRole(NodeId),
 }
 
 pub(super) fn check(addresses: &Addresses) -> Result<(), Refusal> {
@@ -165,4 +171,6 @@ wire_enum! { Refusal, "refusal",
     27 => Copies(wanted),
     50 => Trust(refusal),
     60 => Level(level),
+    61 => UnknownUser(name),
+    62 => LacksRole(node),
 }

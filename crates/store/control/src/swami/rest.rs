@@ -13,7 +13,7 @@
 
 use quorate_model::NodeId;
 
-use super::system::{Answer, Registered, State};
+use super::system::{Answer, State};
 use quorate_protocols::chain::Configuration;
 
 impl State {
@@ -26,7 +26,10 @@ impl State {
         let is_settled = keyspace.is_open
             && !self.moves.contains_key(&number)
             && !self.resharding.contains_key(keyspace.called())
-            && self.chains.get(&number).is_none_or(|chain| self.is_complete(&chain.configuration, chain.wanted_len));
+            && self
+                .chains
+                .get(&number)
+                .is_none_or(|chain| self.is_complete(number, &chain.configuration, chain.wanted_len));
         is_settled && self.members(number).iter().all(|node| resting.contains(node))
     }
 
@@ -47,10 +50,11 @@ impl State {
     }
 
     /// Whether a chain has the members that it should have, as far as nodes are available.
-    fn is_complete(&self, configuration: &Configuration, wanted_len: u32) -> bool {
+    fn is_complete(&self, number: u32, configuration: &Configuration, wanted_len: u32) -> bool {
         let members = configuration.members();
-        let is_wanted = |node: &NodeId| self.nodes.get(node).is_some_and(Registered::is_in_service);
-        let mut spares = self.nodes.iter().filter(|(node, it)| it.is_in_service() && !members.contains(node));
+        let role = self.role_of(number);
+        let is_wanted = |node: &NodeId| self.serves_as(*node, role);
+        let mut spares = self.serving_as(role).filter(|node| !members.contains(node));
         let is_long_enough =
             members.len() == wanted_len as usize || (members.len() < wanted_len as usize && spares.next().is_none());
         configuration.joiner().is_none() && members.iter().all(is_wanted) && is_long_enough

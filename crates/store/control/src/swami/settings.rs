@@ -4,7 +4,7 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
 use super::{Answer, CHAIN_COUNT_MAX, DEFAULT, Refusal, State};
-use crate::settings::{Change, Key, LEVEL, Setting, Settings, VALUES_LEN_MAX, Value, Values};
+use crate::settings::{Change, Key, LEVEL, Scope, Setting, Settings, VALUES_LEN_MAX, Value, Values};
 
 const _: () = assert!(VALUES_LEN_MAX == 4 * CHAIN_COUNT_MAX, "each keyspace has room for four values");
 
@@ -13,7 +13,7 @@ impl State {
     #[must_use]
     pub fn setting(&self, keyspace: u32, setting: Setting) -> Option<Value> {
         let name = if keyspace == 0 { DEFAULT } else { self.keyspaces.get(&keyspace)?.called() };
-        let (value, _) = self.settings.get(&Key { keyspace: Some(name.into()), setting }, &Values::new())?;
+        let (value, _) = self.settings.get(&Key { scope: Scope::Keyspace(name.into()), setting }, &Values::new())?;
         Some(value)
     }
 
@@ -27,15 +27,16 @@ impl State {
     /// The settings after a change.
     ///
     /// # Errors
-    /// When the feature level is too low, the keyspace or the node is unknown, or there would be too many values.
+    /// When the feature level is too low, the keyspace, the user or the node is unknown, or there would be too many values.
     pub fn settings_after(&self, change: &Change) -> Result<Settings, Refusal> {
         if self.level < LEVEL {
             return Err(Refusal::Level(LEVEL)); // a snapshot would lose the change
         }
         let mut next = Settings::clone(&self.settings);
         match change {
+            Change::Set(key, _) if self.level < key.level() => return Err(Refusal::Level(key.level())),
             Change::Set(key, Some(value)) => {
-                self.check_keyspace(key)?;
+                self.check_scope(key)?;
                 next.commanded.insert(key.clone(), *value);
             }
             Change::Set(key, None) => drop(next.commanded.remove(key)),
@@ -60,13 +61,14 @@ impl State {
     /// # Errors
     /// When there is neither such a keyspace nor such a value.
     pub fn check_unset(&self, key: &Key) -> Result<(), Refusal> {
-        if self.settings.commanded.contains_key(key) { Ok(()) } else { self.check_keyspace(key) }
+        if self.settings.commanded.contains_key(key) { Ok(()) } else { self.check_scope(key) }
     }
 
-    fn check_keyspace(&self, key: &Key) -> Result<(), Refusal> {
+    fn check_scope(&self, key: &Key) -> Result<(), Refusal> {
         let exists = |name: &str| name == DEFAULT || self.keyspaces.values().any(|it| it.called() == name);
-        match &key.keyspace {
-            Some(name) if !exists(name) => Err(Refusal::UnknownKeyspace(name.clone())),
+        match &key.scope {
+            Scope::Keyspace(name) if !exists(name) => Err(Refusal::UnknownKeyspace(name.clone())),
+            Scope::User(name) if !self.auth.users.contains_key(name) => Err(Refusal::UnknownUser(name.clone())),
             _ => Ok(()),
         }
     }
@@ -88,7 +90,7 @@ mod tests {
     use crate::settings::Source;
     use crate::swami::{Addresses, Command, System};
 
-    const QUOTA: Key = Key { keyspace: None, setting: Setting::Quota };
+    const QUOTA: Key = Key { scope: Scope::Cluster, setting: Setting::Quota };
 
     fn founded(level: u32) -> System {
         let at = |node| (NodeId(node), Addresses { peer: format!("n{node}:1"), client: format!("n{node}:2") });
@@ -144,7 +146,7 @@ mod tests {
         let mut system = founded(LEVEL - 1);
         assert!(matches!(system.apply(0, &Command::Settings(report(1, Some(5)))), Answer::Refused(_)));
         let own = [(QUOTA, Value::Bytes(7))].into();
-        let key = Key { keyspace: Some(DEFAULT.into()), ..QUOTA };
+        let key = Key { scope: Scope::Keyspace(DEFAULT.into()), ..QUOTA };
         assert_eq!(system.state().settings.get(&key, &own), Some((Value::Bytes(7), Source::OwnFile)));
     }
 }

@@ -37,6 +37,7 @@ pub use super::command::{Answer, Command, Query};
 use super::keyspaces::{Keyspace, Replication};
 use super::moves::Move;
 use super::placement::Placement;
+use super::purpose::Purpose;
 use super::refusal::{Refusal, check, check_len};
 use super::shard::Resharding;
 use super::trust::Trust;
@@ -142,6 +143,10 @@ pub struct State {
     pub settings: Arc<Settings>,
     /// Zones, and what may be rebalanced. Encoded from feature level 12 on.
     pub placement: Placement,
+    /// The nodes whose purpose is not the default one. Encoded from feature level 13 on.
+    pub(super) purposes: BTreeMap<NodeId, Purpose>,
+    /// The bytes of the keyspaces that count, or have counted, for a user's quota. Encoded from feature level 13 on.
+    pub(super) sizes: BTreeMap<u32, u64>,
 }
 
 /// The state machine of the `_system` log.
@@ -306,6 +311,8 @@ impl Machine for System {
             Command::Trust(command) => state.change_trust(command),
             Command::Settings(change) => state.change_settings(change),
             Command::Placement(command) => state.change_placement(command),
+            Command::Purpose(node, purpose) => state.set_purpose(*node, *purpose),
+            Command::Sizes(sizes) => state.set_sizes(sizes),
             Command::Create(wish) => state.create(wish),
             Command::Delete(name) => state.delete(name),
             Command::Open(number) => state.open(*number),
@@ -366,6 +373,7 @@ impl Machine for System {
             Command::Trust(command) => command.to_bytes().len(),
             Command::Settings(change) => change.to_bytes().len(),
             Command::Placement(command) => command.to_bytes().len(),
+            Command::Sizes(sizes) => 16 + 16 * sizes.len(),
             Command::Create(wish) => 16 + wish.name.len() + wish.prefix.len() + 5 * wish.nodes.len(),
             Command::Delete(name) | Command::Reshard(name, _) => 16 + name.len(),
             Command::Move { name, to } => 8 + name.len() + 5 * to.len(),

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 
 use super::placement::{self, Placement};
+use super::purpose;
 use super::system::{Addresses, Answer, Chain, Command, Founded, Registered, State, Wanted};
 use super::trust::{self, Trust};
 use crate::{auth, settings};
@@ -59,6 +60,12 @@ impl Wire for State {
         if self.level >= placement::LEVEL {
             self.placement.encode(out);
         }
+        if self.level >= purpose::LEVEL {
+            self.purposes.encode(out);
+        }
+        if self.level >= settings::TENANTS_LEVEL {
+            self.sizes.encode(out);
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -82,6 +89,8 @@ impl Wire for State {
             least_copies: if level >= membership::LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
             settings: if level >= settings::LEVEL { Wire::decode(input)? } else { Arc::default() },
             placement: if level >= placement::LEVEL { Wire::decode(input)? } else { Placement::default() },
+            purposes: if level >= purpose::LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
+            sizes: if level >= settings::TENANTS_LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
         })
     }
 }
@@ -114,6 +123,8 @@ wire_enum! { Command, "system command",
     50 => Trust(command),
     60 => Settings(change),
     70 => Placement(command),
+    71 => Purpose(node, purpose),
+    72 => Sizes(sizes),
 }
 
 wire_enum! { Answer, "system answer",

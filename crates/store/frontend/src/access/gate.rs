@@ -10,11 +10,13 @@ use quorate_model::Wire as _;
 use quorate_runtime::clock;
 use ring::digest;
 
+use super::demand::demand_of;
 use crate::auth::{Action, Auth, Event, Need, describe_need, needs};
 use crate::cluster::Topology;
 use crate::error::{Error, Pending};
 use crate::request::{Call, Caller, Credentials, Fits, Granted, LockRequest, Reply, Request, typed};
 use crate::route::Router;
+use crate::tenants::Tenants;
 
 /// The shortest term of a lease in milliseconds. Its owner must be able to renew it several times within the term.
 pub const TERM_MS_MIN: i64 = 200;
@@ -31,6 +33,7 @@ pub struct Gate {
     pub(crate) auth: Arc<Auth>,
     pub(crate) topology: Arc<Topology>,
     pub(crate) router: Arc<Router>,
+    pub(crate) tenants: Arc<Tenants>,
 }
 
 impl Gate {
@@ -44,10 +47,39 @@ impl Gate {
         Ok(Call { caller: Caller::NODE, operation_id, ..*call })
     }
 
+    /// Like [`Gate::authorize`], and then counts the action for the rates of its keyspaces and its user.
+    pub(crate) async fn admit(&self, call: &Call, action: Action<'_>) -> Result<Call, Error> {
+        let checked = self.authorize(call, action).await?;
+        if self.tenants.has_limits() && call.caller.is_counted() {
+            self.count(call, action).await?;
+        }
+        Ok(checked)
+    }
+
+    /// Counts a request that takes several steps, before the first. Returns the caller for all steps, so that none is refused halfway.
+    ///
+    /// # Errors
+    /// When a rate or a quota refuses it; and as for [`Gate::authorize`].
+    pub async fn admit_ahead(&self, call: &Call, request: &Request) -> Result<Caller, Error> {
+        if self.tenants.has_limits() && call.caller.is_counted() {
+            self.admit(call, Action::Request(request)).await?;
+        }
+        Ok(call.caller.clone().admitted())
+    }
+
+    fn count<'a>(&'a self, call: &'a Call, action: Action<'a>) -> Pending<'a, ()> {
+        Box::pin(async move {
+            let Some(demand) = demand_of(&self.topology, action) else { return Ok(()) };
+            let user = if self.tenants.has_limited_users() { self.auth.user_of(&call.caller).await? } else { None };
+            self.tenants.admit(user.as_deref(), &demand)
+        })
+    }
+
     /// Checks a request, and answers it at this node or at a member of its keyspace. A lock or a campaign without a lease gets a new one.
     /// A client that repeats its request with the same lease, perhaps at another node, finds its place again.
     pub fn answer<'a>(&'a self, call: &'a Call, mut request: Request) -> Pending<'a, Reply> {
         Box::pin(async move {
+            let call = &Call { caller: self.admit_ahead(call, &request).await?, ..call.clone() };
             if let Request::Lock(LockRequest { lease, .. }) | Request::Campaign { lease, .. } = &mut request
                 && *lease == LeaseId(0)
             {

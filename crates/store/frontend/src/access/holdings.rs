@@ -52,7 +52,7 @@ impl Gate {
         len_max: u32,
     ) -> Pending<'a, (u64, Vec<(LeaseId, i64)>)> {
         Box::pin(async move {
-            self.authorize(call, Action::Request(&Request::Leases)).await?;
+            self.admit(call, Action::Request(&Request::Leases)).await?;
             self.router.browse(Request::Leased(0, LeasedRequest::Terms(from, len_max))).await
         })
     }
@@ -66,7 +66,7 @@ impl Gate {
         len_max: u32,
     ) -> Pending<'a, LeaseKeys> {
         Box::pin(async move {
-            self.authorize(call, Action::Request(&Request::TimeToLive(lease, true))).await?;
+            self.admit(call, Action::Request(&Request::TimeToLive(lease, true))).await?;
             // Each keyspace sends one key more than fits a page, which shows whether more follow.
             let request = LeasedRequest::Keys(lease, from, len_max.saturating_add(1));
             let keyspaces = self.keyspaces_with_leases(&Span::all()).await;
@@ -96,7 +96,7 @@ impl Gate {
     ) -> Pending<'a, (LockQueues, BTreeSet<String>)> {
         Box::pin(async move {
             let span = Span::prefix(prefix.clone());
-            self.authorize(call, Action::Read(&span)).await?;
+            self.admit(call, Action::Read(&span)).await?;
             let holder = self.topology.mounts.holding([&Span::Key(prefix.clone())]).ok().flatten();
             let keyspaces = self.keyspaces_with_leases(&span).await;
             let (pages, unreached) = if self.topology.level() >= QUEUES_LEVEL {

@@ -4,10 +4,12 @@
 //! | file | what |
 //! |------|------|
 //! | `gate`, `leased` | the check of one request, for all APIs; the keys of its leases |
+//! | `demand` | what a request takes of the rates and quotas |
 //! | `holdings` | the keys and the locks of leases, from all keyspaces |
 //! | `users` | changes of users and roles |
 //! | `reset` | a new password for root, through a node's data folder |
 
+mod demand;
 mod gate;
 mod holdings;
 mod leased;

@@ -35,7 +35,7 @@ impl Keys {
     ) -> Pending<'a, (Names, MemoryPermit)> {
         Box::pin(async move {
             let span = Span::prefix(listing.prefix.clone());
-            self.gate.authorize(call, Action::Read(&span)).await?;
+            self.gate.admit(call, Action::Read(&span)).await?;
             let permit = SHORT.take(COPIES_IN_MEMORY * NAMES_BYTES_MAX).await?;
             let Some(span) = rest_from(&span, from) else { return Ok((Names::default(), permit)) };
             Ok((following_moves(|| self.names_in_pieces(call, listing, &span)).await?, permit))
@@ -45,7 +45,7 @@ impl Keys {
     /// A page of the changes of a key, and the memory that is reserved for it.
     pub fn history<'a>(&'a self, call: &'a Call, request: HistoryRequest) -> Pending<'a, (History, MemoryPermit)> {
         Box::pin(async move {
-            self.gate.authorize(call, Action::Read(&Span::Key(request.key.clone()))).await?;
+            self.gate.admit(call, Action::Read(&Span::Key(request.key.clone()))).await?;
             let permit = SHORT.take(COPIES_IN_MEMORY * HISTORY_BYTES_MAX).await?;
             Ok((self.router.browse(Request::History(request)).await?, permit))
         })

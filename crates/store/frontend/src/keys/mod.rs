@@ -1,4 +1,4 @@
-//! Clients' reads and writes of keys. Each is authorized, and then takes one of three ways:
+//! Clients' reads and writes of keys. Each is authorized and counted, and then takes one of three ways:
 //!
 //! | the keys are in | way |
 //! |-----------------|-----|
@@ -41,7 +41,7 @@ pub struct Keys {
 impl Keys {
     /// Reads keys.
     pub async fn range(&self, call: &Call, request: RangeRequest) -> Result<RangeReply, Error> {
-        let call = &self.gate.authorize(call, Action::Read(&request.range.span)).await?;
+        let call = &self.gate.admit(call, Action::Read(&request.range.span)).await?;
         let is_single_store = matches!(request.range.span, Span::Key(_)) || request.shard.is_some();
         if is_single_store { self.router.range(call, request).await } else { shards::range(self, call, request).await }
     }
@@ -61,7 +61,7 @@ impl Keys {
         serializable: bool,
     ) -> Pending<'a, (View, InUse, u64)> {
         Box::pin(async move {
-            self.gate.authorize(call, Action::Read(&range.span)).await?;
+            self.gate.admit(call, Action::Read(&range.span)).await?;
             let spans = slice::from_ref(&range.span);
             let store = self.stores.store_of(spans)?;
             self.topology.check_revision_is_local(&range.span, range.revision)?;
@@ -74,7 +74,7 @@ impl Keys {
     /// Writes a key. Returns the previous version if the request asks for it.
     pub async fn put(&self, call: &Call, put: Put) -> Result<Written<Option<KeyValue>>, Error> {
         let command = Command::Put(put);
-        let call = self.gate.authorize(call, Action::Command(&command)).await?;
+        let call = self.gate.admit(call, Action::Command(&command)).await?;
         let (revision, done, permit) = self.router.change(&call, &command).await?;
         Ok((revision, typed(done)?, permit))
     }
@@ -82,7 +82,7 @@ impl Keys {
     /// Deletes keys. Returns how many were deleted, and their previous versions if the request asks for them.
     pub fn delete<'a>(&'a self, call: &'a Call, delete: Delete) -> Pending<'a, Deleted> {
         Box::pin(async move {
-            let call = &self.gate.authorize(call, Action::Command(&Command::Delete(delete.clone()))).await?;
+            let call = &self.gate.admit(call, Action::Command(&Command::Delete(delete.clone()))).await?;
             match delete.span {
                 Span::Key(_) => self.delete_in_one(call, delete).await,
                 _ => shards::delete(self, call, delete).await,
@@ -104,7 +104,7 @@ impl Keys {
         Box::pin(async move {
             let is_read = txn.is_read_only() && call.operation_id.is_none();
             let request = if is_read { Request::Read(txn, serializable) } else { Request::Change(Command::Txn(txn)) };
-            let call = &self.gate.authorize(call, Action::Request(&request)).await?;
+            let call = &self.gate.admit(call, Action::Request(&request)).await?;
             match (self.txn_in_one(call, &request).await, request) {
                 (Err(refusal), Request::Read(txn, _) | Request::Change(Command::Txn(txn)))
                     if Transactions::may_coordinate(call, &refusal) =>

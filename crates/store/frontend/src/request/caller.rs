@@ -27,6 +27,8 @@ pub struct Caller {
     /// Whether TLS protects the client's connection.
     pub is_tls: bool,
     pub(crate) credentials: Credentials,
+    /// Whether no rate or quota refuses its requests.
+    pub(crate) is_admitted: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -50,7 +52,8 @@ pub(crate) struct Token {
 }
 
 impl Caller {
-    pub(crate) const NODE: Self = Self { address: None, is_tls: false, credentials: Credentials::Node };
+    pub(crate) const NODE: Self =
+        Self { address: None, is_tls: false, credentials: Credentials::Node, is_admitted: true };
 
     /// The client that sent these headers. As in etcd, a token counts before a certificate.
     #[must_use]
@@ -58,7 +61,8 @@ impl Caller {
         let name = connection.and_then(|connection| connection.common_name.clone()).filter(|name| !name.is_empty());
         let address = connection.map(|connection| connection.address);
         let is_tls = connection.is_some_and(|connection| connection.is_tls);
-        let caller = Self { address, is_tls, credentials: name.map_or(Credentials::None, Credentials::Certificate) };
+        let credentials = name.map_or(Credentials::None, Credentials::Certificate);
+        let caller = Self { address, is_tls, credentials, is_admitted: false };
         match headers.get("token").or_else(|| headers.get(http::header::AUTHORIZATION)) {
             Some(token) => caller.with_token(token.as_bytes()),
             None => caller,
@@ -84,6 +88,17 @@ impl Caller {
         let text = Secret(Bytes::copy_from_slice(bearer.map_or(token, |(_, rest)| rest).trim_ascii()));
         let credentials = Credentials::Token(Arc::new(Token { text, was_accepted: false.into() }));
         Self { credentials, ..*self }
+    }
+
+    /// The same client for further steps of a request that was counted already, or that no rate may refuse.
+    #[must_use]
+    pub fn admitted(self) -> Self {
+        Self { is_admitted: true, ..self }
+    }
+
+    /// Nodes, and the tasks of workflows, have no address. A refusal would fail work that was admitted already.
+    pub(crate) fn is_counted(&self) -> bool {
+        self.address.is_some() && !self.is_admitted
     }
 
     pub(crate) fn is_node(&self) -> bool {

@@ -43,6 +43,7 @@ pub use lone_founder::listen_before_founding;
 
 use crate::config::Config;
 use crate::question::Question;
+use crate::registration::{Newcomer, Welcome};
 use quorate_etcd_messages::etcdserverpb::MemberListRequest;
 use quorate_etcd_messages::etcdserverpb::cluster_client::ClusterClient;
 
@@ -251,6 +252,21 @@ async fn has_run_by_client_port(address: &str, node: u32) -> anyhow::Result<bool
         }
     }
     Ok(false)
+}
+
+/// Asks the pod at `address` for the number of the pod of `config`. A pod that is not registered gets a new one, after the pod at `after`.
+///
+/// # Errors
+/// When no node of the cluster is there, or it has no majority.
+pub async fn ask_to_enter(
+    config: &Config,
+    security: &Security,
+    address: &str,
+    after: Option<String>,
+) -> anyhow::Result<Welcome> {
+    let newcomer = Newcomer { peer: config.me().peer.clone(), client: config.me().client.clone() };
+    let question = Question::Enter { cluster: config.cluster.clone(), newcomer, after };
+    question.ask_unnumbered(config, security, address).await.with_context(|| address.to_owned())
 }
 
 /// Records in the data folder that its node was registered a moment ago and is new.

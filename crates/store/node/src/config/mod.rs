@@ -18,6 +18,7 @@ mod bounds;
 mod client_tls;
 mod gossip_key;
 mod peer_tls;
+mod roles;
 mod secret;
 pub mod settings;
 mod shareable;
@@ -44,10 +45,14 @@ pub use bounds::Bounds;
 pub use client_tls::ClientTlsConfig;
 pub use gossip_key::{GossipKey, key_ring};
 pub use peer_tls::PeerTlsConfig;
+pub use roles::NodeRole;
 pub use secret::Secret;
 pub use workflows::{AwsConfig, ConnectionConfig, WorkflowsConfig};
 
 use crate::folder;
+
+/// The name of the configuration in a data folder.
+pub const CONFIG_NAME: &str = "quorate.toml";
 
 /// The largest number of members that the `_system` log is founded with.
 const SYSTEM_LEN_MAX: usize = 5;
@@ -86,6 +91,9 @@ pub struct Config {
     /// Where this node stands, such as a rack or a site. The cluster spreads the copies of each keyspace over the zones.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
+    /// What this node is for; by default everything.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roles: Option<Vec<NodeRole>>,
     /// The keys that encrypt gossip: the first one encrypts, and each of them decrypts. Without any, it is [`GossipKey::PUBLIC`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gossip_keys: Vec<GossipKey>,
@@ -159,10 +167,27 @@ impl Config {
     /// # Errors
     /// When the file cannot be read, has a key or a value that does not belong there, or has settings that contradict each other.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
-        let text =
-            fs::read_to_string(path).with_context(|| format!("cannot read the configuration {}", path.display()))?;
+        Self::parse(&read_text(path)?, path)
+    }
+
+    /// Reads a file that several nodes share. It has no `node` and no members, and gets these.
+    ///
+    /// # Errors
+    /// As [`Config::read`].
+    pub fn read_shared(path: &Path, node: u32, members: &[MemberConfig]) -> anyhow::Result<Self> {
+        let text = read_text(path)?;
         let invalid = |why: String| anyhow!("the configuration {} is not valid: {why}", path.display());
-        let mut config: Self = toml::from_str(&text).map_err(|error| {
+        let mut table: toml::Table = toml::from_str(&text).map_err(|error| invalid(error.to_string()))?;
+        if let Some(key) = ["node", "member", "chain", "system"].into_iter().find(|key| table.contains_key(*key)) {
+            return Err(invalid(format!("all pods share it, and each finds out `{key}` by itself: leave that out")));
+        }
+        table.extend([("node".into(), node.into()), ("member".into(), toml::Value::try_from(members)?)]);
+        table.try_into::<Self>().map_err(|error| error.to_string()).and_then(Self::checked).map_err(invalid)
+    }
+
+    fn parse(text: &str, path: &Path) -> anyhow::Result<Self> {
+        let invalid = |why: String| anyhow!("the configuration {} is not valid: {why}", path.display());
+        let config: Self = toml::from_str(text).map_err(|error| {
             let at = error.span().map_or(0, |span| span.start).min(text.len());
             let line = 1 + text.as_bytes()[..at].iter().filter(|&&byte| byte == b'\n').count();
             let why = error.message().replace('\n', " ");
@@ -171,10 +196,34 @@ impl Config {
             let plainly = if is_number { ", that is, a whole number without a sign, a unit or quotes" } else { "" };
             invalid(format!("line {line}: {why}{plainly}. See `quorate serve --help` for an example"))
         })?;
-        config.backup.prepare().map_err(invalid)?;
-        config.check().map_err(invalid)?;
-        config.data = folder::expand_home(&config.data).map_err(invalid)?;
-        Ok(config)
+        config.checked().map_err(invalid)
+    }
+
+    fn checked(mut self) -> Result<Self, String> {
+        self.backup.prepare()?;
+        self.check()?;
+        self.data = folder::expand_home(&self.data)?;
+        Ok(self)
+    }
+
+    /// The path of the configuration that a data folder has of its own.
+    #[must_use]
+    pub fn own_path(&self) -> PathBuf {
+        self.data.join(CONFIG_NAME)
+    }
+
+    /// Replaces that file, atomically.
+    ///
+    /// # Errors
+    /// When the folder cannot be written.
+    pub fn write_own(&self) -> anyhow::Result<()> {
+        let text = toml::to_string(self).context("cannot write a configuration")?;
+        if fs::read_to_string(self.own_path()).is_ok_and(|before| before == text) {
+            return Ok(()); // so a node starts on a full disk
+        }
+        let written =
+            folder::keep_private(&self.data).and_then(|()| folder::replace_file(&self.data, CONFIG_NAME, text));
+        written.with_context(|| format!("cannot write {}", self.own_path().display()))
     }
 
     /// Writes the configuration to `path`, readable only by this user, because it may contain keys.
@@ -320,6 +369,9 @@ impl Config {
         if self.zone.len() > ZONE_BYTES_MAX {
             return Err(format!("`zone` is longer than {ZONE_BYTES_MAX} bytes: it travels in each datagram"));
         }
+        if self.roles.as_ref().is_some_and(Vec::is_empty) {
+            return Err("`roles` is empty: name \"store\" or \"workflow\", or leave it out for both".into());
+        }
         if self.gossip_keys.len() > KEYS_LEN_MAX {
             return Err(format!(
                 "`gossip_keys` has more than {KEYS_LEN_MAX} keys: take out those that no node seals with"
@@ -359,6 +411,10 @@ pub fn voters_among(nodes: &[u32]) -> Vec<u32> {
     // An even number of members tolerates no more failures than the odd number below it.
     let count = nodes.len().min(SYSTEM_LEN_MAX);
     nodes[..count.saturating_sub(usize::from(count.is_multiple_of(2)))].to_vec()
+}
+
+fn read_text(path: &Path) -> anyhow::Result<String> {
+    fs::read_to_string(path).with_context(|| format!("cannot read the configuration {}", path.display()))
 }
 
 /// Whether a setting can be left out of a file.

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use quorate_control::settings::{Key, Setting, Settings, Value, Values};
+use quorate_control::settings::{Key, Scope, Setting, Settings, Value, Values};
 use quorate_control::swami::{NAME_BYTES_MAX, PATIENCE_MAX};
 use quorate_timing::duration::{format_without_days, milliseconds};
 
 use super::{AutoCompaction, AutoCompactionMode, Bounds, Config, KeyspaceConfig, WorkflowsConfig};
 
-/// All settings, with the names that they have in the file.
-pub const NAMES: [(Setting, &str); 7] = [
+/// All settings, with the names that they have in the file. The last one is in no file, since nodes report their files from feature level 5 on.
+pub const NAMES: [(Setting, &str); 8] = [
     (Setting::Quota, "quota_bytes"),
     (Setting::AutoCompaction, "auto_compaction_retention"),
     (Setting::IdempotencyTtl, "idempotency_ttl_ms"),
@@ -18,6 +18,7 @@ pub const NAMES: [(Setting, &str); 7] = [
     (Setting::ReadRounds, "read_rounds"),
     (Setting::FailoverMin, "failover_min_ms"),
     (Setting::WorkflowRetention, "workflows.retention_ms"),
+    (Setting::Rate, "requests_per_second"),
 ];
 
 /// The longest time that the `_system` log can hold.
@@ -32,7 +33,7 @@ impl Config {
         let mut values: Values = named.map(|(setting, _)| (Key::of_cluster(*setting), value(*setting))).collect();
         for (name, own) in &self.keyspaces {
             if name.len() <= NAME_BYTES_MAX && *own != KeyspaceConfig::default() {
-                let key = Key { keyspace: Some(name.clone()), setting: Setting::AutoCompaction };
+                let key = Key { scope: Scope::Keyspace(name.clone()), setting: Setting::AutoCompaction };
                 values.insert(key, retention(self.auto_compaction(Some(name))));
             }
         }
@@ -59,6 +60,7 @@ fn value_in(bounds: &Bounds, workflows: &WorkflowsConfig, rule: AutoCompaction, 
         Setting::ReadRounds => Value::Switch(bounds.read_rounds),
         Setting::FailoverMin => time(bounds.failover_min_ms),
         Setting::WorkflowRetention => time(workflows.retention_ms),
+        Setting::Rate => Value::PerSecond(0),
     }
 }
 
@@ -92,18 +94,23 @@ pub fn name(setting: Setting) -> &'static str {
     NAMES.iter().find(|(its, _)| *its == setting).map_or("", |(_, name)| name)
 }
 
-/// The setting of this name, for a keyspace or for the cluster.
+/// The setting of this name, for the cluster, a keyspace or a user.
 ///
 /// # Errors
-/// When there is no such setting, or it cannot differ between keyspaces.
-pub fn parse_key(name: &str, keyspace: Option<String>) -> Result<Key, String> {
+/// When there is no such setting, or it cannot differ between keyspaces or users.
+pub fn parse_key(name: &str, scope: Scope) -> Result<Key, String> {
     let Some((setting, _)) = NAMES.into_iter().find(|(_, its)| *its == name) else {
         return Err(format!("the cluster has no setting `{name}`, only {}", NAMES.map(|(_, name)| name).join(", ")));
     };
-    if keyspace.is_some() && matches!(setting, Setting::FailoverMin | Setting::WorkflowRetention) {
-        return Err(format!("`{name}` holds for the whole cluster: leave the keyspace out"));
+    match (&scope, setting) {
+        (Scope::Keyspace(_), Setting::FailoverMin | Setting::WorkflowRetention) => {
+            Err(format!("`{name}` holds for the whole cluster: leave the keyspace out"))
+        }
+        (Scope::Cluster | Scope::Keyspace(_), _) | (Scope::User(_), Setting::Quota | Setting::Rate) => {
+            Ok(Key { scope, setting })
+        }
+        (Scope::User(_), _) => Err(format!("a user has no `{name}`, only `quota_bytes` and `requests_per_second`")),
     }
-    Ok(Key { keyspace, setting })
 }
 
 /// Parses a value as the file has it. A retention by revisions is written like `10000 revisions`.
@@ -115,6 +122,10 @@ pub fn parse_value(setting: Setting, text: &str) -> Result<Value, String> {
         Setting::Quota => {
             let advice = "write it without a unit, like 8589934592 for 8 GiB, or 0 for no quota";
             Value::Bytes(text.parse().map_err(|_| format!("`{text}` is no number of bytes: {advice}"))?)
+        }
+        Setting::Rate => {
+            let advice = "write a whole number like 500, or 0 for no limit";
+            Value::PerSecond(text.parse().map_err(|_| format!("`{text}` is no number of requests: {advice}"))?)
         }
         Setting::ReadRounds => Value::Switch(text.parse().map_err(|_| format!("`{text}` is neither true nor false"))?),
         Setting::AutoCompaction => {
@@ -150,6 +161,7 @@ pub fn text(value: Value) -> String {
     match value {
         Value::Bytes(bytes) => bytes.to_string(),
         Value::Revisions(count) => format!("{count} revisions"),
+        Value::PerSecond(count) => count.to_string(),
         Value::Switch(is_on) => is_on.to_string(),
         Value::Time(Duration::ZERO) => "0".to_owned(),
         Value::Time(time) => format_without_days(Duration::from_millis(time.as_millis() as u64)),

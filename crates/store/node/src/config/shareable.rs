@@ -10,7 +10,7 @@ const LEFT_OUT: &str = "(left out)";
 
 /// For each table, the settings that hold no secret. `*` stands for the name of a keyspace.
 const PLAIN: &[(&str, &str)] = &[
-    ("", "cluster node data listen_client listen_peer insecure hosts zone feature_level_max chain system"),
+    ("", "cluster node data listen_client listen_peer insecure hosts zone roles feature_level_max chain system"),
     ("", "auto_compaction_mode auto_compaction_retention"),
     ("member", "id name client peer"),
     ("keyspace.*", "auto_compaction_mode auto_compaction_retention"),

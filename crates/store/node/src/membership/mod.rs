@@ -118,7 +118,18 @@ impl Membership {
         let (requests, received) = mpsc::channel(REQUESTS_LEN_MAX);
         let gauges = Arc::<Gauges>::default();
         let others = config.others().map(|member| (NodeId(member.id), member.peer.clone())).collect();
-        let inputs = thread::Inputs { me, member, records, ring, socket, others, publish, gauges: Arc::clone(&gauges) };
+        let own_name = config.me().peer.clone();
+        let inputs = thread::Inputs {
+            me,
+            member,
+            records,
+            ring,
+            socket,
+            others,
+            own_name,
+            publish,
+            gauges: Arc::clone(&gauges),
+        };
         let (started, datagrams) = oneshot::channel();
         let (ends, ended) = oneshot::channel();
         std::thread::Builder::new()
@@ -211,7 +222,7 @@ impl Membership {
 /// The gossip member of this node, after it has replayed its records.
 fn member(config: &Config, addresses: Addresses, records: &RecordFile) -> Member {
     let profile = Profile {
-        roles: Roles::STORE.and(Roles::GATEWAY),
+        roles: config.purpose().roles.and(Roles::GATEWAY),
         zone: config.zone.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ..Profile::at(addresses)

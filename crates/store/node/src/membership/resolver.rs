@@ -11,30 +11,59 @@ use anyhow::Context;
 use quorate_model::NodeId;
 use tokio::net::lookup_host;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 
-/// The pause between two lookups of all names.
+/// The pause between two lookups of a name that resolves.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for a name that has never resolved.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Resolves `names` and sends each address to `resolved` when it is new or has changed. Ends when either channel is closed.
+/// The name of a node, and how often a connection to the node has come up. After a new connection, the name may have a new address.
+pub(super) type Name = (String, u64);
+
+/// Resolves `names` and sends each address to `resolved` when it is new or has changed. Ends when `names` is closed.
 pub(super) async fn run(
-    mut names: watch::Receiver<BTreeMap<NodeId, String>>,
+    mut names: watch::Receiver<BTreeMap<NodeId, Name>>,
     is_ipv4: bool,
     resolved: mpsc::Sender<(NodeId, SocketAddr)>,
 ) {
-    let mut sent = BTreeMap::new();
+    let (mut followers, mut tasks) = (BTreeMap::new(), JoinSet::new());
     loop {
-        let current = names.borrow_and_update().clone();
-        for (node, name) in current {
-            match resolve(&name, is_ipv4).await {
-                Some(address) if sent.insert(node, address) == Some(address) => {}
-                Some(address) if resolved.send((node, address)).await.is_err() => return,
-                Some(_) => {}
-                None => tracing::debug!("{name} of node {} does not resolve yet", node.0),
-            }
+        for (node, name) in names.borrow_and_update().iter() {
+            let follower = followers.entry(*node).or_insert_with(|| {
+                let sender = watch::Sender::new(name.clone());
+                tasks.spawn(follow(*node, sender.subscribe(), is_ipv4, resolved.clone()));
+                sender
+            });
+            follower.send_if_modified(|followed| std::mem::replace(followed, name.clone()) != *name);
         }
-        tokio::select! {
-            changed = names.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOKUP_INTERVAL) => {}
+        if names.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Follows one name, so that a lookup which takes seconds delays no other.
+async fn follow(
+    node: NodeId,
+    mut name: watch::Receiver<Name>,
+    is_ipv4: bool,
+    resolved: mpsc::Sender<(NodeId, SocketAddr)>,
+) {
+    let mut sent = None;
+    loop {
+        let (text, _) = name.borrow_and_update().clone();
+        let found = resolve(&text, is_ipv4).await;
+        match found {
+            Some(address) if sent.replace(address) == Some(address) => {}
+            Some(address) if resolved.send((node, address)).await.is_err() => return,
+            Some(_) => {}
+            None => tracing::debug!("{text} of node {} does not resolve yet", node.0),
+        }
+        // A node whose name has resolved once, and is gone, may have been removed. If it returns, a connection says so.
+        let pause = if sent.is_some() { LOOKUP_INTERVAL } else { RETRY_INTERVAL };
+        if let Ok(Err(_)) = tokio::time::timeout(pause, name.changed()).await {
+            return;
         }
     }
 }
@@ -51,7 +80,9 @@ pub(super) async fn own_address(configured: &str, listen: &str) -> anyhow::Resul
     if let Some(address) = resolve(configured, false).await {
         return Ok(address);
     }
-    tracing::warn!("{configured}, where others reach this node, does not resolve here; it says that it is at {listen}");
+    tracing::warn!(
+        "{configured}, where others reach this node, does not resolve here yet; until it does, it says that it is at {listen}"
+    );
     resolve(listen, false).await.with_context(|| format!("cannot find the address {listen}"))
 }
 
@@ -76,12 +107,13 @@ mod tests {
     fn a_name_that_does_not_resolve_does_not_delay_the_others() {
         within_a_minute(async {
             let (sender, mut resolved) = mpsc::channel(1);
-            let names = [(NodeId(2), "no.such.host.invalid:9".to_owned()), (NodeId(3), "localhost:9".to_owned())];
+            let names =
+                [(NodeId(2), ("no.such.host.invalid:9".to_owned(), 0)), (NodeId(3), ("localhost:9".to_owned(), 0))];
             let names = watch::Sender::new(BTreeMap::from(names));
             tokio::spawn(super::run(names.subscribe(), true, sender));
             let at = |port| Some((NodeId(3), ([127, 0, 0, 1], port).into()));
             assert_eq!(resolved.recv().await, at(9));
-            names.send_modify(|names| drop(names.insert(NodeId(3), "127.0.0.1:10".to_owned())));
+            names.send_modify(|names| drop(names.insert(NodeId(3), ("127.0.0.1:10".to_owned(), 1))));
             assert_eq!(resolved.recv().await, at(10), "it has moved");
             drop(names);
             assert_eq!(resolved.recv().await, None);

@@ -35,6 +35,8 @@ pub(super) struct Inputs {
     pub ring: KeyRing,
     pub socket: UdpSocket,
     pub others: BTreeMap<NodeId, String>,
+    /// The address at which other nodes reach this one. If it is a name, it may resolve only later, or to another address.
+    pub own_name: String,
     pub publish: watch::Sender<Roster>,
     pub gauges: Arc<Gauges>,
 }
@@ -49,7 +51,10 @@ pub(super) fn run(
     runtime.block_on(async {
         let is_ipv4 = inputs.socket.local_addr().is_ok_and(|address| address.is_ipv4());
         let (resolved, mut addresses) = mpsc::channel(RESOLVED_LEN_MAX);
-        let names = watch::Sender::new(inputs.others.clone());
+        let names = watch::Sender::<BTreeMap<_, _>>::new(
+            inputs.others.iter().map(|(node, name)| (*node, (name.clone(), 0))).collect(),
+        );
+        names.send_modify(|names| drop(names.insert(inputs.me, (inputs.own_name.clone(), 0))));
         tokio::spawn(resolver::run(names.subscribe(), is_ipv4, resolved));
         let mut gossip = Gossip::start(inputs, started).await?;
         let mut load_timer = interval_at(Instant::now() + LOAD_INTERVAL, LOAD_INTERVAL);
@@ -64,11 +69,12 @@ pub(super) fn run(
                         return Ok(());
                     }
                     Some(Request::Linked(node, at)) => {
-                        names.send_if_modified(|names| {
-                            let has_changed = at.is_some() && names.get(&node) != at.as_ref();
-                            names.extend(at.map(|at| (node, at)));
-                            has_changed
-                        });
+                        if let Some(at) = at {
+                            names.send_modify(|names| {
+                                let (name, connections) = names.entry(node).or_default();
+                                (*name, *connections) = (at, *connections + 1);
+                            });
+                        }
                         gossip.host.tell(LocalMessage::Connected(node).into());
                     }
                     Some(Request::SignOfLife(node)) => gossip.send_sign_of_life(node),
@@ -98,7 +104,7 @@ struct Gossip {
 
 impl Gossip {
     async fn start(inputs: Inputs, started: oneshot::Sender<Arc<DatagramMetrics>>) -> anyhow::Result<Self> {
-        let Inputs { me, member, records, ring, socket, others, publish, gauges } = inputs;
+        let Inputs { me, member, records, ring, socket, others, publish, gauges, .. } = inputs;
         let socket = tokio::net::UdpSocket::from_std(socket).context("the socket for gossip is broken")?;
         let seal = Seal::new(me, member.next_epoch(), ring, Options::default().members_len_max);
         let mut datagrams = Datagrams::new(socket, seal).await.context("the socket for gossip is broken")?;
@@ -122,8 +128,25 @@ impl Gossip {
     }
 
     fn set_address(&mut self, node: NodeId, address: SocketAddr) {
-        self.located.insert(node);
+        if node == self.me {
+            return self.set_own_address(address);
+        }
+        let was_located = !self.located.insert(node);
         self.host.datagrams_mut().set_address(node, address);
+        if was_located || self.roster.get(node).is_some_and(|known| known.standing != Standing::Alive) {
+            self.host.tell(LocalMessage::Connected(node).into()); // what was sent to the node so far went astray
+        }
+    }
+
+    fn set_own_address(&mut self, address: SocketAddr) {
+        let own = self.roster.get(self.me).and_then(|known| known.profile.clone());
+        let Some(own) = own.filter(|own| own.addresses.peer != address) else { return };
+        let mut profile = (*own).clone();
+        if profile.addresses.client.ip() == profile.addresses.peer.ip() {
+            profile.addresses.client.set_ip(address.ip());
+        }
+        (profile.addresses.peer, profile.addresses.gossip) = (address, address);
+        self.host.tell(LocalMessage::Describe(Box::new(profile)).into());
     }
 
     /// A member of any release ignores a `Nack` whose sender is its target, since no target is a helper of its own probe. A ping would

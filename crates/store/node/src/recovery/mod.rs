@@ -42,7 +42,7 @@ use quorate_runtime::wal::{Disk as _, Folder};
 use serde::Serialize;
 
 use crate::bootstrap::{Bootstrap, FirstMembers, known_cluster};
-use crate::config::Config;
+use crate::config::{CONFIG_NAME, Config};
 use crate::keyspace::{Processes, Role, system_processes};
 pub use keyspace::Holding;
 use keyspace::{Content, STEP_LEN, Salvage, SalvagedKeyspace};
@@ -218,9 +218,6 @@ fn system_log(default: &mut SalvagedKeyspace) -> &mut paxos::Node<swami::System>
     });
     log.expect("a node runs its member of the `_system` log")
 }
-
-/// The name of the file in a data folder that has a configuration for starting the node.
-pub const CONFIG_NAME: &str = "quorate.toml";
 
 /// What the node last knew of the cluster: the state of its `_system` log or `noted`, whichever is newer.
 fn known(log: &mut paxos::Node<swami::System>, noted: State) -> State {

@@ -155,7 +155,7 @@ impl NewCluster {
     }
 
     /// Takes over the saved settings. `new_numbers` has the number of each keyspace, by its number in the snapshot.
-    fn load_settings(&mut self, saved: SavedSettings, new_numbers: &BTreeMap<u32, u32>) -> anyhow::Result<()> {
+    fn load_settings(&mut self, mut saved: SavedSettings, new_numbers: &BTreeMap<u32, u32>) -> anyhow::Result<()> {
         if saved == SavedSettings::default() {
             return Ok(()); // the cluster stays at a level that nodes of earlier releases can join
         }
@@ -167,7 +167,13 @@ impl NewCluster {
             );
             return Ok(());
         }
-        decide(&mut self.system, &Command::Level(settings::LEVEL))?;
+        let is_too_new = |key: &settings::Key| self.config.feature_level_max.is_some_and(|max| max < key.level());
+        if saved.commanded.keys().any(is_too_new) {
+            tracing::warn!("rates and the quotas of users are not restored: restore without `feature_level_max`");
+            saved.commanded.retain(|key, _| !is_too_new(key));
+        }
+        let level = saved.commanded.keys().map(settings::Key::level).max().unwrap_or(settings::LEVEL);
+        decide(&mut self.system, &Command::Level(level))?;
         for (old_number, copies) in saved.least_copies {
             // A keyspace that was created while the snapshot was saved is not in it.
             let Some(number) = new_numbers.get(&old_number).copied() else { continue };

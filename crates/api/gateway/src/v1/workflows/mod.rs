@@ -176,7 +176,12 @@ async fn call_with_short_body(services: &Services, operation: Operation) -> Resu
 async fn send(services: &Services, target: &str, region: Option<String>, body: Bytes) -> Result<String, Exception> {
     let workflows = services.workflows().ok_or_else(|| unavailable("this node runs no workflows".to_owned()))?;
     let (target, region) = (target.to_owned(), region.unwrap_or_else(|| REGION.to_owned()));
-    workflows.respond(Request { target, region, caller: services.call().caller, invocation_id: None, body }).await
+    workflows
+        .respond(
+            services.frontend(),
+            Request { target, region, caller: services.call().caller, invocation_id: None, body },
+        )
+        .await
 }
 
 fn unavailable(why: String) -> Exception {

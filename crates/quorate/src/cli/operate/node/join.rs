@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use http::Method;
 use quorate_gateway::v1::{NODES_PATH, Newcomer, Welcome};
 use quorate_node::bootstrap::note_new;
-use quorate_node::config::{ClientTlsConfig, Config, MemberConfig, PeerTlsConfig};
+use quorate_node::config::{ClientTlsConfig, Config, NodeRole, PeerTlsConfig};
 use quorate_node::folder;
 use quorate_node::peer_tls::{Admission, Secrets, Ticket};
 use quorate_protocols::gossip::ZONE_BYTES_MAX;
@@ -41,6 +41,9 @@ pub struct JoinArgs {
     /// Where it stands, such as a rack or a site. The copies of each keyspace spread over the zones.
     #[arg(long, default_value = "", value_parser = zone)]
     zone: String,
+    /// What it is for; by default both.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    roles: Option<Vec<NodeRole>>,
     /// The configuration of another node of this cluster, from which to copy the gossip keys.
     #[arg(long, value_parser = folder::named)]
     gossip_keys_from: Option<PathBuf>,
@@ -83,26 +86,16 @@ pub(super) async fn join(remote: &Remote, args: JoinArgs) -> anyhow::Result<()> 
         ca.write(&data)?;
         peer_tls.auto_tls = Some(true);
     }
-    let members = welcome.nodes.iter().map(|node| MemberConfig {
-        id: node.node,
-        name: None,
-        client: node.client.clone(),
-        peer: node.peer.clone(),
-    });
-    let config = Config {
-        cluster: welcome.cluster.clone(),
-        node: welcome.node,
+    let config = welcome.configure(Config {
         data: data.clone(),
         insecure: args.insecure,
         client_tls,
         zone: args.zone.clone(),
+        roles: args.roles.clone(),
         gossip_keys,
         peer_tls,
-        chain: Some(welcome.chain.clone()),
-        system: Some(welcome.system.clone()),
-        members: members.collect(),
         ..Config::default()
-    };
+    });
     if welcome.is_new {
         note_new(&data)?; // before the configuration, without which the node cannot start
     }

@@ -3,7 +3,7 @@
 //! | # | when | the shift | lowers |
 //! |---|------|-----------|--------|
 //! | 1 | a zone has two members more than a zone with a free node | that node replaces one of them | the pairs of members in one zone |
-//! | 2 | a member's load exceeds that of a node whose zone would do as well by clearly more than the chain's weight | that node replaces it | the squares of the nodes' loads |
+//! | 2 | a member's load exceeds that of a node whose zone would do as well by a tenth, and by clearly more than the chain's weight | that node replaces it | the squares of the nodes' loads |
 //! | 3 | members of one zone are apart in the chain | they come together; the head stays | the crossings between zones |
 //! | 4 | the head leads two chains more than another member | that member becomes the head | the squares of the nodes' heads |
 //!
@@ -13,8 +13,10 @@
 //! keyspaces and their weights stay the same.
 //!
 //! Only movable chains whose members are all up are shifted. All other keyspaces count for their nodes. Two kinds follow only rows 1
-//! and 3, which keep the head: the default keyspace, which has the leases and is often the largest, and internal keyspaces, since a new
-//! node may lack the settings for the calls of workflows. The head of the default keyspace does not count in row 4.
+//! and 3, which keep the head: the default keyspace, which has the leases and is often the largest, and the decisions of two-phase
+//! commit. The head of the default keyspace does not count in row 4.
+//!
+//! A node takes only what fits its `purpose`. For a shard of workflows, it also needs the same settings for calls as the shard's head.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -25,6 +27,8 @@ use core::cmp::Reverse;
 use quorate_model::{NodeId, wire_enum, wire_struct};
 use quorate_protocols::chain::Change;
 
+use super::super::keyspaces::Keyspace;
+use super::super::purpose::{self, Roles, role_for};
 use super::super::system::{CHAIN_LENGTH_MAX, State};
 use super::zones::without;
 
@@ -155,7 +159,13 @@ impl<'a> Layout<'a> {
             if let Some(chain) = state.chains.get(&number).filter(|_| number > 0) {
                 heads.add(chain.configuration.head(), 1);
             }
-            if state.is_movable(number) && state.is_settled(number) && members.iter().all(serves) {
+            // A shift may make any member the head.
+            let is_alike = members.iter().all(|node| state.calls_alike(*node, members[0], number));
+            if is_alike
+                && state.is_movable(number)
+                && state.is_settled(number)
+                && members.iter().all(|node| serves(node) && state.fits(*node, number))
+            {
                 chains.insert(number, members.to_vec());
             }
         }
@@ -178,14 +188,14 @@ impl<'a> Layout<'a> {
         self.chains.insert(shift.keyspace, shift.after.clone());
     }
 
-    /// The takers, those with the least load first. Of a large zone it has just enough that one of them is outside any chain.
+    /// The takers, those with the least load first. Of many nodes with the same zone and purpose it has just enough that one of them is outside any chain.
     fn candidates(&self) -> Vec<NodeId> {
         let mut nodes = Vec::from_iter(self.takers.iter().copied());
         nodes.sort_by_key(|node| self.loads.of(*node));
-        let mut counts = BTreeMap::<&str, u32>::new();
+        let mut counts = BTreeMap::<_, u32>::new();
         nodes.retain(|node| {
             let Some(zone) = self.state.zone_of(*node) else { return true };
-            let count = counts.entry(zone).or_default();
+            let count = counts.entry((zone, self.state.purpose(*node))).or_default();
             *count += 1;
             *count <= CHAIN_LENGTH_MAX + 1
         });
@@ -195,7 +205,8 @@ impl<'a> Layout<'a> {
     /// Row 1.
     fn for_zones(&self, candidates: &[NodeId]) -> Option<Shift> {
         self.chains.iter().find_map(|(number, members)| {
-            let (leaver, newcomer) = self.state.better_spread(members, candidates)?;
+            let suitable = candidates.iter().copied().filter(|node| self.suits(*node, *number));
+            let (leaver, newcomer) = self.state.better_spread(members, suitable)?;
             Some(self.replacing(*number, leaver, newcomer, Reason::Zones))
         })
     }
@@ -222,7 +233,9 @@ impl<'a> Layout<'a> {
         let staying = without(members, giver);
         let mates_max = self.state.zone_mates(giver, &staying);
         let mut lighter = candidates.iter().copied().take_while(|node| is_worth(weight, load, self.loads.of(*node)));
-        lighter.find(|node| !members.contains(node) && self.state.zone_mates(*node, &staying) <= mates_max)
+        lighter.find(|node| {
+            !members.contains(node) && self.suits(*node, number) && self.state.zone_mates(*node, &staying) <= mates_max
+        })
     }
 
     /// Row 3.
@@ -246,7 +259,16 @@ impl<'a> Layout<'a> {
 
     /// The chains that follow rows 2 and 4.
     fn shared_chains(&self) -> impl Iterator<Item = (&u32, &Vec<NodeId>)> {
-        self.chains.iter().filter(|(number, _)| self.state.keyspaces.get(number).is_some_and(|it| !it.is_internal()))
+        let knows_calls = self.state.level >= purpose::LEVEL;
+        let is_shared = move |keyspace: &Keyspace| {
+            !keyspace.is_internal() || (knows_calls && role_for(&keyspace.name) == Roles::WORKFLOW)
+        };
+        self.chains.iter().filter(move |(number, _)| self.state.keyspaces.get(number).is_some_and(is_shared))
+    }
+
+    /// Whether the node may take a place in the chain.
+    fn suits(&self, node: NodeId, number: u32) -> bool {
+        self.state.fits(node, number) && self.state.calls_alike(node, self.chains[&number][0], number)
     }
 
     /// The newcomer becomes the tail, as any joiner does.
@@ -262,8 +284,9 @@ impl<'a> Layout<'a> {
 }
 
 /// Whether it is worth a copy to pass a chain of this weight between nodes with these loads: the taker ends clearly below the giver's.
+/// Loads within a tenth of each other count as equal. Weights are not that exact, and each drift of one would start dozens of shifts.
 fn is_worth(weight: u32, giver_load: u32, taker_load: u32) -> bool {
-    taker_load + weight + weight.div_ceil(4) <= giver_load
+    taker_load + (weight + weight.div_ceil(4)).max(giver_load / 10) <= giver_load
 }
 
 wire_struct!(Shift { keyspace, before, after, reason });

@@ -18,7 +18,7 @@ use core::time::Duration;
 use quorate_model::{Instant, NodeId};
 use quorate_protocols::chain::Change;
 
-use super::super::system::{Command, Registered, State};
+use super::super::system::{Command, State};
 use super::{PlacementCommand, Shift};
 
 /// How long the cluster must be calm before a shift.
@@ -34,7 +34,7 @@ pub(super) const SHUNNED_MIN: Duration = Duration::from_secs(600);
 const SHUNNED_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// See the module.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Rebalancer {
     up: BTreeSet<NodeId>,
     /// Since when each node is down.
@@ -56,7 +56,7 @@ pub struct Rebalancer {
 }
 
 /// A node that was given a place.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Arrival {
     node: NodeId,
     keyspace: u32,
@@ -128,12 +128,12 @@ impl Rebalancer {
             return None;
         }
         let is_gone = |node: &&NodeId| self.down_since.get(node).is_some_and(|since| now - *since >= CALM);
-        let serving = || self.up.iter().filter(|node| state.nodes.get(node).is_some_and(Registered::is_in_service));
         state.chains.keys().filter(|number| !self.woken.contains_key(number)).find_map(|number| {
             let members = state.members(*number);
             let gone = members.iter().find(is_gone)?;
             let has_source = members.iter().any(|node| self.up.contains(node));
-            let has_spare = serving().any(|node| !members.contains(node));
+            let has_spare =
+                self.up.iter().any(|node| !members.contains(node) && state.serves_as(*node, state.role_of(*number)));
             (has_source && has_spare && state.sleeps(*number)).then_some((*number, *gone))
         })
     }

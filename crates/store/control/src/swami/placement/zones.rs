@@ -45,10 +45,14 @@ impl State {
     }
 
     /// A node of `nodes` and a candidate for its place, if that spreads them over the zones more evenly.
-    pub(in super::super) fn better_spread(&self, nodes: &[NodeId], candidates: &[NodeId]) -> Option<(NodeId, NodeId)> {
+    pub(in super::super) fn better_spread(
+        &self,
+        nodes: &[NodeId],
+        candidates: impl Iterator<Item = NodeId>,
+    ) -> Option<(NodeId, NodeId)> {
         let leaver = self.most_crowded(nodes).filter(|leaver| self.zone_mates(*leaver, nodes) > 0)?;
         let staying = without(nodes, leaver);
-        let others = candidates.iter().copied().filter(|node| !nodes.contains(node));
+        let others = candidates.filter(|node| !nodes.contains(node));
         let newcomer = others.min_by_key(|node| self.zone_mates(*node, &staying))?;
         (self.zone_mates(newcomer, &staying) < self.zone_mates(leaver, &staying)).then_some((leaver, newcomer))
     }

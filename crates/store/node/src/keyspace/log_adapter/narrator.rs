@@ -260,6 +260,9 @@ impl Story<'_> {
         match self.now.nodes.get(&node).map(|registered| registered.wanted) {
             Some(Wanted::Draining) => "the node is being drained".to_owned(),
             Some(Wanted::Leaving) | None => "the node is being removed".to_owned(),
+            Some(Wanted::InService) if !self.now.fits(node, self.number) => {
+                "the node has not the role for it".to_owned()
+            }
             Some(Wanted::InService) if is_moving => "the keyspace moves to other nodes".to_owned(),
             Some(Wanted::InService) => format!("the chain is to have {} members", self.chain.wanted_len),
         }

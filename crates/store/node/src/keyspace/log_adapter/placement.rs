@@ -1,10 +1,10 @@
-//! What a node proposes about [placement](quorate_control::swami::placement): its own zone, and on the leader's node, the next shift.
+//! What a node proposes about [placement](quorate_control::swami::placement): its own purpose and zone, and on the leader's node, the next shift.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_control::swami::placement::{LEVEL, PlacementCommand, Rebalancer};
-use quorate_control::swami::{Command, State};
+use quorate_control::swami::{Command, State, purpose};
 use quorate_model::{Instant, NodeId};
 
 use super::system::Founding;
@@ -25,17 +25,21 @@ impl Placer {
         Self { me, zone, rebalancer: None }
     }
 
-    /// What this node knows and `state` lacks: its zone, or that the cluster is new.
-    pub fn news(&self, state: &State, founding: &Founding) -> Option<PlacementCommand> {
+    /// What this node knows and `state` lacks: its purpose, its zone, or that the cluster is new.
+    pub fn news(&self, state: &State, founding: &Founding) -> Option<Command> {
         if state.level < LEVEL || !state.nodes.contains_key(&self.me) {
             return None;
         }
+        if state.level >= purpose::LEVEL && state.purpose(self.me) != founding.purpose {
+            return Some(Command::Purpose(self.me, founding.purpose));
+        }
         if state.zone_of(self.me).unwrap_or_default() != self.zone {
-            return Some(PlacementCommand::Zone(self.me, self.zone.clone()));
+            return Some(Command::Placement(PlacementCommand::Zone(self.me, self.zone.clone())));
         }
         // A chain of only some founders is the operator's choice.
         let is_default_movable = founding.chain.len() == founding.nodes.len();
-        (founding.is_new && state.placement.is_on.is_none()).then_some(PlacementCommand::Begin { is_default_movable })
+        (founding.is_new && state.placement.is_on.is_none())
+            .then_some(Command::Placement(PlacementCommand::Begin { is_default_movable }))
     }
 
     /// What the leader's node proposes now. `reachable` has the other nodes that run.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_control::cluster::SYSTEM_KEYSPACE;
+use quorate_control::swami::purpose::Purpose;
 use quorate_control::swami::{self, Addresses, Answer, Command, Founded, Query};
 use quorate_events::{Kind, Notice};
 use quorate_model::{Instant, NodeId, Pid};
@@ -52,6 +53,8 @@ pub struct Founding {
     pub is_new: bool,
     /// The zone of this node; empty if it names none.
     pub zone: String,
+    /// What this node is for.
+    pub purpose: Purpose,
 }
 
 impl Founding {
@@ -216,8 +219,8 @@ impl SystemAdapter {
         let Some(log) = log_of(self.me, cx) else { return };
         let is_founded = log.machine().state().revision > 0;
         let is_member = log.members().nodes().contains(&self.me);
-        // The zone comes first, since a new node gets work once it has an address for clients.
-        let news = self.placer.news(log.machine().state(), &self.founding).map(Command::Placement);
+        // The purpose and the zone come first, since a new node gets work once it has an address for clients.
+        let news = self.placer.news(log.machine().state(), &self.founding);
         let news = news.or_else(|| self.address_change(log.machine().state()));
         if self.own_token.is_none() && cx.now >= self.own_request_due {
             if is_member && !is_founded {
