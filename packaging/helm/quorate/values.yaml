@@ -1,0 +1,88 @@
+# docs/operate/kubernetes.md explains the chart.
+
+image:
+  # Build it from packaging/container/Containerfile, and push it where your machines can pull it.
+  repository: quorate
+  # By default the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The cluster's name; by default that of the StatefulSet. A name that has never been used here begins an empty cluster.
+cluster: ""
+# The name of another cluster, from whose newest backup a cluster that has never run begins.
+restoreFrom: ""
+# TOML that is added to the file of every node, like `[bounds]` or `[workflows]`.
+config: ""
+# Further variables, volumes and mounts of the nodes.
+env: []
+volumes: []
+volumeMounts: []
+clusterDomain: cluster.local
+
+nodes:
+  # At least 3.
+  replicas: 3
+  storage:
+    size: 10Gi
+    className: ""
+  resources:
+    requests: { cpu: 500m, memory: 1Gi }
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+  priorityClassName: ""
+  # How long a pod that is scaled away may take to hand over its keyspaces. Any other pod stops within seconds.
+  terminationGracePeriodSeconds: 600
+
+# Further nodes that run only workflows. With any, the nodes above run none. Each key of `nodes` can be overridden here.
+workflowNodes:
+  # 0, or at least 3.
+  replicas: 0
+
+zones:
+  # Tells each node the zone of its machine. That needs a ClusterRole that may read Nodes.
+  fromMachines: true
+  # With DoNotSchedule, a pod waits rather than let zones or machines differ by more than one pod.
+  whenUnsatisfiable: ScheduleAnyway
+
+tls:
+  # Whether clients need a certificate. Without that, anybody who reaches the Service may do anything until you add users.
+  clientCertificates: true
+  # Secrets with tls.crt, tls.key and ca.crt. The chart makes those that are not named, for ten years.
+  peerSecret: ""
+  serverSecret: ""
+  clientSecret: ""
+  proxySecret: ""
+  # 64 hexadecimal digits; by default drawn at the installation.
+  gossipKey: ""
+
+backup:
+  interval: 1h
+  keep: 24
+  # A PersistentVolumeClaim that all nodes can write at once. Or else:
+  claim: ""
+  s3:
+    # Like s3://BUCKET/PREFIX.
+    url: ""
+    endpoint: ""
+    region: us-east-1
+    # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    secret: ""
+
+monitoring:
+  # A PodMonitor and alerts for the Prometheus Operator, whose resources must exist.
+  prometheusOperator: false
+  # A ConfigMap with the label by which Grafana's sidecar finds dashboards.
+  dashboard: false
+  # The labels by which your Prometheus selects them.
+  labels: {}
+
+proxies:
+  replicas: 0
+  serviceType: ClusterIP
+  # Each `targetPort` is one on which a service of Quorate listens.
+  ports:
+    - { name: http, port: 80, targetPort: 8080 }
+  resources:
+    requests: { cpu: 250m, memory: 128Mi }
