@@ -154,6 +154,11 @@ fn a_moving_chain_holds_under_every_fault_and_reaches_its_target_nodes() {
     is_found("a chain moves to a node that has not everything", 0, severity(), early);
 }
 
+#[test]
+fn a_chain_holds_under_every_fault_while_shifts_begin_and_are_given_up() {
+    holds(&run(cluster::drawn_shifting, severity(), first(2_000)));
+}
+
 /// One fault follows the other: a disk is lost, and the other members fall silent while the node of that disk may still have a lease.
 fn dense() -> Severity {
     Severity { faulty_max: Duration::from_secs(4), faults_max: 16, disk_losses_max: 12, ..severity() }

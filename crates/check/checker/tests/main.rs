@@ -31,6 +31,7 @@ mod paxos_scenarios;
 mod paxos_simulate;
 mod paxos_terms;
 mod paxos_timing;
+mod placement_simulate;
 mod protocols;
 mod push_pull_costs;
 mod push_pull_explore;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_control::swami::placement::{PlacementCommand, Reason, Shift};
 use quorate_control::swami::{self, Command, PATIENCE_MAX, Query};
 use quorate_control::{auth, settings};
 use quorate_model::{LEVEL_MAX, NodeId};
@@ -99,6 +100,22 @@ pub fn drawn_moving(draw: &mut Draw) -> Shape {
     Shape { keepers, ..drawn }
 }
 
+/// Like [`drawn`], with a rebalancer at every node. Each shifts the chain as it was founded, and gives a shift up, whatever the others do.
+#[must_use]
+pub fn drawn_shifting(draw: &mut Draw) -> Shape {
+    let mut shape = Shape { level: LEVEL_MAX, ..drawn(draw) };
+    for node in 1..=shape.node_count {
+        let (before, newcomer) = (shape.founders.clone(), NodeId(draw.up_to(shape.node_count)));
+        let leaver = if before.contains(&newcomer) { newcomer } else { *draw.pick(&before) };
+        let after = before.iter().copied().filter(|node| *node != leaver).chain([newcomer]).collect();
+        let shift = Shift { keyspace: CHAIN, before, after, reason: Reason::Zones };
+        let first = [PlacementCommand::Begin { is_default_movable: true }, PlacementCommand::Shift(shift)];
+        let commands = first.into_iter().chain((0..3).map(|_| PlacementCommand::Cancel(4 + draw.below(8))));
+        shape.keepers.push((node, commands.map(|command| Request::Command(Command::Placement(command))).collect()));
+    }
+    shape
+}
+
 /// A drawn cluster with one more operator at every node, which raises the feature level and then adds users.
 #[must_use]
 pub fn with_users(draw: &mut Draw) -> Cast<Part> {
@@ -139,7 +156,7 @@ fn drawn_operator(node_count: u32, len_min: u32, draw: &mut Draw) -> (u32, Vec<R
 
 /// The command that sets the shortest lease and timeout.
 fn failover_min(time: Duration) -> Command {
-    let key = settings::Key { keyspace: None, setting: settings::Setting::FailoverMin };
+    let key = settings::Key::of_cluster(settings::Setting::FailoverMin);
     Command::Settings(settings::Change::Set(key, Some(settings::Value::Time(time))))
 }
 
