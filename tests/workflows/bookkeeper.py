@@ -11,22 +11,17 @@ import boto3
 import psycopg2
 from botocore.exceptions import BotoCoreError, ClientError
 
+from .databases import book
 from .states import ARN
 
 ENDPOINT, SOURCE, TARGET = sys.argv[1:]
 CONNECTIONS: dict[str, Any] = {}
 
 
-def book(entry: dict[str, Any]) -> None:
-    name = entry["database"]
+def connection_to(name: str) -> Any:
     if name not in CONNECTIONS or CONNECTIONS[name].closed:
         CONNECTIONS[name] = psycopg2.connect(SOURCE if name == "source" else TARGET)
-    with CONNECTIONS[name] as connection, connection.cursor() as cursor:
-        cursor.execute("INSERT INTO applied VALUES (%s) ON CONFLICT DO NOTHING", [entry["id"]])
-        if cursor.rowcount:
-            cursor.execute("UPDATE account SET balance = balance + %s WHERE id = %s", [entry["amount"], entry["account"]])
-            if not cursor.rowcount:
-                raise LookupError
+    return CONNECTIONS[name]
 
 
 def main() -> None:
@@ -36,7 +31,8 @@ def main() -> None:
             claimed = client.get_activity_task(activityArn=f"{ARN}:activity:book")
             if token := claimed.get("taskToken"):
                 try:
-                    book(json.loads(claimed["input"]))
+                    entry = json.loads(claimed["input"])
+                    book(connection_to(entry["database"]), entry)
                     client.send_task_success(taskToken=token, output="{}")
                 except (LookupError, psycopg2.Error) as error:
                     client.send_task_failure(taskToken=token, error="NoAccount" if isinstance(error, LookupError) else "DatabaseDown")

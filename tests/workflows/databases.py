@@ -136,6 +136,16 @@ def listed(cluster: Cluster) -> list[dict[str, Any]]:
     return json.loads(cluster.quorate("commit", "list", "--output", "json"))["branches"]
 
 
+def book(connection: Any, entry: dict[str, Any]) -> None:
+    """The task of the activity `book`. It books each operation id once, and raises LookupError if there is no such account."""
+    with connection, connection.cursor() as cursor:
+        cursor.execute("INSERT INTO applied VALUES (%s) ON CONFLICT DO NOTHING", [entry["id"]])
+        if cursor.rowcount:
+            cursor.execute("UPDATE account SET balance = balance + %s WHERE id = %s", [entry["amount"], entry["account"]])
+            if not cursor.rowcount:
+                raise LookupError
+
+
 def by_commit() -> dict[str, Any]:
     """The input is {"from": ACCOUNT, "to": ACCOUNT}. One coin moves, unless an account does not exist."""
 

@@ -8,7 +8,7 @@ mod rooms;
 mod tidy;
 
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail};
@@ -56,6 +56,18 @@ enum Lab {
         #[arg(long)]
         json: bool,
     },
+    /// All products together for hours, with TLS and users, under one fault after the other. Needs root, PostgreSQL and faketime.
+    Soak {
+        /// For how long.
+        #[arg(long, default_value_t = 2.0)]
+        hours: f64,
+        /// Where chance begins.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// The program from which the nodes are upgraded; by default that of an earlier commit, which is built once.
+        #[arg(long, value_name = "PATH")]
+        previous: Option<PathBuf>,
+    },
     /// A fleet of JLB in network namespaces, under TCP load, while machines die. Needs root, clang-14, libbpf-dev and ethtool.
     #[command(disable_help_flag = true)]
     Jlb {
@@ -71,6 +83,7 @@ fn main() -> anyhow::Result<()> {
         Chore::Tidy => tidy::tidy(root),
         Chore::Gate => gate(root),
         Chore::Lab { lab: Lab::Cluster { minutes, seed, json } } => cluster(root, minutes, seed, json),
+        Chore::Lab { lab: Lab::Soak { hours, seed, previous } } => soak(root, hours, seed, previous.as_deref()),
         Chore::Lab { lab: Lab::Jlb { flags } } => jlb(root, &flags),
         Chore::Bpf { check: true } => bpf::check(root),
         Chore::Bpf { check: false } => bpf::write(root),
@@ -85,6 +98,24 @@ fn cluster(root: &Path, minutes: f64, seed: u64, json: bool) -> anyhow::Result<(
     lab.args(["run", "--release", "-q", "-p", "quorate-chaos", "--", "lab"]);
     lab.args(["--minutes", &minutes.to_string(), "--seed", &seed.to_string()]).args(json.then_some("--json"));
     Err(lab.current_dir(root).exec()).context("cannot run cargo")
+}
+
+fn soak(root: &Path, hours: f64, seed: u64, previous: Option<&Path>) -> anyhow::Result<()> {
+    cargo(root, "build", &["build", "--release", "--workspace", "--bins"])?;
+    let mut lab = outside_cargo(&root.join("tests/run").to_string_lossy());
+    lab.args([
+        "tests/soak/test_soak.py",
+        "-s",
+        "-q",
+        "-m",
+        "long",
+        &format!("--hours={hours}"),
+        &format!("--seed={seed}"),
+    ]);
+    if let Some(previous) = previous {
+        lab.arg(format!("--previous={}", std::path::absolute(previous)?.display()));
+    }
+    Err(lab.current_dir(root).exec()).context("cannot run tests/run")
 }
 
 fn jlb(root: &Path, flags: &[String]) -> anyhow::Result<()> {

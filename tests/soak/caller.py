@@ -1,0 +1,49 @@
+"""A client for one thread. It stays with one node for as long as that answers, and repeats nothing."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import random
+from typing import Any
+
+from rig import UNREACHABLE, Answer
+
+from .stage import Stage
+
+#: A client goes to another node after this many requests even if nothing fails, so that all nodes serve.
+REQUESTS_AT_ONE_NODE = 500
+
+
+class Caller:
+    def __init__(self, stage: Stage, user: tuple[str, str], timeout_s: float = 2) -> None:
+        self.stage, self.user, self.timeout_s = stage, user, timeout_s
+        self.node = random.choice(stage.nodes)
+        self.connection: http.client.HTTPConnection | None = None
+        self.token, self.count = "", 0
+
+    def ask(self, request: str, body: Any = None, **headers: str) -> Answer:
+        """The status is 0 if no answer came. `_` in the name of a header stands for `-`."""
+        if not self.token:
+            answer = self.send("POST /v1/login", {"name": self.user[0], "password": self.user[1]}, {})
+            if answer.status != 200:
+                return Answer(503, f"not sent, since the login failed: {answer}")
+            self.token = answer.json()["token"]
+        answer = self.send(request, body, {"authorization": self.token, **{name.replace("_", "-"): text for name, text in headers.items()}})
+        if answer.status == 401:
+            self.token = ""
+        return answer
+
+    def send(self, request: str, body: Any, headers: dict[str, str]) -> Answer:
+        self.connection = self.connection or self.node.connect(self.timeout_s)
+        try:
+            self.connection.request(*request.split(), json.dumps(body).encode() if isinstance(body, dict) else body, headers)
+            response = self.connection.getresponse()
+            answer = Answer(response.status, response.read().decode(errors="replace"))
+        except UNREACHABLE as error:
+            answer = Answer(0, repr(error))
+        self.count += 1
+        if answer.status in (0, 401) or answer.status >= 500 or self.count % REQUESTS_AT_ONE_NODE == 0:
+            self.connection.close()
+            self.node, self.connection = random.choice([node for node in self.stage.nodes if node is not self.node]), None
+        return answer

@@ -1,0 +1,11 @@
+"""The options of the soak test."""
+
+from __future__ import annotations
+
+import pytest
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("soak")
+    group.addoption("--hours", type=float, default=0.25, help="for how long faults follow each other")
+    group.addoption("--previous", help="the program from which nodes are upgraded (default: that of an earlier commit, built once)")

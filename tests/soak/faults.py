@@ -1,0 +1,161 @@
+"""The faults. Each ends by itself, and returns whom it has met. None ends the elder's process."""
+
+from __future__ import annotations
+
+import random
+import shutil
+import time
+from collections.abc import Callable, Iterator
+
+from rig import Node, until
+from rig.disks import can_be_slow
+from rig.links import delayed
+
+from .stage import Stage
+from .store import write_ballast
+
+
+class Faults:
+    def __init__(self, stage: Stage, chance: random.Random) -> None:
+        self.stage, self.chance = stage, chance
+        #: While this is set, some node runs the previous release, so the feature level stays low and nodes may go back.
+        self.holds_level = True
+
+    def rounds(self) -> Iterator[Callable[[], str]]:
+        """Every kind once in a random order, again and again."""
+        kinds = [self.kill, self.kill_zone, self.pause, self.cut, self.cut_link, self.delay, self.full_disk, self.lost_disk]
+        kinds += [self.clock_jump, self.upgrade, self.backup, self.replace, *[self.slow_disk] * can_be_slow()]
+        while True:
+            yield from self.chance.sample(kinds, len(kinds))
+
+    def hold(self, least_s: float, most_s: float) -> None:
+        end = time.monotonic() + self.chance.uniform(least_s, most_s)
+        while time.monotonic() < end:
+            self.stage.look_after()
+            time.sleep(0.1)
+
+    def any_node(self) -> Node:
+        return self.chance.choice(self.stage.nodes)
+
+    def mortal(self) -> Node:
+        return self.chance.choice(self.stage.nodes[1:])
+
+    def kill(self) -> str:
+        return self.kill_all([self.mortal()])
+
+    def kill_zone(self) -> str:
+        zone = self.chance.choice([1, 2])  # the elder is in the first
+        return self.kill_all([node for node in self.stage.nodes if self.stage.place(node) % 3 == zone])
+
+    def kill_all(self, nodes: list[Node]) -> str:
+        for node in nodes:
+            node.kill()
+        self.hold(0, 15)
+        for node in nodes:
+            node.start()
+        return named(*nodes)
+
+    def pause(self) -> str:
+        node = self.any_node()
+        node.pause()
+        self.hold(1, 25)
+        node.resume()
+        return named(node)
+
+    def cut(self) -> str:
+        node = self.any_node()
+        self.stage.network.cut(self.stage.place(node))
+        self.hold(2, 25)
+        self.stage.network.heal(self.stage.place(node))
+        return named(node)
+
+    def cut_link(self) -> str:
+        nodes = self.chance.sample(self.stage.nodes, 2)
+        places = [self.stage.place(node) for node in nodes]
+        self.stage.network.cut_one_way(*places)
+        self.hold(2, 25)
+        self.stage.network.heal_link(*places)
+        return f"from node {nodes[0].number} to node {nodes[1].number}"
+
+    def delay(self) -> str:
+        nodes, round_trip_ms = self.chance.choice([[self.any_node()], self.stage.nodes]), self.chance.choice([20, 70, 200])
+        with delayed(self.stage.network, [self.stage.place(node) for node in nodes], round_trip_ms):
+            self.hold(20, 40)
+        return f"{named(*nodes)}, {round_trip_ms} ms"
+
+    def slow_disk(self) -> str:
+        node = self.any_node()
+        with self.stage.disks[node].slow(node.pid):
+            self.hold(10, 30)
+        return named(node)
+
+    def full_disk(self) -> str:
+        node, end = self.mortal(), time.monotonic() + 15  # a node may start again for it
+        with self.stage.disks[node].full():
+            while time.monotonic() < end:
+                write_ballast(self.stage)
+                self.hold(0.2, 0.2)
+        return named(node)
+
+    def lost_disk(self) -> str:
+        node = self.mortal()
+        node.kill()
+        self.stage.join(node)
+        return named(node)
+
+    def clock_jump(self) -> str:
+        """Only this release reads the wall clock where libfaketime can change it."""
+        node = self.chance.choice([node for node in self.stage.nodes if node.binary == self.stage.binary])
+        ahead_s = self.chance.choice([-600, -5, 5, 600])
+        self.stage.set_clock(node, ahead_s)
+        self.hold(5, 25)
+        self.stage.set_clock(node, 0)
+        return f"{named(node)}, {ahead_s:+} s"
+
+    def upgrade(self) -> str:
+        """While the level is held, one node changes its release in either direction. Later, all that are behind are upgraded."""
+        stage, node = self.stage, self.mortal()
+        behind = [other for other in stage.nodes if other.binary != stage.binary]
+        goes_back = self.holds_level and (node not in behind or behind == [node])
+        nodes = [node] if self.holds_level else behind or [node]
+        for node in nodes:
+            assert node.stop() == 0, f"node {node.number} did not stop in good order: {node.said()[-400:]}"
+            node.binary = stage.previous if goes_back else stage.binary
+            node.start()
+            stage.whole()
+        return f"{named(*nodes)}, to {'the previous' if goes_back else 'this'} release"
+
+    def backup(self) -> str:
+        """Saves a snapshot under load, and makes a data folder of it."""
+        folder, node = self.stage.folder / "trial", self.stage.elder
+        folder.mkdir()
+        member = '[[member]]\nid = 1\nclient = "127.0.0.1:1"\npeer = "127.0.0.1:2"\n'
+        (folder / "quorate.toml").write_text(f'cluster = "trial"\nnode = 1\ndata = "{folder}/data"\n{member}')
+        saved = self.stage.order("snapshot", "save", folder / "saved.db")
+        node.quorate("snapshot", "restore", folder / "saved.db", "--config", folder / "quorate.toml")
+        shutil.rmtree(folder)
+        return saved.splitlines()[0].partition(": ")[2]
+
+    def replace(self) -> str:
+        """A new node joins, and then the other node of a zone that has two leaves. So each zone keeps a node."""
+        stage = self.stage
+        [new] = [node for node in stage.cluster if node not in stage.nodes]
+        old = self.chance.choice([node for node in stage.nodes[1:] if stage.place(node) % 3 != stage.place(new) % 3])
+        new.binary = old.binary
+        stage.join(new)
+        stage.nodes = [*stage.nodes, new]
+        stage.whole()
+        stage.order("node", "remove", old.number)
+
+        def has_left() -> bool:
+            known = stage.get("chains")
+            return old.number not in known["system"] and all(row["node"] != old.number for row in known["nodes"])
+
+        until(f"node {old.number} has left", has_left, 180, pause_s=0.5)
+        stage.nodes = [node for node in stage.nodes if node is not old]
+        old.kill()
+        return f"node {old.number} by node {new.number}"
+
+
+def named(*nodes: Node) -> str:
+    return f"node{'s' * (len(nodes) > 1)} {', '.join(str(node.number) for node in nodes)}"

@@ -1,0 +1,123 @@
+"""`cargo xtask lab soak --hours N`. The run ends at the first wrong answer; stalls and growth are judged at its end."""
+
+import collections
+import contextlib
+import datetime
+import json
+import os
+import random
+import shutil
+import time
+
+import pytest
+from rig import TARGET, until
+from rig.programs import release
+
+from .faults import Faults
+from .judges import SLACK, explanation, growth
+from .products import END_WITHIN_S, Money, Web
+from .record import SAMPLE_INTERVAL_S, Record
+from .stage import FAKETIME, Stage
+from .store import Locks, Registers, Registry
+
+#: The last commit with an earlier feature level.
+PREVIOUS = "39f42b26"
+#: In a shorter run, histories that are kept for five minutes still grow in the second quarter.
+GROWTH_JUDGED_FROM_HOURS = 0.5
+CALM_S = 5
+
+
+class Soak:
+    def __init__(self, stage, record, seed):
+        self.stage, self.record, self.faults = stage, record, Faults(stage, random.Random(seed))
+        self.loads = [load(stage, record) for load in (Registry, Registers, Locks, Money, Web)]
+        self.spans, self.counts, self.longest, self.unexplained = [], collections.Counter(), {}, []
+        record.repeat(self.sample, SAMPLE_INTERVAL_S)
+
+    def sample(self):
+        stage = self.stage
+        nodes = [("elder" if node is stage.elder else f"place {stage.place(node) + 1}", node.pid, node.data) for node in stage.nodes]
+        self.record.sample([*nodes, ("proxy", self.loads[-1].proxy.pid, None), ("clients and judges", os.getpid(), None)])
+
+    def run(self, hours):
+        began, elder = time.monotonic(), self.stage.elder.pid
+        until("all loads have begun", lambda: not self.record.waiting() or self.record.wrongs, END_WITHIN_S, pause_s=0.2)
+        for fault in self.faults.rounds():
+            share = (time.monotonic() - began) / (hours * 3600)
+            if share >= 1 or self.record.wrongs:
+                break
+            self.faults.holds_level = share < 0.25
+            self.suffer(fault)
+        assert self.stage.elder.pid == elder, "the elder has not run from beginning to end"
+
+    def suffer(self, fault):
+        began, kind = time.time(), fault.__name__.replace("_", " ")
+        whom = fault()
+        healed = time.time()
+        self.stage.whole()
+        until("all loads go on", lambda: not self.record.waiting() or self.record.wrongs, END_WITHIN_S, pause_s=0.2)
+        self.record.say(f"{kind}: {whom}; it lasted {healed - began:.0f} s, and all was well {time.time() - healed:.1f} s later")
+        self.spans.append((began, healed))
+        self.counts[kind] += 1
+        self.faults.hold(CALM_S, CALM_S)
+        while self.stage.ended:
+            self.record.wrong(self.stage.ended.pop())
+        self.explain_stalls(kind, healed)
+
+    def explain_stalls(self, kind, healed):
+        while self.record.stalls:
+            stall = self.record.stalls.pop(0)
+            listed = self.stage.get(f"events?severity=warning&since={int(time.time() - stall.began) + 10}s&limit=1000")["events"]
+            event = explanation(stall, [(datetime.datetime.fromisoformat(it["time"].replace("Z", "+00:00")).timestamp(), it) for it in listed], healed)
+            took_s = round(stall.ended - stall.began, 1)
+            text = f"{stall.load} stalled for {took_s} s from {time.strftime('%H:%M:%S', time.gmtime(stall.began))}"
+            self.record.say(f"    {text}: {event['message'] if event else 'NO EVENT EXPLAINS IT'}")
+            self.longest[kind] = max(self.longest.get(kind, (0, "")), (took_s, stall.load))
+            if not event:
+                self.unexplained.append(f"{text}, around `{kind}`")
+
+    def finish(self):
+        self.record.over.set()
+        for thread in self.record.threads:
+            thread.join()
+        for load in self.loads:
+            load.finish()
+
+    def grown(self):
+        """Only processes that have run all the time, since a restart hides a leak."""
+        series = self.record.series()
+        lasting = [(what, name) for what in SLACK for name in ("elder", "proxy", "clients and judges") if (what, name) in series]
+        found = {(what, name): growth(what, [value for _, value in series[what, name]]) for what, name in lasting}
+        return [f"{name}: {how}" for (_, name), how in found.items() if how]
+
+
+@pytest.mark.long
+@pytest.mark.root
+@pytest.mark.timeout(0)
+def test_all_products_hold_under_one_fault_after_the_other(binary, folder, pytestconfig):
+    assert FAKETIME, "clock jumps need Debian's package `faketime`"
+    hours, seed = pytestconfig.getoption("hours"), pytestconfig.getoption("seed") or 1
+    previous = pytestconfig.getoption("previous") or release(PREVIOUS)
+    results = TARGET / f"soak/seed-{seed}"
+    shutil.rmtree(results, ignore_errors=True)
+    results.mkdir(parents=True)
+    (folder / "bin").mkdir()  # a build during the run must not change the programs
+    for name in ("quorate", "quorate-chaos"):
+        shutil.copy(os.path.join(os.path.dirname(binary), name), folder / "bin")
+    with contextlib.ExitStack() as stack:
+        stage = Stage(str(folder / "bin/quorate"), previous, folder, stack)
+        record = Record(results)
+        stack.callback(record.over.set)
+        soak = Soak(stage, record, seed)
+        record.say(f"{hours} hours with seed {seed}; the results go to {results}")
+        try:
+            soak.run(hours)
+            soak.finish()
+        finally:
+            record.draw(soak.spans)
+            (results / "events.json").write_text(stage.elder.request("GET /v1/events?limit=1000").text)
+        report = {"hours": hours, "seed": seed, "faults": soak.counts, "successes": record.counts, "longest_stalls_s": soak.longest}
+        report.update(wrong=record.wrongs, unexplained=soak.unexplained, growing=soak.grown() if hours >= GROWTH_JUDGED_FROM_HOURS else None)
+        (results / "report.json").write_text(json.dumps(report, indent=2))
+        print(json.dumps(report, indent=2))
+        assert not (report["wrong"] or report["unexplained"] or report["growing"]), f"see {results}"
