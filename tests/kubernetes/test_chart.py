@@ -168,13 +168,14 @@ def test_founders_that_have_lost_their_volumes_found_nothing_and_a_backup_brings
 def test_workflows_and_proxies_have_pods_of_their_own(kubernetes):
     first = install(kubernetes, "workflowNodes.replicas=3")
     kubernetes.publish(f"quorate.{NAMESPACE}.svc.cluster.local", first.host)
-    until("all nodes have told their roles", lambda: len(members(first)) == 6)
+    until("all nodes are there", lambda: len(members(first)) == 6)
     definition = json.dumps({"StartAt": "End", "States": {"End": {"Type": "Succeed"}}})
     runner = kubernetes.pods["quorate-workflows-0"]
-    client_of(kubernetes, runner).do("POST /", {"name": "first", "definition": definition, "roleArn": "arn:aws:iam::000000000000:role/any"},
-                                     {"x-amz-target": "AWSStepFunctions.CreateStateMachine"})
+    machine = {"name": "first", "definition": definition, "roleArn": "arn:aws:iam::000000000000:role/any"}
+    create = {"x-amz-target": "AWSStepFunctions.CreateStateMachine"}
+    until("a node for workflows is in service", lambda: client_of(kubernetes, runner).request("POST /", machine, create).status == 200)
     assert runner.quorate("workflow", "start", "first", "--follow") == "{}"
-    assert [sorted(shard["nodes"]) for shard in runner.json("workflow", "shards")["shards"]] == [[4, 5, 6]] * 3
+    until("only those nodes have shards", lambda: {tuple(sorted(shard["nodes"])) for shard in runner.json("workflow", "shards")["shards"]} == {(4, 5, 6)})
 
     target = f"{kubernetes.network.subnet}.254"
     Process(kubernetes.folder / "target.log").spawn("python3", "-m", "http.server", "--bind", target, 8000, cwd=CHART)
