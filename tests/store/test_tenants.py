@@ -2,6 +2,7 @@
 
 import json
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -78,6 +79,18 @@ def test_a_lock_counts_once_and_no_rate_keeps_its_holder_from_renewing_or_releas
     node.do(f"DELETE /v1/locks/jobs/nightly?lease={held['lease']}")
     node.quorate("settings", "unset", "requests_per_second")
     until("no refusal has left a lease behind", lambda: node.request("GET /v1/leases").json().get("leases") == [])
+
+
+def test_a_command_waits_for_a_lock_for_as_long_as_a_rate_refuses_it(node):
+    create(node, "jobs")
+    node.quorate("settings", "set", "requests_per_second", 1, "--keyspace", "jobs")
+    refusal(node, "GET /v1/kv/jobs/first")
+    with ThreadPoolExecutor() as pool:
+        locking = pool.submit(node.quorate, "lock", "jobs/nightly", "--duration", "1s", "--", "echo", "mine")
+        flooded_until = time.monotonic() + 3
+        while time.monotonic() < flooded_until:
+            node.request("GET /v1/kv/jobs/first")
+        assert locking.result() == "mine"
 
 
 def test_a_user_has_one_rate_for_all_keyspaces_and_can_always_give_a_lease_back(node):
@@ -168,9 +181,9 @@ def test_workflows_leave_the_nodes_of_the_store_for_nodes_of_their_own(binary, f
     stores[0].restart()
     create(stores[0], "orders")
     assert cluster.quorate("workflow", "start", "first", "--follow") == "{}", "the command goes on to a node with the role"
-    with pytest.raises(RefusedError, match="this node has not the role `workflow`; ask one that has, like node 4"):
+    with pytest.raises(RefusedError, match="this node does not have the role `workflow`; ask one that has, like node 4"):
         stores[0].quorate("workflow", "start", "first")
-    with pytest.raises(RefusedError, match="node 4 has not the role"):
+    with pytest.raises(RefusedError, match="node 4 does not have the role"):
         stores[0].quorate("keyspace", "move", "orders", "--on", "1,2,4")
     assert [runs_workflows(node) for node in (stores[0], runners[0])] == [False, True]
     assert sorted(stores[0].do("GET /v1/chains").json()["system"]) == [1, 2, 3]

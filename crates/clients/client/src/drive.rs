@@ -105,6 +105,8 @@ enum Reply {
     Held(Message, HeldRow),
     /// The client is in the queue, and others come first.
     Waits(Error),
+    /// A node did nothing, for a rate or a quota, or because it has too much to do.
+    Declined(StatusCode, Error),
     /// The client will never get the lock.
     Refused(Error),
     /// No node answered.
@@ -275,14 +277,21 @@ impl Driver {
                 self.alarms.push((clock::now(), Timer::Ask));
             }
             Reply::Refused(refused) => self.give_up(refused),
+            Reply::Declined(StatusCode::TOO_MANY_REQUESTS, why) => self.on_miss(0, why),
+            Reply::Declined(_, why) => self.on_miss(self.unanswered + 1, why),
             Reply::NoAnswer(NoAnswer { why, .. }) if self.granted.is_some() => {
-                (self.is_claiming, self.unanswered) = (false, self.unanswered + 1);
-                let is_late = self.wait_until.is_some_and(|until| until <= clock::now());
-                if is_late || (self.unanswered >= UNANSWERED_MAX && !self.has_waited) {
-                    self.give_up(Error::Unreachable(why));
-                }
+                self.on_miss(self.unanswered + 1, Error::Unreachable(why));
             }
             Reply::NoAnswer(_) => {} // the holder's own alarm rings when this lasts too long
+        }
+    }
+
+    /// The holder's alarm asks again, unless it is time to give up.
+    fn on_miss(&mut self, unanswered: u32, why: Error) {
+        (self.is_claiming, self.unanswered) = (false, unanswered);
+        let is_late = self.wait_until.is_some_and(|until| until <= clock::now());
+        if is_late || (unanswered >= UNANSWERED_MAX && !self.has_waited) {
+            self.give_up(why);
         }
     }
 
@@ -336,10 +345,11 @@ impl Place {
                 Ok(lock) => Reply::Waits(Error::Held { why: error_in(&body), by: lock.holders }),
                 Err(_) => refused(StatusCode::CONFLICT, &body),
             },
-            // The node has too much to do, or does not know the outcome.
-            Ok((status, body)) if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
-                Reply::NoAnswer(NoAnswer::after(error_in(&body)))
+            Ok((status @ (StatusCode::TOO_MANY_REQUESTS | StatusCode::INSUFFICIENT_STORAGE), body)) => {
+                Reply::Declined(status, Error::of(status, &body))
             }
+            // The node does not know the outcome.
+            Ok((status, body)) if status.is_server_error() => Reply::NoAnswer(NoAnswer::after(error_in(&body))),
             Ok((status, body)) => refused(status, &body),
             Err(no_answer) => Reply::NoAnswer(no_answer),
         }

@@ -63,6 +63,7 @@ impl Plan {
             hosts: Vec::new(),
             client_tls: Default::default(),
             zone: format!("zone-{node}"),
+            roles: Default::default(),
             auto_compaction_mode: None,
             auto_compaction_retention: None,
             keyspaces: Default::default(),

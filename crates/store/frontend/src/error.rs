@@ -133,8 +133,8 @@ table! {
         "`quorate status` shows the present one, `quorate keyspace list` that of each keyspace";
     /// The store is over its quota. It accepts only deletions and compactions.
     NoSpace: "database space exceeded",
-        "Delete keys, and compact (`quorate compact`, `quorate keyspace compact`; one of the kind `quorum` has nothing to compact); then disarm the alarm of the default keyspace with \
-         `etcdctl alarm disarm`, that of others ends by itself";
+        "Delete keys, and compact (`quorate compact`, `quorate keyspace compact`; one of the kind `quorum` has nothing to compact), or raise the quota \
+         (`quorate settings show`); then disarm the alarm of the default keyspace with `etcdctl alarm disarm`, that of others ends by itself";
     /// The user's keyspaces together are over the user's quota. Never sent to another node.
     UserOverQuota: "database space exceeded",
         "This user's keyspaces hold more than the user's quota. Try again a few seconds after keys were deleted and compacted \

@@ -165,9 +165,9 @@ impl Workflows {
         }
         let advice = match placement::nodes_with_role(frontend).as_slice() {
             [] => "nor has any other node in service: add one with `quorate node join --roles workflow`".to_owned(),
-            nodes => format!("ask one that has, like node {}", nodes[0].0),
+            nodes => format!("ask one that has, like node {}: `quorate node list` has its address", nodes[0].0),
         };
-        Err(Exception::new(503, "ServiceUnavailable", format!("this node has not the role `workflow`; {advice}")))
+        Err(Exception::new(503, "ServiceUnavailable", format!("this node does not have the role `workflow`; {advice}")))
     }
 
     /// Answers a request with its JSON. Dropping the future cancels the request.

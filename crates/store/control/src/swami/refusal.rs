@@ -127,7 +127,7 @@ pub enum Refusal {
     #[error("there is no user {0}")]
     UnknownUser(String),
     /// The node lacks the role that the keyspace needs.
-    #[error("node {} has not the role that this keyspace needs: `quorate node list` shows the roles", .0.0)]
+    #[error("node {} does not have the role that this keyspace needs: `quorate node list` shows the roles", .0.0)]
     LacksRole(NodeId),
 }
 

@@ -36,7 +36,7 @@ pub fn warning(can_lose: &CanLose, name_of: impl Fn(u32) -> String) -> Option<St
     let advice = if can_lose.zones.len() == 2 {
         "It takes three zones to survive the loss of any one"
     } else {
-        "Start the nodes that are down; `quorate rebalance --dry-run` shows what would move, and what is pinned"
+        "`quorate node list` shows whether nodes are down, and `quorate rebalance --dry-run` what would move and what is pinned"
     };
     (!losses.is_empty()).then(|| format!("{}. {advice}", losses.join("; ")))
 }

@@ -261,7 +261,7 @@ impl Story<'_> {
             Some(Wanted::Draining) => "the node is being drained".to_owned(),
             Some(Wanted::Leaving) | None => "the node is being removed".to_owned(),
             Some(Wanted::InService) if !self.now.fits(node, self.number) => {
-                "the node has not the role for it".to_owned()
+                "the node does not have the role for it".to_owned()
             }
             Some(Wanted::InService) if is_moving => "the keyspace moves to other nodes".to_owned(),
             Some(Wanted::InService) => format!("the chain is to have {} members", self.chain.wanted_len),
