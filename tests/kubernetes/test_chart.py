@@ -81,7 +81,8 @@ def writing(kubernetes, prefixes):
 def test_the_chart_passes_lint_and_refuses_wrong_values(folder):
     for values in ([], EVERYTHING):
         assert "0 chart(s) failed" in helm(folder, "lint", "--strict", CHART, *(f"--set={value}" for value in values))
-    for value, why in [("nodes.replicas=2", "minimum"), ("replicas=5", "replicas"), ("restoreFrom=old", "backup.claim"), ("tls.serverSecret=a", "both")]:
+    wrong = [("nodes.replicas=2", "minimum"), ("replicas=5", "replicas"), ("restoreFrom=old", "backup.claim"), ("tls.serverSecret=a", "both")]
+    for value, why in [*wrong, ("nodes.storage.size=50GB", "size"), ("backup.interval=daily", "interval"), ("image.pullSecrets={mine}", "pullSecrets")]:
         with pytest.raises(RefusedError, match=why):
             helm(folder, "template", CHART, f"--set={value}")
 

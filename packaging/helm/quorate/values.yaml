@@ -6,6 +6,7 @@ image:
   # By default the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
+  # Like [{ name: my-registry }].
   pullSecrets: []
 
 # The cluster's name; by default that of the StatefulSet. A name that has never been used here begins an empty cluster.
@@ -26,6 +27,7 @@ nodes:
   storage:
     size: 10Gi
     className: ""
+  # Helm merges yours with these, so lower the requests together with any limits.
   resources:
     requests: { cpu: 500m, memory: 1Gi }
   nodeSelector: {}
@@ -58,6 +60,7 @@ tls:
   gossipKey: ""
 
 backup:
+  # Like 30m or 24h.
   interval: 1h
   keep: 24
   # A PersistentVolumeClaim that all nodes can write at once. Or else:
