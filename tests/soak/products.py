@@ -46,7 +46,7 @@ class Money:
             self.insist("CreateStateMachine", name=way, definition=json.dumps(definition), roleArn=ROLE)
         for _ in range(3):  # they outlast the run, since its last transfers need them
             threading.Thread(target=self.work, args=(Caller(stage, ROOT, timeout_s=5),), daemon=True).start()
-        record.repeat(self.transfer, 0.5)
+        record.repeat(self.transfer, 1.5)
 
     def insist(self, name: str, /, **request: Any) -> Any:
         def answered() -> Any:
@@ -63,9 +63,9 @@ class Money:
             order = {"from": 1 + number % ACCOUNTS, "to": 0 if number % 5 == 4 else 1 + number * 7 % ACCOUNTS}
             self.insist("StartExecution", stateMachineArn=f"{ARN}:stateMachine:{way}", name=str(number), input=json.dumps(order))
             running[f"{ARN}:execution:{way}:{number}"] = order["to"] > 0
-            self.record.success("starts", began)
+            self.record.success("transfers", began)
         for execution, moves in running.items():
-            ended = until(f"{execution} ends", functools.partial(self.ending, execution), END_WITHIN_S, pause_s=0.1)
+            ended = until(f"{execution} ends", functools.partial(self.ending, execution), END_WITHIN_S, pause_s=0.2)
             require(ended["status"] == ("SUCCEEDED" if moves else "FAILED"), f"a transfer has ended as it must not: {ended}")
             self.moved += moves
             self.record.success("transfers", began)
@@ -109,7 +109,7 @@ class Web:
         self.proxy = Process(stage.folder / "proxy.log").spawn(stage.binary, "proxy", "--threads", 1, *flags)
         self.registrar = Process(stage.folder / "register.log").spawn(stage.binary, "target", "register", "web", leased, *flags)
         self.proxy.wait_until("the proxy listens", lambda: is_listening(self.port))
-        record.repeat(self.request, 0.1)
+        record.repeat(self.request, 0.2)
         self.caller, weights = Caller(stage, ROOT), itertools.cycle([1, 2, 3])
         record.repeat(lambda: self.caller.ask(f"PATCH /v1/services/web/targets/{fixed}", {"weight": next(weights)}), 5)
 

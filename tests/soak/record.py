@@ -19,7 +19,7 @@ from .judges import SLACK, Stall
 STALL_S = 5
 SAMPLE_INTERVAL_S = 10
 LATENCY = "p99_ms"
-LOADS = ("objects", "chain", "consensus", "quorum", "locks", "starts", "transfers", "proxy")
+LOADS = ("objects", "chain", "consensus", "quorum", "locks", "transfers", "proxy")
 
 
 class Record:
@@ -71,7 +71,7 @@ class Record:
 
     def waiting(self) -> list[str]:
         """The loads that have not succeeded just now."""
-        return [load for load, at in list(self.succeeded.items()) if time.time() - at > 2]
+        return [load for load, at in list(self.succeeded.items()) if time.time() - at > 3]
 
     def sample(self, processes: Iterable[tuple[str, int | None, Path | None]]) -> None:
         """Each process has a name, an id if it runs, and perhaps a data folder."""

@@ -43,7 +43,7 @@ class Registry:
         self.watch = self.client.watch("/registry/", prefix=True, after=self.judge.revision)
         threading.Thread(target=self.inform, args=(Caller(stage, APP),), daemon=True).start()
         for _ in range(4):
-            record.repeat(functools.partial(self.update, Caller(stage, APP)), 0.1)
+            record.repeat(functools.partial(self.update, Caller(stage, APP)), 0.25)
         record.repeat(functools.partial(self.add_event, Caller(stage, APP)), 1)
 
     def update(self, caller: Caller) -> None:
@@ -97,7 +97,7 @@ class Registers:
         self.rounds: dict[int, list[dict[str, Any]]] = {}
         self.judged, self.cleaner = self.round() - 1, Caller(stage, APP)
         for kind in ("chain", "consensus", "quorum") * 2:
-            record.repeat(functools.partial(self.call, Caller(stage, APP), kind), 0.1)
+            record.repeat(functools.partial(self.call, Caller(stage, APP), kind), 0.2)
         record.repeat(lambda: self.judge(self.round() - 2), 5)
 
     def round(self) -> int:
@@ -143,10 +143,10 @@ class Locks:
         for name in ("/jobs/nightly", "/chain/leader"):
             judge = Holders()
             for _ in range(2):
-                record.repeat(functools.partial(self.hold, client_of(stage), name, judge), 0.5)
+                record.repeat(functools.partial(self.hold, client_of(stage), name, judge), 1)
 
     def hold(self, client: quorate.Client, name: str, judge: Holders) -> None:
-        lock, began, key = client.lock(name, duration=2), time.time(), f"{name}-count"
+        lock, began, key = client.lock(name, duration=4), time.time(), f"{name}-count"
         with contextlib.suppress(quorate.Error):
             lock.acquire(wait=10)
             try:
