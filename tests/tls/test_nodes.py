@@ -166,6 +166,17 @@ class TestUnderLoad:
         one.says("is not that of the cluster's CA")
 
 
+@pytest.mark.long
+def test_a_change_of_the_ca_fails_no_write_among_hundreds_of_links(binary, folder):
+    cluster, keys = Cluster(binary, folder, 5, name=CLUSTER), [f"k{number}/a" for number in range(16)]
+    found(cluster, own_ca())
+    for key in keys:
+        cluster[0].insist("keyspace", "create", key[:-2], "--prefix", key[:-1])
+        cluster[0].insist("put", key, 0)
+    with writing(cluster, keys):
+        cluster[1].quorate("node", "ca", "rotate")
+
+
 class TestTickets:
     @pytest.fixture
     def cluster(self, binary, folder):

@@ -23,6 +23,8 @@ const REDIAL: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_s
 
 /// When the TLS settings change, each connection is replaced at a random moment within this time, so that handshakes do not pile up.
 const REPLACE_WITHIN: Duration = Duration::from_millis(500);
+/// How often the new handshake may fail before the old connection is given up: its peer may no longer be trusted.
+const REPLACE_ATTEMPTS_MAX: u32 = 3;
 
 /// After a longer interruption, the messages that waited for the connection are dropped when it comes up, because they are stale.
 const STALE_AFTER: Duration = Duration::from_secs(1);
@@ -123,8 +125,7 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
                 // The old connection carries messages during the new handshake, so they wait only for the answer to the hello.
                 let replaced = async {
                     let _ = settings.changed().await; // `common` keeps the sender
-                    tokio::time::sleep(REPLACE_WITHIN.mul_f64(rand::random())).await;
-                    successor = open(&common, node, address).await.ok();
+                    successor = open_successor(&common, node, address).await;
                 };
                 let Err(ended) = send_queued(stream, buffer, &queue, &common.metrics, replaced).await;
                 common.report_link_change(node, &queue, false);
@@ -158,6 +159,18 @@ pub(super) async fn open<M>(common: &Common<M>, node: NodeId, address: &str) -> 
     let NetConfig { cluster, security, .. } = &common.config;
     let settings = security.changes();
     Ok(Opened { stream: security.connect(ExpectedNode { cluster, node, address }).await?, settings })
+}
+
+async fn open_successor<M>(common: &Common<M>, node: NodeId, address: &str) -> Option<Opened> {
+    let _is_outdated = common.config.security.outdated.subscribe();
+    for _ in 0..REPLACE_ATTEMPTS_MAX {
+        tokio::time::sleep(REPLACE_WITHIN.mul_f64(rand::random())).await;
+        let _turn = common.config.security.replacements.acquire().await;
+        if let Ok(opened) = open(common, node, address).await {
+            return Some(opened);
+        }
+    }
+    None
 }
 
 /// Sends the hello, and checks the answer. Returns the stream, and a buffer with the bytes that followed the answer.

@@ -19,7 +19,7 @@ use quorate_tls::{Acceptor, Certificate, Connector, Stream, host_of};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -29,6 +29,8 @@ use super::hello::{HELLO_TIMEOUT, HelloError};
 pub const ALPN: &[u8] = b"quorate-node";
 
 const SCHEME: &str = "quorate://";
+/// A node has two connections for each peer and keyspace. If it replaced all at once, the peers would turn most of them away.
+const REPLACEMENTS_MAX: usize = 16;
 
 /// Runs the handshakes of dialers. Anybody can make a node sign one, and the listener's thread has leases to renew. `None` if the system
 /// has refused a further thread.
@@ -103,8 +105,21 @@ impl Tls {
 }
 
 /// The current TLS settings, which all threads of a node share. The default is plain TCP.
-#[derive(Clone, Debug, Default)]
-pub struct Security(watch::Sender<Option<Arc<Tls>>>);
+#[derive(Clone, Debug)]
+pub struct Security {
+    settings: watch::Sender<Option<Arc<Tls>>>,
+    /// A permit for each handshake that replaces a working connection.
+    pub(super) replacements: Arc<Semaphore>,
+    /// Has a receiver for each connection that is being replaced.
+    pub(super) outdated: watch::Sender<()>,
+}
+
+impl Default for Security {
+    fn default() -> Self {
+        let replacements = Arc::new(Semaphore::new(REPLACEMENTS_MAX));
+        Self { settings: watch::Sender::default(), replacements, outdated: watch::Sender::default() }
+    }
+}
 
 /// The node that the other side of a connection is supposed to be.
 #[derive(Clone, Copy)]
@@ -117,19 +132,25 @@ pub(super) struct ExpectedNode<'a> {
 impl Security {
     /// Replaces the settings.
     pub fn set(&self, tls: Option<Arc<Tls>>) {
-        self.0.send_replace(tls);
+        self.settings.send_replace(tls);
     }
 
     /// The settings; `None` without TLS.
     #[must_use]
     pub fn tls(&self) -> Option<Arc<Tls>> {
-        self.0.borrow().clone()
+        self.settings.borrow().clone()
     }
 
     /// Follows the settings.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<Option<Arc<Tls>>> {
-        self.0.subscribe()
+        self.settings.subscribe()
+    }
+
+    /// Whether a link that this node dialed still has earlier settings.
+    #[must_use]
+    pub fn is_replacing_links(&self) -> bool {
+        self.outdated.receiver_count() > 0
     }
 
     /// Whether this node dials with TLS.

@@ -44,6 +44,7 @@ pub(super) fn settings(
     dialer: &Identity,
 ) -> Result<Tls, Error> {
     let first_to_expire = std::cmp::min_by_key(listener.certificate(), dialer.certificate(), |it| it.not_after);
+    let policy = &Policy { omits_p384: true, ..policy.clone() }; // every node can use X25519
     Ok(Tls {
         mode: config.mode.unwrap_or_default(),
         acceptor: Acceptor::new(listener, Clients::Optional(trust.clone()), policy, &[ALPN])?,

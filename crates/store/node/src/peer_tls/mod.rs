@@ -34,8 +34,7 @@ pub use source::check;
 pub(crate) use ticket::digest as ticket_digest;
 pub use ticket::{Admission, Ticket};
 
-/// How often files, dates and the CA's stage are checked. It is longer than links take to be replaced, so a stage that was applied at one
-/// check can be confirmed at the next.
+/// How often files, dates and the CA's stage are checked. By the next check, each link has noticed a stage that was applied.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the nodes of a cluster share, and hand to a node that joins.

@@ -5,7 +5,7 @@
 //! | nothing of a CA | proposes the one that it has |
 //! | that a change is due | draws a secret and proposes its fingerprint; the first proposal wins |
 //! | a later step than this node's | fetches missing secrets from other nodes over TLS, stores them, and uses them |
-//! | this node's step | confirms it |
+//! | this node's step | confirms it, once its links are replaced |
 
 use anyhow::bail;
 use futures_util::{StreamExt as _, stream};
@@ -62,6 +62,8 @@ impl Rotation<'_> {
                 }
                 followed => return followed,
             },
+            // In the next stage, the others may close all links that are not replaced yet.
+            Some(_) if self.tls.security().is_replacing_links() => return Ok(()),
             Some(ca) if !ca.confirmed.contains(&me) || is_stalled(ca, &state) => TrustCommand::Confirm(ca.step, me),
             Some(_) => return Ok(()),
         };
