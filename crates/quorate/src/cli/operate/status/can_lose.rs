@@ -63,7 +63,10 @@ mod tests {
         assert_eq!(said(2, &[true; 3]), ["the cluster can lose any 2 nodes, or any one zone", ""]);
         let [answer, warning] = said(1, &[true, false, true]);
         assert_eq!(answer, "the cluster can lose any one node, or zone a or c");
-        assert!(warning.starts_with("the loss of zone b would stop the `_system` log. Start"), "{warning}");
+        assert!(
+            warning.starts_with("the loss of zone b would stop the `_system` log. `quorate node list`"),
+            "{warning}"
+        );
         assert!(
             said(1, &[false, false])[1].contains("; the loss of zone b would stop the `_system` log. It takes three")
         );
