@@ -178,8 +178,8 @@ def test_workflows_leave_the_nodes_of_the_store_for_nodes_of_their_own(binary, f
     for at in range(3):
         stores[0].insist("chain", "resize", 2, "--keyspace", f"@workflows-{at}".removesuffix("-0"))
     until("the shards have left the store's nodes", lambda: all(set(nodes) == {4, 5} for nodes in shards()))
+    create(stores[0], "orders")  # so the node has stored that it left, which was decided before
     stores[0].restart()
-    create(stores[0], "orders")
     assert cluster.quorate("workflow", "start", "first", "--follow") == "{}", "the command goes on to a node with the role"
     with pytest.raises(RefusedError, match="this node does not have the role `workflow`; ask one that has, like node 4"):
         stores[0].quorate("workflow", "start", "first")
