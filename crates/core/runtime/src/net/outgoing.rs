@@ -23,7 +23,7 @@ const REDIAL: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_s
 
 /// When the TLS settings change, each connection is replaced at a random moment within this time, so that handshakes do not pile up.
 const REPLACE_WITHIN: Duration = Duration::from_millis(500);
-/// How often the new handshake may fail before the old connection is given up: its peer may no longer be trusted.
+/// How often the new handshake may fail before the old connection is given up, since the new settings may distrust its peer.
 const REPLACE_ATTEMPTS_MAX: u32 = 3;
 
 /// After a longer interruption, the messages that waited for the connection are dropped when it comes up, because they are stale.
