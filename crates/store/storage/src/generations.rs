@@ -47,7 +47,7 @@ impl Generations {
             if is_current {
                 table = Some((generation, keyspace));
             } else {
-                database.delete_keyspace(keyspace)?;
+                drop(delete(&database, keyspace)?);
             }
         }
         let (generation, keyspace) = match table {
@@ -72,8 +72,7 @@ impl Generations {
             if generation == current || (generation == last && unused.is_some()) {
                 newest.kept.push((generation, keyspace));
             } else {
-                self.database.delete_keyspace(keyspace.clone())?;
-                flusher.free_later([keyspace]);
+                flusher.free_later([delete(&self.database, keyspace)?]);
             }
         }
         let table = match unused {
@@ -93,6 +92,25 @@ impl Generations {
     fn newest(&self) -> MutexGuard<'_, Newest> {
         // The number grows before the keyspace is created, so a panic with the lock leaves a number that is never used again.
         self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn delete(database: &Database, keyspace: Keyspace) -> Result<Deleted, fjall::Error> {
+    database.delete_keyspace(keyspace.clone())?;
+    Ok(Deleted(keyspace))
+}
+
+/// A deleted generation, whose files are closed when this is dropped. The engine removes them but leaves them in its cache of open files,
+/// and an open file keeps its space on the disk.
+struct Deleted(Keyspace);
+
+impl Drop for Deleted {
+    fn drop(&mut self) {
+        let tree = &self.0.tree;
+        let Some(open_files) = &tree.tree_config().descriptor_table else { return };
+        for file in tree.current_version().iter_tables() {
+            open_files.remove_for_table(&(tree.id(), file.id()).into());
+        }
     }
 }
 

@@ -70,6 +70,27 @@ fn a_table_that_was_emptied_frees_its_disk_space() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn the_files_of_a_table_that_copies_have_replaced_are_closed() {
+    let folder = TempDir::new().expect("a temporary folder");
+    let (store, mut table) = open(&folder);
+    for index in 1..=5 {
+        table = table.blank();
+        table.insert(Bytes::from_static(b"key"), Bytes::from_static(b"1"));
+        table.checkpoint(index, Bytes::new());
+        until(&store, || table.stored() == Some(index));
+        table.checkpoint(index, Bytes::new()); // from here on, the table reads its files
+        assert_eq!(table.count(&[], None), 1);
+    }
+    let open_files = || std::fs::read_dir("/proc/self/fd").expect("Linux lists them").filter_map(Result::ok);
+    let is_deleted = |file: &Path| file.starts_with(folder.path()) && file.to_string_lossy().ends_with(" (deleted)");
+    let generation_count =
+        || std::fs::read_dir(folder.path().join("keyspaces")).expect("the engine made it").count() - 1;
+    until(&store, || generation_count() == 2);
+    until(&store, || !open_files().filter_map(|entry| entry.path().read_link().ok()).any(|file| is_deleted(&file)));
+}
+
+#[test]
 fn a_table_with_more_files_than_the_engine_can_count_is_opened() {
     const RUN_COUNT: u64 = 300;
     let folder = TempDir::new().expect("a temporary folder");
