@@ -113,6 +113,7 @@ def test_one_command_line_founds_grows_shrinks_returns_and_upgrades(kubernetes):
     with writing(kubernetes, ["", "a/", "b/", "c/", "d/"]):
         install(kubernetes, "nodes.replicas=5")
         until("the pods have their numbers", lambda: members(first) == {1: "north", 2: "east", 3: "west", 4: "north", 5: "east"})
+        assert "admit node 4 with a pod's certificate" in first.quorate("auth", "audit", "--event", "admin")
         until("the new nodes have their share", lambda: {4, 5} <= set().union(*holders(first).values()), pause_s=1)
 
         assert kubernetes.pods["quorate-4"].delete() < 5, "a restart drains nothing"

@@ -48,7 +48,7 @@ pub(crate) fn link_gossip(node: &Node, membership: &Membership) {
 /// Answers the nodes that found a cluster, join it or repair their folders.
 fn answer_questions(node: &Node, tls: &PeerTls, frontend: Frontend, domain: Option<String>) {
     let auth = frontend.auth.clone();
-    let audit = Box::new(move |admitted: Result<u32, &anyhow::Error>| auth.audit_ticket(admitted));
+    let audit = Box::new(move |proof: &str, node: Result<u32, &anyhow::Error>| auth.audit_admission(proof, node));
     let serves = Box::new(move |span: Span| {
         let frontend = frontend.clone();
         let request = RangeRequest::new(Range { limit: 1, ..Range::of(span) });

@@ -26,8 +26,8 @@ use crate::registration::{Newcomer, Registrar, Welcome, current_state};
 /// How many questions are answered at once.
 const ANSWERING_COUNT_MAX: usize = 8;
 
-/// Hears which node a ticket has admitted, or why it was refused.
-pub type Audit = Box<dyn Fn(Result<u32, &anyhow::Error>)>;
+/// Hears what a stranger has shown, and which node that has admitted, or why it was refused.
+pub type Audit = Box<dyn Fn(&str, Result<u32, &anyhow::Error>)>;
 
 /// See the module.
 pub struct Responder {
@@ -74,13 +74,18 @@ impl Responder {
             }
             (Question::Join(ticket, newcomer), Asker::Stranger) => {
                 let admission = self.admit(ticket, newcomer).await;
-                (self.audit)(admission.as_ref().map(|admission| admission.welcome.node));
+                (self.audit)("a ticket", admission.as_ref().map(|admission| admission.welcome.node));
                 encode(&admission?)
             }
             (Question::Enter { cluster, newcomer, after }, Asker::Stranger) => {
-                self.tls.security().check_unnumbered(&question.chain, &self.cluster, &newcomer.peer)?;
-                ensure!(cluster == self.cluster, "this is the cluster {}, not {cluster}", self.cluster);
-                encode(&self.enter(newcomer, after).await?)
+                let entering = async {
+                    self.tls.security().check_unnumbered(&question.chain, &self.cluster, &newcomer.peer)?;
+                    ensure!(cluster == self.cluster, "this is the cluster {}, not {cluster}", self.cluster);
+                    self.enter(newcomer, after).await
+                };
+                let welcome = entering.await;
+                (self.audit)("a pod's certificate", welcome.as_ref().map(|welcome| welcome.node));
+                encode(&welcome?)
             }
             _ => bail!("only a node of the cluster may ask this, with its certificate"),
         })

@@ -91,11 +91,11 @@ impl Auth {
         self.replica.is_off()
     }
 
-    /// Records in the audit log which node a ticket has admitted, or why a ticket was refused.
-    pub fn audit_ticket(&self, admitted: Result<u32, &anyhow::Error>) {
+    /// Records in the audit log which node was admitted with a `proof`, such as "a ticket", or why that was refused.
+    pub fn audit_admission(&self, proof: &str, admitted: Result<u32, &anyhow::Error>) {
         let (event, what, outcome) = match admitted {
-            Ok(node) => (Event::Admin, format!("admit node {node} with a ticket"), "ok".to_owned()),
-            Err(refusal) => (Event::Refusal, "join with a ticket".to_owned(), refusal.to_string()),
+            Ok(node) => (Event::Admin, format!("admit node {node} with {proof}"), "ok".to_owned()),
+            Err(refusal) => (Event::Refusal, format!("join with {proof}"), refusal.to_string()),
         };
         self.audit.write_outcome(event, &Caller::default(), "", what, &outcome);
     }
