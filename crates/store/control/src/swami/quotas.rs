@@ -32,6 +32,11 @@ impl State {
         })
     }
 
+    /// The quotas that are used up.
+    pub fn full_user_quotas(&self) -> impl Iterator<Item = UserQuota> {
+        self.user_quotas().filter(|quota| self.used_bytes(quota) >= quota.quota_bytes)
+    }
+
     /// The bytes that a member of the keyspace has last reported.
     #[must_use]
     pub fn size_of(&self, number: u32) -> Option<u64> {

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use quorate_control::settings::{Setting, Value};
-use quorate_control::swami::{State, UserQuota, called};
+use quorate_control::swami::{State, called};
 use quorate_metrics::Page;
 use quorate_runtime::clock;
 
@@ -117,9 +117,8 @@ impl Tenants {
                 let mut directory = topology.mounts.directory();
                 loop {
                     let state = Arc::clone(&directory.borrow_and_update().state);
-                    let current = Arc::new(Vec::from_iter(state.user_quotas()));
-                    self.set_limits(&state, &current);
-                    *lock(&quotas) = current;
+                    self.set_limits(&state);
+                    *lock(&quotas) = Arc::new(Vec::from_iter(state.user_quotas()));
                     if directory.changed().await.is_err() {
                         return;
                     }
@@ -144,7 +143,7 @@ impl Tenants {
     }
 
     /// A bucket whose rate stays keeps its count.
-    fn set_limits(&self, state: &State, quotas: &[UserQuota]) {
+    fn set_limits(&self, state: &State) {
         let rate_of = |value| if let Value::PerSecond(count @ 1..) = value { Some(count) } else { None };
         let rates = state.settings.commanded.iter().filter(|(key, _)| key.setting == Setting::Rate);
         let mut next = Limits::default();
@@ -158,8 +157,7 @@ impl Tenants {
             }
         }
         next.users.extend(rates.filter_map(|(key, value)| Some((key.user()?.clone(), Bucket::new(rate_of(*value)?)))));
-        let full = quotas.iter().filter(|quota| state.used_bytes(quota) >= quota.quota_bytes);
-        next.full.extend(full.map(|quota| (quota.user.clone(), quota.keyspaces.clone())));
+        next.full.extend(state.full_user_quotas().map(|quota| (quota.user, quota.keyspaces)));
 
         let mut limits = lock(&self.limits);
         for (buckets, earlier) in [(&mut next.keyspaces, &limits.keyspaces), (&mut next.users, &limits.users)] {

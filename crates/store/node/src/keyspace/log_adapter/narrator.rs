@@ -3,7 +3,7 @@
 //! All nodes see each decision, and one should record it: the leader, or else the node whose swami has proposed it and knows why. When the
 //! lead changes at that very moment, a decision may be recorded twice, or without its reason.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_control::swami::{Chain, Explanation, Finding, LEASE, PATIENCE_MAX, State, Wanted};
@@ -41,6 +41,7 @@ impl Narrator {
             notices.extend(of_nodes(before, now));
             notices.extend(of_placement(before, now));
             notices.extend(of_keyspaces(before, now));
+            notices.extend(of_quotas(before, now));
         }
         for (number, chain) in &now.chains {
             if let Some(old) = before.chains.get(number).filter(|old| old.revision != chain.revision) {
@@ -130,6 +131,20 @@ fn of_keyspaces(before: &State, now: &State) -> Vec<Notice> {
             about(Kind::KeyspaceMoved, name, &format!("has moved to nodes {members}"))
         });
     }
+    notices
+}
+
+fn of_quotas(before: &State, now: &State) -> Vec<Notice> {
+    let mut were_full: BTreeSet<_> = before.full_user_quotas().map(|quota| quota.user).collect();
+    let mut notices = Vec::new();
+    for quota in now.full_user_quotas().filter(|quota| !were_full.remove(&quota.user)) {
+        let message = format!("user {} has used up the quota, and can add no data", quota.user);
+        let (used, allowed) = (now.used_bytes(&quota), quota.quota_bytes);
+        let reason = format!("the user's keyspaces hold {used} bytes, and the quota is {allowed}");
+        notices.push(Notice::new(Kind::AlarmRaised, message).because(reason));
+    }
+    let freed = were_full.iter().map(|user| Notice::new(Kind::AlarmLowered, format!("user {user} can add data again")));
+    notices.extend(freed);
     notices
 }
 
