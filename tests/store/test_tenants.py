@@ -60,6 +60,8 @@ def test_a_keyspace_gets_its_rate_and_each_api_says_when_to_try_again(cluster):
     done = {key for key, status in answers.items() if status == 200}
     assert set(answers.values()) <= {200, 429} and len(done) <= 5 * (time.monotonic() - began + 1)
     assert node.metric("quorate_requests_over_rate_total") >= 300 - len(done)
+    flood = node.attempt("bench", "put", "--prefix", "noisy/", "--duration-s", 1, "--keep", "--output", "json")
+    assert len(json.loads(flood.stdout)["errors"]) == 1, "the benchmark counts all refusals as one kind"
 
     node.quorate("settings", "unset", "requests_per_second", "--keyspace", "noisy")
     assert set(node.insist("get", "--prefix", "noisy/", "--keys-only").split()) & set(answers) == done, "a refusal does nothing"
@@ -127,12 +129,15 @@ def test_the_keyspaces_of_a_user_share_a_quota_at_every_node_and_a_backup_keeps_
     shop.do("PUT /v1/kv/shop/b/more", "x" * 150_000)
     refused = until("a put is refused", lambda: (answer := shop.request("PUT /v1/kv/shop/a/small", "x")).status != 200 and answer)
     assert refused.status == 507 and "the user's quota" in refused.text
+    [raised] = until("an event says so", lambda: node.events("alarm.raised"))
+    assert raised["message"].startswith("user shop has used up the quota") and "the quota is 300000" in raised["reason"]
     shop.do("PUT /v1/kv/shop/in-the-default-keyspace", "x")
     node.do("PUT /v1/kv/shop/a/of-root", "x")
 
     revision = shop.do("DELETE /v1/kv/shop/b/more").json()["revision"]
     cluster.nodes[1].quorate("keyspace", "compact", "b", revision)
     until("puts go on", lambda: shop.request("PUT /v1/kv/shop/a/small", "x").status == 200)
+    until("an event says so", lambda: [event["message"] for event in node.events("alarm.lowered")] == ["user shop can add data again"])
 
     node.quorate("snapshot", "save", folder / "saved.db")
     [restored] = Cluster(node.binary, folder / "restored", 1)

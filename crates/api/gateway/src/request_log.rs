@@ -18,6 +18,7 @@ use std::task::{Context, Poll};
 use http::StatusCode;
 use pin_project_lite::pin_project;
 use quorate_etcd::rpc::{Kind, Rpc};
+use quorate_etcd_messages::metadata::{RETRY_AFTER_MS, without_retry_time};
 use quorate_frontend::Error;
 use quorate_logging::{Stages, is_slow};
 use quorate_runtime::recorder::{Served, What};
@@ -69,11 +70,10 @@ impl<'a> Asked<'a> {
         match code {
             Code::Ok => {}
             Code::Unavailable | Code::DataLoss => self.on_failure(text),
+            // This comes before the search among the texts, so that a flood costs little.
+            _ if status.metadata().contains_key(RETRY_AFTER_MS) => self.on_failure(text),
             // With other texts, these are for a message that is too long or cannot be decoded.
             Code::ResourceExhausted | Code::Internal if plain_text_in(text).is_some() => self.on_failure(text),
-            _ if status.metadata().contains_key(quorate_etcd_messages::metadata::RETRY_AFTER_MS) => {
-                self.on_failure(text)
-            }
             _ => self.on_mistake(&format_args!("{code:?}"), text),
         }
     }
@@ -90,8 +90,7 @@ impl<'a> Asked<'a> {
 
     /// Logs a request that the node could not serve.
     pub fn on_failure(self, cause: &str) {
-        // Lines are merged by their cause, and a rate names another time in each refusal.
-        let cause = cause.split_once("; try again in ").map_or(cause, |(cause, _)| cause);
+        let cause = without_retry_time(cause);
         tracing::warn!(call = %self, cause, client = self.client.map(display), "a request failed");
     }
 

@@ -12,3 +12,9 @@ pub const ADVICE: &str = "quorate-advice";
 pub const ASK_ANOTHER: &str = "quorate-ask-another";
 /// In an error: after how many milliseconds the request may be sent again. gRPC's own policies for retries obey it.
 pub const RETRY_AFTER_MS: &str = "grpc-retry-pushback-ms";
+
+/// The text of an error without the time of [`RETRY_AFTER_MS`]. That differs each time, and would keep equal errors from being counted together.
+#[must_use]
+pub fn without_retry_time(text: &str) -> &str {
+    text.rsplit_once(';').filter(|(_, end)| end.starts_with(" try again in ")).map_or(text, |(cause, _)| cause)
+}

@@ -23,7 +23,7 @@ use prost::Message;
 use quorate_client::api::{AUTH_NOT_ENABLED, is_token_refusal};
 use quorate_cluster_client::{Credentials, ErrorKind};
 use quorate_etcd_messages::etcdserverpb::AuthenticateResponse;
-use quorate_etcd_messages::metadata::TOKEN;
+use quorate_etcd_messages::metadata::{TOKEN, without_retry_time};
 use quorate_http_client::{NODE_WINDOW_BYTES, grpc};
 use tokio::time::timeout;
 
@@ -86,7 +86,7 @@ impl CallError {
             Self::Connect { .. } => "cannot connect".into(),
             Self::Broken(_) => "connection broke".into(),
             Self::Malformed(_) => "malformed answer".into(),
-            Self::Status { .. } | Self::Late => self.to_string(),
+            Self::Status { .. } | Self::Late => without_retry_time(&self.to_string()).to_owned(),
         }
     }
 }
