@@ -9,7 +9,7 @@ from contextlib import closing
 import h2.connection
 import h2.events
 import pytest
-from rig import PATIENCE_S
+from rig import PATIENCE_S, Cluster, until
 
 WATCHES = 2100
 
@@ -50,6 +50,21 @@ def test_a_new_lease_can_be_renewed_at_once_at_each_node(cluster):
 def field(number, data):
     """A short field of bytes in a protocol buffer."""
     return bytes([number << 3 | 2, len(data)]) + data
+
+
+def test_a_node_that_passes_requests_on_does_not_wait_for_a_silent_member(binary, folder):
+    """No connection breaks, and these kinds keep the member. A node gives a silent connection up after ten seconds."""
+    cluster = Cluster(binary, folder, 4).up()
+    outsider, kinds = cluster[3], ("consensus", "quorum", "gossip")
+    for kind in kinds:
+        outsider.insist("keyspace", "create", kind, "--prefix", f"{kind}/", "--replication", kind, "--on", "1,2,3")
+        outsider.insist("put", f"{kind}/a", 1)
+    until("the outsider hears all nodes", lambda: all(row["standing"] == "alive" for row in outsider.do("GET /v1/nodes").json()["nodes"]))
+    cluster[0].pause()
+    assert outsider.request("PUT /v1/kv/consensus/a", "2", timeout=8).status == 200
+    assert outsider.do("GET /v1/kv/consensus/a", headers={"accept": "application/json"}).json()["version"] == 2, "it was done once"
+    for kind in kinds:
+        assert outsider.request(f"PUT /v1/kv/{kind}/b", "x", timeout=3).status == 200, kind
 
 
 def test_a_put_is_answered_on_a_connection_with_thousands_of_watches(cluster):

@@ -51,9 +51,9 @@ impl Internals {
             let state = self.topology.state();
             let in_service = state.serving_as(swami::purpose::role_for(name)).count();
             let node_count = if replication == Replication::Chain { NODE_COUNT } else { in_service.min(NODE_COUNT) };
-            let create = swami::Command::Create(NewKeyspace::new(name, "", replication, node_count as u32));
+            let wish = NewKeyspace::new(name, "", replication, node_count as u32);
             // If another node was faster, the command may be refused, and the keyspace appears all the same.
-            let answer = self.topology.decide(create).await?;
+            let answer = self.topology.create(wish).await?;
             let asked_at = Instant::now();
             while asked_at.elapsed() < self.topology.patience() {
                 match (self.existing(name), &answer) {

@@ -1,19 +1,13 @@
 //! Which nodes the shards of the engine are on, and which a new one gets.
 
-use std::time::Duration;
-
 use quorate_control::swami::purpose::Roles;
 use quorate_control::swami::{Answer, Command, NewKeyspace, Refusal, Replication, State};
 use quorate_frontend::{Error, Frontend};
 use quorate_herd::{Error as HerdError, shard_name};
 use quorate_model::NodeId;
-use quorate_node::membership::{Membership, RosterEntry, Standing};
-use quorate_runtime::clock;
 
 /// On how many nodes a shard is, if the cluster has that many.
 const NODE_COUNT: usize = 3;
-/// After this time without a word from gossip, a configured node counts as down.
-const UNKNOWN_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Asks for the keyspace of a further shard, unless it exists.
 pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), HerdError> {
@@ -30,9 +24,7 @@ pub(crate) async fn found(frontend: &Frontend, name: &str) -> Result<(), HerdErr
         return Err(HerdError::Refused("no node is in service".to_owned()));
     }
     let chains: Vec<_> = chains(&state).map(|(_, _, members)| members).collect();
-    let roster = frontend.membership.as_ref().map(Membership::roster).unwrap_or_default();
-    let down: Vec<_> = roster.iter().filter(|(_, entry)| is_down(entry)).map(|(node, _)| node).collect();
-    let mut nodes = choose(nodes, &chains, &down, &state);
+    let mut nodes = choose(nodes, &chains, &frontend.topology.down(), &state);
     // The swami turns the nodes of an internal keyspace to the left, once for each keyspace that there has been.
     let earlier = (1..).take_while(|number| state.keyspaces.contains_key(number) || state.was_deleted(*number));
     let turn = earlier.count() % nodes.len();
@@ -59,14 +51,6 @@ fn choose(mut nodes: Vec<NodeId>, chains: &[&[NodeId]], down: &[NodeId], state: 
     state.spread(&mut chosen, up, NODE_COUNT);
     state.spread(&mut chosen, down, NODE_COUNT);
     chosen
-}
-
-fn is_down(entry: &RosterEntry) -> bool {
-    match entry.standing {
-        Standing::Alive | Standing::Suspected => false,
-        Standing::Dead | Standing::Left => true,
-        Standing::Unknown => clock::now().since(entry.news_at) > UNKNOWN_TIME_MAX,
-    }
 }
 
 /// The keyspaces of the shards in their order, each with its name, its number and its members.

@@ -106,7 +106,11 @@ pub(super) fn unexpected_answer() -> Refused {
 
 /// Has the `_system` log decide a command.
 pub(super) async fn submit(frontend: &Frontend, command: Command) -> Result<Answer, Refused> {
-    match frontend.topology.decide(command).await? {
+    unless_refused(frontend.topology.decide(command).await?)
+}
+
+pub(super) fn unless_refused(answer: Answer) -> Result<Answer, Refused> {
+    match answer {
         Answer::Refused(refusal) => Err(refused(&refusal)),
         answer => Ok(answer),
     }

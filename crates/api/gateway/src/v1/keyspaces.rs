@@ -21,7 +21,7 @@ use quorate_model::NodeId;
 use quorate_protocols::abd::Quorums;
 use serde::{Deserialize, Serialize};
 
-use super::admin::submit;
+use super::admin::{submit, unless_refused};
 use super::error::{Refused, sentence};
 use crate::pages::to_json;
 use quorate_frontend::{Call, Error, Frontend, RangeRequest};
@@ -300,7 +300,7 @@ pub(super) async fn create(frontend: &Frontend, wish: KeyspaceWish) -> Result<St
     let name = wish.name;
     let wish =
         NewKeyspace { nodes, shard_count, quorums, ..NewKeyspace::new(&*name, wish.prefix, replication, node_count) };
-    let Answer::Created { keyspace } = submit(frontend, Command::Create(wish)).await? else {
+    let Answer::Created { keyspace } = unless_refused(frontend.topology.create(wish).await?)? else {
         return Err(super::admin::unexpected_answer());
     };
     // The keyspace exists in any case. If this node is not part of it, there is nothing to wait for.

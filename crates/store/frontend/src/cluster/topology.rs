@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_control::swami::{self, Answer, Replication, State};
+use quorate_control::swami::placement::PlacementCommand;
+use quorate_control::swami::{self, Answer, NewKeyspace, Replication, State};
 use quorate_kv::{Revision, Span};
 use quorate_model::NodeId;
 use quorate_node::keyspace::{Cluster as Decided, Keyspace, Refusal, is_counted_by, is_of_replica};
 use quorate_node::membership::Membership;
 use quorate_node::mounts::{LocalBackend, Mount, Mounts};
 use quorate_protocols::paxos::log::{Outcome, Request as LogRequest};
+use quorate_runtime::clock;
 use tokio::time::timeout;
 
 use super::Cluster;
@@ -23,6 +25,8 @@ use crate::request::typed;
 /// wait covers three writes to the `_system` log at round trips of 300 ms and syncs of 1 s.
 pub(crate) const REROUTE_WAIT_MAX: Duration = Duration::from_secs(7);
 pub(crate) const REROUTE_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a node has to answer, whatever gossip says of it: a suspicion may be wrong.
+const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// From this feature level of the cluster on, all nodes accept requests on their node ports.
 const NODE_PORTS_LEVEL: u32 = 2;
 
@@ -55,6 +59,12 @@ impl Topology {
         let state = self.state();
         let others = state.nodes.iter().filter(|(node, known)| **node != self.me() && known.has_begun());
         others.map(|(node, _)| *node).collect()
+    }
+
+    /// The nodes that do not run, as far as gossip knows.
+    #[must_use]
+    pub fn down(&self) -> Vec<NodeId> {
+        self.membership.as_ref().map(Membership::roster).unwrap_or_default().down(clock::now())
     }
 
     /// How long a request waits for its answer.
@@ -91,6 +101,25 @@ impl Topology {
     /// See [`Refusal`]. When the configuration master itself refuses a command, that is an [`Answer`], not an error.
     pub fn decide(&self, command: swami::Command) -> Pending<'_, Answer, Refusal> {
         self.ask_system(LogRequest::Command(command))
+    }
+
+    /// Asks for a new keyspace. If the request names no nodes, the keyspace gets nodes that run, as far as the zones allow.
+    ///
+    /// # Errors
+    /// As for [`Topology::decide`].
+    pub fn create(&self, wish: NewKeyspace) -> Pending<'_, Answer, Refusal> {
+        Box::pin(async move {
+            let Some(nodes) = self.state().founders_avoiding(&wish, &self.down()) else {
+                return self.decide(swami::Command::Create(wish)).await;
+            };
+            let release = swami::Command::Placement(PlacementCommand::Release(wish.name.clone()));
+            let answer = self.decide(swami::Command::Create(NewKeyspace { nodes, ..wish })).await?;
+            if matches!(answer, Answer::Created { .. }) {
+                // Named nodes pin a keyspace. If this fails, the keyspace works, and `quorate rebalance` lists it as pinned.
+                let _ = self.decide(release).await;
+            }
+            Ok(answer)
+        })
     }
 
     fn ask_system(&self, request: LogRequest<swami::Command, swami::Query>) -> Pending<'_, Answer, Refusal> {
@@ -148,13 +177,28 @@ impl Topology {
         if !gossips || is_counted_by(self.me(), revision) { Ok(()) } else { Err(Error::Compacted) }
     }
 
-    /// The other members of a keyspace, as far as this node knows. The one that orders the writes comes first.
+    /// The other members of a keyspace, as far as this node knows. The one that orders the writes comes first, and those that
+    /// are silent come last.
     pub(crate) fn others_with(&self, number: u32) -> Vec<Peer> {
         let state = self.state();
         let others = state.members(number).iter().filter(|node| **node != self.me());
         let reached =
             |node: &NodeId| Some(Peer { node: *node, client: state.nodes.get(node)?.addresses.client.clone() });
-        others.filter_map(reached).collect()
+        let mut peers: Vec<_> = others.filter_map(reached).collect();
+        if let Some(roster) = self.membership.as_ref().map(Membership::roster) {
+            peers.sort_by_key(|peer| roster.is_silent(peer.node));
+        }
+        peers
+    }
+
+    /// Waits until a node that answers gossip now has fallen silent. Never ends for one that is silent already: that may only get no datagrams.
+    pub(crate) async fn until_silent(&self, node: NodeId) {
+        let roster = self.membership.as_ref().map(Membership::watch);
+        let Some(mut roster) = roster.filter(|roster| !roster.borrow().is_silent(node)) else { return pending().await };
+        tokio::time::sleep(SILENT_AFTER).await;
+        if roster.wait_for(|roster| roster.is_silent(node)).await.is_err() {
+            pending().await // this node is shutting down
+        }
     }
 
     /// Waits until this node learns that another node is not a member of the keyspace any more.

@@ -12,6 +12,9 @@
 //! | a write to a keyspace on a log | this node asks the next member: the write has an operation id, so it is applied only once |
 //! | anything else | the client gets an error that says that the outcome is unknown |
 //!
+//! A member that is paused or cut off breaks no connection, and only a chain removes it. So once gossip suspects that member, requests
+//! go to the others first, and the first two rows hold for those that wait for it. The node's own writes end as in the third row then.
+//!
 //! The request itself may be what crashed the member. So after one connection broke, the request goes to one more
 //! member at most: it must not crash one node after the other.
 
@@ -92,6 +95,7 @@ impl<'f> Forwarding<'f> {
             let outcome = tokio::select! {
                 outcome = self.send(number, &peer) => Some(outcome),
                 () = self.router.topology.until_left(number, peer.node), if self.may_resend(number) => None,
+                () = self.router.topology.until_silent(peer.node), if self.may_give_up(number) => None,
             };
             match outcome {
                 // Between nodes, this error says that the member has declined the request.
@@ -156,6 +160,11 @@ impl<'f> Forwarding<'f> {
             Retry::WithId => self.call_for(number).operation_id.is_some(),
             Retry::Never => false,
         }
+    }
+
+    /// Whether to stop waiting for a silent member. A client that cannot repeat its request is better off waiting, since the member may return.
+    fn may_give_up(&self, number: u32) -> bool {
+        self.may_resend(number) || matches!(self.request, Request::Internal(..))
     }
 
     async fn send(&self, number: u32, peer: &Peer) -> Outcome {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
@@ -9,6 +10,9 @@ use quorate_model::{Instant, NodeId};
 use quorate_protocols::gossip::{self, Fact, Incarnation, Profile};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+
+/// After this time without a word from gossip, a configured node counts as down.
+const UNKNOWN_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Whether a node takes part in the cluster, as far as this node knows.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -92,6 +96,23 @@ impl Roster {
     #[must_use]
     pub fn count(&self, standing: Standing) -> usize {
         self.0.values().filter(|known| known.standing == standing).count()
+    }
+
+    /// Whether the node has stopped answering gossip, or is suspected of that.
+    #[must_use]
+    pub fn is_silent(&self, node: NodeId) -> bool {
+        self.get(node).is_some_and(|entry| !matches!(entry.standing, Standing::Alive | Standing::Unknown))
+    }
+
+    /// The nodes that should get no new keyspace, since they do not run.
+    #[must_use]
+    pub fn down(&self, now: Instant) -> Vec<NodeId> {
+        let is_down = |entry: &RosterEntry| match entry.standing {
+            Standing::Alive | Standing::Suspected => false,
+            Standing::Dead | Standing::Left => true,
+            Standing::Unknown => now.since(entry.news_at) > UNKNOWN_TIME_MAX,
+        };
+        self.iter().filter(|(_, entry)| is_down(entry)).map(|(node, _)| node).collect()
     }
 
     pub(super) fn learn(&mut self, fact: &Fact, now: Instant) {

@@ -166,6 +166,18 @@ fn a_new_keyspace_of_any_kind_spreads_over_the_zones_and_enters_each_once() {
 }
 
 #[test]
+fn a_new_keyspace_avoids_a_node_that_is_down_unless_its_zone_has_no_other() {
+    let mut scene = Scene::new("abcabc");
+    let wish = NewKeyspace::new("k1", "k1/", Replication::Quorum, 3);
+    let avoiding = |scene: &Scene, down: &[u32]| scene.state().founders_avoiding(&wish, &nodes(down));
+    assert_eq!(avoiding(&scene, &[4]), Some(nodes(&[5, 6, 1])));
+    assert_eq!(avoiding(&scene, &[1]), None, "the log passes that node over by itself");
+    assert_eq!(avoiding(&scene, &[1, 4]), None, "the zone has no other");
+    scene.create(Replication::Quorum, 3, &[5, 6, 1]);
+    assert_eq!(avoiding(&scene, &[4]), None, "the request is repeated");
+}
+
+#[test]
 fn the_swami_replaces_a_member_from_the_zone_that_lacks_one_and_shortens_a_chain_where_it_is_crowded() {
     let mut scene = Scene::new("abcabc");
     scene.up.remove(&NodeId(3));
