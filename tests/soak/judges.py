@@ -125,10 +125,20 @@ class Stall(NamedTuple):
 
 
 def explanation(stall: Stall, events: Sequence[tuple[float, dict[str, Any]]], healed: float) -> dict[str, Any] | None:
-    """The first warning or error in the time of the stall. A load that was not held up by a fault has no such event."""
+    """The first warning or error in the time of the stall. A load that was not held up by a fault has no such event.
+
+    `events` are those since the fault began. A node says only once that a way is slow, and that holds until it says that the way has recovered.
+    """
+
+    def holds_until(time: float, event: dict[str, Any]) -> float:
+        if event["kind"] != "network.slow":
+            return time
+        ends = (at for at, later in events if later["kind"] == "network.recovered" and (later["by"], later["node"]) == (event["by"], event["node"]))
+        return min((at for at in ends if at >= time), default=healed)
+
     if stall.ended > healed + RECOVERY_S_MAX:
         return None
-    within = (event for time, event in events if stall.began - EVENT_MARGIN_S <= time <= stall.ended + EVENT_MARGIN_S)
+    within = (event for time, event in events if stall.began - EVENT_MARGIN_S <= holds_until(time, event) and time <= stall.ended + EVENT_MARGIN_S)
     return next((event for event in within if event["severity"] != "info"), None)
 
 

@@ -81,11 +81,13 @@ class Money:
     def work(self, caller: Caller) -> None:
         connections = {name: psycopg2.connect(getattr(self.stage, name).address) for name in ("source", "target")}
         while not self.is_finished:
-            status, task = operation(caller, "GetActivityTask", activityArn=f"{ARN}:activity:book")
-            if status != 200:
+            # The wait ends before the caller's patience does: a task that is handed to a worker which has just left has to time out.
+            answer = caller.ask("POST /v1/tasks/exchange", {"activities": ["book"], "waitMillis": 2000})
+            if answer.status != 200:
                 time.sleep(0.1)
-            elif token := task.get("taskToken"):
-                entry = json.loads(task["input"])
+                continue
+            for task in answer.json()["tasks"]:
+                token, entry = task["taskToken"], json.loads(task["input"])
                 try:
                     book(connections[entry["database"]], entry)
                     operation(caller, "SendTaskSuccess", taskToken=token, output="{}")

@@ -146,7 +146,7 @@ class Locks:
                 record.repeat(functools.partial(self.hold, client_of(stage), name, judge), 1)
 
     def hold(self, client: quorate.Client, name: str, judge: Holders) -> None:
-        lock, began, key = client.lock(name, duration=4), time.time(), f"{name}-count"
+        lock, began, key = client.lock(name), time.time(), f"{name}-count"
         with contextlib.suppress(quorate.Error):
             lock.acquire(wait=10)
             try:

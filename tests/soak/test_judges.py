@@ -46,9 +46,19 @@ def test_two_holders_and_a_lost_count_are_refused():
 
 
 def test_only_a_warning_in_its_time_explains_a_stall():
-    events = [(10, {"severity": "warning"}), (52, {"severity": "info"}), (95, {"severity": "error"})]
-    assert [explanation(Stall("any", began, began + 6), events, 95) for began in (50, 90)] == [None, {"severity": "error"}]
+    events = [(time, {"kind": "any", "severity": severity}) for time, severity in [(10, "warning"), (52, "info"), (95, "error")]]
+    assert [explanation(Stall("any", began, began + 6), events, 95) for began in (50, 90)] == [None, events[2][1]]
     assert explanation(Stall("any", 90, 120), events, 95) is None
+
+
+def test_a_slow_way_explains_a_stall_until_it_has_recovered_or_the_fault_is_over():
+    slow = {"kind": "network.slow", "severity": "warning", "by": 1, "node": 2}
+    recovered = {**slow, "kind": "network.recovered", "severity": "info"}
+    stall = Stall("any", 30, 36)
+    assert explanation(stall, [(10, slow), (20, {**recovered, "by": 3})], 40) == slow
+    assert explanation(stall, [(10, slow), (20, recovered)], 40) is None
+    assert explanation(stall, [(10, slow)], 25) is None
+    assert explanation(stall, [(40, slow)], 50) is None
 
 
 def test_a_leak_is_growth_and_a_sawtooth_is_not():

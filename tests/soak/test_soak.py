@@ -14,7 +14,7 @@ from rig import TARGET, until
 from rig.programs import release
 
 from .faults import Faults
-from .judges import SLACK, explanation, growth
+from .judges import EVENT_MARGIN_S, SLACK, explanation, growth
 from .products import END_WITHIN_S, Money, Web
 from .record import SAMPLE_INTERVAL_S, Record
 from .stage import FAKETIME, Stage
@@ -62,12 +62,13 @@ class Soak:
         self.faults.hold(CALM_S, CALM_S)
         while self.stage.ended:
             self.record.wrong(self.stage.ended.pop())
-        self.explain_stalls(kind, healed)
+        self.explain_stalls(kind, began, healed)
 
-    def explain_stalls(self, kind, healed):
+    def explain_stalls(self, kind, began, healed):
         while self.record.stalls:
             stall = self.record.stalls.pop(0)
-            listed = self.stage.get(f"events?severity=warning&since={int(time.time() - stall.began) + 10}s&limit=1000")["events"]
+            since = f"since={int(time.time() - min(began, stall.began)) + EVENT_MARGIN_S + 1}s&limit=1000"
+            listed = [event for which in ("severity=warning", "kind=network.recovered") for event in self.stage.get(f"events?{which}&{since}")["events"]]
             event = explanation(stall, [(datetime.datetime.fromisoformat(it["time"].replace("Z", "+00:00")).timestamp(), it) for it in listed], healed)
             took_s = round(stall.ended - stall.began, 1)
             text = f"{stall.load} stalled for {took_s} s from {time.strftime('%H:%M:%S', time.gmtime(stall.began))}"
