@@ -6,6 +6,7 @@ A benchmark that was stopped, by Ctrl-C or SIGTERM, still ends its loads here an
 from __future__ import annotations
 
 import atexit
+import functools
 import http.client
 import json
 import os
@@ -15,6 +16,7 @@ import signal
 import statistics
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
@@ -46,8 +48,20 @@ def start(command: list[str], **options: Any) -> subprocess.Popen[Any]:
 def load(binary: str, endpoints: list[str], *words: object, gives_way: bool = False) -> subprocess.Popen[bytes]:
     """Starts `quorate bench` against the endpoints; see `result`. With `gives_way`, it uses only idle CPU time."""
     command = [binary, "bench", *map(str, words), "--endpoints", ",".join(endpoints), "--output", "json"]
-    options = {"preexec_fn": lambda: os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))} if gives_way else {}
+    group = idle_group() if gives_way else None
+    options = {"preexec_fn": lambda: (group / "cgroup.procs").write_text(str(os.getpid()))} if group else {}
     return start(command, stderr=subprocess.PIPE, env=KEEP_KEYS, **options)
+
+
+@functools.cache
+def idle_group() -> pathlib.Path:
+    """A control group that runs only when nothing else wants to. `SCHED_IDLE` would not do: where the kernel shares the cores among
+    sessions, it gives way only within its own, and each node has another."""
+    holds = Holds()
+    atexit.register(holds.end)
+    group = holds.new_group()
+    (group / "cpu.idle").write_text("1")
+    return group
 
 
 def result(running: subprocess.Popen[bytes], patience_s: float = 300) -> dict[str, Any]:
@@ -137,14 +151,16 @@ class Holds:
 
     def __init__(self) -> None:
         if not os.access(CGROUP, os.W_OK):
-            sys.exit(f"cannot hold nodes to a share of a core: {CGROUP} cannot be written. Run as root, with cgroup v1")
+            sys.exit(f"cannot limit the CPU time of a process: {CGROUP} cannot be written. Run as root, with cgroup v1")
         self.groups = []
+
+    def new_group(self) -> pathlib.Path:
+        self.groups.append(pathlib.Path(tempfile.mkdtemp(prefix="bench-", dir=CGROUP)))
+        return self.groups[-1]
 
     def hold(self, number: int, percent: float, period_us: int = 20_000, what: str = "cgroup.procs") -> None:
         """Limits the process with the id `number`, or the thread if `what` is `tasks`."""
-        group = CGROUP / f"bench-{os.getpid()}-{len(self.groups)}"
-        group.mkdir()
-        self.groups.append(group)
+        group = self.new_group()
         (group / "cpu.cfs_period_us").write_text(str(period_us))
         (group / "cpu.cfs_quota_us").write_text(str(round(period_us * percent / 100)))
         (group / what).write_text(str(number))

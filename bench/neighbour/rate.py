@@ -5,17 +5,21 @@
     bench/neighbour/rate.py --rounds 1 --seconds 3      to check the rig
 
 Two chains, `calm` and `noisy`, are on the same three nodes. `calm` has a steady load of puts and gets that are due at fixed times. Each round
-takes its p99 in the same windows, in an order that turns. The neighbour's clients stand for other machines, so they use only idle CPU time.
+takes its p99 in the same windows, in a random order. The neighbour's clients stand for other machines, so they use only idle CPU time, which needs root.
+
+One window sends the excess to *another* cluster on this machine, which refuses it. That shows how much comes from sharing the machine's cores.
 """
 
 from __future__ import annotations
 
 import argparse
 import pathlib
+import random
 import statistics
 import sys
 import tempfile
 import time
+from typing import NamedTuple
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from common import Cluster, create_keyspace, failed, load, result, say, settle, short, spread, table
@@ -25,24 +29,43 @@ NOISY = ["put", "--prefix", "/noisy/", "--value-bytes", 64, "--clients", 300, "-
 #: A bucket holds the requests of one second, which are used up by then.
 NOISY_BEFORE_S = 1.5
 BASE = "its neighbour sends its rate"
-#: For each window: how many times its rate the neighbour sends, and whether the rate is in force.
-WINDOWS = {"alone": (0, True), BASE: (1, True), "ten times its rate": (10, True), "the same without a limit": (10, False)}
 
 
-def window(args: argparse.Namespace, cluster: Cluster, factor: int, is_limited: bool) -> dict[str, float]:
-    cluster.quorate("settings", "set", "requests_per_second", args.limit * is_limited, "--keyspace", "noisy")
-    sent, noisy_s = factor * args.limit * len(cluster), NOISY_BEFORE_S + args.seconds + 0.5
-    noisy = load(args.binary, cluster.addresses, *NOISY, "--rate", sent, "--duration-s", noisy_s, gives_way=True) if sent else None
+class Neighbour(NamedTuple):
+    """How many times its rate it sends to the calm keyspace's cluster and to the other one, and whether the rate is in force."""
+
+    here: int
+    elsewhere: int = 0
+    is_limited: bool = True
+
+
+WINDOWS = {
+    "alone": Neighbour(0),
+    BASE: Neighbour(1),
+    "ten times its rate": Neighbour(10),
+    "the same, with the excess at another cluster": Neighbour(1, elsewhere=9),
+    "the same without a limit": Neighbour(10, is_limited=False),
+}
+
+
+def window(args: argparse.Namespace, cluster: Cluster, other: Cluster, neighbour: Neighbour) -> dict[str, float]:
+    cluster.quorate("settings", "set", "requests_per_second", args.limit * neighbour.is_limited, "--keyspace", "noisy")
+    noisy_s = NOISY_BEFORE_S + args.seconds + 0.3
+    floods = [
+        load(args.binary, flooded.addresses, *NOISY, "--rate", factor * args.limit * len(flooded), "--duration-s", noisy_s, gives_way=True)
+        for flooded, factor in ((cluster, neighbour.here), (other, neighbour.elsewhere))
+        if factor
+    ]
     time.sleep(NOISY_BEFORE_S)
     calm = result(load(args.binary, cluster.addresses, *CALM, "--rate", args.rate, "--duration-s", args.seconds))
-    heard = result(noisy) if noisy else None
+    heard = [result(flood) for flood in floods]
     figures = {"put": calm["latency"]["write"]["p99_ms"], "get": calm["latency"]["read"]["p99_ms"], "failed": failed(calm)}
-    return {**figures, "done": heard["operations"] / noisy_s if heard else 0, "refused": failed(heard) / noisy_s if heard else 0}
+    return {**figures, "done": sum(one["operations"] for one in heard) / noisy_s, "refused": sum(map(failed, heard)) / noisy_s}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=8)
+    parser.add_argument("--rounds", type=int, default=16)
     parser.add_argument("--seconds", type=float, default=5, help="of each window")
     parser.add_argument("--rate", type=int, default=500, help="puts and gets due a second in the calm keyspace")
     parser.add_argument("--limit", type=int, default=100, help="requests a second that each node takes for the neighbour")
@@ -50,19 +73,23 @@ def main() -> None:
     parser.add_argument("--dir", help="where the nodes keep their files; by default a temporary folder")
     parser.add_argument("--out", type=pathlib.Path, help="a file for the table, besides the terminal")
     args = parser.parse_args()
-    names, windows = list(WINDOWS), {name: [] for name in WINDOWS}
+    chance, windows = random.Random(1), {name: [] for name in WINDOWS}
     with tempfile.TemporaryDirectory(prefix="neighbour-", dir=args.dir) as home:
-        cluster = Cluster(args.binary, home)
+        cluster, other = (Cluster(args.binary, pathlib.Path(home) / name) for name in ("shared", "other"))
         try:
             settle(cluster.up())
             for name in ("calm", "noisy"):
                 create_keyspace(cluster, name, "chain")
+            settle(other.up())
+            create_keyspace(other, "noisy", "chain")
+            other.quorate("settings", "set", "requests_per_second", 1, "--keyspace", "noisy")
             for number in range(args.rounds):
-                for name in names[number % len(names) :] + names[: number % len(names)]:
-                    windows[name].append(window(args, cluster, *WINDOWS[name]))
+                for name in chance.sample(list(WINDOWS), len(WINDOWS)):
+                    windows[name].append(window(args, cluster, other, WINDOWS[name]))
                     print(f"round {number + 1} of {args.rounds}: {name}: {windows[name][-1]}", file=sys.stderr)
         finally:
             cluster.down()
+            other.down()
     rows = []
     for name, results in windows.items():
         row = [name]
