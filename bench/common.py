@@ -48,9 +48,19 @@ def start(command: list[str], **options: Any) -> subprocess.Popen[Any]:
 def load(binary: str, endpoints: list[str], *words: object, gives_way: bool = False) -> subprocess.Popen[bytes]:
     """Starts `quorate bench` against the endpoints; see `result`. With `gives_way`, it uses only idle CPU time."""
     command = [binary, "bench", *map(str, words), "--endpoints", ",".join(endpoints), "--output", "json"]
-    group = idle_group() if gives_way else None
-    options = {"preexec_fn": lambda: (group / "cgroup.procs").write_text(str(os.getpid()))} if group else {}
-    return start(command, stderr=subprocess.PIPE, env=KEEP_KEYS, **options)
+    return (start_idle if gives_way else start)(command, stderr=subprocess.PIPE, env=KEEP_KEYS)
+
+
+def start_idle(command: list[str], **options: Any) -> subprocess.Popen[Any]:
+    """Like `start`, for a process that uses only idle CPU time."""
+    members = idle_group() / "cgroup.procs"
+    return start(command, preexec_fn=lambda: members.write_text(str(os.getpid())), **options)
+
+
+def keep_cores_awake() -> None:
+    """A virtual core that halts wakes when its host has time for it, which makes a p99 vary by more than most effects."""
+    for core in os.sched_getaffinity(0):
+        start_idle(["taskset", "-c", str(core), "chrt", "--idle", "0", "sh", "-c", "while :; do :; done"])
 
 
 @functools.cache

@@ -13,6 +13,7 @@ One window sends the excess to *another* cluster on this machine, which refuses 
 from __future__ import annotations
 
 import argparse
+import math
 import pathlib
 import random
 import statistics
@@ -22,7 +23,7 @@ import time
 from typing import NamedTuple
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from common import Cluster, create_keyspace, failed, load, result, say, settle, short, spread, table
+from common import Cluster, create_keyspace, failed, keep_cores_awake, load, result, say, settle, short, spread, table
 
 CALM = ["mixed", "--prefix", "/calm/", "--no-fill", "--writes-percent", 50, "--clients", 100, "--connections", 12]
 NOISY = ["put", "--prefix", "/noisy/", "--value-bytes", 64, "--clients", 300, "--connections", 12]
@@ -34,13 +35,13 @@ BASE = "its neighbour sends its rate"
 class Neighbour(NamedTuple):
     """How many times its rate it sends to the calm keyspace's cluster and to the other one, and whether the rate is in force."""
 
-    here: int
+    here: float
     elsewhere: int = 0
     is_limited: bool = True
 
 
 WINDOWS = {
-    "alone": Neighbour(0),
+    "its neighbour sends a hundredth of its rate": Neighbour(0.01),  # with none, it would go to sleep within the window
     BASE: Neighbour(1),
     "ten times its rate": Neighbour(10),
     "the same, with the excess at another cluster": Neighbour(1, elsewhere=9),
@@ -52,7 +53,7 @@ def window(args: argparse.Namespace, cluster: Cluster, other: Cluster, neighbour
     cluster.quorate("settings", "set", "requests_per_second", args.limit * neighbour.is_limited, "--keyspace", "noisy")
     noisy_s = NOISY_BEFORE_S + args.seconds + 0.3
     floods = [
-        load(args.binary, flooded.addresses, *NOISY, "--rate", factor * args.limit * len(flooded), "--duration-s", noisy_s, gives_way=True)
+        load(args.binary, flooded.addresses, *NOISY, "--rate", math.ceil(factor * args.limit * len(flooded)), "--duration-s", noisy_s, gives_way=True)
         for flooded, factor in ((cluster, neighbour.here), (other, neighbour.elsewhere))
         if factor
     ]
@@ -65,7 +66,7 @@ def window(args: argparse.Namespace, cluster: Cluster, other: Cluster, neighbour
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=16)
+    parser.add_argument("--rounds", type=int, default=12)
     parser.add_argument("--seconds", type=float, default=5, help="of each window")
     parser.add_argument("--rate", type=int, default=500, help="puts and gets due a second in the calm keyspace")
     parser.add_argument("--limit", type=int, default=100, help="requests a second that each node takes for the neighbour")
@@ -83,6 +84,7 @@ def main() -> None:
             settle(other.up())
             create_keyspace(other, "noisy", "chain")
             other.quorate("settings", "set", "requests_per_second", 1, "--keyspace", "noisy")
+            keep_cores_awake()
             for number in range(args.rounds):
                 for name in chance.sample(list(WINDOWS), len(WINDOWS)):
                     windows[name].append(window(args, cluster, other, WINDOWS[name]))
