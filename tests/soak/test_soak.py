@@ -21,7 +21,7 @@ from .stage import FAKETIME, Stage
 from .store import Locks, Registers, Registry
 
 #: The last commit with an earlier feature level.
-PREVIOUS = "39f42b26"
+PREVIOUS = "d3997e19"
 #: In a shorter run, histories that are kept for five minutes still grow in the second quarter.
 GROWTH_JUDGED_FROM_HOURS = 0.5
 CALM_S = 5
@@ -62,6 +62,9 @@ class Soak:
         self.faults.hold(CALM_S, CALM_S)
         while self.stage.ended:
             self.record.wrong(self.stage.ended.pop())
+        for event in self.stage.get(f"events?kind=keyspace.failed&since={int(time.time() - began) + 1}s")["events"]:
+            if "invariant" in event["reason"] and any(node.number == event["by"] and node.binary == self.stage.binary for node in self.stage.nodes):
+                self.record.wrong(f"{event['message']}: {event['reason']}")
         self.explain_stalls(kind, began, healed)
 
     def explain_stalls(self, kind, began, healed):

@@ -223,39 +223,20 @@ impl State {
 
     /// Chooses the first nodes of the requested keyspace.
     pub(super) fn founders(&self, wish: &NewKeyspace) -> Result<Vec<NodeId>, Refusal> {
-        self.check_serving(&wish.nodes, role_for(&wish.name))?;
+        let role = role_for(&wish.name);
+        self.check_serving(&wish.nodes, role)?;
         if !wish.nodes.is_empty() {
             return Ok(wish.nodes.clone());
         }
-        let nodes = self.least_loaded(wish, &[]);
+        let mut candidates: Vec<_> = self.serving_as(role).collect();
+        candidates.sort_by_cached_key(|node| self.load(*node));
+        let mut nodes = Vec::new();
+        self.spread(&mut nodes, candidates, wish.node_count as usize);
         let is_enough = match wish.replication {
             Replication::Chain => !nodes.is_empty(), // a chain grows when nodes are added
             _ => nodes.len() == wish.node_count as usize,
         };
         if is_enough { Ok(nodes) } else { Err(Refusal::Unfounded) }
-    }
-
-    /// The nodes that a request should name, if the log would choose one of `down` without need. The log does not know which nodes run,
-    /// and prefers one that is down, since that has lost its places in the chains.
-    ///
-    /// `None` for a hashed keyspace, whose shards would all get the same nodes; and for one that exists, so that a request can be repeated.
-    #[must_use]
-    pub fn founders_avoiding(&self, wish: &NewKeyspace, down: &[NodeId]) -> Option<Vec<NodeId>> {
-        if !wish.nodes.is_empty() || wish.shard_count.is_some() || self.numbers_of(&wish.name).is_ok() {
-            return None;
-        }
-        let down_count = |nodes: &[NodeId]| nodes.iter().filter(|node| down.contains(node)).count();
-        let (usual, better) = (self.least_loaded(wish, &[]), self.least_loaded(wish, down));
-        (down_count(&better) < down_count(&usual)).then(|| self.grouped(&better))
-    }
-
-    /// Zones count before `down`, since a keyspace outlasts a failure.
-    fn least_loaded(&self, wish: &NewKeyspace, down: &[NodeId]) -> Vec<NodeId> {
-        let mut candidates: Vec<_> = self.serving_as(role_for(&wish.name)).collect();
-        candidates.sort_by_cached_key(|node| (down.contains(node), self.load(*node)));
-        let mut nodes = Vec::new();
-        self.spread(&mut nodes, candidates, wish.node_count as usize);
-        nodes
     }
 
     pub(super) fn delete(&mut self, name: &str) -> Result<Answer, Refusal> {

@@ -1,5 +1,6 @@
 //! The instance of a keyspace whose replicas gossip.
 
+use std::cell::OnceCell;
 use std::fs;
 
 use quorate_model::Pid;
@@ -16,7 +17,7 @@ use crate::mounts::LocalBackend;
 const COMPACTED_SHARE: u64 = 4;
 
 impl KeyspaceInstance {
-    pub(super) async fn open_gossip(&self) -> anyhow::Result<Opened<GossipAdapter>> {
+    pub(super) async fn open_gossip(&self, opened: &OnceCell<Store>) -> anyhow::Result<Opened<GossipAdapter>> {
         let config = &self.context.config;
         let (me, bounds) = (config.node_id(), &config.bounds);
         let (disk, log_start) = self.open_log().await?;
@@ -25,6 +26,7 @@ impl KeyspaceInstance {
             fs::remove_dir_all(&view)?; // it is rebuilt from the replica
         }
         let store = Store::open(view, &self.context.memory.store_options)?;
+        opened.get_or_init(|| store.clone());
         let kv = Kv::new(store.table("kv")?, bounds.quota_bytes);
         let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, bounds.request_timeout());
 

@@ -9,6 +9,7 @@ mod log_start;
 mod registers;
 mod stored;
 
+use std::cell::OnceCell;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -110,8 +111,11 @@ impl KeyspaceInstance {
         let mut recorded = None;
         while !*stopped.borrow() {
             let began = Instant::now();
-            let once = || runtime.block_on(self.once(stopped.clone()));
-            let failure = match catch_unwind(AssertUnwindSafe(once)) {
+            let store = OnceCell::new();
+            let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(self.once(&store, stopped.clone()))));
+            // A store that has failed ends the loop by unwinding, as a broken invariant does.
+            let store_failure = store.into_inner().and_then(|store| store.failure());
+            let failure = match ended {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) if runtime.block_on(self.repair(&error)) => continue,
                 // Views that this node still holds may keep the files open for a moment after the previous loop has ended.
@@ -120,7 +124,7 @@ impl KeyspaceInstance {
                     continue;
                 }
                 Ok(Err(error)) => format!("{error:#}"),
-                Err(_) => "an invariant is broken".to_owned(),
+                Err(_) => store_failure.unwrap_or_else(|| "an invariant is broken".to_owned()),
             };
             self.context.publish(self.number, None);
             if began.elapsed() > PAUSE_MAX {
@@ -170,12 +174,12 @@ impl KeyspaceInstance {
         Notice::new(kind, format!("node {me} {what} keyspace {name}")).node(me).keyspace(name)
     }
 
-    /// Opens the instance and runs it once.
-    async fn once(&self, stopped: watch::Receiver<bool>) -> anyhow::Result<()> {
+    /// Opens the instance and runs it once. `store` gets its store, if it has one.
+    async fn once(&self, store: &OnceCell<Store>, stopped: watch::Receiver<bool>) -> anyhow::Result<()> {
         match self.keyspace.replication {
             Replication::Quorum => self.drive(self.open_registers().await?, stopped).await,
-            Replication::Gossip => self.drive(self.open_gossip().await?, stopped).await,
-            _ => self.drive(self.open_stored().await?, stopped).await,
+            Replication::Gossip => self.drive(self.open_gossip(store).await?, stopped).await,
+            _ => self.drive(self.open_stored(store).await?, stopped).await,
         }
     }
 

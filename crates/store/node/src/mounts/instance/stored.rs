@@ -1,5 +1,7 @@
 //! The instance of a keyspace with a store that a log drives, whether one node, a chain or a majority orders the log.
 
+use std::cell::OnceCell;
+
 use quorate_control::swami::{LEASE, PATIENCE_MAX, Replication};
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::paxos::log;
@@ -19,7 +21,7 @@ use crate::repair::MismatchedFiles;
 const INTERNAL_SHARE: u64 = 4;
 
 impl KeyspaceInstance {
-    pub(super) async fn open_stored(&self) -> anyhow::Result<Opened<LogAdapter>> {
+    pub(super) async fn open_stored(&self, opened: &OnceCell<Store>) -> anyhow::Result<Opened<LogAdapter>> {
         let config = &self.context.config;
         let (me, mut bounds) = (config.node_id(), config.bounds.clone());
         if self.keyspace.is_internal() {
@@ -28,6 +30,7 @@ impl KeyspaceInstance {
         let (disk, log_start) = self.open_log().await?;
         let folder = self.context.folder(self.number);
         let store = Store::open(folder.join("store"), &self.context.memory.store_options)?;
+        opened.get_or_init(|| store.clone());
         let kv = Kv::new(store.table("kv")?, bounds.quota_bytes);
         let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, bounds.request_timeout());
 
