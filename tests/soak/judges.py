@@ -17,6 +17,8 @@ SLACK = {"memory_mib": 10, "files": 20, "threads": 4, "disk_mib": 50}
 EVENT_MARGIN_S = 3
 #: No event excuses a stall that goes on for longer than this after the end of the fault.
 RECOVERY_S_MAX = 20
+#: A network that has been slow for a while makes requests slow, and explains no longer stall than this.
+SLOW_STALL_S_MAX = 10
 
 
 class WrongError(AssertionError):
@@ -131,10 +133,10 @@ def explanation(stall: Stall, events: Sequence[tuple[float, dict[str, Any]]], he
     """
 
     def holds_until(time: float, event: dict[str, Any]) -> float:
-        if event["kind"] != "network.slow":
+        if event["kind"] != "network.slow" or stall.ended - stall.began > SLOW_STALL_S_MAX:
             return time
         ends = (at for at, later in events if later["kind"] == "network.recovered" and (later["by"], later["node"]) == (event["by"], event["node"]))
-        return min((at for at in ends if at >= time), default=healed)
+        return max(time, min([healed, *(at for at in ends if at >= time)]))
 
     if stall.ended > healed + RECOVERY_S_MAX:
         return None

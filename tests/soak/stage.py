@@ -21,6 +21,8 @@ PREFIXES = [f"/{name}/" for name in [*KEYSPACES, "chain"]]
 ROOT, APP = ("root", "opensesame"), ("app", "swordfish")
 FAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 WHOLE_WITHIN_S = 180
+#: The least budget. Caches that fill a larger one grow for most of a run, and would hide a leak.
+MEMORY_BYTES = 64 << 20
 
 
 class Stage:
@@ -57,7 +59,8 @@ class Stage:
     def sections(self) -> str:
         """What each node has in its file, and `node join` does not copy."""
         strings = {name: getattr(self, name).address.replace("127.0.0.1", f"{self.network.subnet}.254") for name in ("source", "target")}
-        return f'[backup]\nto = "{self.folder / "backups"}"\ninterval_ms = "2m"\nkeep = 2\n{settings(**strings)}'
+        backup = f'[backup]\nto = "{self.folder / "backups"}"\ninterval_ms = "2m"\nkeep = 2\n'
+        return f"[bounds]\nmemory_bytes = {MEMORY_BYTES}\n{backup}{settings(**strings)}"
 
     def place(self, node: Node) -> int:
         return self.cluster.nodes.index(node)

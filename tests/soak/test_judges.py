@@ -57,7 +57,8 @@ def test_a_slow_way_explains_a_stall_until_it_has_recovered_or_the_fault_is_over
     stall = Stall("any", 30, 36)
     assert explanation(stall, [(10, slow), (20, {**recovered, "by": 3})], 40) == slow
     assert explanation(stall, [(10, slow), (20, recovered)], 40) is None
-    assert explanation(stall, [(10, slow)], 25) is None
+    assert explanation(stall, [(10, slow), (33, recovered)], 25) is None
+    assert explanation(Stall("any", 30, 41), [(10, slow)], 50) is None
     assert explanation(stall, [(40, slow)], 50) is None
 
 
