@@ -131,10 +131,10 @@ def test_a_sleeping_chain_replaces_a_dead_member(binary, folder):
     until("the spare has its place", lambda: sorted(chains(first)["app"]) == [1, 3, 4])
 
 
-def test_a_new_keyspace_gets_no_node_that_is_down_and_is_not_pinned_for_that(binary, folder):
+def test_a_new_keyspace_gets_no_node_that_is_down(binary, folder):
     cluster = Cluster(binary, folder, 4).up()
     first = cluster[0]
-    create(first, [])
+    until("the cluster has the level", lambda: first.metric("quorate_feature_level") >= 14)
     cluster[3].kill()
     until("node 4 is dead, and in no chain", lambda: get(first, "nodes")["nodes"][3]["standing"] == "dead" and 4 not in chains(first)["default"])
     for kind in ("local", "quorum", "chain"):
@@ -142,7 +142,8 @@ def test_a_new_keyspace_gets_no_node_that_is_down_and_is_not_pinned_for_that(bin
             first.quorate("keyspace", "create", kind, "--prefix", f"{kind}/", "--replication", kind)
         assert 4 not in chains(first)[kind]
         first.insist("put", f"{kind}/first", 1)
-    assert "chain" not in get(first, "rebalance")["pinned"]
+    first.quorate("keyspace", "create", "hashed", "--prefix", "hashed/", "--layout", "hashed", "--replication", "local")
+    assert {node for name, nodes in chains(first).items() if name.startswith("hashed") for node in nodes} == {1, 2, 3}
 
 
 def test_keyspaces_are_released_by_name_and_all_or_none(node):

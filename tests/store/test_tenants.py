@@ -13,7 +13,7 @@ SUCCEEDS = json.dumps({"StartAt": "End", "States": {"End": {"Type": "Succeed"}}}
 
 
 def create(node, *names):
-    until("the cluster has the level", lambda: node.metric("quorate_feature_level") == LEVEL)
+    until("the cluster has the level", lambda: node.metric("quorate_feature_level") >= LEVEL)
     for name in names:
         node.quorate("keyspace", "create", name, "--prefix", f"{name}/")
         node.insist("put", f"{name}/first", 1)

@@ -24,6 +24,7 @@
 //! | 11    | tasks of workflows that change services and read verdicts |
 //! | 12    | zones of nodes in the `_system` log, weights and pins of keyspaces, and shifts |
 //! | 13    | roles of nodes; rates of requests, quotas of users, and the sizes of keyspaces |
+//! | 14    | a new keyspace avoids nodes that are down |
 
 /// The highest level that this build supports. It supports all below, too.
-pub const LEVEL_MAX: u32 = 13;
+pub const LEVEL_MAX: u32 = 14;

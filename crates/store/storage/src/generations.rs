@@ -101,7 +101,7 @@ fn delete(database: &Database, keyspace: Keyspace) -> Result<Deleted, fjall::Err
 }
 
 /// A deleted generation, whose files are closed when this is dropped. The engine removes them but leaves them in its cache of open files,
-/// and an open file keeps its space on the disk.
+/// and an open file keeps its space on the disk. A read that has outlasted a whole copy may open one again, which then stays in that cache.
 struct Deleted(Keyspace);
 
 impl Drop for Deleted {

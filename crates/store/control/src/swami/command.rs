@@ -97,6 +97,8 @@ pub enum Command {
     Sizes(Vec<(u32, u64)>),
     /// Create a keyspace.
     Create(NewKeyspace),
+    /// Create a keyspace, and give it these nodes only if no other would do as well. From feature level 14 on.
+    CreateAvoiding(NewKeyspace, Vec<NodeId>),
     /// Delete the keyspace with this name, and all its keys.
     Delete(String),
     /// A node begins with an empty folder for a keyspace.

@@ -6,6 +6,7 @@
 //! | command | effect | refused when |
 //! |---------|--------|--------------|
 //! | `Create` | adds a keyspace, and its chain if it has one | the name or the prefix is taken or invalid; too few nodes |
+//! | `CreateAvoiding` | the same, with other nodes than some that are down, if that is possible | as `Create` |
 //! | `Open` | routes requests to the keyspace | the keyspace is unknown |
 //! | `Delete` | deletes the keyspace and its keys | the keyspace is unknown |
 //! | `Reshard` | changes the number of shards step by step: see `shard` | the keyspace is not hashed, or is being resharded |
@@ -38,6 +39,9 @@ pub const PREFIX_BYTES_MAX: usize = 256;
 
 /// The feature level from which there are internal keyspaces.
 pub const INTERNAL_LEVEL: u32 = 4;
+
+/// The feature level from which a new keyspace avoids nodes that are down.
+pub const AVOIDING_LEVEL: u32 = 14;
 
 /// How a keyspace is replicated.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -153,7 +157,7 @@ impl State {
         self.keyspaces.get(&number).map_or(DEFAULT, |keyspace| &keyspace.name)
     }
 
-    pub(super) fn create(&mut self, wish: &NewKeyspace) -> Result<Answer, Refusal> {
+    pub(super) fn create(&mut self, wish: &NewKeyspace, down: &[NodeId]) -> Result<Answer, Refusal> {
         check(wish, self.level)?;
         for (number, keyspace) in &self.keyspaces {
             let shard_count = keyspace.shard.map(|shard| shard.count);
@@ -178,7 +182,7 @@ impl State {
         }
         let first = self.last_keyspace_number + 1;
         for (name, shard) in wish.parts() {
-            let founders = self.founders(wish)?; // if this succeeds for the first shard, it does for all
+            let founders = self.founders(wish, down)?; // if this succeeds for the first shard, it does for all
             self.found_keyspace(wish, name, shard, founders);
         }
         self.revision += 1;
@@ -221,15 +225,16 @@ impl State {
         self.chains.range(1..).filter(|(_, chain)| chain.configuration.head() == node).count()
     }
 
-    /// Chooses the first nodes of the requested keyspace.
-    pub(super) fn founders(&self, wish: &NewKeyspace) -> Result<Vec<NodeId>, Refusal> {
+    /// Chooses the first nodes of the requested keyspace. A node that is down has lost its places in the chains, and would be the first
+    /// choice if `down` did not name it. Zones count before `down`, since a keyspace outlasts a failure.
+    pub(super) fn founders(&self, wish: &NewKeyspace, down: &[NodeId]) -> Result<Vec<NodeId>, Refusal> {
         let role = role_for(&wish.name);
         self.check_serving(&wish.nodes, role)?;
         if !wish.nodes.is_empty() {
             return Ok(wish.nodes.clone());
         }
         let mut candidates: Vec<_> = self.serving_as(role).collect();
-        candidates.sort_by_cached_key(|node| self.load(*node));
+        candidates.sort_by_cached_key(|node| (down.contains(node), self.load(*node)));
         let mut nodes = Vec::new();
         self.spread(&mut nodes, candidates, wish.node_count as usize);
         let is_enough = match wish.replication {

@@ -76,7 +76,9 @@ mod wire;
 pub use decide::{Decision, Observed, decide};
 pub use decider::Swami;
 pub use explanation::{Explanation, Finding};
-pub use keyspaces::{DEFAULT, INTERNAL_LEVEL, Keyspace, NAME_BYTES_MAX, NewKeyspace, PREFIX_BYTES_MAX, Replication};
+pub use keyspaces::{
+    AVOIDING_LEVEL, DEFAULT, INTERNAL_LEVEL, Keyspace, NAME_BYTES_MAX, NewKeyspace, PREFIX_BYTES_MAX, Replication,
+};
 pub use moves::{Move, Pass, Stage, Step};
 pub use mutant::Mutant;
 pub use quotas::UserQuota;

@@ -125,7 +125,7 @@ impl State {
         let wish = NewKeyspace { shard_count: Some(to), ..wish };
         let is_pinned = !self.is_movable(*number);
         for (name, shard) in wish.parts().into_iter().skip(from.get() as usize) {
-            let founders = self.founders(&wish)?; // if this succeeds for the first shard, it does for all
+            let founders = self.founders(&wish, &[])?; // if this succeeds for the first shard, it does for all
             self.found_keyspace(&wish, name, shard, founders);
             if is_pinned {
                 self.pin(self.last_keyspace_number);

@@ -34,7 +34,7 @@ use bytes::Bytes;
 use quorate_model::{DecodeError, Machine, NodeId, Wire};
 
 pub use super::command::{Answer, Command, Query};
-use super::keyspaces::{Keyspace, Replication};
+use super::keyspaces::{AVOIDING_LEVEL, Keyspace, Replication};
 use super::moves::Move;
 use super::placement::Placement;
 use super::purpose::Purpose;
@@ -313,7 +313,9 @@ impl Machine for System {
             Command::Placement(command) => state.change_placement(command),
             Command::Purpose(node, purpose) => state.set_purpose(*node, *purpose),
             Command::Sizes(sizes) => state.set_sizes(sizes),
-            Command::Create(wish) => state.create(wish),
+            Command::Create(wish) => state.create(wish, &[]),
+            Command::CreateAvoiding(..) if state.level < AVOIDING_LEVEL => Err(Refusal::Level(AVOIDING_LEVEL)),
+            Command::CreateAvoiding(wish, down) => state.create(wish, down),
             Command::Delete(name) => state.delete(name),
             Command::Open(number) => state.open(*number),
             Command::Reshard(name, step) => state.reshard(name, *step),
@@ -375,6 +377,7 @@ impl Machine for System {
             Command::Placement(command) => command.to_bytes().len(),
             Command::Sizes(sizes) => 16 + 16 * sizes.len(),
             Command::Create(wish) => 16 + wish.name.len() + wish.prefix.len() + 5 * wish.nodes.len(),
+            Command::CreateAvoiding(..) => command.to_bytes().len(),
             Command::Delete(name) | Command::Reshard(name, _) => 16 + name.len(),
             Command::Move { name, to } => 8 + name.len() + 5 * to.len(),
             Command::Rest { keyspaces, .. } | Command::Wake(keyspaces) => 16 + 5 * keyspaces.len(),

@@ -125,6 +125,7 @@ wire_enum! { Command, "system command",
     70 => Placement(command),
     71 => Purpose(node, purpose),
     72 => Sizes(sizes),
+    73 => CreateAvoiding(wish, down),
 }
 
 wire_enum! { Answer, "system answer",

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_control::swami::placement::PlacementCommand;
-use quorate_control::swami::{self, Answer, NewKeyspace, Replication, State};
+use quorate_control::swami::{self, AVOIDING_LEVEL, Answer, NewKeyspace, Replication, State};
 use quorate_kv::{Revision, Span};
 use quorate_model::NodeId;
 use quorate_node::keyspace::{Cluster as Decided, Keyspace, Refusal, is_counted_by, is_of_replica};
@@ -108,18 +107,12 @@ impl Topology {
     /// # Errors
     /// As for [`Topology::decide`].
     pub fn create(&self, wish: NewKeyspace) -> Pending<'_, Answer, Refusal> {
-        Box::pin(async move {
-            let Some(nodes) = self.state().founders_avoiding(&wish, &self.down()) else {
-                return self.decide(swami::Command::Create(wish)).await;
-            };
-            let release = swami::Command::Placement(PlacementCommand::Release(wish.name.clone()));
-            let answer = self.decide(swami::Command::Create(NewKeyspace { nodes, ..wish })).await?;
-            if matches!(answer, Answer::Created { .. }) {
-                // Named nodes pin a keyspace. If this fails, the keyspace works, and `quorate rebalance` lists it as pinned.
-                let _ = self.decide(release).await;
-            }
-            Ok(answer)
-        })
+        let down = self.down();
+        if down.is_empty() || self.level() < AVOIDING_LEVEL {
+            self.decide(swami::Command::Create(wish))
+        } else {
+            self.decide(swami::Command::CreateAvoiding(wish, down))
+        }
     }
 
     fn ask_system(&self, request: LogRequest<swami::Command, swami::Query>) -> Pending<'_, Answer, Refusal> {
@@ -185,10 +178,13 @@ impl Topology {
         let reached =
             |node: &NodeId| Some(Peer { node: *node, client: state.nodes.get(node)?.addresses.client.clone() });
         let mut peers: Vec<_> = others.filter_map(reached).collect();
-        if let Some(roster) = self.membership.as_ref().map(Membership::roster) {
-            peers.sort_by_key(|peer| roster.is_silent(peer.node));
-        }
+        peers.sort_by_key(|peer| self.is_silent(peer.node));
         peers
+    }
+
+    /// Whether the node has stopped answering gossip, or is suspected of that.
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+        self.membership.as_ref().is_some_and(|membership| membership.roster().is_silent(node))
     }
 
     /// Waits until a node that answers gossip now has fallen silent. Never ends for one that is silent already: that may only get no datagrams.

@@ -30,6 +30,8 @@ use crate::request::{Call, Reply, Request, Retry};
 
 /// How long a request pauses between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// For how long a member that declines is asked again, rather than one that is silent. It may be waking up, or electing a leader.
+const SILENT_SKIPPED_FOR: Duration = Duration::from_secs(4);
 
 /// One request that is tried at one member of its keyspace after the other.
 pub(super) struct Forwarding<'f> {
@@ -43,6 +45,8 @@ pub(super) struct Forwarding<'f> {
     unknown: Option<u32>,
     /// Whether a connection broke while a member had the request.
     has_lost_connection: bool,
+    /// Whether this node has stopped waiting for a silent member. It does that once, since the request may be what has frozen the member.
+    has_given_up: bool,
     /// When the request arrived, or when this node last gave up waiting for a member's answer.
     since: Instant,
 }
@@ -59,6 +63,7 @@ impl<'f> Forwarding<'f> {
             may_have_id,
             unknown: None,
             has_lost_connection: false,
+            has_given_up: false,
             since: Instant::now(),
         }
     }
@@ -90,16 +95,25 @@ impl<'f> Forwarding<'f> {
         }
         let is_moving = self.router.topology.state().moves.contains_key(&number);
         let mut may_succeed_later = is_moving || self.has_part(number);
-        let mut is_dialing = false;
+        let (mut is_dialing, mut was_declined) = (false, false);
         for peer in self.router.topology.others_with(number) {
+            if was_declined && self.since.elapsed() < SILENT_SKIPPED_FOR && self.router.topology.is_silent(peer.node) {
+                continue;
+            }
             let outcome = tokio::select! {
                 outcome = self.send(number, &peer) => Some(outcome),
                 () = self.router.topology.until_left(number, peer.node), if self.may_resend(number) => None,
-                () = self.router.topology.until_silent(peer.node), if self.may_give_up(number) => None,
+                () = self.router.topology.until_silent(peer.node), if self.may_give_up(number) => {
+                    self.has_given_up = true;
+                    None
+                }
             };
             match outcome {
                 // Between nodes, this error says that the member has declined the request.
-                Some(Outcome::Answered(Err(Error::NoLeader))) => may_succeed_later |= number > 0,
+                Some(Outcome::Answered(Err(Error::NoLeader))) => {
+                    was_declined = number > 0;
+                    may_succeed_later |= was_declined;
+                }
                 // A branch belongs to this keyspace, wherever its keys are now.
                 Some(Outcome::Answered(Err(Error::KeysMoved))) if matches!(self.request, Request::Branch(..)) => {
                     return Err(Error::KeysMoved);
@@ -164,7 +178,7 @@ impl<'f> Forwarding<'f> {
 
     /// Whether to stop waiting for a silent member. A client that cannot repeat its request is better off waiting, since the member may return.
     fn may_give_up(&self, number: u32) -> bool {
-        self.may_resend(number) || matches!(self.request, Request::Internal(..))
+        !self.has_given_up && (self.may_resend(number) || matches!(self.request, Request::Internal(..)))
     }
 
     async fn send(&self, number: u32, peer: &Peer) -> Outcome {

@@ -275,6 +275,10 @@ impl Relay {
             return Some(Upstream { node: None, requests, answers: Box::pin(answers) });
         }
         let mut others = self.watches.topology.others_with(self.number);
+        let is_heard = |node| !self.watches.topology.is_silent(node);
+        if others.iter().any(|peer| is_heard(peer.node)) {
+            others.retain(|peer| is_heard(peer.node));
+        }
         let peer = others.swap_remove(attempt.checked_rem(others.len())?);
         let listener = Listener { forwarded_for: self.watches.topology.forwarded_for(self.number), ..self.listener };
         let opening = self.watches.peers.watch_at(&peer, listener, outgoing.boxed());

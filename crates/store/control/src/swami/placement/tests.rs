@@ -10,7 +10,7 @@ use quorate_model::{Instant, Machine as _, NodeId, Wire as _};
 use quorate_protocols::chain::Change;
 
 use super::super::decide::{Decision, Observed, decide};
-use super::super::keyspaces::{NewKeyspace, Replication};
+use super::super::keyspaces::{AVOIDING_LEVEL, NewKeyspace, Replication};
 use super::super::purpose::{self, Purpose, Roles};
 use super::super::refusal::Refusal;
 use super::super::system::{Addresses, Answer, Command, Founded, State, System};
@@ -168,13 +168,17 @@ fn a_new_keyspace_of_any_kind_spreads_over_the_zones_and_enters_each_once() {
 #[test]
 fn a_new_keyspace_avoids_a_node_that_is_down_unless_its_zone_has_no_other() {
     let mut scene = Scene::new("abcabc");
-    let wish = NewKeyspace::new("k1", "k1/", Replication::Quorum, 3);
-    let avoiding = |scene: &Scene, down: &[u32]| scene.state().founders_avoiding(&wish, &nodes(down));
-    assert_eq!(avoiding(&scene, &[4]), Some(nodes(&[5, 6, 1])));
-    assert_eq!(avoiding(&scene, &[1]), None, "the log passes that node over by itself");
-    assert_eq!(avoiding(&scene, &[1, 4]), None, "the zone has no other");
-    scene.create(Replication::Quorum, 3, &[5, 6, 1]);
-    assert_eq!(avoiding(&scene, &[4]), None, "the request is repeated");
+    let create = |name: &str, down: &[u32]| {
+        Command::CreateAvoiding(NewKeyspace::new(name, format!("{name}/"), Replication::Quorum, 3), nodes(down))
+    };
+    assert_eq!(scene.system.apply(0, &create("one", &[4])), Answer::Refused(Refusal::Level(AVOIDING_LEVEL)));
+    scene.apply(&Command::Level(AVOIDING_LEVEL));
+    for down in [4, 5] {
+        assert_eq!(scene.apply(&create("one", &[down])), Answer::Created { keyspace: 1 }, "a request may be repeated");
+        assert_eq!(scene.state().members(1), nodes(&[5, 6, 1]));
+    }
+    scene.apply(&create("two", &[1, 4]));
+    assert!(scene.state().members(2).contains(&NodeId(4)), "its zone has no node that runs");
 }
 
 #[test]
@@ -341,7 +345,7 @@ fn any_order_of_members_is_reached() {
     let scene = Scene::new("-----");
     let mut founded = scene.state().clone();
     let wish = NewKeyspace { nodes: nodes(&[1, 2, 3, 4]), ..NewKeyspace::new("a", "a/", Replication::Chain, 4) };
-    founded.create(&wish).expect("there are enough nodes");
+    founded.create(&wish, &[]).expect("there are enough nodes");
     let orders = (0..256).map(|digits: u32| nodes(&[0, 2, 4, 6].map(|at| (digits >> at) % 4 + 1)));
     for order in orders.filter(|order| BTreeSet::from_iter(order).len() == 4) {
         let mut state = founded.clone();
