@@ -22,7 +22,7 @@ ROOT, APP = ("root", "opensesame"), ("app", "swordfish")
 FAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 WHOLE_WITHIN_S = 180
 #: The least budget. Caches that fill a larger one grow for most of a run, and would hide a leak.
-MEMORY_BYTES = 64 << 20
+BOUNDS = f"[bounds]\nmemory_bytes = {64 << 20}\n"
 
 
 class Stage:
@@ -59,8 +59,7 @@ class Stage:
     def sections(self) -> str:
         """What each node has in its file, and `node join` does not copy."""
         strings = {name: getattr(self, name).address.replace("127.0.0.1", f"{self.network.subnet}.254") for name in ("source", "target")}
-        backup = f'[backup]\nto = "{self.folder / "backups"}"\ninterval_ms = "2m"\nkeep = 2\n'
-        return f"[bounds]\nmemory_bytes = {MEMORY_BYTES}\n{backup}{settings(**strings)}"
+        return f'[backup]\nto = "{self.folder / "backups"}"\ninterval_ms = "2m"\nkeep = 2\n{settings(**strings)}'
 
     def place(self, node: Node) -> int:
         return self.cluster.nodes.index(node)
@@ -70,7 +69,7 @@ class Stage:
         node.use_tls(self.ca)
         node.data = self.disks[node].folder / "data"
         node.binary = self.binary if node is self.elder else self.previous
-        node.configure(f'zone = "{ZONES[self.place(node)]}"\npeer_tls.secret = "{"5" * 64}"\n{self.sections()}')
+        node.configure(f'zone = "{ZONES[self.place(node)]}"\npeer_tls.secret = "{"5" * 64}"\n{BOUNDS}{self.sections()}')
         self.set_clock(node, 0)
         node.environment = {"LD_PRELOAD": str(FAKETIME), "FAKETIME_TIMESTAMP_FILE": str(self.clock_of(node))}
         node.environment.update(FAKETIME_CACHE_DURATION="1", FAKETIME_DONT_FAKE_MONOTONIC="1", NO_FAKE_STAT="1")
@@ -121,8 +120,8 @@ class Stage:
             return json.loads(self.elder.quorate("node", "join", self.elder.peer, "--ticket", self.order("node", "ticket"), *flags))
 
         node.number = until("the node is registered", redeem, despite=(RefusedError,))["node"]
-        with node.config.open("a") as config:
-            config.write(self.sections())
+        before, after = node.config.read_text().split("[bounds]\n")
+        node.config.write_text(before + BOUNDS + after + self.sections())
         node.start()
 
     def look_after(self) -> None:
