@@ -10,17 +10,16 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fjall::{Database, Keyspace, Readable};
-use lsm_tree::{AbstractTree as _, Config, SeqNo, SequenceNumberCounter};
+use lsm_tree::{AbstractTree as _, TreeId};
 
 use super::flusher::{Shared, StoredTable};
+use super::keyspace_list::KeyspaceList;
 use super::{MARKER_KEY, partitions};
-
-/// From this size on, the engine's list of keyspaces is rid of the deleted ones. Each of them takes about 2 KiB.
-const LIST_BYTES_MAX: u64 = 64 << 10;
 
 /// All generations of one table.
 pub(super) struct Generations {
     database: Database,
+    list: KeyspaceList,
     name: String,
     newest: Mutex<Newest>,
 }
@@ -35,7 +34,8 @@ struct Newest {
 
 impl Generations {
     /// Opens the table `name`. Returns its generations, and the number and keyspace of the current one. Deletes all others.
-    pub(super) fn open(database: Database, name: &str) -> Result<(Self, u64, Keyspace), fjall::Error> {
+    pub(super) fn open(flusher: &Shared, earlier: TreeId, name: &str) -> Result<(Self, u64, Keyspace), fjall::Error> {
+        let database = flusher.database.clone();
         let names = database.list_keyspace_names();
         let mut generations: Vec<u64> = names.iter().filter_map(|found| generation_of(found, name)).collect();
         generations.sort_unstable();
@@ -56,7 +56,8 @@ impl Generations {
         };
         let newest =
             Mutex::new(Newest { generation: newest, kept: vec![(generation, keyspace.clone())], created: None });
-        Ok((Self { database, name: name.to_owned(), newest }, generation, keyspace))
+        let list = KeyspaceList::new(Path::new(&*flusher.folder), earlier, &keyspace);
+        Ok((Self { database, list, name: name.to_owned(), newest }, generation, keyspace))
     }
 
     /// Returns an empty generation beside the generation `current`, and deletes all others. Copying starts only after this deletion is
@@ -81,6 +82,7 @@ impl Generations {
                 newest.generation += 1;
                 let name = keyspace_name(&self.name, newest.generation);
                 let keyspace = self.database.keyspace(&name, partitions::options)?;
+                self.list.sweep();
                 newest.kept.push((last + 1, keyspace.clone()));
                 let snapshot = flusher.snapshot(&keyspace);
                 Arc::new(StoredTable::new(keyspace, snapshot, None))
@@ -112,31 +114,6 @@ impl Drop for Deleted {
             open_files.remove_for_table(&(tree.id(), file.id()).into());
         }
     }
-}
-
-/// Tidies the engine's list of keyspaces, and returns the first sequence number that the list has not used. Call it before the engine opens
-/// the folder.
-///
-/// The engine keeps each deleted keyspace in that list for ever, and rewrites the list at each change.
-///
-/// The engine goes on from the highest number in its keyspaces, and overlooks the list. It also gives a new keyspace the id of a deleted
-/// one. With a lower number than the deletion, the new keyspace counts as deleted at a later start, and the engine removes its files.
-pub(super) fn prepare_list(folder: &Path) -> Result<SeqNo, fjall::Error> {
-    let (list, numbers) = (folder.join("keyspaces/0"), SequenceNumberCounter::default());
-    if !list.join("current").exists() {
-        return Ok(0);
-    }
-    let list = Config::new(list, numbers.clone(), SequenceNumberCounter::default()).open()?;
-    numbers.fetch_max(list.get_highest_seqno().map_or(0, |highest| highest + 1));
-    if let Err(error) = partitions::turn_on(&list) {
-        tracing::warn!("the tables in {} keep their indexes in one piece: {error}", folder.display());
-    }
-    if list.disk_space() > LIST_BYTES_MAX
-        && let Err(error) = list.major_compact(u64::MAX, SeqNo::MAX)
-    {
-        tracing::warn!("the list of tables in {} stays as long as it is: {error}", folder.display()); // the disk may be full
-    }
-    Ok(numbers.get())
 }
 
 fn keyspace_name(name: &str, generation: u64) -> String {

@@ -36,6 +36,7 @@ mod engine_snapshot;
 mod excess_runs;
 mod flusher;
 mod generations;
+mod keyspace_list;
 mod merge;
 mod partitions;
 mod prefetch;
@@ -52,6 +53,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fjall::Database;
+use lsm_tree::TreeId;
 use lsm_tree::compaction::Factory;
 use quorate_model::codec::{DecodeError, Wire};
 use rustix::process::{Resource, getrlimit};
@@ -157,6 +159,8 @@ fn cached_files_max() -> usize {
 #[derive(Clone)]
 pub struct Store {
     flusher: Arc<Flusher>,
+    /// The engine's trees of this store have no lower ids.
+    earlier_tree: TreeId,
 }
 
 impl Store {
@@ -186,9 +190,10 @@ impl Store {
             .with_compaction_filter_factories(Arc::new(move |_: &str| Some(Arc::clone(&merge_gate))));
         let mut config = builder.into_config();
         config.cache = Arc::clone(&options.cache);
+        let earlier_tree = keyspace_list::latest_tree();
         // The engine may panic on unexpected bytes instead of returning an error.
         let open = || {
-            let next = generations::prepare_list(path)?;
+            let next = keyspace_list::prepare(path)?;
             // Closing would not be enough: a child process that is being started shares the file.
             lock.map_or(Ok(()), |lock| lock.unlock())?;
             let database = Database::open(config)?;
@@ -199,7 +204,8 @@ impl Store {
         let opened = quorate_runtime::background::run(open).unwrap_or(Err(fjall::Error::Unrecoverable));
         let database = opened.map_err(|error| engine_error(&folder, &error))?;
         disk_space.set_merge_bytes(database.disk_space().map_err(|error| engine_error(&folder, &error))?);
-        Ok(Self { flusher: Arc::new(Flusher::start(database, folder, disk_space, Arc::clone(&options.allowance))) })
+        let flusher = Arc::new(Flusher::start(database, folder, disk_space, Arc::clone(&options.allowance)));
+        Ok(Self { flusher, earlier_tree })
     }
 
     /// Why the store has failed; `None` if it has not. The node must end after a failure.
@@ -277,7 +283,7 @@ impl Store {
     pub fn table(&self, name: &str) -> Result<DiskTable, StoreError> {
         let shared = &self.flusher.shared;
         let failed = |error| engine_error(&shared.folder, &error);
-        let (generations, generation, keyspace) = Generations::open(shared.database.clone(), name).map_err(failed)?;
+        let (generations, generation, keyspace) = Generations::open(shared, self.earlier_tree, name).map_err(failed)?;
         let snapshot = shared.snapshot(&keyspace);
         let marker = snapshot.get(MARKER_KEY).map_err(failed)?;
         let marker = marker.map(|bytes| Marker::from_bytes(bytes.into())).transpose();

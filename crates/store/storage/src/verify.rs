@@ -121,15 +121,17 @@ fn tables(folder: &Path, keyspace: &Path) -> Result<Vec<(PathBuf, u128)>, StoreE
     if xxh3_128(&bytes) != wanted {
         return Err(damaged(folder, &version, "it does not pass the checksum in `current`"));
     }
-    let tables = File::open(&version).ok().and_then(|file| directory(&file)).and_then(|directory| {
-        let (from, bytes_len) = section_of(&directory, b"tables")?;
-        tables_of(bytes.get(from..from.checked_add(bytes_len)?)?)
-    });
-    let Some(tables) = tables else {
+    let Some(tables) = tables_in(&version, &bytes) else {
         return Err(damaged(folder, &version, "it lists no tables"));
     };
     let path_of = |id: u64| keyspace.join("tables").join(id.to_string());
     Ok(tables.into_iter().map(|(id, sum)| (path_of(id), sum)).collect())
+}
+
+/// The number and checksum of each table that the file `version` lists, which has the content `bytes`.
+pub(super) fn tables_in(version: &Path, bytes: &[u8]) -> Option<Vec<(u64, u128)>> {
+    let (from, bytes_len) = section_of(&directory(&File::open(version).ok()?)?, b"tables")?;
+    tables_of(bytes.get(from..from.checked_add(bytes_len)?)?)
 }
 
 /// Decodes `current`: the number of the version, its checksum, and 0 for the kind of checksum.

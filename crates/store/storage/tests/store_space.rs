@@ -71,10 +71,11 @@ fn a_table_that_was_emptied_frees_its_disk_space() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn the_files_of_a_table_that_copies_have_replaced_are_closed() {
+fn copies_leave_no_files_behind_neither_on_the_disk_nor_open() {
+    const COPY_COUNT: u64 = 20;
     let folder = TempDir::new().expect("a temporary folder");
     let (store, mut table) = open(&folder);
-    for index in 1..=5 {
+    for index in 1..=COPY_COUNT {
         table = table.blank();
         table.insert(Bytes::from_static(b"key"), Bytes::from_static(b"1"));
         table.checkpoint(index, Bytes::new());
@@ -88,6 +89,12 @@ fn the_files_of_a_table_that_copies_have_replaced_are_closed() {
         || std::fs::read_dir(folder.path().join("keyspaces")).expect("the engine made it").count() - 1;
     until(&store, || generation_count() == 2);
     until(&store, || !open_files().filter_map(|entry| entry.path().read_link().ok()).any(|file| is_deleted(&file)));
+    for list in ["keyspaces/0", "keyspaces/0/tables"] {
+        let file_count = std::fs::read_dir(folder.path().join(list)).expect("the engine made it").count();
+        assert!(file_count <= 5, "{list} has {file_count} files");
+    }
+    drop((table, store));
+    assert_eq!(open(&folder).1.stored(), Some(COPY_COUNT));
 }
 
 #[test]
