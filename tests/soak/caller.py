@@ -1,4 +1,4 @@
-"""A client for one thread. It stays with one node for as long as that answers, and repeats nothing."""
+"""A client for one thread. It stays with one node for as long as that answers, and repeats only what was refused for an expired token."""
 
 from __future__ import annotations
 
@@ -24,6 +24,10 @@ class Caller:
 
     def ask(self, request: str, body: Any = None, **headers: str) -> Answer:
         """The status is 0 if no answer came. `_` in the name of a header stands for `-`."""
+        answer = self.ask_once(request, body, headers)
+        return self.ask_once(request, body, headers) if answer.status == 401 else answer
+
+    def ask_once(self, request: str, body: Any, headers: dict[str, str]) -> Answer:
         if not self.token:
             answer = self.send("POST /v1/login", {"name": self.user[0], "password": self.user[1]}, {})
             if answer.status != 200:

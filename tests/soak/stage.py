@@ -84,8 +84,7 @@ class Stage:
 
     def furnish(self) -> None:
         self.cluster.enable_auth(ROOT[1])
-        for node in self.cluster:
-            node.user, node.token = self.elder.user, self.elder.token
+        self.log_in()
         self.order("user", "create", ":".join(APP))
         self.order("role", "create", "app")
         self.order("user", "grant-role", "app", "app")
@@ -98,6 +97,12 @@ class Stage:
         self.order("settings", "set", "workflows.retention_ms", "5m")
         self.whole()
 
+    def log_in(self) -> None:
+        """The operator gets a new token. After an hour, a node that has just started would refuse the last one."""
+        self.elder.log_in(*ROOT)
+        for node in self.cluster:
+            node.user, node.token = self.elder.user, self.elder.token
+
     def order(self, *words: object) -> str:
         """An operator's command, which is repeated until it succeeds."""
         return self.elder.insist(*words)
@@ -105,8 +110,6 @@ class Stage:
     def get(self, path: str) -> Any:
         def fetch() -> Any:
             answer = self.elder.request(f"GET /v1/{path}", timeout=15)
-            if answer.status == 401:
-                self.elder.log_in(*ROOT)
             return answer.json() if answer.status == 200 else None
 
         return until(f"/v1/{path} answers", fetch)
@@ -143,7 +146,6 @@ class Stage:
             if len(members) != chain["wanted"] or not members <= numbers or chain.get("joiner"):
                 return f"the chain {chain['keyspace']} has the members {members} and the joiner {chain.get('joiner')}"
         for node in self.nodes:
-            node.token = self.elder.token
             for prefix in PREFIXES:
                 answer = node.request(f"GET /v1/kv/{prefix}absent", timeout=10)
                 if answer.status != 404:

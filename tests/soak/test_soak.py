@@ -51,6 +51,7 @@ class Soak:
         assert self.stage.elder.pid == elder, "the elder has not run from beginning to end"
 
     def suffer(self, fault):
+        self.stage.log_in()
         began, kind = time.time(), fault.__name__.replace("_", " ")
         whom = fault()
         healed = time.time()
