@@ -4,17 +4,19 @@
 //! |---|------|-----------|--------|
 //! | 1 | a zone has two members more than a zone with a free node | that node replaces one of them | the pairs of members in one zone |
 //! | 2 | a member's load exceeds that of a node whose zone would do as well by a tenth, and by clearly more than the chain's weight | that node replaces it | the squares of the nodes' loads |
-//! | 3 | members of one zone are apart in the chain | they come together; the head stays | the crossings between zones |
-//! | 4 | the head leads two chains more than another member | that member becomes the head | the squares of the nodes' heads |
+//! | 3 | a member's heavy keyspaces alone exceed the mean load by a tenth, and a node with fewer could give it light ones in return | that node replaces it; row 2 does the rest | the squares of the nodes' heavy loads |
+//! | 4 | members of one zone are apart in the chain | they come together; the head stays | the crossings between zones |
+//! | 5 | the head leads two chains more than another member | that member becomes the head | the squares of the nodes' heads |
 //!
 //! The *load* of a node is the sum of the `weights` of its keyspaces. While none is hot, that is their number.
+//! A keyspace is *heavy* if it weighs a fifth of the mean load. Row 2 gives a heavy one only if that raises no sum of row 3.
 //!
-//! **Why shifts end.** Each row lowers its own sum, and raises none of the rows above it. So no placement comes back while the nodes, the
-//! keyspaces and their weights stay the same.
+//! **Why shifts end.** In the order 1, 3, 2, 4, 5, each row lowers its own sum, and raises none of the rows before it. So no placement comes
+//! back while the nodes, the keyspaces and their weights stay the same.
 //!
 //! Only movable chains whose members are all up are shifted. All other keyspaces count for their nodes. Two kinds follow only rows 1
-//! and 3, which keep the head: the default keyspace, which has the leases and is often the largest, and the decisions of two-phase
-//! commit. The head of the default keyspace does not count in row 4.
+//! and 4, which keep the head: the default keyspace, which has the leases and is often the largest, and the decisions of two-phase
+//! commit. The head of the default keyspace does not count in row 5.
 //!
 //! A node takes only what fits its `purpose`. For a shard of workflows, it also needs the same settings for calls as the shard's head.
 
@@ -52,11 +54,11 @@ pub enum Reason {
     Zones,
     /// Row 2, with the number of keyspaces of the node that gives, and of the node that takes.
     Share(u32, u32),
-    /// Row 2 while a keyspace is hot, with the loads of the two nodes.
+    /// Row 2 while a keyspace is hot, or row 3, with the loads of the two nodes.
     Load(u32, u32),
-    /// Row 3.
+    /// Row 4.
     Crossings,
-    /// Row 4, with the number of chains that the old head leads, and that the new head leads.
+    /// Row 5, with the number of chains that the old head leads, and that the new head leads.
     Heads(u32, u32),
 }
 
@@ -127,6 +129,10 @@ struct Layout<'a> {
     /// The members of the chains that may be shifted.
     chains: BTreeMap<u32, Vec<NodeId>>,
     loads: Counts,
+    /// The mean load of the takers, if they had all keyspaces.
+    mean: u32,
+    /// What the heavy keyspaces add to the loads.
+    heavy: Counts,
     heads: Counts,
 }
 
@@ -151,11 +157,17 @@ impl Counts {
 impl<'a> Layout<'a> {
     fn of(state: &'a State, up: &BTreeSet<NodeId>, shunned: &BTreeSet<NodeId>) -> Self {
         let serves = |node: &NodeId| up.contains(node) && state.nodes.get(node).is_some_and(|it| it.is_in_service());
-        let takers = up.difference(shunned).copied().filter(serves).collect();
+        let takers: BTreeSet<_> = up.difference(shunned).copied().filter(serves).collect();
         let (mut chains, mut loads, mut heads) = (BTreeMap::new(), Counts::default(), Counts::default());
-        for number in [0].into_iter().chain(state.keyspaces.keys().copied()) {
-            let members = state.members(number);
-            members.iter().for_each(|node| loads.add(*node, state.weight_of(number)));
+        let numbers = || [0].into_iter().chain(state.keyspaces.keys().copied());
+        let total: u32 = numbers().map(|number| state.members(number).len() as u32 * state.weight_of(number)).sum();
+        let (mean, mut heavy) = (total / takers.len().max(1) as u32, Counts::default());
+        for number in numbers() {
+            let (members, weight) = (state.members(number), state.weight_of(number));
+            members.iter().for_each(|node| loads.add(*node, weight));
+            if is_heavy(weight, mean) {
+                members.iter().for_each(|node| heavy.add(*node, weight));
+            }
             if let Some(chain) = state.chains.get(&number).filter(|_| number > 0) {
                 heads.add(chain.configuration.head(), 1);
             }
@@ -169,18 +181,22 @@ impl<'a> Layout<'a> {
                 chains.insert(number, members.to_vec());
             }
         }
-        Self { state, takers, chains, loads, heads }
+        Self { state, takers, chains, loads, mean, heavy, heads }
     }
 
     fn next_shift(&self) -> Option<Shift> {
         let candidates = self.candidates();
         let replacement = self.for_zones(&candidates).or_else(|| self.for_share(&candidates));
-        replacement.or_else(|| self.for_crossings()).or_else(|| self.for_heads())
+        replacement.or_else(|| self.for_heavy()).or_else(|| self.for_crossings()).or_else(|| self.for_heads())
     }
 
     fn apply(&mut self, shift: &Shift) {
         if let (Some(leaver), Some(newcomer)) = (shift.leaver(), shift.newcomer()) {
-            self.loads.pass(leaver, newcomer, self.state.weight_of(shift.keyspace));
+            let weight = self.state.weight_of(shift.keyspace);
+            self.loads.pass(leaver, newcomer, weight);
+            if is_heavy(weight, self.mean) {
+                self.heavy.pass(leaver, newcomer, weight);
+            }
         }
         if shift.before[0] != shift.after[0] {
             self.heads.pass(shift.before[0], shift.after[0], 1);
@@ -229,16 +245,48 @@ impl<'a> Layout<'a> {
     }
 
     fn taker(&self, number: u32, giver: NodeId, candidates: &[NodeId]) -> Option<NodeId> {
-        let (members, weight, load) = (&self.chains[&number], self.state.weight_of(number), self.loads.of(giver));
-        let staying = without(members, giver);
-        let mates_max = self.state.zone_mates(giver, &staying);
+        let (weight, load) = (self.state.weight_of(number), self.loads.of(giver));
+        let crowds = |node| is_heavy(weight, self.mean) && self.heavy.of(node) + weight > self.heavy.of(giver);
         let mut lighter = candidates.iter().copied().take_while(|node| is_worth(weight, load, self.loads.of(*node)));
-        lighter.find(|node| {
-            !members.contains(node) && self.suits(*node, number) && self.state.zone_mates(*node, &staying) <= mates_max
+        lighter.find(|node| !crowds(*node) && self.may_replace(number, giver, *node))
+    }
+
+    /// Row 3. Row 2 alone leaves two heavy keyspaces on one node when all others are filled with light ones.
+    fn for_heavy(&self) -> Option<Shift> {
+        let mut takers = Vec::from_iter(self.takers.iter().copied());
+        takers.sort_by_key(|node| self.heavy.of(*node));
+        let chains = self.shared_chains().filter(|(number, _)| is_heavy(self.state.weight_of(**number), self.mean));
+        let places = chains.flat_map(|(number, members)| members.iter().rev().map(|node| (*number, *node)));
+        places.filter(|(_, giver)| self.heavy.of(*giver) > self.mean + self.mean / 10).find_map(|(number, giver)| {
+            let (weight, load) = (self.state.weight_of(number), self.loads.of(giver));
+            let mut lighter =
+                takers.iter().take_while(|node| is_worth(weight, self.heavy.of(giver), self.heavy.of(**node)));
+            let taker = *lighter.find(|node| {
+                self.may_replace(number, giver, **node)
+                    && is_worth(weight, load, self.loads.of(**node) - self.light_for(**node, giver))
+            })?;
+            Some(self.replacing(number, giver, taker, Reason::Load(load, self.loads.of(taker))))
         })
     }
 
-    /// Row 3.
+    /// The weight of the light chains that `giver` could give to `taker`.
+    fn light_for(&self, giver: NodeId, taker: NodeId) -> u32 {
+        let offered = self.shared_chains().filter(|(number, members)| {
+            members.contains(&giver) && self.takers.contains(&taker) && self.may_replace(**number, giver, taker)
+        });
+        offered.map(|(number, _)| self.state.weight_of(*number)).filter(|weight| !is_heavy(*weight, self.mean)).sum()
+    }
+
+    /// Whether `taker` may replace `giver` in the chain, and its zone does as well.
+    fn may_replace(&self, number: u32, giver: NodeId, taker: NodeId) -> bool {
+        let members = &self.chains[&number];
+        let staying = without(members, giver);
+        !members.contains(&taker)
+            && self.suits(taker, number)
+            && self.state.zone_mates(taker, &staying) <= self.state.zone_mates(giver, &staying)
+    }
+
+    /// Row 4.
     fn for_crossings(&self) -> Option<Shift> {
         self.chains.iter().find_map(|(number, members)| {
             let after = self.state.grouped(members);
@@ -246,7 +294,7 @@ impl<'a> Layout<'a> {
         })
     }
 
-    /// Row 4, for the two nodes that differ most.
+    /// Row 5, for the two nodes that differ most.
     fn for_heads(&self) -> Option<Shift> {
         let led = |node: NodeId| self.heads.of(node);
         let pairs =
@@ -257,7 +305,7 @@ impl<'a> Layout<'a> {
         Some(self.shift(number, self.state.grouped(&order), Reason::Heads(led(head), led(node))))
     }
 
-    /// The chains that follow rows 2 and 4.
+    /// The chains that follow rows 2, 3 and 5.
     fn shared_chains(&self) -> impl Iterator<Item = (&u32, &Vec<NodeId>)> {
         let knows_calls = self.state.level >= purpose::LEVEL;
         let is_shared = move |keyspace: &Keyspace| {
@@ -281,6 +329,10 @@ impl<'a> Layout<'a> {
     fn shift(&self, keyspace: u32, after: Vec<NodeId>, reason: Reason) -> Shift {
         Shift { keyspace, before: self.chains[&keyspace].clone(), after, reason }
     }
+}
+
+fn is_heavy(weight: u32, mean_load: u32) -> bool {
+    5 * weight >= mean_load
 }
 
 /// Whether it is worth a copy to pass a chain of this weight between nodes with these loads: the taker ends clearly below the giver's.

@@ -1,3 +1,4 @@
+mod hot;
 mod purposes;
 
 use alloc::collections::BTreeSet;
@@ -422,39 +423,6 @@ fn a_cluster_that_grows_from_51_nodes_to_99_ends_even() {
     assert!(scene.shifts.iter().filter_map(Shift::newcomer).all(|node| node.0 > 51), "only the new nodes receive data");
     let counts = scene.counts();
     assert!(counts.iter().all(|(held, led)| (6..=7).contains(held) && *led <= 4), "{counts:?}");
-}
-
-#[test]
-fn among_100_nodes_with_1000_keyspaces_and_skewed_load_the_busiest_ends_near_the_mean() {
-    let mut scene = Scene::new(&"abcd".repeat(25));
-    scene.create_chains(1000);
-    // Zipf's law, in an order that has nothing to do with the placement. The hottest keyspace alone nearly fills a node.
-    let weights = (1..=1000).map(|rank: u32| (1 + rank * 617 % 1000, 1 + 2000 / (rank + 10)));
-    scene.place(PlacementCommand::Weigh(weights.collect()));
-    let busiest_percent = |scene: &Scene| {
-        let loads: Vec<_> = scene.up.iter().map(|node| scene.state().load(*node)).collect();
-        loads.iter().max().map_or(0, |busiest| 100 * 100 * busiest / loads.iter().sum::<u32>())
-    };
-    assert!(busiest_percent(&scene) > 150, "{}", busiest_percent(&scene));
-    let plan: Vec<_> = scene.state().plan(&scene.up, &BTreeSet::new()).take(1000).collect();
-    for shift in plan {
-        let number = shift.keyspace;
-        scene.place(PlacementCommand::Shift(shift));
-        scene.repair(number);
-    }
-    assert_eq!(scene.plan().len(), 0, "shifts end");
-    assert!(busiest_percent(&scene) <= 105, "{}", busiest_percent(&scene));
-}
-
-#[test]
-fn the_nodes_of_a_hot_keyspace_give_the_others_away_and_take_them_back() {
-    let mut scene = Scene::new("------");
-    scene.create_chains(5);
-    for (weight, expected) in [(50, [1, 1, 1, 5, 5, 5]), (1, [3; 6])] {
-        scene.place(PlacementCommand::Weigh([(0, weight)].into()));
-        scene.run(CALM * 2);
-        assert_eq!(Vec::from_iter(scene.counts().into_iter().map(|(held, _)| held)), expected);
-    }
 }
 
 #[test]

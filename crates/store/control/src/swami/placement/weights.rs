@@ -15,8 +15,6 @@ pub const WEIGHING_INTERVAL: Duration = Duration::from_secs(60);
 /// So many writes a second add 1 to a weight.
 const WRITES_PER_UNIT: u64 = 100;
 const WEIGHT_MAX: u32 = 10_000;
-/// A weight changes by at least half of the smaller one, and by at least this much.
-const CHANGE_MIN: u32 = 3;
 /// How long a keyspace must stay far below its weight before that falls.
 const COOLING: Duration = Duration::from_secs(25 * 3600);
 
@@ -60,7 +58,7 @@ impl WriteMeter {
         let weight = u32::try_from(1 + per_s / WRITES_PER_UNIT).map_or(WEIGHT_MAX, |weight| weight.min(WEIGHT_MAX));
         (self.revision, self.at) = (revision, now);
         let lasting = weight.min(core::mem::replace(&mut self.last, weight));
-        let is_cool = is_far_above(recorded, lasting) || (lasting == 1 && recorded > 1);
+        let is_cool = is_far_above(recorded, lasting);
         let (since, peak) = self.cooling.unwrap_or((now, lasting));
         self.cooling = is_cool.then_some((since, peak.max(lasting)));
         if is_far_above(lasting, recorded) {
@@ -70,8 +68,9 @@ impl WriteMeter {
     }
 }
 
+/// Small weights get no wider margin: a node with many keyspaces would add up their errors.
 fn is_far_above(high: u32, low: u32) -> bool {
-    high >= low + CHANGE_MIN.max(low / 2)
+    high >= low + (low / 2).max(1)
 }
 
 #[cfg(test)]
@@ -95,7 +94,8 @@ mod tests {
 
     #[test]
     fn only_a_large_and_lasting_change_counts() {
-        assert_eq!(weights(&[0, 9000, 0, 9000, 250, 250]), [1; 6], "bursts, and a small load");
+        assert_eq!(weights(&[0, 9000, 0, 9000, 90, 90]), [1; 6], "bursts, and a small load");
+        assert_eq!(weights(&[250, 250, 190, 190, 250, 250]), [1, 3, 3, 3, 3, 3]);
         assert_eq!(weights(&[2000, 3000, 2800, 1500, 1500, 2900, 2900]), [1, 21, 21, 21, 21, 21, 21]);
         assert_eq!(weights(&[2000, 2000, 4000, 5000, 0, 0]), [1, 21, 21, 41, 41, 41]);
     }
