@@ -11,6 +11,7 @@ use std::{fs, io};
 
 use fjall::Keyspace;
 use lsm_tree::{AbstractTree as _, Config, DescriptorTable, SeqNo, SequenceNumberCounter, TreeId};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::{partitions, verify};
 
@@ -78,12 +79,14 @@ impl KeyspaceList {
     /// with higher numbers than any before.
     fn remove_outdated(&self) -> io::Result<()> {
         let unreadable = || io::Error::other("a list of files cannot be read");
-        let (current, _) = verify::pointer_of(&fs::read(self.folder.join("current"))?).ok_or_else(unreadable)?;
+        let (current, checksum) = verify::pointer_of(&fs::read(self.folder.join("current"))?).ok_or_else(unreadable)?;
         let oldest = current.saturating_sub(1);
         let mut needed = Vec::new();
         for version in oldest..=current {
             let path = self.folder.join(format!("v{version}"));
-            let tables = verify::tables_in(&path, &fs::read(&path)?).ok_or_else(unreadable)?;
+            let bytes = fs::read(&path)?;
+            let is_intact = version != current || xxh3_128(&bytes) == checksum;
+            let tables = verify::tables_in(&path, &bytes).filter(|_| is_intact).ok_or_else(unreadable)?;
             needed.extend(tables.into_iter().map(|(table, _)| table));
         }
         let newest = needed.iter().copied().max().unwrap_or(0);

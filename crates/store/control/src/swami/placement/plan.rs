@@ -4,12 +4,12 @@
 //! |---|------|-----------|--------|
 //! | 1 | a zone has two members more than a zone with a free node | that node replaces one of them | the pairs of members in one zone |
 //! | 2 | a member's load exceeds that of a node whose zone would do as well by a tenth, and by clearly more than the chain's weight | that node replaces it | the squares of the nodes' loads |
-//! | 3 | a member's heavy keyspaces alone exceed the mean load by a tenth, and a node with fewer could give it light ones in return | that node replaces it; row 2 does the rest | the squares of the nodes' heavy loads |
+//! | 3 | a member's heavy keyspaces alone exceed the mean load by a tenth, and a node with a fifth less load could give it enough light ones in return | that node replaces it; row 2 does the rest | the squares of those excesses |
 //! | 4 | members of one zone are apart in the chain | they come together; the head stays | the crossings between zones |
 //! | 5 | the head leads two chains more than another member | that member becomes the head | the squares of the nodes' heads |
 //!
 //! The *load* of a node is the sum of the `weights` of its keyspaces. While none is hot, that is their number.
-//! A keyspace is *heavy* if it weighs a fifth of the mean load. Row 2 gives a heavy one only if that raises no sum of row 3.
+//! A keyspace is *heavy* if it weighs a fifth of the mean load. Row 2 gives a heavy one only if that does not raise the sum of row 3.
 //!
 //! **Why shifts end.** In the order 1, 3, 2, 4, 5, each row lowers its own sum, and raises none of the rows before it. So no placement comes
 //! back while the nodes, the keyspaces and their weights stay the same.
@@ -246,35 +246,43 @@ impl<'a> Layout<'a> {
 
     fn taker(&self, number: u32, giver: NodeId, candidates: &[NodeId]) -> Option<NodeId> {
         let (weight, load) = (self.state.weight_of(number), self.loads.of(giver));
-        let crowds = |node| is_heavy(weight, self.mean) && self.heavy.of(node) + weight > self.heavy.of(giver);
+        let heavy_max = self.heavy_max().max(self.heavy.of(giver));
+        let crowds = |node| is_heavy(weight, self.mean) && self.heavy.of(node) + weight > heavy_max;
         let mut lighter = candidates.iter().copied().take_while(|node| is_worth(weight, load, self.loads.of(*node)));
         lighter.find(|node| !crowds(*node) && self.may_replace(number, giver, *node))
     }
 
     /// Row 3. Row 2 alone leaves two heavy keyspaces on one node when all others are filled with light ones.
     fn for_heavy(&self) -> Option<Shift> {
-        let mut takers = Vec::from_iter(self.takers.iter().copied());
-        takers.sort_by_key(|node| self.heavy.of(*node));
-        let chains = self.shared_chains().filter(|(number, _)| is_heavy(self.state.weight_of(**number), self.mean));
-        let places = chains.flat_map(|(number, members)| members.iter().rev().map(|node| (*number, *node)));
-        places.filter(|(_, giver)| self.heavy.of(*giver) > self.mean + self.mean / 10).find_map(|(number, giver)| {
-            let (weight, load) = (self.state.weight_of(number), self.loads.of(giver));
-            let mut lighter =
-                takers.iter().take_while(|node| is_worth(weight, self.heavy.of(giver), self.heavy.of(**node)));
-            let taker = *lighter.find(|node| {
-                self.may_replace(number, giver, **node)
-                    && is_worth(weight, load, self.loads.of(**node) - self.light_for(**node, giver))
+        let (mut crowded, mut light) = (Vec::new(), BTreeMap::<NodeId, Vec<(u32, u32)>>::new());
+        for (number, members) in self.shared_chains() {
+            let weight = self.state.weight_of(*number);
+            for node in members.iter().rev().copied() {
+                if !is_heavy(weight, self.mean) {
+                    light.entry(node).or_default().push((*number, weight));
+                } else if self.heavy.of(node) > self.heavy_max() && self.takers.contains(&node) {
+                    crowded.push((*number, weight, node));
+                }
+            }
+        }
+        let mut takers = Vec::from_iter(light.into_iter().filter(|(node, _)| self.takers.contains(node)));
+        takers.sort_by_key(|(node, _)| self.heavy.of(*node));
+        crowded.into_iter().find_map(|(number, weight, giver)| {
+            let load = self.loads.of(giver);
+            let (taker, _) = takers.iter().find(|(node, chains)| {
+                let returned = chains.iter().filter(|(chain, _)| self.may_replace(*chain, *node, giver));
+                is_worth(weight, self.heavy.of(giver), self.heavy.of(*node))
+                    && self.loads.of(*node) + load / 5 <= load
+                    && self.may_replace(number, giver, *node)
+                    && is_worth(weight, load, self.loads.of(*node) - returned.map(|(_, weight)| weight).sum::<u32>())
             })?;
-            Some(self.replacing(number, giver, taker, Reason::Load(load, self.loads.of(taker))))
+            Some(self.replacing(number, giver, *taker, Reason::Load(load, self.loads.of(*taker))))
         })
     }
 
-    /// The weight of the light chains that `giver` could give to `taker`.
-    fn light_for(&self, giver: NodeId, taker: NodeId) -> u32 {
-        let offered = self.shared_chains().filter(|(number, members)| {
-            members.contains(&giver) && self.takers.contains(&taker) && self.may_replace(**number, giver, taker)
-        });
-        offered.map(|(number, _)| self.state.weight_of(*number)).filter(|weight| !is_heavy(*weight, self.mean)).sum()
+    /// How much the heavy keyspaces of a node may weigh.
+    fn heavy_max(&self) -> u32 {
+        self.mean + self.mean / 10
     }
 
     /// Whether `taker` may replace `giver` in the chain, and its zone does as well.

@@ -53,6 +53,27 @@ fn a_keyspace_that_gets_hot_beside_a_hot_one_leaves_for_nodes_that_are_full_of_l
 }
 
 #[test]
+fn a_node_that_is_full_of_pinned_keyspaces_gives_its_only_heavy_one_to_nodes_that_have_another() {
+    let mut scene = Scene::new("abcabc");
+    let [moving, staying] = [[1, 2, 3], [4, 5, 6]].map(|on| scene.create(Replication::Chain, 3, &on));
+    (0..60).for_each(|_| _ = scene.create(Replication::Chain, 3, &[1, 2, 3]));
+    scene.place(PlacementCommand::Weigh([(moving, 20), (staying, 12)].into()));
+    scene.place(PlacementCommand::Release(format!("k{moving}")));
+    follow_plan(&mut scene);
+    assert!(scene.state().members(moving).iter().all(|node| node.0 > 3));
+}
+
+#[test]
+fn heavy_keyspaces_stay_together_while_the_other_nodes_have_as_much_load() {
+    let mut scene = Scene::new("abcabcbc");
+    let hot = [[1, 2, 3], [1, 5, 6]].map(|on| scene.create(Replication::Chain, 3, &on));
+    let idle: Vec<_> = (0..100).map(|_| scene.create(Replication::Chain, 3, &[4, 7, 8])).collect();
+    scene.place(PlacementCommand::Weigh(hot.map(|number| (number, 50)).into()));
+    hot.iter().chain(&idle).for_each(|number| scene.place(PlacementCommand::Release(format!("k{number}"))));
+    assert!(scene.plan().iter().all(|shift| shift.leaver() != Some(NodeId(1))));
+}
+
+#[test]
 fn shifts_end_with_any_weights_and_leave_the_busiest_node_no_busier() {
     let mut seed = 1_u32;
     let mut below = |end: u32| {
@@ -60,9 +81,11 @@ fn shifts_end_with_any_weights_and_leave_the_busiest_node_no_busier() {
         (seed >> 8) % end
     };
     for round in 0..200 {
-        let zones = ["-----", "--------", "abcabc", "abcdabcdab", "aabbccaabbcc"][round % 5];
+        let zones = ["-----", "--------", "abcabc", "abcabcbc", "abcdabcdab", "abcabcabcabc"][round % 6];
         let (mut scene, count) = (Scene::new(zones), 5 + below(40));
         scene.create_chains(count);
+        (0..below(3) * 10).for_each(|_| _ = scene.create(Replication::Chain, 3, &[1, 2, 3]));
+        follow_plan(&mut scene);
         for _ in 0..6 {
             scene.place(PlacementCommand::Weigh([(below(count + 1), 2 + below(count))].into()));
             let before = busiest_percent(&scene);
