@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_model::label::{Label, Labelled};
 use quorate_model::{Context, DecodeError, Event, NodeId, Pid, Process, Reader, Wire};
-use quorate_runtime::host::{AdapterContext, Host, HostAdapter, HostConfig, HostError};
+use quorate_runtime::host::{AdapterContext, Host, HostAdapter, HostConfig, HostError, StoreFailure};
 use quorate_runtime::net::NetConfig;
 use quorate_runtime::wal::{Folder, Options, inspect};
 use tokio::net::TcpListener;
@@ -33,6 +33,7 @@ enum Message {
     Mine(u64),
     Have(u64),
     Break,
+    FailStore,
 }
 
 #[derive(Clone, Debug)]
@@ -94,6 +95,9 @@ impl Process for Counter {
                 }
             }
             Event::Message { message: Message::Break, .. } => panic!("an invariant that does not hold"),
+            Event::Message { message: Message::FailStore, .. } => {
+                std::panic::resume_unwind(Box::new(StoreFailure("the disk is full".into())))
+            }
             Event::Message { message: Message::Added(_), .. } => {}
         }
     }
@@ -118,6 +122,7 @@ impl Wire for Message {
             Self::Mine(count) => (2, *count),
             Self::Have(count) => (3, *count),
             Self::Break => (4, 0),
+            Self::FailStore => (5, 0),
         };
         out.push(kind);
         count.encode(out);
@@ -132,6 +137,7 @@ impl Wire for Message {
             2 => Self::Mine(count),
             3 => Self::Have(count),
             4 => Self::Break,
+            5 => Self::FailStore,
             other => return Err(DecodeError::Unknown { what: "message", value: other.into() }),
         })
     }
@@ -158,6 +164,7 @@ enum Ask {
     Add(oneshot::Sender<u64>),
     Counts(oneshot::Sender<(u64, u64)>),
     Break,
+    FailStore,
 }
 
 struct Asks {
@@ -183,6 +190,7 @@ impl HostAdapter<Counter> for Asks {
                 return;
             }
             Ask::Break => Message::Break,
+            Ask::FailStore => Message::FailStore,
         };
         cx.push(Pid::outside(node, self.next), Pid::chain(node, 0), message).expect("little waits");
     }
@@ -297,5 +305,17 @@ fn a_broken_invariant_ends_the_node_and_leaves_the_flight_recorder() {
         assert_eq!(text, "an invariant that does not hold");
         let flight = std::fs::read_to_string(folder.0.join("flight-0")).expect("the recorder was written");
         assert!(flight.lines().any(|line| line.contains(" Step ")), "{flight}");
+    });
+}
+
+#[test]
+fn a_store_that_fails_is_no_broken_invariant() {
+    run(async {
+        let folder = TemporaryFolder::new("store-fails");
+        let ((first, a), (_second, b)) = (listen().await, listen().await);
+        let node = start(&folder, 0, first, &[a, b]);
+        node.asks.send(Ask::FailStore).await.expect("the node runs");
+        let ended = node.run.await.expect("the panic was caught");
+        assert_eq!(ended.map_err(|error| error.to_string()), Err("the disk is full".to_owned()));
     });
 }

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use bytes::{Buf as _, Bytes};
 use quorate_kv::{Overlay, Table};
+use quorate_runtime::host::StoreFailure;
 
 use super::engine_snapshot::{Bounds, EngineSnapshot};
 use super::flusher::{Flusher, Layer, Marker, StoredTable, entry_key};
@@ -157,7 +158,7 @@ impl DiskTable {
     /// Ends the calling thread's work, because the engine has failed; see `read`.
     fn give_up(&self, error: &fjall::Error) -> ! {
         crate::verify::suspect(std::path::Path::new(&*self.flusher.shared.folder));
-        std::panic::resume_unwind(Box::new(self.flusher.shared.fail(error).to_owned()))
+        std::panic::resume_unwind(Box::new(StoreFailure(self.flusher.shared.fail(error).to_owned())))
     }
 
     /// The value of `key` at the last checkpoint.
@@ -270,7 +271,7 @@ impl Table for DiskTable {
 
     fn checkpoint(&mut self, index: u64, beside: Bytes) {
         if let Some(error) = self.failure() {
-            std::panic::resume_unwind(Box::new(error)); // see `read`
+            std::panic::resume_unwind(Box::new(StoreFailure(error))); // see `read`
         }
         self.refresh();
         let waiting = self.layers.iter().rev().find_map(|layer| layer.marker.as_ref().map(|(index, _)| *index));

@@ -96,6 +96,23 @@ pub enum HostError {
     /// A process broke an invariant.
     #[error("a process broke an invariant: {0}")]
     Broken(String),
+    /// The store of a process failed.
+    #[error(transparent)]
+    Store(StoreFailure),
+}
+
+/// What a store unwinds with when it has failed, since a process takes no errors from it. It is no bug of the program.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct StoreFailure(pub String);
+
+impl HostError {
+    fn of_panic(panic: Box<dyn Any + Send>) -> Self {
+        match panic.downcast() {
+            Ok(failure) => Self::Store(*failure),
+            Err(panic) => Self::Broken(panic_text(&*panic).to_owned()),
+        }
+    }
 }
 
 /// The running processes of a node.
@@ -198,7 +215,7 @@ where
     /// Runs until `shutdown` is ready, then writes and syncs the records that wait for the disk.
     ///
     /// # Errors
-    /// If the log fails or a process breaks an invariant. The program must exit then.
+    /// If the log or a store fails, or a process breaks an invariant. The program must exit then.
     pub async fn run(mut self, shutdown: impl Future<Output = ()>) -> Result<(), HostError> {
         tokio::pin!(shutdown);
         recorder::set_own_loop(self.net.shard());
@@ -214,7 +231,7 @@ where
             let more = match batch {
                 Ok(Ok(more)) => more,
                 Ok(Err(error)) => return Err(self.end(HostError::Wal(error))),
-                Err(panic) => return Err(self.end(HostError::Broken(panic_text(&*panic).to_owned()))),
+                Err(panic) => return Err(self.end(HostError::of_panic(panic))),
             };
             let takes_requests = is_open && waiting.requests.is_empty() && !self.driver.is_stalled();
             // The timer of tokio has a resolution of a millisecond. An alarm that is due must not wait for it.
@@ -334,9 +351,9 @@ where
         Ok(())
     }
 
-    /// Logs the error with which the node ends, and writes the flight recorder.
+    /// Logs the error with which the loop ends, and writes the flight recorder.
     fn end(&self, error: HostError) -> HostError {
-        tracing::error!(%error, "the node ends");
+        tracing::error!(%error, "a loop ends");
         if let Some(path) = &self.flight_path {
             match std::fs::write(path, self.driver.flight.dump()) {
                 Ok(()) => tracing::error!(path = %path.display(), "what happened before is in the flight recorder"),
@@ -361,5 +378,6 @@ async fn waited<F: Future>(future: F) -> (F::Output, bool) {
 #[must_use]
 pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
+    let text = text.or_else(|| panic.downcast_ref::<StoreFailure>().map(|failure| failure.0.as_str()));
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }
