@@ -9,7 +9,7 @@ from contextlib import closing
 import h2.connection
 import h2.events
 import pytest
-from rig import PATIENCE_S, Cluster, until
+from rig import PATIENCE_S, Cluster, Network, run, until
 
 WATCHES = 2100
 
@@ -65,6 +65,21 @@ def test_a_node_that_passes_requests_on_does_not_wait_for_a_silent_member(binary
     assert outsider.do("GET /v1/kv/consensus/a", headers={"accept": "application/json"}).json()["version"] == 2, "it was done once"
     for kind in kinds:
         assert outsider.request(f"PUT /v1/kv/{kind}/b", "x", timeout=3).status == 200, kind
+
+
+@pytest.mark.root
+def test_no_connection_to_a_node_outlasts_a_long_cut(binary, folder):
+    """TCP repeats ever more rarely, so after the cut a request would wait on it for seconds."""
+    with Network(4) as network:
+        # From level 8 on, nodes also ask each other for events, which only sometimes leaves the connection idle.
+        cluster = Cluster(binary, folder, 4, network=network, settings="feature_level_max = 7").up()
+        outsider = cluster[3]
+        outsider.insist("keyspace", "create", "c", "--prefix", "c/", "--replication", "consensus", "--on", "3,2,1")
+        outsider.insist("put", "c/a", 1)
+        network.cut(2)
+        outsider.do("GET /v1/kv/c/a")
+        until("all are closed", lambda: not run(*network.prefix(3), "ss", "-Htn", "state", "established", "dst", network.address(2)), 30)
+        cluster.kill()
 
 
 def test_a_put_is_answered_on_a_connection_with_thousands_of_watches(cluster):

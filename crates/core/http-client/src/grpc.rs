@@ -46,7 +46,8 @@ impl Dialer {
 
     /// Pings a server that was silent for `silence_max`, and ends the connection after as long again. Default: never.
     pub fn keep_alive(self, silence_max: Duration) -> Self {
-        Self { endpoint: self.endpoint.http2_keep_alive_interval(silence_max).keep_alive_timeout(silence_max), ..self }
+        let endpoint = self.endpoint.http2_keep_alive_interval(silence_max).keep_alive_timeout(silence_max);
+        Self { endpoint: endpoint.keep_alive_while_idle(true), ..self }
     }
 
     /// Connects now. The channel connects again whenever its connection has broken.

@@ -90,6 +90,8 @@ pub(crate) fn client_of_nodes() -> http2::Builder<TokioExecutor> {
         .initial_connection_window_size(NODE_WINDOW_BYTES)
         .max_local_error_reset_streams(None)
         .keep_alive_interval(NODE_SILENCE_MAX)
-        .keep_alive_timeout(NODE_SILENCE_MAX);
+        .keep_alive_timeout(NODE_SILENCE_MAX)
+        // Else a connection whose requests were given up outlasts a cut, and TCP lets the next ones wait for its next repetition.
+        .keep_alive_while_idle(true);
     client
 }
