@@ -293,15 +293,20 @@ fn two_nodes_keep_acknowledged_counts_through_restarts_and_compactions() {
     });
 }
 
+/// The error with which a node ends after it was asked this.
+async fn error_after(folder: &TemporaryFolder, ask: Ask) -> HostError {
+    let (first, a) = listen().await;
+    let (_second, b) = listen().await;
+    let node = start(folder, 0, first, &[a, b]);
+    node.asks.send(ask).await.expect("the node runs");
+    node.run.await.expect("the panic was caught").expect_err("the node ends")
+}
+
 #[test]
 fn a_broken_invariant_ends_the_node_and_leaves_the_flight_recorder() {
     run(async {
         let folder = TemporaryFolder::new("broken");
-        let ((first, a), (_second, b)) = (listen().await, listen().await);
-        let node = start(&folder, 0, first, &[a, b]);
-        node.asks.send(Ask::Break).await.expect("the node runs");
-        let ended = node.run.await.expect("the panic was caught");
-        let Err(HostError::Broken(text)) = ended else { panic!("the node did not end") };
+        let HostError::Broken(text) = error_after(&folder, Ask::Break).await else { panic!("it is another error") };
         assert_eq!(text, "an invariant that does not hold");
         let flight = std::fs::read_to_string(folder.0.join("flight-0")).expect("the recorder was written");
         assert!(flight.lines().any(|line| line.contains(" Step ")), "{flight}");
@@ -312,10 +317,6 @@ fn a_broken_invariant_ends_the_node_and_leaves_the_flight_recorder() {
 fn a_store_that_fails_is_no_broken_invariant() {
     run(async {
         let folder = TemporaryFolder::new("store-fails");
-        let ((first, a), (_second, b)) = (listen().await, listen().await);
-        let node = start(&folder, 0, first, &[a, b]);
-        node.asks.send(Ask::FailStore).await.expect("the node runs");
-        let ended = node.run.await.expect("the panic was caught");
-        assert_eq!(ended.map_err(|error| error.to_string()), Err("the disk is full".to_owned()));
+        assert_eq!(error_after(&folder, Ask::FailStore).await.to_string(), "the disk is full");
     });
 }
