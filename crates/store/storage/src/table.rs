@@ -180,7 +180,7 @@ impl DiskTable {
     }
 
     fn read<T>(&self, result: Result<T, fjall::Error>) -> T {
-        // There is no correct answer, and wrong bytes must never be returned. So this unwinds like a panic, and the node ends. It does not
+        // There is no correct answer, and wrong bytes must never be returned. So this unwinds like a panic, and the loop ends. It does not
         // call the panic hook, because the disk is broken and not an invariant.
         result.unwrap_or_else(|error| self.give_up(&error))
     }

@@ -74,7 +74,7 @@ pub struct HostConfig {
     pub wal: Options,
     /// How much the log grows from one compaction to the next, in bytes.
     pub compact_growth_bytes: u64,
-    /// The file for the flight recorder, which is written when the node ends with an error.
+    /// The file for the flight recorder, which is written when the host ends with an error.
     pub flight_path: Option<PathBuf>,
 }
 
@@ -87,7 +87,7 @@ impl HostConfig {
     }
 }
 
-/// Why a node ended. The program must exit and be started again. The log has everything that the node promised.
+/// Why a host ended. It must be started again from its log, which has everything that it promised.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     /// The log failed.
@@ -101,7 +101,7 @@ pub enum HostError {
     Store(StoreFailure),
 }
 
-/// What a store unwinds with when it has failed, since a process takes no errors from it. It is no bug of the program.
+/// What a store unwinds with when it has failed, since a process takes no errors from it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct StoreFailure(pub String);
@@ -215,7 +215,7 @@ where
     /// Runs until `shutdown` is ready, then writes and syncs the records that wait for the disk.
     ///
     /// # Errors
-    /// If the log or a store fails, or a process breaks an invariant. The program must exit then.
+    /// If the log or a store fails, or a process breaks an invariant. The host must be started again then.
     pub async fn run(mut self, shutdown: impl Future<Output = ()>) -> Result<(), HostError> {
         tokio::pin!(shutdown);
         recorder::set_own_loop(self.net.shard());
