@@ -68,6 +68,21 @@ def test_a_node_that_passes_requests_on_does_not_wait_for_a_silent_member(binary
 
 
 @pytest.mark.root
+def test_requests_are_passed_on_around_a_broken_link(binary, folder):
+    """Gossip goes around it too, and so suspects nobody. A connection is given up after ten seconds, and a dial with TLS after three."""
+    with Network(4) as network:
+        cluster = Cluster(binary, folder, 4, network=network, settings=f'peer_tls.secret = "{"5" * 64}"').up()
+        outsider = cluster[3]
+        outsider.insist("keyspace", "create", "c", "--prefix", "c/", "--replication", "consensus", "--on", "3,2,1")
+        outsider.insist("put", "c/a", 1)
+        network.cut_one_way(2, 3)
+        assert outsider.request("PUT /v1/kv/c/a", "2", timeout=8).status == 200
+        for _ in range(20):
+            assert outsider.request("GET /v1/kv/c/a", headers={"accept": "application/json"}, timeout=2).json()["version"] == 2
+        cluster.kill()
+
+
+@pytest.mark.root
 def test_no_connection_to_a_node_outlasts_a_long_cut(binary, folder):
     """TCP repeats ever more rarely, so after the cut a request would wait on it for seconds."""
     with Network(4) as network:

@@ -123,6 +123,7 @@ impl Frontend {
             mounts: mounts.clone(),
             cluster: cluster.clone(),
             membership: membership.clone(),
+            silent_links: exchange.as_ref().map(Exchange::silent_links),
         });
         let leader = Arc::new(LeaderStatus::new(topology.clone(), metrics.clone()));
         let peers = Arc::new(Peers::new(topology.clone(), exchange, client_ports));

@@ -8,14 +8,14 @@
 //! A connection belongs to one host of the sender. The receiver serves it on the thread of its own host for the same shard, if there is
 //! one. So reading and decoding the messages of one keyspace takes no time from the others (bulkheads).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_model::{NodeId, Wire};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, broadcast};
+use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::Instant;
 
 use super::lane::Lane;
@@ -54,6 +54,12 @@ impl<M: Wire + Clone + Send + 'static> Exchange<M> {
     #[must_use]
     pub fn link_changes(&self) -> broadcast::Receiver<LinkChange> {
         self.0.link_changes.subscribe()
+    }
+
+    /// Follows the nodes that have left the pings or the last dial of this node unanswered. Other nodes may still reach them.
+    #[must_use]
+    pub fn silent_links(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.0.silent_links.subscribe()
     }
 
     /// Follows the shards for which another node connects although no host of this node runs them.

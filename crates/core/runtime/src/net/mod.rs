@@ -44,7 +44,7 @@ use quorate_model::codec::{DecodeError, FRAME_BYTES_MAX, HEADER_BYTES, Reader, W
 use quorate_model::time::{HybridClock, HybridTime};
 use quorate_model::{LEVEL_MAX, NodeId, Pid};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, broadcast};
+use tokio::sync::{Notify, broadcast, watch};
 use tokio::task::JoinHandle;
 
 pub use exchange::Exchange;
@@ -176,6 +176,8 @@ struct Common<M> {
     metrics: Arc<NetMetrics>,
     address_book: AddressBook,
     link_changes: broadcast::Sender<LinkChange>,
+    /// See [`Exchange::silent_links`].
+    silent_links: watch::Sender<BTreeSet<NodeId>>,
     /// Connections for requests.
     accepted: Accepted,
     questions: question::Inbox,
@@ -202,6 +204,14 @@ impl<M> Common<M> {
     fn report_link_change(&self, node: NodeId, queue: &SendQueue, is_up: bool) {
         count_link_change(&self.metrics, &queue.is_up, is_up);
         let _ = self.link_changes.send(LinkChange { node, is_up }); // fails if there is no subscriber
+    }
+
+    /// Only one connection to a node counts: the one that is always kept, and that no load delays.
+    fn report_silence(&self, to: LaneId, is_silent: bool) {
+        if to.shard == 0 && to.lane == Lane::Urgent {
+            self.silent_links
+                .send_if_modified(|nodes| if is_silent { nodes.insert(to.node) } else { nodes.remove(&to.node) });
+        }
     }
 
     fn report_refusal(&self, peer: &str, error: &HelloError) {
@@ -277,6 +287,7 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
             metrics: Arc::default(),
             address_book: AddressBook::default(),
             link_changes: broadcast::Sender::new(LINK_CHANGES_LEN),
+            silent_links: watch::Sender::default(),
             accepted: Accepted::default(),
             questions: question::Inbox::default(),
             unserved_shards: broadcast::Sender::new(LINK_CHANGES_LEN),

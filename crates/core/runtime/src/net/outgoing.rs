@@ -115,6 +115,7 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
                     queue.on_written(stale.len());
                 }
                 common.address_book.set_connected(node, address.to_owned());
+                common.report_silence(to, false);
                 common.report_link_change(node, &queue, true);
                 // Other keyspaces than the default one have links only while they are used, so their links come and go all the time.
                 match shard {
@@ -128,6 +129,7 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
                     successor = open_successor(&common, node, address).await;
                 };
                 let Err(ended) = send_queued(stream, buffer, &queue, &common.metrics, replaced).await;
+                common.report_silence(to, matches!(ended, Ended::Silent | Ended::Stuck));
                 common.report_link_change(node, &queue, false);
                 match shard {
                     0 => tracing::info!(node = node.0, ?lane, reason = %ended, "link down"),
@@ -137,6 +139,7 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
                 backoff.reset_if_stable(began.elapsed());
             }
             Err(error) => {
+                common.report_silence(to, error == HelloError::Silent);
                 common.report_refusal(address, &error);
                 tries_advertised = !tries_advertised;
             }

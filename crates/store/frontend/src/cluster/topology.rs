@@ -1,5 +1,6 @@
 //! The topology: which keyspace has a key, and which nodes have a keyspace, as far as this node has heard from the `_system` log.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,6 +15,7 @@ use quorate_node::membership::Membership;
 use quorate_node::mounts::{LocalBackend, Mount, Mounts};
 use quorate_protocols::paxos::log::{Outcome, Request as LogRequest};
 use quorate_runtime::clock;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::Cluster;
@@ -36,6 +38,7 @@ pub struct Topology {
     pub(crate) mounts: Mounts,
     pub(crate) cluster: Cluster,
     pub(crate) membership: Option<Membership>,
+    pub(crate) silent_links: Option<watch::Receiver<BTreeSet<NodeId>>>,
 }
 
 /// A node that a request can be sent to.
@@ -182,18 +185,22 @@ impl Topology {
         peers
     }
 
-    /// Whether the node has stopped answering gossip, or is suspected of that.
+    /// Whether the node has stopped answering gossip, or is suspected of that; or does not answer on its link with this node, which gossip
+    /// does not tell as long as a third node reaches both.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         self.membership.as_ref().is_some_and(|membership| membership.roster().is_silent(node))
+            || self.silent_links.as_ref().is_some_and(|links| links.borrow().contains(&node))
     }
 
-    /// Waits until a node that answers gossip now has fallen silent. Never ends for one that is silent already: that may only get no datagrams.
+    /// Waits until a node falls silent in gossip or on its link. What is silent already does not count: the node may only get no datagrams.
     pub(crate) async fn until_silent(&self, node: NodeId) {
-        let roster = self.membership.as_ref().map(Membership::watch);
-        let Some(mut roster) = roster.filter(|roster| !roster.borrow().is_silent(node)) else { return pending().await };
+        let roster = self.membership.as_ref().map(Membership::watch).filter(|roster| !roster.borrow().is_silent(node));
+        let links = self.silent_links.clone().filter(|links| !links.borrow().contains(&node));
         tokio::time::sleep(SILENT_AFTER).await;
-        if roster.wait_for(|roster| roster.is_silent(node)).await.is_err() {
-            pending().await // this node is shutting down
+        tokio::select! {
+            Some(()) = async { roster?.wait_for(|roster| roster.is_silent(node)).await.ok().map(drop) } => {}
+            Some(()) = async { links?.wait_for(|links| links.contains(&node)).await.ok().map(drop) } => {}
+            else => pending().await,
         }
     }
 

@@ -12,8 +12,9 @@
 //! | a write to a keyspace on a log | this node asks the next member: the write has an operation id, so it is applied only once |
 //! | anything else | the client gets an error that says that the outcome is unknown |
 //!
-//! A member that is paused or cut off breaks no connection, and only a chain removes it. So once gossip suspects that member, requests
-//! go to the others first, and the first two rows hold for those that wait for it. The node's own writes end as in the third row then.
+//! A member that is paused or cut off breaks no connection, and only a chain removes it. So once gossip suspects that member, or this
+//! node's link to it is silent, requests go to the others first, and the first two rows hold for those that wait for it. The node's own
+//! writes end as in the third row then.
 //!
 //! The request itself may be what crashed the member. So after one connection broke, the request goes to one more
 //! member at most: it must not crash one node after the other.
