@@ -71,7 +71,8 @@ def test_a_node_that_passes_requests_on_does_not_wait_for_a_silent_member(binary
 def test_requests_are_passed_on_around_a_broken_link(binary, folder):
     """Gossip goes around it too, and so suspects nobody. A connection is given up after ten seconds, and a dial with TLS after three."""
     with Network(4) as network:
-        cluster = Cluster(binary, folder, 4, network=network, settings=f'peer_tls.secret = "{"5" * 64}"').up()
+        settings = f'peer_tls.secret = "{"5" * 64}"\n[bounds]\ngateway_threads = 1\n'
+        cluster = Cluster(binary, folder, 4, network=network, settings=settings).up()
         outsider = cluster[3]
         outsider.insist("keyspace", "create", "c", "--prefix", "c/", "--replication", "consensus", "--on", "3,2,1")
         outsider.insist("put", "c/a", 1)

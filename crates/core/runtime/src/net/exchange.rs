@@ -56,7 +56,7 @@ impl<M: Wire + Clone + Send + 'static> Exchange<M> {
         self.0.link_changes.subscribe()
     }
 
-    /// Follows the nodes that have left the pings or the last dial of this node unanswered. Other nodes may still reach them.
+    /// Follows the nodes that have left pings or a dial of this node unanswered, until their links are up again. Other nodes may still reach them.
     #[must_use]
     pub fn silent_links(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.0.silent_links.subscribe()

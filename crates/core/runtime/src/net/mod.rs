@@ -206,7 +206,7 @@ impl<M> Common<M> {
         let _ = self.link_changes.send(LinkChange { node, is_up }); // fails if there is no subscriber
     }
 
-    /// Only one connection to a node counts: the one that is always kept, and that no load delays.
+    /// Only one connection to a node counts: the one that is always kept, and on which no long message delays a ping.
     fn report_silence(&self, to: LaneId, is_silent: bool) {
         if to.shard == 0 && to.lane == Lane::Urgent {
             self.silent_links

@@ -107,6 +107,7 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
             };
             Ok::<_, HelloError>((greet(&common, to, stream).await?, settings))
         };
+        let dialed_at = Instant::now();
         match connecting.await {
             Ok(((stream, buffer), mut settings)) => {
                 if down_since.elapsed() > STALE_AFTER {
@@ -139,7 +140,10 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
                 backoff.reset_if_stable(began.elapsed());
             }
             Err(error) => {
-                common.report_silence(to, error == HelloError::Silent);
+                // A crashed node refuses at once. It is not silent: requests must learn of the crash from their own connections.
+                if dialed_at.elapsed() >= hello::HELLO_TIMEOUT {
+                    common.report_silence(to, true);
+                }
                 common.report_refusal(address, &error);
                 tries_advertised = !tries_advertised;
             }

@@ -26,7 +26,7 @@ use crate::request::typed;
 /// wait covers three writes to the `_system` log at round trips of 300 ms and syncs of 1 s.
 pub(crate) const REROUTE_WAIT_MAX: Duration = Duration::from_secs(7);
 pub(crate) const REROUTE_INTERVAL: Duration = Duration::from_millis(10);
-/// How long a node has to answer, whatever gossip says of it: a suspicion may be wrong.
+/// How long a node has to answer, whatever gossip or its link says of it: a suspicion may be wrong.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// From this feature level of the cluster on, all nodes accept requests on their node ports.
 const NODE_PORTS_LEVEL: u32 = 2;
@@ -192,7 +192,8 @@ impl Topology {
             || self.silent_links.as_ref().is_some_and(|links| links.borrow().contains(&node))
     }
 
-    /// Waits until a node falls silent in gossip or on its link. What is silent already does not count: the node may only get no datagrams.
+    /// Waits until a node falls silent in gossip or on its link. What is silent already does not count: the node may only get no datagrams,
+    /// and a distant one may be slow to dial.
     pub(crate) async fn until_silent(&self, node: NodeId) {
         let roster = self.membership.as_ref().map(Membership::watch).filter(|roster| !roster.borrow().is_silent(node));
         let links = self.silent_links.clone().filter(|links| !links.borrow().contains(&node));
