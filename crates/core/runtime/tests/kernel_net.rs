@@ -1,5 +1,7 @@
 //! Links on real sockets (on the loopback interface): which messages are delivered, refused and dropped.
 
+mod outages;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,7 +12,7 @@ use bytes::Bytes;
 use quorate_model::codec::put_frame;
 use quorate_model::{DecodeError, NodeId, Pid, Reader, Wire};
 use quorate_runtime::net::{
-    Hello, Inbound, Lane, Levels, LinkChange, Net, NetConfig, Release, Supported, decode_message, take_frame,
+    Hello, Inbound, Lane, Levels, Net, NetConfig, Release, Supported, decode_message, take_frame,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -163,40 +165,6 @@ fn peers_come_and_go_while_the_links_of_others_stay() {
 
         one.set_peers(&all);
         until(|| two.is_up(NodeId(1)) && one.is_up(NodeId(2))).await;
-        one.send(FROM, TO, &Bytes::from_static(b"again"));
-        one.flush();
-        assert_eq!(receive(&mut two, 1).await[0].message, "again");
-    });
-}
-
-#[test]
-fn a_link_is_silent_from_an_unanswered_dial_until_it_is_up() {
-    run(async {
-        let (one, two, [a, b]) = pair(|_| {}).await;
-        let silent = one.exchange().silent_links();
-        drop(two);
-        until(|| count(&one.metrics().refused) >= 4).await;
-        assert!(silent.borrow().is_empty(), "a refusal is an answer");
-        let listener = TcpListener::bind(b).await.expect("the port is free again");
-        until(|| silent.borrow().contains(&NodeId(2))).await;
-        let _two = Links::start(config(2, &[a, b]), listener, Arc::new(Notify::new()));
-        until(|| silent.borrow().is_empty()).await;
-    });
-}
-
-#[test]
-fn a_link_comes_back_when_its_peer_does() {
-    run(async {
-        let (mut one, two, [a, b]) = pair(|_| {}).await;
-        let mut changes = one.exchange().link_changes();
-        drop(two);
-        let change = changes.recv().await.expect("a subscriber gets each change");
-        assert_eq!(change, LinkChange { node: NodeId(2), is_up: false });
-        until(|| !one.is_up(NodeId(2))).await;
-        let listener = TcpListener::bind(b).await.expect("the port is free again");
-        let mut two = Links::start(config(2, &[a, b]), listener, Arc::new(Notify::new()));
-        until(|| one.is_up(NodeId(2))).await;
-        until(|| changes.try_recv().is_ok_and(|change| change.is_up)).await;
         one.send(FROM, TO, &Bytes::from_static(b"again"));
         one.flush();
         assert_eq!(receive(&mut two, 1).await[0].message, "again");
