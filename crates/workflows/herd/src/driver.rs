@@ -45,7 +45,7 @@ impl Herd {
         while self.shards().await.is_err() {
             sleep(backoff.next_pause()).await;
         }
-        tokio::join!(self.drive_shards(), self.watch_clock(), self.watch_parking());
+        tokio::join!(self.drive_shards(), self.watch_clock(), self.watch_parking(), self.age_cache_regularly());
     }
 
     async fn drive_shards(&self) {

@@ -3,13 +3,17 @@
 //!
 //! A cached record may be old. That is safe, since a step counts only through its compare-and-set. A step that refuses has no such
 //! write, so it is repeated on the stored record. A cached part is never wrong, since its name is its hash.
+//!
+//! An execution often goes on at another node, and then nobody asks for it here again. So what is cached also ages.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use quorate_states_language::execution::{Needs, PARTS_BYTES_MAX, PartId, Parts};
 
-use crate::Record;
 use crate::layout::Id;
+use crate::time::sleep;
+use crate::{Herd, Record, lock};
 
 /// How many bytes the cached records have in their stored form, at most.
 const BYTES_MAX: usize = 8 << 20;
@@ -17,6 +21,8 @@ const BYTES_MAX: usize = 8 << 20;
 const RECORD_BYTES_MAX: usize = 256 << 10;
 /// How many bytes the cached parts have, at most.
 const CACHED_PARTS_BYTES_MAX: usize = 2 * PARTS_BYTES_MAX;
+/// What is not kept again leaves the cache after one to two of these.
+pub(crate) const GENERATION_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(crate) struct RecordCache {
@@ -25,12 +31,24 @@ pub(crate) struct RecordCache {
     parts: Generations<Parts, CACHED_PARTS_BYTES_MAX>,
 }
 
-/// Two generations of values with their sizes. When the young one has half of the bytes, it replaces the old one.
+/// Two generations of values with their sizes. When the young one has half of the bytes, or its time is over, it replaces the old one.
 #[derive(Default)]
 struct Generations<T, const BYTES_MAX: usize> {
     young: HashMap<Id, (T, usize)>,
     young_bytes: usize,
     old: HashMap<Id, (T, usize)>,
+}
+
+impl Herd {
+    pub(crate) async fn age_cache_regularly(&self) {
+        loop {
+            sleep(GENERATION_TIME).await;
+            let mut cache = lock(&self.0.records);
+            let outdated = (cache.records.age(), cache.parts.age());
+            drop(cache); // no step waits while they are freed
+            drop(outdated);
+        }
+    }
 }
 
 impl RecordCache {
@@ -72,11 +90,16 @@ impl<T, const BYTES_MAX: usize> Generations<T, BYTES_MAX> {
     fn insert(&mut self, id: Id, value: T, bytes: usize) {
         self.take(id);
         if self.young_bytes + bytes > BYTES_MAX / 2 {
-            self.old = std::mem::take(&mut self.young);
-            self.young_bytes = 0;
+            self.age();
         }
         self.young_bytes += bytes;
         self.young.insert(id, (value, bytes));
+    }
+
+    /// Begins a generation, and returns the one that has left.
+    fn age(&mut self) -> HashMap<Id, (T, usize)> {
+        self.young_bytes = 0;
+        std::mem::replace(&mut self.old, std::mem::take(&mut self.young))
     }
 
     fn get(&self, id: Id) -> Option<&T> {

@@ -1,5 +1,6 @@
 //! Several engines on one store in memory. Each takes itself for the head, as two nodes may for a moment.
 
+mod cache;
 mod exchanges;
 mod growth;
 mod lists;
