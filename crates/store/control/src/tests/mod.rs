@@ -3,5 +3,6 @@
 mod backlog;
 mod chain_salvage;
 mod encodings;
+mod kept;
 mod paxos_salvage;
 pub(crate) mod recall;

@@ -21,6 +21,8 @@ use crate::config::Config;
 const CONFIGURATION_PREFIX_LEN: u64 = 1;
 /// The shortest time that a member of the `_system` log waits for its leader before it tries to lead.
 const LEADER_PATIENCE: Duration = Duration::from_millis(150);
+/// How many applied commands a member of the `_system` log keeps. A copy of its state is cheap, and it gets no share of the memory budget.
+const SYSTEM_KEPT_LEN_MAX: usize = 4_096;
 
 /// Processes, each with the address at which others reach it.
 pub type Processes = Vec<(Pid, Role)>;
@@ -83,6 +85,7 @@ pub fn system_processes(
         patience_max: Some(swami::PATIENCE_MAX),
         patience_min: failover_min,
         lease: Some(swami::LEASE),
+        kept_len_max: SYSTEM_KEPT_LEN_MAX,
         ..log::NodeOptions::default()
     };
     let pid = |of: fn(u32, u32) -> Pid| of(me.0, SYSTEM_KEYSPACE);

@@ -383,7 +383,7 @@ impl<M: Machine> Node<M> {
             LocalMessage::Read { operation, query } => self.on_read(Read { operation, query }, cx),
             LocalMessage::Peek { operation, query } => self.answer_read(Read { operation, query }, cx),
             LocalMessage::Checkpoint => self.checkpoint(),
-            LocalMessage::Keep(bytes) => self.options.kept_weight_max = bytes,
+            LocalMessage::Keep(bytes) => self.keep(bytes),
             LocalMessage::Sweep => self.replica.machine.sweep(),
             LocalMessage::NoSpace => self.on_no_space(cx),
             LocalMessage::SpaceAgain => self.on_space_again(cx),

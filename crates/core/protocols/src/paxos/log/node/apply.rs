@@ -89,14 +89,26 @@ impl<M: Machine> Node<M> {
         cx.send_without(without, cx.own_client(), LocalMessage::Applied(answers).into());
     }
 
-    /// Forgets the oldest applied items while they exceed their bound, unless a restart or an absent member needs them.
+    /// Sets the bounds of the applied items that are kept: they may weigh `bytes`, and their votes may take as much.
+    pub(super) fn keep(&mut self, bytes: usize) {
+        self.options.kept_weight_max = bytes;
+        self.options.kept_len_max = bytes / size_of::<Vote<M::Command>>();
+    }
+
+    /// How many items are applied and kept.
+    fn kept_len(&self) -> usize {
+        usize::try_from(self.replica.applied - self.acceptor.base()).unwrap_or(usize::MAX)
+    }
+
+    /// Forgets the oldest applied items while they exceed their bounds, unless a restart or an absent member needs them.
     pub(super) fn forget(&mut self) {
         let needed = self.replica.machine.stored().unwrap_or(self.replica.applied);
         while self.acceptor.base() < needed {
             // A node that copies our snapshot needs all slots after it.
             let is_awaited = self.snapshot_out.as_ref().is_some_and(|out| out.is_followed_from(self.acceptor.base()));
-            let copied = if is_awaited { self.options.copied_weight_max } else { 0 };
-            if self.kept_weight <= self.options.kept_weight_max.max(copied) || self.keeps_for_absent() {
+            let is_copied = is_awaited && self.kept_weight <= self.options.copied_weight_max;
+            let fits = self.kept_weight <= self.options.kept_weight_max && self.kept_len() <= self.options.kept_len_max;
+            if fits || is_copied || self.keeps_for_absent() {
                 return;
             }
             let Some(vote) = self.acceptor.forget_first() else { return };
@@ -107,13 +119,12 @@ impl<M: Machine> Node<M> {
     /// Whether we lead, and keep all slots for a member that lacks more than half of those that we hold.
     /// Followers cannot do the same, because they do not know who lags.
     fn keeps_for_absent(&mut self) -> bool {
-        let (base, applied) = (self.acceptor.base(), self.replica.applied);
+        let (base, applied, kept_len) = (self.acceptor.base(), self.replica.applied, self.kept_len());
         let Phase::Leading(leading) = &mut self.phase else { return false };
         if !self.terms.are_known {
             return false;
         }
-        let held_len = usize::try_from(applied - base).unwrap_or(usize::MAX);
-        let bytes = held_len.saturating_mul(size_of::<Vote<M::Command>>()).saturating_add(self.kept_weight);
+        let bytes = kept_len.saturating_mul(size_of::<Vote<M::Command>>()).saturating_add(self.kept_weight);
         let mut keeps = false;
         for (node, peer) in &mut leading.peers {
             if self.replica.members.contains(*node) && peer.applied < base.midpoint(applied) {

@@ -18,9 +18,11 @@ pub struct NodeOptions {
     pub waiting_weight_max: usize,
     /// Approximate bytes of the applied items that are kept for lagging members. A member that lags further gets a snapshot.
     pub kept_weight_max: usize,
-    /// The same bound at the leader while a member lags, including the memory that votes take beside their items.
+    /// How many they may be, since a small item takes far more memory than it weighs.
+    pub kept_len_max: usize,
+    /// The bound in bytes at the leader while a member lags, including the memory that votes take beside their items.
     pub absent_weight_max: usize,
-    /// The same bound while a node copies a snapshot, since it needs the slots that are chosen meanwhile. Beyond the bound the copy starts
+    /// The bound in bytes while a node copies a snapshot, since it needs the slots that are chosen meanwhile. Beyond the bound the copy starts
     /// over, so this must cover the writes of the time that a copy takes.
     pub copied_weight_max: usize,
     /// Approximate bytes of the applied items that the log need not mark as chosen. A member that restarts may receive them again.
@@ -55,6 +57,7 @@ impl Default for NodeOptions {
             waiting_len_max: 64 << 10,
             waiting_weight_max: 32 << 20,
             kept_weight_max: 16 << 20,
+            kept_len_max: 64 << 10,
             absent_weight_max: 256 << 20,
             copied_weight_max: 256 << 20,
             unmarked_weight_max: 4 << 20,
