@@ -4,7 +4,8 @@
 //! A cached record may be old. That is safe, since a step counts only through its compare-and-set. A step that refuses has no such
 //! write, so it is repeated on the stored record. A cached part is never wrong, since its name is its hash.
 //!
-//! An execution often goes on at another node, and then nobody asks for it here again. So what is cached also ages.
+//! An execution often goes on at another node, and then nobody asks for it here again. So what is cached also ages. The price: an
+//! execution whose steps are minutes apart reads the parts that a step needs each time.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,7 +22,7 @@ const BYTES_MAX: usize = 8 << 20;
 const RECORD_BYTES_MAX: usize = 256 << 10;
 /// How many bytes the cached parts have, at most.
 const CACHED_PARTS_BYTES_MAX: usize = 2 * PARTS_BYTES_MAX;
-/// What is not kept again leaves the cache after one to two of these.
+/// What is not kept again leaves the cache after two of these at the latest.
 pub(crate) const GENERATION_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
