@@ -9,7 +9,7 @@ use quorate_checker::casts::{Lists, paxos_log, paxos_register, paxos_store};
 use quorate_checker::simulate::{Draw, Drift, Fault, Plan, Report, Severity, run};
 use quorate_checker::{Cast, Seeds, simulate};
 use quorate_model::{LEVEL_MAX, Pid};
-use quorate_protocols::paxos::log::{Lease, Mutant, Node};
+use quorate_protocols::paxos::log::{Lease, Mutant, Node, NodeOptions};
 
 use crate::support::simulated::{self, MUTANT_SEEDS_MAX, first, found, holds};
 
@@ -59,10 +59,10 @@ fn lists_with_storage_of_their_own_on_a_consensus_log_hold_under_every_fault() {
 /// Node 3 is cut off while 200 commands are chosen, ten times as many as members keep otherwise.
 #[test]
 fn a_leader_keeps_what_an_absent_member_misses_up_to_a_bound() {
-    let failure = |absent_weight_max| {
+    let failure = |(kept_weight_max, kept_len_max), absent_weight_max| {
         let wishes = (0..200).map(|item| LogRequest::Append(item, item)).collect();
-        let mut shape = Shape::new(3, vec![(1, wishes)]).keeping(20).altered(|node| node.at_level(LEVEL_MAX));
-        shape.options.absent_weight_max = absent_weight_max;
+        let mut shape = Shape::new(3, vec![(1, wishes)]).altered(|node| node.at_level(LEVEL_MAX));
+        shape.options = NodeOptions { kept_weight_max, kept_len_max, absent_weight_max, ..shape.options };
         let cast = paxos_log::cast(&shape).always("no member needs a copy", |view| {
             let status = |node| view.process(Pid::consensus(node, 0)).and_then(LogRole::node).map(Node::status);
             status(1).zip(status(3)).is_none_or(|(leader, absent)| leader.base <= absent.applied)
@@ -73,8 +73,10 @@ fn a_leader_keeps_what_an_absent_member_misses_up_to_a_bound() {
         let plan = Plan { heals_at: lasts, faults, asks_at, ..Plan::calm(3) };
         run(&cast, &plan, &paxos_log::bounds(), 0, false).failure
     };
-    assert_eq!(failure(1 << 20), None);
-    assert!(failure(5_000).is_some_and(|claim| claim.contains("no member needs a copy")));
+    for kept in [(20, 1_000), (1_000, 20)] {
+        assert_eq!(failure(kept, 1 << 20), None);
+        assert!(failure(kept, 5_000).is_some_and(|claim| claim.contains("no member needs a copy")));
+    }
 }
 
 /// The same instance, with members that write marks at once, soon, or only beside votes.
@@ -213,7 +215,7 @@ fn storing(alter: Alter, range: Range<u64>) -> Report {
         let kept = draw.below(3) as usize;
         let mut shape = Shape::new(3, people).keeping(kept).paged(draw.below(3) as usize + 1).altered(alter);
         shape.options.told_weight_max = 1;
-        shape.options.copied_weight_max = *draw.pick(&[0, 2, 1_000]);
+        shape.options.copied_weight_max = *draw.pick(&[0, 256, 1 << 20]);
         shape.stores = (0..3).map(|_| draw.below(12) as usize + 4).collect();
         stored(&shape)
     };

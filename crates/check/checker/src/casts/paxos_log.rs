@@ -143,10 +143,13 @@ pub fn drawn(draw: &mut Draw) -> Shape {
         term: draw.between(&(Duration::from_millis(50)..Duration::from_secs(2))),
         drift_per_million: SIMULATED_DRIFT_PER_MILLION,
     };
+    let (batch_weight_max, window_len_max) = (draw.below(3) as usize + 1, draw.below(3) as usize + 1);
+    let (kept_weight_max, kept_len_max) = *draw.pick(&[(0, 1_000), (1, 1_000), (1_000, 5), (1_000, 1_000)]);
     let options = NodeOptions {
-        batch_weight_max: draw.below(3) as usize + 1,
-        window_len_max: draw.below(3) as usize + 1,
-        kept_weight_max: *draw.pick(&[0, 1, 5, 1_000]),
+        batch_weight_max,
+        window_len_max,
+        kept_weight_max,
+        kept_len_max,
         lease: draw.per_mille(500).then_some(lease),
         ..NodeOptions::default()
     };
@@ -160,7 +163,7 @@ pub fn drawn_narrow(draw: &mut Draw) -> Shape {
     let mut shape = drawn(draw);
     shape.options.waiting_len_max = draw.below(4) as usize + 1;
     shape.options.told_weight_max = *draw.pick(&[0, 2, 1_000]);
-    shape.options.copied_weight_max = *draw.pick(&[0, 2, 1_000]);
+    shape.options.copied_weight_max = *draw.pick(&[0, 256, 1 << 20]);
     shape.full = drawn_full(shape.node_count, draw);
     shape
 }

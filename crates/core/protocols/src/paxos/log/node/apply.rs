@@ -92,12 +92,17 @@ impl<M: Machine> Node<M> {
     /// Sets the bounds of the applied items that are kept: they may weigh `bytes`, and their votes may take as much.
     pub(super) fn keep(&mut self, bytes: usize) {
         self.options.kept_weight_max = bytes;
-        self.options.kept_len_max = bytes / size_of::<Vote<M::Command>>();
+        self.options.kept_len_max = bytes / (2 * size_of::<Vote<M::Command>>()); // their tree is half full
     }
 
     /// How many items are applied and kept.
     fn kept_len(&self) -> usize {
         usize::try_from(self.replica.applied - self.acceptor.base()).unwrap_or(usize::MAX)
+    }
+
+    /// The weight of those items, and the size of their votes.
+    fn kept_bytes(&self) -> usize {
+        self.kept_len().saturating_mul(size_of::<Vote<M::Command>>()).saturating_add(self.kept_weight)
     }
 
     /// Forgets the oldest applied items while they exceed their bounds, unless a restart or an absent member needs them.
@@ -106,7 +111,7 @@ impl<M: Machine> Node<M> {
         while self.acceptor.base() < needed {
             // A node that copies our snapshot needs all slots after it.
             let is_awaited = self.snapshot_out.as_ref().is_some_and(|out| out.is_followed_from(self.acceptor.base()));
-            let is_copied = is_awaited && self.kept_weight <= self.options.copied_weight_max;
+            let is_copied = is_awaited && self.kept_bytes() <= self.options.copied_weight_max;
             let fits = self.kept_weight <= self.options.kept_weight_max && self.kept_len() <= self.options.kept_len_max;
             if fits || is_copied || self.keeps_for_absent() {
                 return;
@@ -119,12 +124,11 @@ impl<M: Machine> Node<M> {
     /// Whether we lead, and keep all slots for a member that lacks more than half of those that we hold.
     /// Followers cannot do the same, because they do not know who lags.
     fn keeps_for_absent(&mut self) -> bool {
-        let (base, applied, kept_len) = (self.acceptor.base(), self.replica.applied, self.kept_len());
+        let (base, applied, bytes) = (self.acceptor.base(), self.replica.applied, self.kept_bytes());
         let Phase::Leading(leading) = &mut self.phase else { return false };
         if !self.terms.are_known {
             return false;
         }
-        let bytes = kept_len.saturating_mul(size_of::<Vote<M::Command>>()).saturating_add(self.kept_weight);
         let mut keeps = false;
         for (node, peer) in &mut leading.peers {
             if self.replica.members.contains(*node) && peer.applied < base.midpoint(applied) {

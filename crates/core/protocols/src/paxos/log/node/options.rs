@@ -18,11 +18,11 @@ pub struct NodeOptions {
     pub waiting_weight_max: usize,
     /// Approximate bytes of the applied items that are kept for lagging members. A member that lags further gets a snapshot.
     pub kept_weight_max: usize,
-    /// How many they may be, since a small item takes far more memory than it weighs.
+    /// How many applied items are kept at most, since a small item takes far more memory than it weighs.
     pub kept_len_max: usize,
     /// The bound in bytes at the leader while a member lags, including the memory that votes take beside their items.
     pub absent_weight_max: usize,
-    /// The bound in bytes while a node copies a snapshot, since it needs the slots that are chosen meanwhile. Beyond the bound the copy starts
+    /// The same bound while a node copies a snapshot, since it needs the slots that are chosen meanwhile. Beyond the bound the copy starts
     /// over, so this must cover the writes of the time that a copy takes.
     pub copied_weight_max: usize,
     /// Approximate bytes of the applied items that the log need not mark as chosen. A member that restarts may receive them again.

@@ -38,7 +38,9 @@ impl<M: Machine> Node<M> {
 
     /// Marks the applied slots before their votes may be forgotten, if that is worth a sync.
     pub(super) fn mark_if_due(&mut self, cx: &mut Context<'_, Self>) {
-        self.mark_beyond(self.options.unmarked_weight_max, cx);
+        let unmarked_len = self.replica.applied.saturating_sub(self.acceptor.marked());
+        let are_many = unmarked_len > self.options.kept_len_max as u64 / 2;
+        self.mark_beyond(if are_many { 0 } else { self.options.unmarked_weight_max }, cx);
     }
 
     fn mark_beyond(&mut self, weight_max: usize, cx: &mut Context<'_, Self>) {
