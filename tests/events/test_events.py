@@ -131,6 +131,7 @@ def test_a_full_disk(binary, folder):
 
         until("the disk is told", is_told)
         assert_tells(cluster[0], "full")
+        until("it is told again", lambda: [line for line in sentences(cluster[0]) if "node 3 still has no room for default, after 1" in line])
     finally:
         cluster.kill()
         run("umount", "--lazy", disk)

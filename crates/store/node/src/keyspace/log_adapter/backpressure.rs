@@ -19,7 +19,7 @@ impl LogAdapter {
         // While the store waits for disk space there is no checkpoint, so the log cannot be cut, and new entries would fill it in the end.
         let full = cx.wal().is_full() || self.options.store.is_short_of_space();
         if full == self.is_full {
-            return;
+            return self.remind_of_full_disk(cx.now);
         }
         let message = if full { LocalMessage::NoSpace } else { LocalMessage::SpaceAgain };
         if self.send_to_member(message, cx).is_err() {
@@ -27,9 +27,9 @@ impl LogAdapter {
         }
         self.is_full = full;
         if full && self.options.store.is_short_of_space() {
-            self.notice_full_disk("the store has no room on its disk, which is full");
+            self.notice_full_disk("the store has no room on its disk, which is full", cx.now);
         } else if full && cx.wal().is_short_of_space() {
-            self.notice_full_disk("the log has no room on its disk, which is full");
+            self.notice_full_disk("the log has no room on its disk, which is full", cx.now);
         } else if full {
             // Heavy load can do this at each checkpoint, so it is no event.
             tracing::warn!(
