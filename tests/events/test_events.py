@@ -131,7 +131,7 @@ def test_a_full_disk(binary, folder):
 
         until("the disk is told", is_told)
         assert_tells(cluster[0], "full")
-        until("it is told again", lambda: [line for line in sentences(cluster[0]) if "node 3 still has no room for default, after 1" in line])
+        until("it is told again", lambda: [line for line in sentences(cluster[0]) if re.search(r"node 3 still has no room for \S+, after 1", line)])
     finally:
         cluster.kill()
         run("umount", "--lazy", disk)

@@ -17,27 +17,29 @@ impl LogAdapter {
     /// Tells the member whether there is space for new entries.
     pub(super) fn report_log_space(&mut self, cx: &mut AdapterContext<'_, Role>) {
         // While the store waits for disk space there is no checkpoint, so the log cannot be cut, and new entries would fill it in the end.
-        let full = cx.wal().is_full() || self.options.store.is_short_of_space();
+        let shortage = if self.options.store.is_short_of_space() {
+            Some("the store has no room on its disk, which is full")
+        } else {
+            cx.wal().is_short_of_space().then_some("the log has no room on its disk, which is full")
+        };
+        self.notice_disk(shortage); // the disk may fill or free itself while the log is at `log_bytes`
+        let full = shortage.is_some() || cx.wal().is_full();
         if full == self.is_full {
-            return self.remind_of_full_disk(cx.now);
+            return;
         }
         let message = if full { LocalMessage::NoSpace } else { LocalMessage::SpaceAgain };
         if self.send_to_member(message, cx).is_err() {
             return; // the next batch tries again
         }
         self.is_full = full;
-        if full && self.options.store.is_short_of_space() {
-            self.notice_full_disk("the store has no room on its disk, which is full", cx.now);
-        } else if full && cx.wal().is_short_of_space() {
-            self.notice_full_disk("the log has no room on its disk, which is full", cx.now);
-        } else if full {
+        if !full {
+            tracing::info!("there is room again");
+        } else if shortage.is_none() {
             // Heavy load can do this at each checkpoint, so it is no event.
             tracing::warn!(
                 "the log has no room within `log_bytes`: this node takes no new work until a checkpoint of the store has cut \
                  it; should that last, set a larger `log_bytes` and start the node again"
             );
-        } else {
-            self.notice_room();
         }
     }
 

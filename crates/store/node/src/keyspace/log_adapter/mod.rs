@@ -17,6 +17,7 @@ mod catch_up;
 mod checkpoint;
 mod comparison;
 mod configuration;
+mod full_disk;
 mod leases;
 mod lull;
 mod member;
@@ -134,6 +135,7 @@ pub struct LogAdapter {
     fault: Option<Fault>,
     /// Whether the member of the log was last told that there is no space.
     is_full: bool,
+    full_disk: Option<full_disk::FullDisk>,
     /// While the head refuses new work because too much is uncommitted: the last applied index, and since when it has not changed.
     backpressure_since: Option<(u64, Instant)>,
     /// Whether the last report was that the head refuses writes because some member is behind.
@@ -201,6 +203,7 @@ impl LogAdapter {
             told_level: 0,
             fault: None,
             is_full: false,
+            full_disk: None,
             backpressure_since: None,
             reported_stall: false,
             reported_configuration: None,

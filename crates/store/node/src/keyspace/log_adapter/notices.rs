@@ -1,19 +1,11 @@
-//! The events of one keyspace that its own loop sees: a full disk, alarms, and the leader of a log that is ordered by consensus.
-
-use std::time::Duration;
+//! The events of one keyspace that its own loop sees: alarms, and the leader of a log that is ordered by consensus.
 
 use quorate_events::{Kind, Notice};
 use quorate_kv::{Alarm, AlarmKind};
-use quorate_model::{Instant, NodeId};
+use quorate_model::NodeId;
 use quorate_runtime::host::AdapterContext;
-use quorate_timing::duration::approximate;
 
 use super::{LogAdapter, Member, Role};
-
-/// A full disk is reported again at this interval for [`REMINDING_OFTEN_FOR`], and then whenever its time has doubled.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
-const REMINDING_OFTEN_FOR: Duration = Duration::from_secs(30);
-const REMINDER_INTERVAL_MAX: Duration = Duration::from_hours(1);
 
 /// What the loop has seen last. It knows no alarms and no leader at first, so that a keyspace that starts or wakes up reports no change.
 #[derive(Default)]
@@ -22,13 +14,6 @@ pub(super) struct Noticed {
     /// The index of the log at which `alarms` was read.
     alarms_at: u64,
     leader: Option<NodeId>,
-    full_disk: Option<FullDisk>,
-}
-
-struct FullDisk {
-    since: Instant,
-    reason: &'static str,
-    remind_at: Instant,
 }
 
 impl LogAdapter {
@@ -36,30 +21,6 @@ impl LogAdapter {
     pub(super) fn notice(&self, kind: Kind, what: &str) -> Notice {
         let me = self.options.me.0;
         Notice::new(kind, format!("node {me} {what}")).node(me).keyspace(&self.options.name)
-    }
-
-    pub(super) fn notice_full_disk(&mut self, reason: &'static str, now: Instant) {
-        self.noticed.full_disk = Some(FullDisk { since: now, reason, remind_at: now + REMINDER_INTERVAL });
-        let what = format!("takes no new work for {} until it has room", self.options.name);
-        self.notice(Kind::DiskFull, &what).because(reason).record();
-    }
-
-    /// The first client may run into a full disk long after it filled, and its operator looks at the events of that time.
-    pub(super) fn remind_of_full_disk(&mut self, now: Instant) {
-        let Some(full) = self.noticed.full_disk.as_mut().filter(|full| now >= full.remind_at) else { return };
-        let (lasted, reason) = (now - full.since, full.reason);
-        let pause = if lasted < REMINDING_OFTEN_FOR { REMINDER_INTERVAL } else { lasted.min(REMINDER_INTERVAL_MAX) };
-        full.remind_at = now + pause;
-        let what = format!("still has no room for {}, after {}", self.options.name, approximate(lasted));
-        self.notice(Kind::DiskFull, &what).because(reason).record();
-    }
-
-    pub(super) fn notice_room(&mut self) {
-        if self.noticed.full_disk.take().is_some() {
-            self.notice(Kind::DiskFreed, &format!("has room for {} again", self.options.name)).record();
-        } else {
-            tracing::info!("there is room again");
-        }
     }
 
     /// Records that this node has taken the lead from another one. The `_system` log decides on the heads of chains.
