@@ -21,24 +21,26 @@ static REMINDED_AT: Mutex<Option<Instant>> = Mutex::new(None);
 /// One keyspace's wait for room.
 pub(super) struct FullDisk {
     since: Instant,
-    remind_at: Instant,
+    /// When its last turn to remind was, and how much later the next one is.
+    turn_at: Instant,
+    pause: Duration,
 }
 
 impl FullDisk {
     fn new(now: Instant) -> Self {
-        Self { since: now, remind_at: now + REMINDER_INTERVAL }
+        Self { since: now, turn_at: now, pause: REMINDER_INTERVAL }
     }
 
-    /// Whether to remind now. A keyspace skips its turn if another one has just had one.
+    /// Whether to remind now. A keyspace skips its turn if another one has reminded in the second half of its pause.
     fn takes_turn(&mut self, now: Instant, reminded_at: &Mutex<Option<Instant>>) -> bool {
-        if now < self.remind_at {
+        if now < self.turn_at + self.pause {
             return false;
         }
-        let lasted = now - self.since;
-        let pause = if lasted < REMINDING_OFTEN_FOR { REMINDER_INTERVAL } else { lasted.min(REMINDER_INTERVAL_MAX) };
-        self.remind_at = now + pause;
+        let (lasted, waited) = (now - self.since, self.pause);
+        self.pause = if lasted < REMINDING_OFTEN_FOR { REMINDER_INTERVAL } else { lasted.min(REMINDER_INTERVAL_MAX) };
+        self.turn_at = now;
         let mut reminded_at = reminded_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if reminded_at.is_some_and(|at| now < at + pause / 2) {
+        if reminded_at.is_some_and(|at| now < at + waited / 2) {
             return false;
         }
         *reminded_at = Some(now);
