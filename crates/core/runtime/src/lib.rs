@@ -10,10 +10,11 @@
 //! net background        # messages between nodes, over TCP; threads of low priority
 //! interference          # where `quorate dev` stands between a node and its network and disk
 //! recorder              # the steps of this node, for a live trace
-//! clock flight          # the chip clock and the wall clock; the most recent events
+//! clock flight buffer   # the chip clock and the wall clock; the most recent events; trimming after a burst
 //! ```
 
 pub mod background;
+mod buffer;
 pub mod clock;
 pub mod datagram;
 pub mod flight;

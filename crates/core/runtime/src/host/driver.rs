@@ -19,6 +19,7 @@ use quorate_model::{Context, DecodeError, Event, Instant, NodeId, Outbox, Pid, P
 use super::adapter::Busy;
 use super::alarms::Alarms;
 use super::random::RandomSource;
+use crate::buffer::Trim as _;
 use crate::flight::{FlightRecorder, Kind};
 use crate::net::{Inbound, Net};
 use crate::recorder::{self, What};
@@ -273,6 +274,13 @@ where
         self.wal.submit()?;
         self.flight.record(self.now, Kind::Submit, last, self.wal.backlog_bytes());
         Ok(())
+    }
+
+    pub(super) fn trim(&mut self) {
+        self.appended.trim();
+        self.local.trim();
+        self.outputs.trim();
+        self.wal.trim();
     }
 
     /// Replaces the log by the shortest one for the same state. Returns whether that starts; see [`Wal::compact`].

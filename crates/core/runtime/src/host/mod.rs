@@ -41,6 +41,7 @@ use driver::Envelope;
 pub use driver::{BACKLOG_BYTES_MAX, Driver, LOCAL_LEN_MAX, StartError, pid_of, stream_of};
 pub(crate) use random::RandomSource;
 
+use crate::buffer::Trim as _;
 use crate::clock;
 use crate::flight::Kind;
 use crate::net::{Exchange, Inbound, Lane, Net, NetConfig};
@@ -52,6 +53,9 @@ pub const BATCH_LEN_MAX: usize = 4096;
 
 /// The longest sleep. The timers of the system stop while the machine is suspended, but the chip clock, by which alarms are due, goes on.
 pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(1);
+
+/// How often buffers are trimmed. Under a steady load each has to grow again afterwards, which costs little at this rate.
+const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a batch handles bulk messages and requests. The rest waits for the next batch, which handles alarms and urgent messages first:
 /// an overloaded node must still renew its leases.
@@ -223,6 +227,7 @@ where
         let mut received: Vec<T::Request> = Vec::new();
         let mut is_open = true;
         let mut is_first = true;
+        let mut trim_at = tokio::time::Instant::now();
         let mut wake_up = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             waiting.requests.extend(received.drain(..));
@@ -233,12 +238,18 @@ where
                 Ok(Err(error)) => return Err(self.end(HostError::Wal(error))),
                 Err(panic) => return Err(self.end(HostError::of_panic(panic))),
             };
+            let now = tokio::time::Instant::now();
+            if now >= trim_at {
+                trim_at = now + TRIM_INTERVAL;
+                self.trim(&mut waiting);
+                received.trim();
+            }
             let takes_requests = is_open && waiting.requests.is_empty() && !self.driver.is_stalled();
             // The timer of tokio has a resolution of a millisecond. An alarm that is due must not wait for it.
             let pause = if more { Duration::ZERO } else { self.pause() };
             let more = more || pause.is_zero();
             // Waking up too early costs one empty batch, but resetting the timer costs a system call. So only a later deadline is moved.
-            let wake_up_at = tokio::time::Instant::now() + pause;
+            let wake_up_at = now + pause;
             if !more && (wake_up.is_elapsed() || wake_up.deadline() > wake_up_at) {
                 wake_up.as_mut().reset(wake_up_at);
             }
@@ -269,6 +280,15 @@ where
                 }
             }
         }
+    }
+
+    /// Frees what the buffers of this loop, its log and its links took for a burst.
+    fn trim(&mut self, waiting: &mut Waiting<P::Message, T::Request>) {
+        waiting.urgent.trim();
+        waiting.bulk.trim();
+        waiting.requests.trim();
+        self.driver.trim();
+        self.net.trim();
     }
 
     /// How long to sleep if no event arrives.

@@ -22,6 +22,7 @@ use super::lane::Lane;
 use super::question::on_question;
 use super::security::chain_of;
 use super::{Common, Inbound, LaneId, PING_EVERY, SILENCE_MAX, count_link_change, decode_message, wrong_port};
+use crate::buffer::Trim as _;
 
 /// The most connections that may be open before their hello was accepted.
 const UNIDENTIFIED_COUNT_MAX: usize = 64;
@@ -232,6 +233,8 @@ async fn receive<M: Wire + Send + 'static>(
     let metrics = &common.metrics;
     let pong = frame_of(PONG, &());
     let mut messages: Vec<Inbound<M>> = Vec::new();
+    // Once frames are split off, the buffer's capacity no longer tells how much memory it holds.
+    let mut has_grown = false;
     loop {
         let mut is_pinged = false;
         let decoded = loop {
@@ -262,12 +265,17 @@ async fn receive<M: Wire + Send + 'static>(
         }
         if is_pinged {
             connection.on_ping();
+            messages.trim();
+            if has_grown && buffer.len() < READ_BYTES {
+                (buffer, has_grown) = (BytesMut::from(&buffer[..]), false);
+            }
             if send_frame(&mut stream, &pong).await.is_err() {
                 return;
             }
         }
         if buffer.capacity() - buffer.len() < READ_BYTES / 4 {
             buffer.reserve(READ_BYTES);
+            has_grown |= buffer.capacity() > 2 * READ_BYTES;
         }
         match timeout(SILENCE_MAX, stream.read_buf(&mut buffer)).await {
             Ok(Ok(count)) if count > 0 => {

@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use super::lane::{Lane, URGENT_BYTES_MAX};
 use super::{Inbound, NetConfig, NetMetrics};
+use crate::buffer::Trim as _;
 
 /// See the module.
 pub(super) struct Mailbox<M> {
@@ -68,6 +69,12 @@ impl<M> Mailbox<M> {
         metrics.received.fetch_add(count - dropped, Ordering::Relaxed);
         metrics.dropped_mailbox.fetch_add(dropped, Ordering::Relaxed);
         self.doorbell.notify_one();
+    }
+
+    pub fn trim(&self) {
+        for queue in &self.queues {
+            queue.waiting().messages.trim();
+        }
     }
 
     /// Moves up to `len_max` messages of a lane to the end of `into`. Returns whether more are waiting.

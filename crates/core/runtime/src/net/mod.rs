@@ -47,6 +47,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::task::JoinHandle;
 
+use crate::buffer::Trim as _;
 pub use exchange::Exchange;
 use exchange::{AddressBook, SecondaryHost};
 pub use founding::{Founders, Founding, Introduction, KnownNodes, ask_whether_new};
@@ -419,6 +420,15 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
                 lane.queue.push(&mut lane.encoded);
             }
         }
+    }
+
+    /// Frees what the queues took for a burst.
+    pub(crate) fn trim(&mut self) {
+        for lane in self.peers.iter_mut().filter_map(|peer| peer.lanes.as_mut()).flatten() {
+            lane.encoded.trim();
+            lane.queue.trim();
+        }
+        self.mailbox().trim();
     }
 
     /// Moves up to `len_max` messages that arrived on a lane to the end of `into`. Returns whether more are waiting.

@@ -17,6 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 use super::hello::{self, HELLO, Hello, HelloError, PING, PONG, REFUSED, WELCOME, frame_of, take_frame};
 use super::security::{ExpectedNode, Tls};
 use super::{Common, LaneId, NetConfig, NetMetrics, PING_EVERY, SILENCE_MAX, wrong_port};
+use crate::buffer::Trim as _;
 
 /// The pauses between two dials. With jitter, so that nodes which lost a peer at the same time do not all dial it at the same time.
 const REDIAL: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1)).with_jitter();
@@ -34,9 +35,6 @@ const UNANSWERED_COUNT_MAX: u32 = 5;
 
 /// The most bytes of one write. After each write, other tasks of the thread can run.
 const WRITE_BYTES_MAX: usize = 1 << 20;
-
-/// Buffers with a larger capacity are freed instead of being used again.
-const REUSED_BYTES_MAX: usize = 4 << 20;
 
 /// The encoded messages that wait for one lane of a link.
 #[derive(Default)]
@@ -67,13 +65,14 @@ impl SendQueue {
         self.wake.notify_one();
     }
 
+    pub(super) fn trim(&self) {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).trim();
+    }
+
     /// Moves all waiting frames into `into`, whose old buffer becomes the next queue. Their bytes count as waiting until
     /// [`SendQueue::on_written`].
     fn take(&self, into: &mut Vec<u8>) {
         into.clear();
-        if into.capacity() > REUSED_BYTES_MAX {
-            *into = Vec::new();
-        }
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::swap(&mut *waiting, into);
     }
@@ -261,6 +260,8 @@ async fn send_queued(
                     return Err(Ended::Silent);
                 }
                 unanswered_count += 1;
+                sending.clear();
+                sending.trim();
                 write_all(&mut stream, &ping, metrics).await?;
             }
         }

@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_metrics::{Distribution, Histogram};
 
+use super::Options;
 use super::disk::Disk;
 use super::error::{OpenError, WalError};
 use super::identity::Identity;
 use super::log::{Log, Recovered};
 use super::write_buffer::WriteBuffer;
-use super::{Options, format};
+use crate::buffer::Trim as _;
 
 /// How long the log must be idle before it writes a mark that its last batch was synced; see [`Log::mark_synced`].
 const IDLE: Duration = Duration::from_millis(10);
@@ -57,6 +58,7 @@ struct State {
     base: Option<Base>,
     records_after_base: WriteBuffer,
     is_closing: bool,
+    is_trim_due: bool,
     /// Whether the thread may be waiting for records. Waking it costs a system call also while it syncs.
     needs_wake: bool,
 }
@@ -108,7 +110,7 @@ impl Wal {
     /// Appends a record and returns its sequence number. Nothing is written before [`Wal::submit`].
     ///
     /// # Panics
-    /// If the payload is larger than [`format::PAYLOAD_BYTES_MAX`].
+    /// If the payload is larger than [`super::format::PAYLOAD_BYTES_MAX`].
     pub fn append(&mut self, stream: u64, payload: &[u8]) -> Result<u64, WalError> {
         self.append_with(stream, |out| out.extend_from_slice(payload))
     }
@@ -116,7 +118,7 @@ impl Wal {
     /// Like [`Wal::append`], but `write` appends the payload directly to the write buffer.
     ///
     /// # Panics
-    /// If the payload is larger than [`format::PAYLOAD_BYTES_MAX`].
+    /// If the payload is larger than [`super::format::PAYLOAD_BYTES_MAX`].
     pub fn append_with(&mut self, stream: u64, write: impl FnOnce(&mut Vec<u8>)) -> Result<u64, WalError> {
         self.check()?;
         self.buffer.put(stream, write);
@@ -161,7 +163,7 @@ impl Wal {
     /// Starts a compaction, which replaces all records that were appended so far by `records` (stream, payload). They must have the same
     /// state as their result. The log's thread does this in the background, and evaluates the iterator there. Returns whether the
     /// compaction starts: it does not if another one is running, or if the disk has no space for it. A payload that is larger than
-    /// [`format::PAYLOAD_BYTES_MAX`] ends the log.
+    /// [`super::format::PAYLOAD_BYTES_MAX`] ends the log.
     pub fn compact<I>(&mut self, records: I) -> Result<bool, WalError>
     where
         I: IntoIterator<Item = (u64, Bytes), IntoIter: Send + 'static>,
@@ -218,6 +220,13 @@ impl Wal {
     #[must_use]
     pub fn sync_time(&self) -> Distribution {
         self.shared.sync_time.distribution()
+    }
+
+    /// Frees what the buffers took for a burst.
+    pub(crate) fn trim(&mut self) {
+        self.buffer.bytes.trim();
+        self.shared.state().is_trim_due = true;
+        self.shared.wake.notify_one();
     }
 
     /// Writes and syncs the appended records, and closes the log.
@@ -280,9 +289,6 @@ fn write_until_closed(shared: &Shared, log: &mut Log) -> Result<(), WalError> {
             log.write(&mut taken)?;
             shared.sync_time.observe(began.elapsed());
             shared.backlog_bytes.fetch_sub(bytes, Ordering::Relaxed);
-            if taken.bytes.capacity() > 4 * format::PAYLOAD_BYTES_MAX {
-                taken = WriteBuffer::default();
-            }
             is_marked = false;
             // Release: a thread that reads the new number also sees everything that the log did before.
             let before = shared.durable.swap(log.durable_sequence(), Ordering::Release);
@@ -317,6 +323,12 @@ fn wait_for_work(
 ) -> Result<(Option<Base>, bool), WalError> {
     let mut state = shared.state();
     loop {
+        if std::mem::take(&mut state.is_trim_due) {
+            state.records.bytes.trim();
+            state.records_after_base.bytes.trim();
+            taken.bytes.trim();
+            log.trim();
+        }
         let is_short_of_space = log.is_short_of_space();
         shared.is_short_of_space.store(is_short_of_space, Ordering::Relaxed);
         let has_work = state.records.count > 0 || state.base.is_some();

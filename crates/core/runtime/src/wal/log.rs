@@ -32,6 +32,7 @@ use super::next_segment::{NextSegment, prepare};
 use super::obsolete::ObsoleteSegments;
 use super::recover::{Item, Segments, Torn, WalkEnd, WalkError, holds_no_record, repair};
 use super::write_buffer::WriteBuffer;
+use crate::buffer::Trim as _;
 
 /// The length of the first segment, in bytes, if the options allow such a length. Also the least number of zeros that are written ahead
 /// into a later segment. Later segments have their full length, so they have space for the records that are being written when the disk
@@ -362,13 +363,15 @@ impl Log {
         self.scratch.resize(disk_bytes, FILLER);
         let written = self.file.write_at(self.end.offset, &self.scratch);
         written.map_err(|error| failed("write to", self.end.segment, &error))?;
-        if self.scratch.capacity() > 4 * self.options.batch_bytes_max {
-            self.scratch = Vec::new(); // so that the memory of one large record is freed
-        }
         self.end.offset += disk_bytes as u64;
         self.next_batch += 1;
         self.previous_checksum = checksum;
         Ok(())
+    }
+
+    pub(super) fn trim(&mut self) {
+        self.scratch.clear();
+        self.scratch.trim();
     }
 
     /// Continues in a new segment that has space for `batch_bytes`.
