@@ -1,7 +1,8 @@
 //! Buffers that are used again and again. Each log and each link of each keyspace has several, outside the node's budget of memory.
-//! They grow with a burst, and their owners trim them about once a second. Otherwise each would keep the size of its largest burst.
+//! Untrimmed, each would keep the size of its largest burst. A loop trims its buffers once a second. A connection trims its own at each
+//! ping, and so not while it is too busy for pings.
 //!
-//! Rejected: freeing a large buffer after each use, which took 10 to 40 % more processor time for large values.
+//! Rejected: freeing a large buffer after each use, which made puts of 16 KiB and more about a tenth slower.
 
 use std::collections::VecDeque;
 
@@ -29,7 +30,7 @@ impl<T> Trim for VecDeque<T> {
     }
 }
 
-/// A buffer that is well used stays, so that a backlog is not copied again and again.
+/// A buffer that is at least a quarter full stays, so that a backlog is not copied again and again.
 fn is_oversized<T>(len: usize, capacity: usize) -> bool {
     capacity * size_of::<T>() > KEPT_BYTES_MAX && len < capacity / 4
 }

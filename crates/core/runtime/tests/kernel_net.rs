@@ -1,5 +1,6 @@
 //! Links on real sockets (on the loopback interface): which messages are delivered, refused and dropped.
 
+mod bursts;
 mod outages;
 
 use std::collections::{BTreeMap, VecDeque};

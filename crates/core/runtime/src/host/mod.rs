@@ -54,7 +54,7 @@ pub const BATCH_LEN_MAX: usize = 4096;
 /// The longest sleep. The timers of the system stop while the machine is suspended, but the chip clock, by which alarms are due, goes on.
 pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// How often buffers are trimmed. Under a steady load each has to grow again afterwards, which costs little at this rate.
+/// How often a loop trims its buffers. Under a steady load each has to grow again afterwards, which costs little at this rate.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a batch handles bulk messages and requests. The rest waits for the next batch, which handles alarms and urgent messages first:
@@ -238,11 +238,12 @@ where
                 Ok(Err(error)) => return Err(self.end(HostError::Wal(error))),
                 Err(panic) => return Err(self.end(HostError::of_panic(panic))),
             };
-            let now = tokio::time::Instant::now();
+            let mut now = tokio::time::Instant::now();
             if now >= trim_at {
-                trim_at = now + TRIM_INTERVAL;
                 self.trim(&mut waiting);
                 received.trim();
+                now = tokio::time::Instant::now();
+                trim_at = now + TRIM_INTERVAL;
             }
             let takes_requests = is_open && waiting.requests.is_empty() && !self.driver.is_stalled();
             // The timer of tokio has a resolution of a millisecond. An alarm that is due must not wait for it.

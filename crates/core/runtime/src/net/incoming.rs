@@ -33,6 +33,8 @@ const CROWDED_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The capacity of the buffer for reads.
 const READ_BYTES: usize = 64 << 10;
+/// Small frames grow a read buffer to this size, when one of them lies across its end. A larger buffer is replaced at a ping.
+const KEPT_READ_BYTES_MAX: usize = 2 * READ_BYTES;
 
 /// Failure detector: a process whose last ping is older than this is taken for dead, so that another process may run as its node. Three
 /// pings, so that a node that restarts is not refused for long.
@@ -233,7 +235,7 @@ async fn receive<M: Wire + Send + 'static>(
     let metrics = &common.metrics;
     let pong = frame_of(PONG, &());
     let mut messages: Vec<Inbound<M>> = Vec::new();
-    // Once frames are split off, the buffer's capacity no longer tells how much memory it holds.
+    // Whether the buffer has grown for a large frame. Its capacity does not tell that once the frame is split off.
     let mut has_grown = false;
     loop {
         let mut is_pinged = false;
@@ -275,7 +277,7 @@ async fn receive<M: Wire + Send + 'static>(
         }
         if buffer.capacity() - buffer.len() < READ_BYTES / 4 {
             buffer.reserve(READ_BYTES);
-            has_grown |= buffer.capacity() > 2 * READ_BYTES;
+            has_grown |= buffer.capacity() > KEPT_READ_BYTES_MAX;
         }
         match timeout(SILENCE_MAX, stream.read_buf(&mut buffer)).await {
             Ok(Ok(count)) if count > 0 => {

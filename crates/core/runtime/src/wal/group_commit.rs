@@ -140,11 +140,7 @@ impl Wal {
         } else {
             state.records.append(&mut self.buffer);
         }
-        let needs_wake = std::mem::take(&mut state.needs_wake);
-        drop(state);
-        if needs_wake {
-            self.shared.wake.notify_one();
-        }
+        self.wake(state);
         Ok(())
     }
 
@@ -222,11 +218,20 @@ impl Wal {
         self.shared.sync_time.distribution()
     }
 
-    /// Frees what the buffers took for a burst.
+    /// Frees what the buffers took for a burst. The log's thread does that for its own buffers, before its next batch.
     pub(crate) fn trim(&mut self) {
         self.buffer.bytes.trim();
-        self.shared.state().is_trim_due = true;
-        self.shared.wake.notify_one();
+        let mut state = self.shared.state();
+        state.is_trim_due = true;
+        self.wake(state);
+    }
+
+    fn wake(&self, mut state: MutexGuard<'_, State>) {
+        let needs_wake = std::mem::take(&mut state.needs_wake);
+        drop(state);
+        if needs_wake {
+            self.shared.wake.notify_one();
+        }
     }
 
     /// Writes and syncs the appended records, and closes the log.
@@ -324,10 +329,16 @@ fn wait_for_work(
     let mut state = shared.state();
     loop {
         if std::mem::take(&mut state.is_trim_due) {
-            state.records.bytes.trim();
-            state.records_after_base.bytes.trim();
+            // Submitting waits for the lock, so nothing is copied while it is held.
+            let State { records, records_after_base, .. } = &mut *state;
+            for buffer in [records, records_after_base].into_iter().filter(|buffer| buffer.count == 0) {
+                buffer.bytes.trim();
+            }
+            drop(state);
             taken.bytes.trim();
             log.trim();
+            state = shared.state();
+            continue;
         }
         let is_short_of_space = log.is_short_of_space();
         shared.is_short_of_space.store(is_short_of_space, Ordering::Relaxed);
