@@ -1,11 +1,19 @@
 """All keyspaces of a node share one budget of memory."""
 
+import re
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
 
 from rig import Cluster, b64, until
 
 BUDGET = 16 << 20
 VALUE = b64("v" * 20_000)
+
+
+def anonymous_mib(node):
+    return int(re.search(r"RssAnon:\s*(\d+)", Path(f"/proc/{node.pid}/status").read_text())[1]) / 1024
 
 
 def test_keyspaces_share_the_budget_and_lose_nothing(binary, folder):
@@ -48,3 +56,40 @@ def test_a_keyspace_cuts_its_log_before_it_sleeps(binary, folder):
     for kind in kinds:
         cluster[1].insist("get", f"/{kind}/0")
     assert all(cluster[1].call("kv/range", key=key)["kvs"][0]["value"] == VALUE for key in keys)
+
+
+def test_the_buffers_of_logs_and_links_do_not_keep_the_size_of_a_burst(binary, folder):
+    cluster = Cluster(binary, folder, settings=f"[bounds]\nmemory_bytes = {BUDGET}\nfailover_min_ms = 2000\nrequest_timeout_ms = 30000").up()
+    keys = [f"/{number}/key" for number in range(6)]
+    for number, key in enumerate(keys):
+        cluster[0].quorate("keyspace", "create", f"k{number}", "--prefix", f"/{number}/", "--on", "1,2,3")
+
+    def resident_mib():
+        """Small writes keep the keyspaces awake, since a sleeping one has no buffers."""
+        for key in keys:
+            cluster[0].insist("put", key, "small")
+        return sum(map(anonymous_mib, cluster))
+
+    before = resident_mib()
+    for key in keys * 4:  # these pass through all logs and links, and store nothing
+        put = {"request_put": {"key": b64(key), "value": b64("v" * 1_000_000)}}
+        cluster[0].call("kv/txn", compare=[{"key": b64(key), "target": "VALUE", "value": b64("other")}], success=[put])
+    until("the nodes have freed the buffers", lambda: resident_mib() - before < 110, pause_s=0.5)  # untrimmed, they keep 170 MiB
+
+
+def test_a_small_value_does_not_keep_the_buffer_in_which_it_came(binary, folder):
+    """The log keeps its newest commands in memory, and counts only their own bytes."""
+    node = Cluster(binary, folder).up()[0]
+    node.insist("put", "key", "small")
+
+    def put_often(_):
+        with closing(node.connect()) as connection:
+            for _ in range(1000):
+                connection.request("PUT", "/v1/kv/key", b"small")
+                response = connection.getresponse()
+                assert response.read() and response.status == 200
+
+    before = anonymous_mib(node)
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(put_often, range(8)))
+    assert anonymous_mib(node) - before < 16  # with the buffers, it is 32 MiB

@@ -29,7 +29,8 @@ fn numbered<T: Copy>(values: &[T], number: i32) -> Option<T> {
 
 /// Copies short bytes that a command keeps. The bytes of a request are slices of a buffer of 8 KiB, and a slice would
 /// keep the whole buffer in memory for as long as the command is in the log, until the next checkpoint.
-fn own(bytes: Bytes) -> Bytes {
+#[must_use]
+pub fn own(bytes: Bytes) -> Bytes {
     if bytes.len() < SHARED_BYTES_MIN { Bytes::copy_from_slice(&bytes) } else { bytes }
 }
 

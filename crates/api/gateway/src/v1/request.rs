@@ -21,6 +21,7 @@ use tonic::body::Body;
 
 use super::error::Refused;
 use crate::service::{BODY_TIMEOUT, Services, TOO_SLOW};
+use quorate_etcd::convert::own;
 use quorate_etcd::unary::from_json;
 use quorate_frontend::Call;
 use quorate_frontend::compare_and_set::{self, Conditions};
@@ -239,7 +240,7 @@ pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Ref
     }
     let _stage = quorate_logging::Stage::Receive.enter();
     match timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
-        Ok(Ok(all)) => Ok(all.to_bytes()),
+        Ok(Ok(all)) => Ok(own(all.to_bytes())), // it may become the value of a key
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_long()),
         Ok(Err(error)) => Err(Refused::bad_request(format!("the request cannot be read: {error}"))),
         Err(_) => Err(Refused(StatusCode::REQUEST_TIMEOUT, TOO_SLOW.to_owned())),
