@@ -9,7 +9,7 @@ from contextlib import closing
 import h2.connection
 import h2.events
 import pytest
-from rig import PATIENCE_S, Cluster, Network, run, until
+from rig import PATIENCE_S, Cluster, Network, Process, run, until
 
 WATCHES = 2100
 
@@ -80,6 +80,28 @@ def test_requests_are_passed_on_around_a_broken_link(binary, folder):
         assert outsider.request("PUT /v1/kv/c/a", "2", timeout=8).status == 200
         for _ in range(20):
             assert outsider.request("GET /v1/kv/c/a", headers={"accept": "application/json"}, timeout=2).json()["version"] == 2
+        cluster.kill()
+
+
+@pytest.mark.root
+def test_the_ends_of_a_chain_serve_without_a_link_between_them(binary, folder):
+    """Neighbours reach each other, so no member is removed. The key keeps changing, so the head would ask the tail before a read."""
+    with Network(5) as network:
+        cluster = Cluster(binary, folder, 5, network=network, settings="[bounds]\nfailover_min_ms = 2000\nrequest_timeout_ms = 30000").up()
+        cluster[0].insist("keyspace", "create", "c", "--prefix", "c/", "--on", "3,4,5")
+        head, tail = cluster[2], cluster[4]
+        tail.insist("put", "c/a", 0)
+        load = ["put", "--endpoints", head.address, "--prefix", "c/", "--keys", 1, "--clients", 8, "--duration", "120s"]
+        writers = Process(folder / "writers.log").spawn(binary, "bench", *load)
+        [key] = until("the writers have begun", lambda: tail.quorate("get", "c/quorate-bench/", "--prefix", "--keys-only").split())
+        network.cut_one_way(4, 2)
+        for _ in range(10):
+            assert head.request(f"GET /v1/kv/{key}", timeout=20).status == 200
+        for _ in range(10):
+            assert tail.request("PUT /v1/kv/c/a", "1", timeout=20).status == 200
+        assert tail.request("GET /v1/kv/c/a", headers={"accept": "application/json"}).json()["version"] == 11
+        assert "3 > 4 > 5" in cluster[0].quorate("keyspace", "list").splitlines()[-1]
+        writers.kill()
         cluster.kill()
 
 

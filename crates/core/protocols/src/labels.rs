@@ -62,6 +62,7 @@ impl<C, Q, A> Labelled for operation::LocalMessage<C, Q, A> {
             Self::Tune { .. } => Label::new("Tune"),
             Self::Keep(_) => Label::new("Keep"),
             Self::KeepForAbsent(_) => Label::new("KeepForAbsent"),
+            Self::Reaches(_) => Label::new("Reaches"),
             Self::Synced { .. } => Label::new("Synced").heartbeat(),
             Self::StepAside => Label::new("StepAside"),
             Self::Observed { .. } => Label::new("Observed"),

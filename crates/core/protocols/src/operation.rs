@@ -27,7 +27,7 @@ mod syncs;
 pub(crate) use answer_cache::ANSWER_BYTES_MAX;
 pub use answer_cache::AnswerCache;
 pub use client::{AskAgain, Client, ClientBounds, EpochBegan, OrderedBy};
-pub use local::{Local, LocalMessage, Request};
+pub use local::{Ends, Local, LocalMessage, Request};
 pub(crate) use members::decode_members;
 pub use members::{MembersError, NextMembers, check_members};
 pub(crate) use read::{Read, Reads};

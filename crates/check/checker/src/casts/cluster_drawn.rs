@@ -7,7 +7,7 @@ use quorate_control::swami::{self, Command, PATIENCE_MAX, Query};
 use quorate_control::{auth, settings};
 use quorate_model::{LEVEL_MAX, NodeId};
 use quorate_protocols::chain::{NodeOptions, SILENCE_MAX, membership};
-use quorate_protocols::operation::{Local, LocalMessage};
+use quorate_protocols::operation::{Ends, Local, LocalMessage};
 use quorate_protocols::paxos::log::{Lease, Request};
 
 use super::chain::drawn_wish;
@@ -167,12 +167,15 @@ fn drawn_members(node_count: u32, draw: &mut Draw) -> Vec<NodeId> {
     ring(first, len, node_count)
 }
 
-/// Draws a host's messages to its member: checkpoints, and sometimes a full disk.
+/// Draws a host's messages to its member: checkpoints, and sometimes a full disk or broken links to the ends of the chain.
 pub fn drawn_host(stores: bool, draw: &mut Draw) -> Vec<Local<Lists>> {
     let checkpoints = if stores { draw.below(5) } else { 0 };
     let mut tells: Vec<_> = (0..checkpoints).map(|_| LocalMessage::Checkpoint).collect();
     if draw.per_mille(150) {
         tells.extend([LocalMessage::NoSpace, LocalMessage::SpaceAgain]);
+    }
+    if draw.per_mille(200) {
+        tells.insert(0, LocalMessage::Reaches(Ends::NONE));
     }
     tells
 }

@@ -70,7 +70,7 @@ use super::configuration::Configuration;
 use super::link::Stamp;
 use super::log::Log;
 use super::message::{Message, OperationId, PeerMessage, Record, Timer};
-use crate::operation::{Local, LocalMessage, Read, Sessions};
+use crate::operation::{Ends, Local, LocalMessage, Read, Sessions};
 
 /// A node of a chain.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -106,6 +106,8 @@ pub struct Node<M: Machine> {
     // Volatile.
     /// The feature level of the cluster, as far as the host has told it.
     level: u32,
+    /// The ends of the chain to which our links work, as far as the host has told it.
+    reached: Ends,
     position: Position<M, M::Command, M::Query, M::Answer, M::Snapshot>,
     /// Whether we know that our log is at least as long as our successor's.
     joined: bool,
@@ -158,6 +160,7 @@ impl<M: Machine> Node<M> {
             replaced_machine: None,
             missing: None,
             level: 0,
+            reached: Ends::BOTH,
             position: Position::Outside,
             joined: false,
             fault: None,
@@ -195,6 +198,12 @@ impl<M: Machine> Node<M> {
     pub fn breaking(mut self, mutant: Mutant) -> Self {
         self.mutant = Some(mutant);
         self
+    }
+
+    /// What the host has last told by [`LocalMessage::Reaches`].
+    #[must_use]
+    pub fn reached(&self) -> Ends {
+        self.reached
     }
 
     fn breaks(&self, mutant: Mutant) -> bool {
@@ -313,6 +322,7 @@ impl<M: Machine> Node<M> {
             LocalMessage::Synced { sent } => self.on_synced(sent, cx),
             LocalMessage::Keep(bytes) => self.options.kept_weight_max = bytes,
             LocalMessage::KeepForAbsent(bytes) => self.options.absent_weight_max = bytes,
+            LocalMessage::Reaches(ends) => self.reached = ends,
             LocalMessage::Sweep => self.machine.sweep(),
             LocalMessage::NoSpace => self.on_no_space(),
             LocalMessage::SpaceAgain => self.on_space_again(cx),

@@ -32,6 +32,22 @@ pub enum Request<C, Q> {
     Members(NextMembers),
 }
 
+/// A set of the ends of a chain.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Ends {
+    /// Whether the head is among them.
+    pub head: bool,
+    /// Whether the tail is.
+    pub tail: bool,
+}
+
+impl Ends {
+    /// The head and the tail.
+    pub const BOTH: Self = Self { head: true, tail: true };
+    /// Neither of them.
+    pub const NONE: Self = Self { head: false, tail: false };
+}
+
 /// See the module. The parameters are the commands, queries and answers of a machine.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum LocalMessage<C, Q, A> {
@@ -134,6 +150,8 @@ pub enum LocalMessage<C, Q, A> {
     Keep(usize),
     /// From now on a member of a chain keeps about this many bytes of entries for a node that has left.
     KeepForAbsent(usize),
+    /// Which ends of its chain a member reaches. It assumes [`Ends::BOTH`] from its start. No answer is wrong because of a wrong report.
+    Reaches(Ends),
     /// From a member to itself, behind its records: they are on disk now. This is how a process times its disk.
     Synced {
         /// When the member sent this.

@@ -76,6 +76,12 @@ where
         self.links.set_peers(peers);
     }
 
+    /// Whether `node` does not answer on its link; see [`crate::net::Exchange::silent_links`].
+    #[must_use]
+    pub fn is_silent(&self, node: NodeId) -> bool {
+        self.links.exchange().silent_links().borrow().contains(&node)
+    }
+
     /// The log, with its size and counters.
     #[must_use]
     pub fn wal(&self) -> &Wal {

@@ -159,4 +159,6 @@ pub enum Mutant {
     CommitsWhileHeld,
     /// Reports that the joiner has caught up when it has only the entries that the tail knows to be committed.
     AdmitsBelowBarrier,
+    /// Without a link to the tail, lets a read wait only for the next commit.
+    AwaitsOneCommit,
 }

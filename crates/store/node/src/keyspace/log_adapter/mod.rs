@@ -46,7 +46,7 @@ use quorate_control::swami;
 use quorate_kv::{Command, Query, Reply, Revision};
 use quorate_model::{Instant, NodeId, Pid, Wire};
 use quorate_protocols::chain::{self, Configuration, Fault, Request, membership};
-use quorate_protocols::operation::{Local, LocalMessage};
+use quorate_protocols::operation::{Ends, Local, LocalMessage};
 use quorate_protocols::paxos::log;
 use quorate_runtime::clock;
 use quorate_runtime::host::{AdapterContext, Busy, HostAdapter};
@@ -251,6 +251,15 @@ impl LogAdapter {
         chain.or_else(|| role.consensus().map(Member::Consensus)).expect("it is a member of a log")
     }
 
+    fn tell_reached_ends(&self, cx: &mut AdapterContext<'_, Role>) {
+        let Member::Chain(member) = self.member(cx) else { return };
+        let chain = member.configuration();
+        let reached = Ends { head: !cx.is_silent(chain.head()), tail: !cx.is_silent(chain.tail()) };
+        if reached != member.reached() {
+            let _ = self.send_to_member(LocalMessage::Reaches(reached), cx); // else the next tick tries again
+        }
+    }
+
     /// Tells the member of the log whether to send a view after each change.
     fn update_observation(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let wanted = self.signals.is_observed();
@@ -322,6 +331,7 @@ impl HostAdapter<Role> for LogAdapter {
                     system.tick(cx);
                 }
                 self.tell_swamis(cx);
+                self.tell_reached_ends(cx);
                 self.advance_move(cx);
                 self.follow_settings(cx);
                 self.resend_rpcs(cx);
