@@ -23,6 +23,7 @@
 mod exchange;
 mod founding;
 mod hello;
+mod inbound;
 mod incoming;
 mod lane;
 mod levels;
@@ -40,7 +41,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use quorate_model::codec::{DecodeError, FRAME_BYTES_MAX, HEADER_BYTES, Reader, Wire, put_frame};
+use quorate_model::codec::{FRAME_BYTES_MAX, Wire, put_frame};
 use quorate_model::time::{HybridClock, HybridTime};
 use quorate_model::{LEVEL_MAX, NodeId, Pid};
 use tokio::net::TcpListener;
@@ -52,6 +53,7 @@ pub use exchange::Exchange;
 use exchange::{AddressBook, SecondaryHost};
 pub use founding::{Founders, Founding, Introduction, KnownNodes, ask_whether_new};
 pub use hello::{Hello, HelloError, Supported, take_frame};
+pub use inbound::{Inbound, decode_message};
 pub use lane::Lane;
 use lane::{URGENT_BYTES_MAX, URGENT_FRAME_BYTES_MAX};
 pub use levels::Levels;
@@ -135,21 +137,6 @@ impl NetConfig {
         }
         Ok(())
     }
-}
-
-/// A message that arrived.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Inbound<M> {
-    /// The sender: a process of the node at the other end of the link.
-    pub from: Pid,
-    /// The receiver: a process of this node.
-    pub to: Pid,
-    /// The message.
-    pub message: M,
-    /// When it was sent, on the sender's hybrid clock.
-    pub sent: HybridTime,
-    /// Its size on the wire; 0 if it came from another host of this node.
-    pub wire_bytes: usize,
 }
 
 /// A connection to another node came up or broke. This is usually the first sign that a node has died or is back.
@@ -487,19 +474,4 @@ impl<M> Drop for Net<M> {
             HostRole::Secondary(shard, host) => self.common.remove_secondary(*shard, host),
         }
     }
-}
-
-/// Decodes the payload of a message frame.
-///
-/// # Errors
-/// When the bytes are not a message.
-pub fn decode_message<M: Wire>(payload: bytes::Bytes) -> Result<Inbound<M>, DecodeError> {
-    let wire_bytes = HEADER_BYTES + payload.len();
-    let mut reader = Reader::new(payload);
-    let sent = HybridTime::decode(&mut reader)?;
-    let from = Pid::decode(&mut reader)?;
-    let to = Pid::decode(&mut reader)?;
-    let message = M::decode(&mut reader)?;
-    reader.end()?;
-    Ok(Inbound { from, to, message, sent, wire_bytes })
 }
