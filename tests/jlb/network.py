@@ -121,7 +121,7 @@ class Lab:
         self.run("relay", [self.binary, "proxy", "--protocol", "tcp", "--threads", "1", "--listen", f"{CLUSTER}:2379", "--to", self.cluster.endpoints])
         self.client = self.plug()
         self.client.shell(f"""
-            ip route add local 192.0.2.0/24 dev lo; ip address add {CLIENT} dev eth0; ip address add {CLIENT6} dev eth0
+            ip route add local 192.0.2.0/24 dev lo; ip address add {CLIENT} dev eth0; ip address add {CLIENT6} dev eth0 nodad
             ip route replace default via 10.90.1.1 src {CLIENT}; ip -6 route replace default via 2001:db8:1::1 src {CLIENT6}
         """)
         shell(f"ip route add 192.0.2.0/24 via {self.client.address}; ip route add {CLIENT6} via 2001:db8:1::2")
@@ -138,13 +138,13 @@ class Lab:
         queues = f"numtxqueues {CORES} numrxqueues {CORES}"
         shell(f"""
             ip link add {cable} up {queues} type veth peer name eth0 netns {machine.holder.pid} {queues}; ethtool -K {cable} tx off
-            ip address add 10.90.{n}.1/24 dev {cable}; ip address add 2001:db8:{n}::1/64 dev {cable}
+            ip address add 10.90.{n}.1/24 dev {cable}; ip address add 2001:db8:{n}::1/64 dev {cable} nodad
         """)
         for core in range(CORES):  # a queue that two cores feed overflows whenever the one that empties it has other work
             (self.home / f"sys/class/net/{cable}/queues/tx-{core}/xps_cpus").write_text(f"{1 << core:x}")
         machine.shell(f"""
             ethtool -K eth0 tx off; ip link set lo up; ip link set eth0 up
-            ip address add {machine.address}/24 dev eth0; ip address add 2001:db8:{n}::2/64 dev eth0
+            ip address add {machine.address}/24 dev eth0; ip address add 2001:db8:{n}::2/64 dev eth0 nodad
             ip route add default via 10.90.{n}.1; ip -6 route add default via 2001:db8:{n}::1
         """)
         return machine

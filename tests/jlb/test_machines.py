@@ -29,8 +29,8 @@ def second_card(lab, machine):
     """Gives the machine the card eth1, in the network 10.91.n.0."""
     n, cable = machine.number, f"second-{machine.number}"
     shell(f"ip link add {cable} up type veth peer name eth1 netns {machine.holder.pid}; ethtool -K {cable} tx off")
-    shell(f"ip address add 10.91.{n}.1/24 dev {cable}; ip address add 2001:db8:{n}:2::1/64 dev {cable}")
-    machine.shell(f"ethtool -K eth1 tx off; ip link set eth1 up; ip address add 10.91.{n}.2/24 dev eth1; ip address add 2001:db8:{n}:2::2/64 dev eth1")
+    shell(f"ip address add 10.91.{n}.1/24 dev {cable}; ip address add 2001:db8:{n}:2::1/64 dev {cable} nodad")
+    machine.shell(f"ethtool -K eth1 tx off; ip link set eth1 up; ip address add 10.91.{n}.2/24 dev eth1; ip address add 2001:db8:{n}:2::2/64 dev eth1 nodad")
     if "native-xdp" in machine.flags:
         shell(f"ip link set {cable} xdpdrv object {lab.home}/frames.bpf.o program pass")
 
