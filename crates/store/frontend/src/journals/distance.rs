@@ -2,7 +2,8 @@
 //!
 //! The measure is the quickest round trip that this node has seen to that one, so nodes that were always far apart are not slow. A slow
 //! network adds about the same time to each round trip, while a busy machine delays some much and others little. So all recent round trips
-//! must be long, and most of them alike.
+//! must be long, and most of them alike. A long round trip is followed by more to the same node, so that the number of nodes does not delay
+//! the verdict.
 //!
 //! Rejected: the round trips of leases. They lead to the node that decides on members, and a slow network may change which node that is.
 
@@ -24,6 +25,8 @@ pub(super) struct Distance {
     usual: Option<Duration>,
     recent: VecDeque<Duration>,
     is_slow: bool,
+    /// How many round trips this node has had since its turn began.
+    turn_len: usize,
 }
 
 /// What is new about the round trips to a node.
@@ -37,6 +40,17 @@ impl Distance {
     /// The node has not answered, which says nothing about its distance.
     pub fn on_silence(&mut self) {
         self.recent.clear();
+    }
+
+    /// Whether the next round trip should lead to this node again, since its way may have become slow. Call it once after each.
+    pub fn keeps_turn(&mut self) -> bool {
+        self.turn_len += 1;
+        let is_long = self.recent.back().zip(self.usual).is_some_and(|(last, usual)| *last >= 2 * usual + GROWTH_MIN);
+        let keeps = is_long && !self.is_slow && self.turn_len < RECENT_LEN;
+        if !keeps {
+            self.turn_len = 0;
+        }
+        keeps
     }
 
     pub fn on_round_trip(&mut self, took: Duration) -> Option<Change> {
@@ -99,6 +113,21 @@ mod tests {
         let round_trips_ms = [1, 401, 402, 403, 404, 405, 406, 70, 70, 70, 90, 90, 90, 90, 90, 2, 2, 2, 2];
         let slow = Change::Slow { median: millis(403), usual: millis(1) };
         assert_eq!(changes(&round_trips_ms), [slow, Change::Recovered { median: millis(2) }]);
+    }
+
+    #[test]
+    fn a_node_keeps_its_turn_until_a_long_round_trip_is_judged() {
+        let kept = |round_trips_ms: &[u64]| {
+            let mut distance = Distance::default();
+            let turns = round_trips_ms.iter().map(|ms| {
+                distance.on_round_trip(Duration::from_millis(*ms));
+                if distance.keeps_turn() { '+' } else { '.' }
+            });
+            turns.collect::<String>()
+        };
+        assert_eq!(kept(&[1, 400, 400, 400, 400, 400, 400]), ".++++..", "a slow way needs no more evidence");
+        assert_eq!(kept(&[1, 400, 1, 1]), ".+..", "one quick round trip ends the doubt");
+        assert_eq!(kept(&[1, 90, 400, 150, 700, 220, 95]), ".++++.+", "a busy node leaves turns to the others");
     }
 
     #[test]

@@ -58,7 +58,8 @@ impl Journals {
             let me = this.topology.me();
             let mut distances = BTreeMap::<NodeId, Distance>::new();
             // Each node begins at another place, so that they do not all ask the same one.
-            for turn in me.0 as usize.. {
+            let mut turn = me.0 as usize;
+            loop {
                 sleep(FETCH_INTERVAL).await;
                 let others = this.topology.other_nodes();
                 distances.retain(|node, _| others.contains(node));
@@ -72,6 +73,9 @@ impl Journals {
                     distance.on_silence();
                 } else if let Some(change) = distance.on_round_trip(began.elapsed()) {
                     change.notice(me, node).record();
+                }
+                if !distance.keeps_turn() {
+                    turn += 1;
                 }
             }
         })
