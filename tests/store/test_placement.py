@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
 import threading
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -129,6 +131,24 @@ def test_a_sleeping_chain_replaces_a_dead_member(binary, folder):
     until("it sleeps", lambda: all(row.get("sleeps") for row in get(first, "keyspaces")["keyspaces"][1:]))
     cluster[1].kill()
     until("the spare has its place", lambda: sorted(chains(first)["app"]) == [1, 3, 4])
+
+
+def test_a_keyspace_stays_awake_when_it_leaves_the_only_node_that_has_clients(binary, folder):
+    cluster = Cluster(binary, folder, 4).up()
+    first, names = cluster[0], ["one", "two"]
+    create(first, [])
+    for name in names:
+        first.quorate("keyspace", "create", name, "--prefix", f"{name}/", "--on", "1,2,3")
+        first.insist("put", f"{name}/first", 1)
+    starts = lambda: [re.findall(r"\(configuration \d+\) keyspace=(?:one|two)", node.said()) for node in cluster[1:]]
+    with writers(first, names):
+        time.sleep(7)  # the other nodes report them as idle
+        before = starts()
+        for name in names:
+            first.quorate("keyspace", "move", name, "--on", "2,3,4")
+        until("they have moved", lambda: all(1 not in chains(first)[name] for name in names))
+        time.sleep(3)
+    assert all(before) and starts() == before
 
 
 def test_a_new_keyspace_gets_no_node_that_is_down(binary, folder):

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::LocalBoxFuture;
 use quorate_control::swami::{self, State};
+use quorate_model::NodeId;
 use quorate_runtime::net::Exchange;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -61,6 +62,8 @@ const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 struct Running {
     name: String,
+    /// The nodes that held the keyspace at the last look.
+    members: Vec<NodeId>,
     stop: watch::Sender<bool>,
     thread: JoinHandle<()>,
 }
@@ -292,8 +295,9 @@ impl KeyspaceSupervisor {
             }
             instance.run(&stopped);
         });
+        let (name, members) = (keyspace.name.clone(), self.context.directory.borrow().state.members(number).to_vec());
         match spawned {
-            Ok(thread) => drop(self.running.insert(number, Running { name: keyspace.name.clone(), stop, thread })),
+            Ok(thread) => drop(self.running.insert(number, Running { name, members, stop, thread })),
             Err(error) => tracing::error!("keyspace {} has no thread: {error}", keyspace.name),
         }
     }

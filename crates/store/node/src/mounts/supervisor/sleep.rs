@@ -30,6 +30,20 @@ impl KeyspaceSupervisor {
         backend.is_some_and(|backend| backend.unused_for() >= idle::UNUSED_FOR)
     }
 
+    /// Keeps a keyspace awake that a member has left while it used it. The clients of that node are about to come here, where the keyspace
+    /// may long have been reported as idle. Its loops would end under them, and a slow restart would cost a member its place.
+    fn take_over_uses(&mut self, state: &State) {
+        for mount in self.context.mounts.borrow().iter() {
+            let (number, members) = (mount.number, state.members(mount.number));
+            let Some(running) = self.running.get_mut(&number).filter(|it| it.members != members) else { continue };
+            let before = std::mem::replace(&mut running.members, members.to_vec());
+            if before.iter().any(|node| !members.contains(node) && !state.rests(number, *node)) {
+                mount.backend.iter().for_each(|backend| backend.usage().note());
+                self.woken.extend(state.sleeps(number).then_some(number));
+            }
+        }
+    }
+
     /// Ends the loop of a sleeping keyspace.
     fn let_sleep(&mut self, number: u32) {
         let Some(running) = self.running.remove(&number) else { return };
@@ -92,6 +106,7 @@ impl KeyspaceSupervisor {
     /// Ends the loops of sleeping keyspaces, and repeats to the cluster which ones were woken here, until the cluster has decided it.
     pub(super) fn update_sleeping(&mut self) {
         let state = Arc::clone(&self.context.directory.borrow().state);
+        self.take_over_uses(&state);
         let asleep =
             self.running.keys().copied().filter(|number| state.sleeps(*number) && !self.woken.contains(number));
         for number in asleep.filter(|number| self.is_unused(*number)).collect::<Vec<_>>() {
