@@ -27,7 +27,8 @@ from .waiting import until
 
 C = TypeVar("C", bound="Cluster")
 #: `dev` adds up to 30,000 to its port, which must stay below the ports for outgoing connections.
-DEV_PORTS = range(1500, 2370, 2)
+#: Browsers refuse 1720, and no other even port of this range.
+DEV_PORTS = [port for port in range(1500, 2370, 2) if port != 1720]
 #: The ports of `dev`'s three nodes, and those of a fourth node that a test may add.
 DEV_OFFSETS = [node + side for node in (0, 10_000, 20_000, 30_000) for side in (0, 1)]
 
