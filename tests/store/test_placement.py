@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 from rig import Cluster, Network, Process, b64, until
+from rig.client import RefusedError
 from rig.links import delayed
 
 ZONES = "aabbcc"
@@ -24,9 +25,13 @@ def chains(node):
     return {row["name"]: row["nodes"] for row in get(node, "keyspaces")["keyspaces"]}
 
 
+def can_lose(node):
+    return get(node, "status?max_age=0")["can_lose"]
+
+
 def can_lose_each_zone(node):
-    zones = get(node, "status?max_age=0")["can_lose"]["zones"]
-    return [zone["zone"] for zone in zones if zone["can_lose"]] == ["a", "b", "c"]
+    answer = can_lose(node)
+    return answer and [zone["zone"] for zone in answer["zones"] if zone["can_lose"]] == ["a", "b", "c"]
 
 
 def is_balanced(node):
@@ -112,6 +117,68 @@ def test_six_nodes_lose_a_zone_and_return_to_it(binary, folder):
 def test_six_distant_nodes_lose_each_zone_in_turn(binary, folder):
     with Network(6) as network, delayed(network, range(6), 10):
         lose_each_zone(in_zones(Cluster(binary, folder, 6, network=network)), "abc")
+
+
+def with_a_node_to_spare(cluster):
+    nodes = [node for node in cluster.up() if node.pid]
+    until("the cluster has the level", lambda: all(node.metric("quorate_feature_level") >= 14 for node in nodes))
+    until("it can lose a node", lambda: all((can_lose(node) or {}).get("nodes") == 1 for node in nodes))
+    return cluster
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_a_node_that_has_just_failed_does_not_count_as_up(binary, folder, fault):
+    first, _, last = with_a_node_to_spare(Cluster(binary, folder))
+    getattr(last, fault)()
+    assert (can_lose(first) or {"nodes": 0})["nodes"] == 0
+    until("the status is sure", lambda: "warning: the cluster can lose nothing" in first.quorate("status"))
+
+
+def test_the_status_warns_as_soon_as_a_majority_hangs(binary, folder):
+    first, *others = with_a_node_to_spare(Cluster(binary, folder))
+    for node in others:
+        node.pause()
+    assert "warning: " in first.quorate("status")
+
+
+def test_a_node_that_has_just_returned_tempts_nobody_to_stop_another(binary, folder):
+    """It knows a whole chain that does not need it, and has not heard of node 5."""
+    cluster = Cluster(binary, folder, 5, founders=3)
+    first, _, _, spare, new = with_a_node_to_spare(cluster)
+    spare.join()
+    spare.start()
+    until("it is a spare", lambda: spare.request("GET /readyz?spare=true").status == 200 and can_lose(spare))
+    spare.kill()
+    new.join()
+    new.start()
+    first.quorate("chain", "resize", 5)
+    until("node 5 is a member", lambda: 5 in chains(first)["default"])
+    spare.start()
+
+    def is_ready():
+        assert "removed" not in spare.request("GET /v1/nodes").text
+        return spare.request("GET /readyz?spare=true").status == 200
+
+    until("it is ready", is_ready, pause_s=0)
+    assert 4 in chains(spare)["default"]
+
+
+def test_a_node_that_has_just_returned_does_not_hide_that_no_copy_is_spare(binary, folder):
+    first, _, last = with_a_node_to_spare(Cluster(binary, folder))
+    last.kill()
+    first.quorate("chain", "copies", 2)
+    first.quorate("chain", "resize", 2)
+    until("node 3 has left", lambda: chains(first)["default"] == [1, 2])
+    last.start()
+    answers = []
+
+    def has_caught_up():
+        status = last.do("GET /v1/status?max_age=0").json()
+        answers.append(status["can_lose"])
+        return status["chains"][0]["wanted"] == 2 and status["can_lose"]
+
+    until("it knows the change", has_caught_up, despite=(RefusedError,), pause_s=0)
+    assert {answer["nodes"] for answer in answers if answer} == {0}
 
 
 def test_five_voters_of_which_most_are_in_one_zone_become_three(binary, folder):

@@ -10,6 +10,9 @@ import { usePoll } from "../poll";
 const SHIFTS_SHOWN_MAX = 10;
 
 export function CanLose({ cluster }: { cluster: Cluster }) {
+  if (cluster.can_lose === null && cluster.chains.length > 0) {
+    return <Notice tone="warning">It is not known what the cluster can lose, so stop no node now.</Notice>;
+  }
   if (!cluster.can_lose) return null;
   const { nodes, keyspace, zones } = cluster.can_lose;
   const part = (number: number | null) =>

@@ -230,6 +230,11 @@ impl Check {
     }
 }
 
+/// A node that has just returned may not know yet that the chain needs it.
+async fn is_surely_spare(frontend: &Frontend) -> bool {
+    is_spare(frontend) && frontend.topology.has_caught_up().await && is_spare(frontend)
+}
+
 /// Whether the chain of the default keyspace neither has this node, nor waits for it.
 fn is_spare(frontend: &Frontend) -> bool {
     let (state, me) = (frontend.mounts.directory().borrow().state.clone(), frontend.cluster.me());
@@ -246,7 +251,8 @@ async fn why_behind(frontend: &Frontend) -> String {
 
 async fn checked(frontend: &Frontend, checks: &[Check], query: Query<'_>) -> Response<Body> {
     let (mut lines, mut failed) = (String::new(), false);
-    let checks = if checks == READY && query.has("spare", "true") && is_spare(frontend) { SPARE } else { checks };
+    let checks =
+        if checks == READY && query.has("spare", "true") && is_surely_spare(frontend).await { SPARE } else { checks };
     for check in checks.iter().filter(|check| !query.has("exclude", check.name())) {
         match check.fails(frontend).await {
             None => lines += &format!("[+]{} ok\n", check.name()),

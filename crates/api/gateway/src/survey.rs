@@ -39,6 +39,15 @@ pub struct SilentNode {
     pub node: u32,
     /// Why it is missing, for people.
     pub reason: String,
+    /// Why it is missing, for code. It is not sent, so a client has `None`.
+    #[serde(skip)]
+    pub(crate) cause: Option<Unanswered>,
+}
+
+impl SilentNode {
+    pub(crate) fn new(node: u32, cause: Unanswered) -> Self {
+        Self { node, reason: cause.to_string(), cause: Some(cause) }
+    }
 }
 
 /// Asks all nodes, and waits at most `within` for them.
@@ -52,7 +61,7 @@ pub(crate) async fn ask_all<Q: Question>(services: &Services, question: Q, withi
     for (NodeId(node), outcome) in nodes.into_iter().zip(outcomes) {
         match outcome {
             Ok(answer) => answers.answered.push((node, answer)),
-            Err(why) => answers.unanswered.push(SilentNode { node, reason: why.to_string() }),
+            Err(why) => answers.unanswered.push(SilentNode::new(node, why)),
         }
     }
     answers

@@ -124,6 +124,7 @@ impl Frontend {
             cluster: cluster.clone(),
             membership: membership.clone(),
             silent_links: exchange.as_ref().map(Exchange::silent_links),
+            has_caught_up: false.into(),
         });
         let leader = Arc::new(LeaderStatus::new(topology.clone(), metrics.clone()));
         let peers = Arc::new(Peers::new(topology.clone(), exchange, client_ports));

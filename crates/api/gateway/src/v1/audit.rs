@@ -97,9 +97,7 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Re
         None => ask_all(services, question, SEARCH_MAX).await,
         Some(node) => match ask(services, NodeId(node), question, SEARCH_MAX).await {
             Ok(answer) => Answers { answered: vec![(node, answer)], unanswered: Vec::new() },
-            Err(why) => {
-                Answers { answered: Vec::new(), unanswered: vec![SilentNode { node, reason: why.to_string() }] }
-            }
+            Err(why) => Answers { answered: Vec::new(), unanswered: vec![SilentNode::new(node, why)] },
         },
     };
     let mut sources = Vec::new();

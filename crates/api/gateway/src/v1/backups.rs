@@ -134,7 +134,7 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Re
 async fn first_with_schedule(services: &Services) -> Result<Option<u32>, Refused> {
     let ScheduleList { schedules, unanswered } = schedules(services).await;
     match (schedules.first(), unanswered.first()) {
-        (None, Some(SilentNode { node, reason })) => Err(Refused::unavailable(format!(
+        (None, Some(SilentNode { node, reason, .. })) => Err(Refused::unavailable(format!(
             "it is not known whether node {node} schedules backups, and no other node does: {reason}"
         ))),
         (first, _) => Ok(first.map(|row| row.node)),

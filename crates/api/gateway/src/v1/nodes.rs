@@ -92,7 +92,7 @@ fn wanted_of(node: NodeId, decided: &keyspace::Cluster) -> Option<&'static str> 
     let registered = decided.state.nodes.get(&node).map(|registered| wanted(registered.wanted));
     // A node that was removed but still votes in the `_system` log has to run until another node votes in its place.
     let left = if decided.system.contains(&node) { "leaving" } else { "removed" };
-    (!decided.state.nodes.is_empty()).then(|| registered.unwrap_or(left))
+    registered.or(decided.state.was_removed(node).then_some(left))
 }
 
 impl NodeRow {

@@ -14,7 +14,7 @@ const NO_SCHEDULE: &str = "no node schedules backups: add [backup] to the config
 /// Runs `quorate snapshot schedule`.
 pub(super) async fn schedule(remote: &Remote) -> anyhow::Result<()> {
     let list: ScheduleList = remote.http_get(BACKUP_SCHEDULES_PATH).await?;
-    for SilentNode { node, reason } in &list.unanswered {
+    for SilentNode { node, reason, .. } in &list.unanswered {
         aside(&format!("node {node} is missing: {reason}"));
     }
     remote.output.print(&list, || {

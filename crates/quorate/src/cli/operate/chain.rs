@@ -228,6 +228,9 @@ async fn completed(remote: &Remote, list: &ChainList, status: Option<Chains>, an
     chains
 }
 
+/// How long a node may take for the status of all: it waits for a gathering that is under way, for the others, and for the `_system` log.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// What `quorate status` says about one cluster.
 #[derive(Default)]
 pub(super) struct Verdict {
@@ -238,15 +241,20 @@ pub(super) struct Verdict {
 /// Finds where writes wait, and what the cluster can lose. `lists` are its endpoints, each with its answer.
 pub(super) async fn verdict(remote: &Remote, lists: &[(&String, &ChainList)]) -> Verdict {
     let Some(&(endpoint, list)) = lists.iter().max_by_key(|(_, list)| list.revision) else { return Verdict::default() };
-    let status = remote.http_each(slice::from_ref(endpoint), &fresh_status_path()).await.pop().flatten();
+    let patient = Remote { timeout: STATUS_TIMEOUT, ..remote.clone() };
+    let status = patient.http_each(slice::from_ref(endpoint), &fresh_status_path()).await.pop().flatten();
     // An endpoint may be another address of a node than the registered one.
     let answered: Vec<_> = lists.iter().map(|(_, list)| *list).collect();
     let (chains, names) = tokio::join!(completed(remote, list, status, &answered), KeyspaceNames::ask(remote));
+    let of_losses = match &chains.can_lose {
+        Some(it) => can_lose::warning(it, |number| names.of(number)),
+        None => (!chains.chains.is_empty()).then(|| can_lose::UNKNOWN.to_owned()),
+    };
     if let Some(warning) = no_majority(&chains) {
-        // A lease proves that there is a majority, which only this machine does not reach.
+        // A lease proves that there was a majority a moment ago, which perhaps only this machine does not reach.
         let members = chains.chains.iter().flat_map(|chain| &chain.members);
         let has_lease = members.filter_map(|member| member.own.as_ref()).any(|own| own.lease_ms > 0);
-        let warnings = if has_lease { Vec::new() } else { vec![warning] };
+        let warnings = if has_lease { Vec::from_iter(of_losses) } else { vec![warning] };
         return Verdict { warnings, can_lose: chains.can_lose };
     }
     let mut waiting = BTreeMap::<_, Vec<_>>::new();
@@ -259,7 +267,7 @@ pub(super) async fn verdict(remote: &Remote, lists: &[(&String, &ChainList)]) ->
         format!("keyspace {}: {why}. `quorate chain show` has the members", keyspaces.join(", "))
     };
     let mut warnings: Vec<_> = waiting.into_iter().map(warning).collect();
-    warnings.extend(chains.can_lose.as_ref().and_then(|it| can_lose::warning(it, |number| names.of(number))));
+    warnings.extend(of_losses);
     Verdict { warnings, can_lose: chains.can_lose }
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn audit(remote: &Remote, args: AuditArgs) -> anyhow::Result<()
     all.entries.reverse();
     all.unanswered.sort_by_key(|silent| silent.node);
     all.unanswered.dedup_by_key(|silent| silent.node);
-    for SilentNode { node, reason } in &all.unanswered {
+    for SilentNode { node, reason, .. } in &all.unanswered {
         aside(&format!("lines of node {node} are missing: {reason}"));
     }
     remote.output.print(&all, || {

@@ -22,6 +22,12 @@ impl Registered {
 }
 
 impl State {
+    /// Whether the node was removed. One that has joined after this state is merely unknown.
+    #[must_use]
+    pub fn was_removed(&self, node: NodeId) -> bool {
+        node.0 <= self.last_node_number && !self.nodes.contains_key(&node)
+    }
+
     pub(super) fn node_mut(&mut self, node: NodeId) -> Result<&mut Registered, Refusal> {
         self.nodes.get_mut(&node).ok_or(Refusal::UnknownNode(node))
     }

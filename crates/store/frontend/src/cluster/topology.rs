@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -28,6 +29,8 @@ pub(crate) const REROUTE_WAIT_MAX: Duration = Duration::from_secs(7);
 pub(crate) const REROUTE_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a node has to answer, whatever gossip or its link says of it: a suspicion may be wrong.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
+/// How long a report waits for the `_system` log: three round trips of 300 ms.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 /// From this feature level of the cluster on, all nodes accept requests on their node ports.
 const NODE_PORTS_LEVEL: u32 = 2;
 
@@ -39,6 +42,7 @@ pub struct Topology {
     pub(crate) cluster: Cluster,
     pub(crate) membership: Option<Membership>,
     pub(crate) silent_links: Option<watch::Receiver<BTreeSet<NodeId>>>,
+    pub(crate) has_caught_up: AtomicBool,
 }
 
 /// A node that a request can be sent to.
@@ -130,6 +134,31 @@ impl Topology {
     /// The state of the configuration master as this node knows it.
     pub fn decided(&self) -> Pending<'_, Box<Decided>, Refusal> {
         Box::pin(async move { self.keyspace.cluster().await })
+    }
+
+    /// Like [`Topology::decided`], with all changes from before the call. `None` if the `_system` log does not answer soon.
+    #[must_use]
+    pub fn decided_by_now(&self) -> BoxFuture<'_, Option<Box<Decided>>> {
+        Box::pin(async move {
+            let mut decided = self.decided().await.ok()?;
+            let asking = self.ask_system(LogRequest::Query(swami::Query::Since(decided.state.revision)));
+            match timeout(CONFIRMED_WITHIN, asking).await {
+                Ok(Ok(Answer::Unchanged)) => {}
+                Ok(Ok(Answer::Everything(state))) => decided.state = *state,
+                _ => return None,
+            }
+            Some(decided)
+        })
+    }
+
+    /// Whether this node has learned what was decided while it did not run. It asks the `_system` log until that is so.
+    pub async fn has_caught_up(&self) -> bool {
+        if !self.has_caught_up.load(Ordering::Relaxed)
+            && self.decided_by_now().await.is_some_and(|newest| self.state().revision >= newest.state.revision)
+        {
+            self.has_caught_up.store(true, Ordering::Relaxed);
+        }
+        self.has_caught_up.load(Ordering::Relaxed)
     }
 
     /// A linearizable read of the `_system` log: this node's own copy may lack a new keyspace.

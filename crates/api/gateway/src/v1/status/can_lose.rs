@@ -1,11 +1,17 @@
 //! What the cluster can lose right now, as the status has it. Keyspaces have only their numbers, since their names need another right.
+//!
+//! People stop nodes on this answer, so no answer is better than one that is too hopeful.
 
 use std::collections::BTreeSet;
 
 use quorate_control::swami::placement::Part;
+use quorate_frontend::{Frontend, Unanswered};
 use quorate_model::NodeId;
 use quorate_node::keyspace::Cluster;
 use serde::{Deserialize, Serialize};
+
+use super::own::OwnStatus;
+use crate::survey::Answers;
 
 /// What can fail at once, besides the nodes that are down, without losing a write or stopping a keyspace.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -29,9 +35,41 @@ pub struct ZoneLoss {
     pub keyspace: Option<u32>,
 }
 
+/// Which nodes are up.
+pub(super) struct Presence {
+    certain: BTreeSet<NodeId>,
+    /// Those, and the nodes that were asked in vain although gossip does not suspect them yet.
+    possible: BTreeSet<NodeId>,
+}
+
+impl Presence {
+    /// `presumed` are alive in gossip, and have not answered. Of a node that was not asked, gossip is all that is known.
+    pub(super) fn of(answers: &Answers<OwnStatus>, presumed: &BTreeSet<u32>) -> Self {
+        let with_data = answers.answered.iter().filter(|(_, own)| own.chains.has_data()).map(|(node, _)| node);
+        let possible: BTreeSet<_> = with_data.chain(presumed).copied().map(NodeId).collect();
+        let asked_in_vain = answers.unanswered.iter().filter(|silent| silent.cause != Some(Unanswered::Upgrading));
+        Self { certain: &possible - &asked_in_vain.map(|silent| NodeId(silent.node)).collect(), possible }
+    }
+}
+
 impl CanLose {
+    /// `known` may be outdated, as at a node that has just returned. So only "nothing" is said without asking the `_system` log, which may
+    /// have no majority then. `None` if the log does not answer, or if the answer depends on a node that may be down.
+    pub(super) async fn now(frontend: &Frontend, known: &Cluster, up: &Presence) -> Option<Self> {
+        if Self::of(known, &up.possible)?.is_nothing() {
+            return Self::of(known, &up.certain);
+        }
+        let cluster = frontend.topology.decided_by_now().await?;
+        let (least, most) = (Self::of(&cluster, &up.certain)?, Self::of(&cluster, &up.possible)?);
+        (least == most || most.nodes == 0).then_some(least)
+    }
+
+    fn is_nothing(&self) -> bool {
+        self.nodes == 0 && self.zones.iter().all(|zone| !zone.can_lose)
+    }
+
     /// `None` if the node knows no cluster yet.
-    pub(super) fn of(cluster: &Cluster, up: &BTreeSet<NodeId>) -> Option<Self> {
+    fn of(cluster: &Cluster, up: &BTreeSet<NodeId>) -> Option<Self> {
         if cluster.state.revision == 0 {
             return None;
         }

@@ -19,7 +19,7 @@ pub struct Chains {
     pub system_answered: BTreeSet<u32>,
     /// Whether a majority of them is there, so that something can be decided.
     pub has_majority: bool,
-    /// What can fail, as the node that was asked sees it. Earlier releases do not say.
+    /// What can fail; `None` if the node that was asked cannot tell. Earlier releases do not say.
     pub can_lose: Option<CanLose>,
     /// The chains, in the order of their keyspaces.
     pub chains: Vec<ChainReport>,

@@ -34,6 +34,7 @@ use super::request::Query;
 use crate::pages::to_json;
 use crate::service::Services;
 use crate::survey::{Answers, SilentNode, ask_all};
+use can_lose::Presence;
 pub use can_lose::{CanLose, ZoneLoss};
 pub use chains::{ChainReport, Chains, Condition, MemberReport, OwnRows};
 pub(super) use own::HowAreYou;
@@ -90,7 +91,8 @@ pub(super) async fn show(services: &Services, head: &Parts) -> Result<String, Re
     let answers = own_statuses(services, head).await?;
     let decided = frontend.topology.decided().await?;
     let (me, presumed) = (frontend.cluster.me(), alive_in_gossip(frontend, &answers.answered));
-    let status = move || Status::of(me, &decided, &answers, &presumed);
+    let can_lose = CanLose::now(frontend, &decided, &Presence::of(&answers, &presumed)).await;
+    let status = move || Status::of(me, &decided, &answers, &presumed, can_lose);
     Ok(offload_message(move || to_json(&status())).await?)
 }
 
@@ -136,7 +138,13 @@ fn alive_in_gossip(frontend: &Frontend, answered: &[(u32, OwnStatus)]) -> BTreeS
 }
 
 impl Status {
-    fn of(me: NodeId, cluster: &Cluster, answers: &Answers<OwnStatus>, presumed: &BTreeSet<u32>) -> Self {
+    fn of(
+        me: NodeId,
+        cluster: &Cluster,
+        answers: &Answers<OwnStatus>,
+        presumed: &BTreeSet<u32>,
+        can_lose: Option<CanLose>,
+    ) -> Self {
         let list = ChainList::of(me, cluster, &BTreeMap::new());
         let (mut chains, mut alarms) = (Chains::of(&list), BTreeSet::new());
         for (node, own) in &answers.answered {
@@ -146,8 +154,7 @@ impl Status {
             }
         }
         chains.judge(presumed);
-        let up = answers.answered.iter().filter(|(_, own)| own.chains.has_data()).map(|(node, _)| node).chain(presumed);
-        chains.can_lose = CanLose::of(cluster, &up.copied().map(NodeId).collect());
+        chains.can_lose = can_lose;
         let owns = || answers.answered.iter().map(|(_, own)| own);
         Self {
             asked: list.asked,

@@ -108,7 +108,7 @@ async fn finish(services: &Services, kept: &Arc<Kept>) {
     for (NodeId(node), outcome) in nodes.into_iter().zip(outcomes) {
         match outcome {
             Ok(part) => parts.push(part),
-            Err(why) => unanswered.push(SilentNode { node, reason: why.to_string() }),
+            Err(why) => unanswered.push(SilentNode::new(node, why)),
         }
     }
     for silent in &unanswered {

@@ -2,6 +2,10 @@
 
 use quorate_gateway::v1::CanLose;
 
+/// The warning if the node that was asked does not say.
+pub const UNKNOWN: &str =
+    "it is not known what the cluster can lose, so stop no node now. Ask again, or ask another node";
+
 /// The answer, unless it is "nothing".
 pub(super) fn answer(can_lose: &CanLose) -> Option<String> {
     let nodes = match can_lose.nodes {
@@ -24,7 +28,7 @@ pub fn warning(can_lose: &CanLose, name_of: impl Fn(u32) -> String) -> Option<St
         keyspace.map_or_else(|| "the `_system` log".to_owned(), |number| format!("keyspace {}", name_of(number)))
     };
     if can_lose.nodes == 0 {
-        let advice = "Start the nodes that `quorate node list` shows as down, or give it more nodes";
+        let advice = "Start any node that `quorate node list` shows as down, wait for any joiner that `quorate chain show` has, or add nodes";
         return Some(format!(
             "the cluster can lose nothing: {} has no copy to spare. {advice}",
             part(can_lose.keyspace)
