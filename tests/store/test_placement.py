@@ -34,6 +34,10 @@ def can_lose_each_zone(node):
     return answer and [zone["zone"] for zone in answer["zones"] if zone["can_lose"]] == ["a", "b", "c"]
 
 
+def known_status(node):
+    return until("it knows what the cluster can lose", lambda: "is not known" not in (said := node.quorate("status")) and said)
+
+
 def is_balanced(node):
     plan = get(node, "rebalance")
     return plan["on"] and not plan["shifts"] and not plan["moving"]
@@ -89,7 +93,7 @@ def lose_each_zone(cluster, zones):
         witness = next(node for node in cluster if node not in dying)
         spread = lambda: all(sorted(ZONES[number - 1] for number in nodes) == ["a", "b", "c"] for nodes in chains(witness).values())  # noqa: B023
         until("each chain has a member in each zone", lambda: spread() and can_lose_each_zone(witness))  # noqa: B023
-        assert "the cluster can lose any one node, or any one zone" in witness.quorate("status")
+        assert "the cluster can lose any one node, or any one zone" in known_status(witness)
         with writers(witness, [*NAMES, "default"]) as go_on:
             for node in dying:
                 node.kill()
@@ -130,6 +134,7 @@ def with_a_node_to_spare(cluster):
 def test_a_node_that_has_just_failed_does_not_count_as_up(binary, folder, fault):
     first, _, last = with_a_node_to_spare(Cluster(binary, folder))
     getattr(last, fault)()
+    until("it is silent", lambda: last.request("GET /version", timeout=0.1).status == 0, pause_s=0)
     assert (can_lose(first) or {"nodes": 0})["nodes"] == 0
     until("the status is sure", lambda: "warning: the cluster can lose nothing" in first.quorate("status"))
 
@@ -138,7 +143,8 @@ def test_the_status_warns_as_soon_as_a_majority_hangs(binary, folder):
     first, *others = with_a_node_to_spare(Cluster(binary, folder))
     for node in others:
         node.pause()
-    assert "warning: " in first.quorate("status")
+    said = first.quorate("status")
+    assert "warning: " in said and "can lose any" not in said
 
 
 def test_a_node_that_has_just_returned_tempts_nobody_to_stop_another(binary, folder):
@@ -147,7 +153,7 @@ def test_a_node_that_has_just_returned_tempts_nobody_to_stop_another(binary, fol
     first, _, _, spare, new = with_a_node_to_spare(cluster)
     spare.join()
     spare.start()
-    until("it is a spare", lambda: spare.request("GET /readyz?spare=true").status == 200 and can_lose(spare))
+    until("it is a spare", lambda: spare.request("GET /readyz?spare=true").status == 200 and not get(spare, "nodes")["unstarted"])
     spare.kill()
     new.join()
     new.start()
@@ -179,6 +185,17 @@ def test_a_node_that_has_just_returned_does_not_hide_that_no_copy_is_spare(binar
 
     until("it knows the change", has_caught_up, despite=(RefusedError,), pause_s=0)
     assert {answer["nodes"] for answer in answers if answer} == {0}
+
+
+def test_a_removed_node_sends_the_question_of_losses_on(binary, folder):
+    cluster = Cluster(binary, folder, 4, founders=3)
+    first, _, _, last = with_a_node_to_spare(cluster)
+    last.join()
+    last.start()
+    until("it has begun", lambda: not get(first, "nodes")["unstarted"])
+    first.quorate("node", "remove", 4)
+    until("it says so", lambda: "ask another one what the cluster can lose" in last.attempt("status").stdout)
+    until("the others answer", lambda: "can lose any one node" in first.quorate("status", "--endpoints", f"{first.address},{last.address}"))
 
 
 def test_five_voters_of_which_most_are_in_one_zone_become_three(binary, folder):

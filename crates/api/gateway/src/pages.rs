@@ -232,7 +232,8 @@ impl Check {
 
 /// A node that has just returned may not know yet that the chain needs it.
 async fn is_surely_spare(frontend: &Frontend) -> bool {
-    is_spare(frontend) && frontend.topology.has_caught_up().await && is_spare(frontend)
+    let is_candidate = is_spare(frontend) && frontend.topology.has_caught_up().await;
+    is_candidate && is_spare(frontend) // it may have learned more meanwhile
 }
 
 /// Whether the chain of the default keyspace neither has this node, nor waits for it.

@@ -239,15 +239,20 @@ pub(super) struct Verdict {
 }
 
 /// Finds where writes wait, and what the cluster can lose. `lists` are its endpoints, each with its answer.
-pub(super) async fn verdict(remote: &Remote, lists: &[(&String, &ChainList)]) -> Verdict {
-    let Some(&(endpoint, list)) = lists.iter().max_by_key(|(_, list)| list.revision) else { return Verdict::default() };
-    let patient = Remote { timeout: STATUS_TIMEOUT, ..remote.clone() };
+/// `patience` is the user's timeout.
+pub(super) async fn verdict(remote: &Remote, patience: Duration, lists: &[(&String, &ChainList)]) -> Verdict {
+    let newest = lists.iter().max_by_key(|(_, list)| (!is_of_outsider(list), list.revision));
+    let Some(&(endpoint, list)) = newest else { return Verdict::default() };
+    let patient = Remote { timeout: patience.min(STATUS_TIMEOUT), ..remote.clone() };
     let status = patient.http_each(slice::from_ref(endpoint), &fresh_status_path()).await.pop().flatten();
     // An endpoint may be another address of a node than the registered one.
     let answered: Vec<_> = lists.iter().map(|(_, list)| *list).collect();
     let (chains, names) = tokio::join!(completed(remote, list, status, &answered), KeyspaceNames::ask(remote));
     let of_losses = match &chains.can_lose {
         Some(it) => can_lose::warning(it, |number| names.of(number)),
+        None if is_of_outsider(list) => Some(
+            "this node is not among the nodes of its cluster, so ask another one what the cluster can lose".to_owned(),
+        ),
         None => (!chains.chains.is_empty()).then(|| can_lose::UNKNOWN.to_owned()),
     };
     if let Some(warning) = no_majority(&chains) {
@@ -269,6 +274,11 @@ pub(super) async fn verdict(remote: &Remote, lists: &[(&String, &ChainList)]) ->
     let mut warnings: Vec<_> = waiting.into_iter().map(warning).collect();
     warnings.extend(of_losses);
     Verdict { warnings, can_lose: chains.can_lose }
+}
+
+/// Whether the node that was asked was removed, or has yet to learn that it has joined.
+fn is_of_outsider(list: &ChainList) -> bool {
+    !list.nodes.is_empty() && list.nodes.iter().all(|registered| registered.node != list.asked)
 }
 
 /// A warning, if the cluster has chains and too few members of the `_system` log answer to decide on them.

@@ -140,18 +140,19 @@ impl Topology {
     #[must_use]
     pub fn decided_by_now(&self) -> BoxFuture<'_, Option<Box<Decided>>> {
         Box::pin(async move {
-            let mut decided = self.decided().await.ok()?;
-            let asking = self.ask_system(LogRequest::Query(swami::Query::Since(decided.state.revision)));
-            match timeout(CONFIRMED_WITHIN, asking).await {
-                Ok(Ok(Answer::Unchanged)) => {}
-                Ok(Ok(Answer::Everything(state))) => decided.state = *state,
+            let asking = self.ask_system(LogRequest::Query(swami::Query::Since(self.state().revision)));
+            let answer = timeout(CONFIRMED_WITHIN, asking).await.ok()?.ok()?;
+            let mut decided = self.decided().await.ok()?; // after the read, from which the node may have learned of new voters
+            match answer {
+                Answer::Everything(state) if state.revision > decided.state.revision => decided.state = *state,
+                Answer::Everything(_) | Answer::Unchanged => {}
                 _ => return None,
             }
             Some(decided)
         })
     }
 
-    /// Whether this node has learned what was decided while it did not run. It asks the `_system` log until that is so.
+    /// Whether this node has learned what was decided while it did not run. Until then, each call asks the `_system` log once.
     pub async fn has_caught_up(&self) -> bool {
         if !self.has_caught_up.load(Ordering::Relaxed)
             && self.decided_by_now().await.is_some_and(|newest| self.state().revision >= newest.state.revision)

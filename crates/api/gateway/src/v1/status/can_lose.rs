@@ -1,16 +1,18 @@
 //! What the cluster can lose right now, as the status has it. Keyspaces have only their numbers, since their names need another right.
 //!
-//! People stop nodes on this answer, so no answer is better than one that is too hopeful.
+//! People stop nodes on this answer, so it says that it does not know rather than too much.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use quorate_control::swami::placement::Part;
-use quorate_frontend::{Frontend, Unanswered};
+use quorate_frontend::Unanswered;
 use quorate_model::NodeId;
 use quorate_node::keyspace::Cluster;
 use serde::{Deserialize, Serialize};
 
 use super::own::OwnStatus;
+use crate::service::Services;
 use crate::survey::Answers;
 
 /// What can fail at once, besides the nodes that are down, without losing a write or stopping a keyspace.
@@ -53,14 +55,16 @@ impl Presence {
 }
 
 impl CanLose {
-    /// `known` may be outdated, as at a node that has just returned. So only "nothing" is said without asking the `_system` log, which may
-    /// have no majority then. `None` if the log does not answer, or if the answer depends on a node that may be down.
-    pub(super) async fn now(frontend: &Frontend, known: &Cluster, up: &Presence) -> Option<Self> {
+    /// `known` may be outdated, as at a node that has just returned. So this asks the `_system` log, unless the answer is
+    /// "nothing": the log may have no majority then. `None` if the log does not answer, or if the answer depends on a node that may be down.
+    pub(super) async fn now(services: &Services, known: &Cluster, up: &Presence, age_max: Duration) -> Option<Self> {
         if Self::of(known, &up.possible)?.is_nothing() {
             return Self::of(known, &up.certain);
         }
-        let cluster = frontend.topology.decided_by_now().await?;
-        let (least, most) = (Self::of(&cluster, &up.certain)?, Self::of(&cluster, &up.possible)?);
+        let shared = services.cached(age_max, |_| services.frontend().topology.decided_by_now()).await;
+        let confirmed = shared.as_deref()?;
+        let cluster = if confirmed.state.revision >= known.state.revision { confirmed } else { known };
+        let (least, most) = (Self::of(cluster, &up.certain)?, Self::of(cluster, &up.possible)?);
         (least == most || most.nodes == 0).then_some(least)
     }
 

@@ -91,7 +91,7 @@ pub(super) async fn show(services: &Services, head: &Parts) -> Result<String, Re
     let answers = own_statuses(services, head).await?;
     let decided = frontend.topology.decided().await?;
     let (me, presumed) = (frontend.cluster.me(), alive_in_gossip(frontend, &answers.answered));
-    let can_lose = CanLose::now(frontend, &decided, &Presence::of(&answers, &presumed)).await;
+    let can_lose = CanLose::now(services, &decided, &Presence::of(&answers, &presumed), age_max(head)?).await;
     let status = move || Status::of(me, &decided, &answers, &presumed, can_lose);
     Ok(offload_message(move || to_json(&status())).await?)
 }
@@ -107,9 +107,12 @@ pub(super) async fn of_keyspaces(services: &Services, head: &Parts) -> Result<St
     Ok(offload_message(move || to_json(&list())).await?)
 }
 
+fn age_max(head: &Parts) -> Result<Duration, Refused> {
+    Ok(Query::of(head, &["max_age"])?.max_age()?.unwrap_or(AGE_MAX))
+}
+
 async fn own_statuses(services: &Services, head: &Parts) -> Result<Arc<Answers<OwnStatus>>, Refused> {
-    let age_max = Query::of(head, &["max_age"])?.max_age()?.unwrap_or(AGE_MAX);
-    Ok(services.cached(age_max, |_| Box::pin(ask_all(services, HowAreYou {}, ANSWER_WITHIN))).await)
+    Ok(services.cached(age_max(head)?, |_| Box::pin(ask_all(services, HowAreYou {}, ANSWER_WITHIN))).await)
 }
 
 /// The nodes that take part in the figures and the round trips.

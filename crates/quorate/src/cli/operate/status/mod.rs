@@ -72,6 +72,7 @@ pub async fn status(remote: &Remote) -> anyhow::Result<()> {
 
 /// Asks the nodes that answered about their clusters.
 async fn add_warnings(remote: &Remote, rows: &mut [Row]) {
+    let patience = remote.timeout;
     let remote = Remote { timeout: remote.timeout.min(DETAILS_TIMEOUT), ..remote.clone() };
     let mut rows: Vec<_> = rows.iter_mut().filter(|row| row.status.is_some()).collect();
     let endpoints: Vec<_> = rows.iter().map(|row| row.endpoint.clone()).collect();
@@ -85,7 +86,7 @@ async fn add_warnings(remote: &Remote, rows: &mut [Row]) {
         Some(warning) => chain::Verdict { warnings: vec![warning], can_lose: None },
         None => {
             let answers = endpoints.iter().zip(&lists).filter_map(|(endpoint, list)| Some((endpoint, list.as_ref()?)));
-            chain::verdict(&remote, &answers.collect::<Vec<_>>()).await
+            chain::verdict(&remote, patience, &answers.collect::<Vec<_>>()).await
         }
     };
     let overviews = remote.http_each::<Overview>(&endpoints, SETTINGS_PATH).await;
