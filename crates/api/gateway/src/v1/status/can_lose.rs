@@ -64,7 +64,8 @@ impl CanLose {
         let shared = services.cached(age_max, |_| services.frontend().topology.decided_by_now()).await;
         let confirmed = shared.as_deref()?;
         let cluster = if confirmed.state.revision >= known.state.revision { confirmed } else { known };
-        let (least, most) = (Self::of(cluster, &up.certain)?, Self::of(cluster, &up.possible)?);
+        let least = Self::of(cluster, &up.certain)?;
+        let most = Self::of(cluster, &up.possible)?;
         (least == most || most.nodes == 0).then_some(least)
     }
 
