@@ -45,6 +45,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path[1:1] = [str(HERE.parent), str(HERE.parent / "pause")]
 from common import create_keyspace, etcd_leader, get, is_whole, new_cluster, percentile, say, settle, short, table
 from rig import Network, RefusedError, workspace
+from rig.disks import Syncs
 from rig.links import delayed
 import probe
 
@@ -70,12 +71,9 @@ class Site:
     def __init__(self, trial: Trial, args: argparse.Namespace, network: Network, home: pathlib.Path) -> None:
         kind, binary = ("quorate", args.binary) if trial.kind else ("etcd", args.etcd)
         self.cluster, self.network, self.replication = new_cluster(kind, home, binary=binary, network=network), network, trial.kind
-        for at, node in enumerate(self.cluster) if args.slow_disk else ():
-            node.prefix += [sys.executable, str(HERE / "slow_disk.py"), str(self.switch(at)), str(args.sync_ms / 1000)]
-
-    def switch(self, node: int) -> pathlib.Path:
-        """The node's syncs are slow while this file exists."""
-        return self.cluster.folder / f"slow-{node}"
+        self.syncs = [Syncs(home / f"syncs-{node.number}") for node in self.cluster]
+        for node, syncs in zip(self.cluster, self.syncs) if args.slow_disk else ():
+            node.prefix += syncs.prefix
 
     def begin(self) -> None:
         self.cluster.up()
@@ -187,10 +185,9 @@ def measure_slow_disk(site: Site, trial: Trial, args: argparse.Namespace) -> Out
 
     async def story() -> None:
         await asyncio.sleep(args.settle_s + USUAL_S)
-        site.switch(slow).touch()
-        times["slowed"] = time.monotonic()
-        await asyncio.sleep(args.seconds)
-        site.switch(slow).unlink()
+        with site.syncs[slow].slow(args.sync_ms / 1000):
+            times["slowed"] = time.monotonic()
+            await asyncio.sleep(args.seconds)
         times["healed"] = time.monotonic()
         while time.monotonic() < times["healed"] + RETURN_WITHIN_S:
             if await asyncio.to_thread(is_whole, site.cluster):

@@ -11,6 +11,8 @@ import gc
 import json
 import time
 
+from rig.pauses import longest_pause
+
 VALUE_BYTES = 256
 KEYS = 2000
 PATIENCE_S = 10
@@ -73,21 +75,6 @@ async def probe(endpoints: list[str], prefix: str, rate: float, seconds: float) 
 
 
 def longest_gap(puts: list[Put], begins: float, ends: float) -> float:
-    """The longest time in which one of the endpoints owed an answer and gave none, within a span of time.
-
-    A put that failed was owed, and its failure is no answer.
-    """
-    longest = 0
-    for endpoint in {put.endpoint for put in puts}:
-        owed = sorted((put for put in puts if put.endpoint == endpoint), key=lambda put: put.answered)
-        since = [ends] * (len(owed) + 1)  # for each index, the earliest send time of the puts from that index on
-        for at in reversed(range(len(owed))):
-            since[at] = min(since[at + 1], owed[at].sent)
-        silent = begins
-        silent_at = 0
-        for at, one in enumerate(owed):
-            if one.done:
-                longest = max(longest, min(one.answered, ends) - max(silent, since[silent_at]))
-                silent, silent_at = max(begins, one.answered), at + 1
-        longest = max(longest, ends - max(silent, since[silent_at]))
-    return longest
+    """The longest time in which one of the endpoints owed an answer and gave none, within a span of time."""
+    each = ([put for put in puts if put.endpoint == endpoint] for endpoint in {put.endpoint for put in puts})
+    return max((longest_pause(owed, begins, ends).seconds for owed in each), default=0)

@@ -5,9 +5,10 @@
 | `cluster`    | `Node`, `Cluster` and `Dev`: start, kill, pause and restart |
 | `client`     | requests and commands to a node                             |
 | `process`    | any other program, and the promise that none is left behind |
-| `network`    | a network namespace for each node, with links to cut        |
+| `network`    | a network namespace for each node, and faults of its links  |
 | `links`      | delay on those links                                        |
-| `disks`      | a file system for each node, to fill and to slow            |
+| `disks`      | disks that are full or slow, and syncs that hang or fail    |
+| `pauses`     | for how long a node owed an answer and gave none            |
 | `namespaces` | a network and mounts for the test itself                    |
 | `ports`      | free ports                                                  |
 | `pki`        | certificates                                                |

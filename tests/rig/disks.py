@@ -1,9 +1,10 @@
-"""A file system of its own for a node, which can be filled and slowed without touching other nodes. Needs root."""
+"""Faults of one node's disk: a file system of its own to fill and to throttle, which needs root, and syncs that are slow, hang or fail."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,6 +12,8 @@ from .process import attempt, run
 
 #: The image is sparse, so only written blocks take space.
 DISK_BYTES = 2 << 30
+#: To fill a disk in memory takes that much memory.
+MEMORY_DISK_BYTES = 256 << 20
 #: A sync takes two to four writes.
 SLOW_WRITES_PER_S = 40
 GROUPS = Path("/sys/fs/cgroup/blkio")
@@ -68,3 +71,42 @@ class Disk:
                 with contextlib.suppress(ProcessLookupError):
                     (GROUPS / "cgroup.procs").write_text(member)
             group.rmdir()
+
+
+class MemoryDisk(Disk):
+    """A disk whose syncs take no time, whatever else the machine writes. It cannot be throttled."""
+
+    def __enter__(self) -> MemoryDisk:  # noqa: PYI034
+        self.folder.mkdir(parents=True)
+        run("mount", "-t", "tmpfs", "-o", f"size={MEMORY_DISK_BYTES}", "disk", self.folder)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        attempt("umount", "-l", self.folder)
+
+
+class Syncs:
+    """The syncs of a program that is started behind `prefix`. Each fault is a context manager."""
+
+    def __init__(self, switch: Path) -> None:
+        self.switch = switch
+        self.prefix = [sys.executable, "-IS", str(Path(__file__).with_name("syncs.py")), str(switch)]
+
+    def slow(self, seconds: float) -> contextlib.AbstractContextManager[None]:
+        return self.suffering(str(seconds))
+
+    def hanging(self) -> contextlib.AbstractContextManager[None]:
+        return self.suffering("inf")
+
+    def failing(self) -> contextlib.AbstractContextManager[None]:
+        return self.suffering("EIO")
+
+    @contextlib.contextmanager
+    def suffering(self, fault: str) -> Iterator[None]:
+        draft = self.switch.with_suffix(".draft")
+        draft.write_text(fault)
+        draft.replace(self.switch)
+        try:
+            yield
+        finally:
+            self.switch.unlink()

@@ -62,6 +62,9 @@ def delayed(network: Network, distant: Iterable[int], round_trip_ms: float) -> I
         for here, there in pairs if round_trip_ms else []:
             ip("-n", network.space(here), "route", "add", network.address(there), "dev", f"far{here}", "src", network.address(here))
         yield
+        for node in nodes:
+            ip("-n", network.space(node), "route", "flush", "dev", f"far{node}")
+        time.sleep(round_trip_ms / 1000)  # or the end of the delay would lose the packets that are under way
     finally:
         carrier.kill()
         carrier.join()

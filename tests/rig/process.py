@@ -90,6 +90,14 @@ class Process:
     def resume(self) -> None:
         self.signal(signal.SIGCONT)
 
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        self.pause()
+        try:
+            yield
+        finally:
+            self.resume()
+
     def stop(self) -> int:
         """Asks the program to end, and returns its exit status."""
         self.signal(signal.SIGTERM)

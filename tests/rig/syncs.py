@@ -1,5 +1,10 @@
-#!/usr/bin/env python3
-"""slow_disk.py SWITCH SECONDS COMMAND...: runs COMMAND, whose syncs take SECONDS longer while the file SWITCH exists.
+"""syncs.py SWITCH COMMAND...: runs COMMAND, whose syncs suffer what the file SWITCH says. `disks.Syncs` writes that file.
+
+| SWITCH holds   | a sync                                   |
+|----------------|------------------------------------------|
+| (no file)      | goes on at once                          |
+| seconds, `inf` | waits so long, or until the file is gone |
+| `EIO`          | fails with that error                    |
 
 A seccomp filter makes the kernel ask a child of this program before each `fsync` and `fdatasync`; see seccomp_unotify(2). The child is in
 the command's process group, and ends with it. Rejected: attaching strace, because it stops the program at every other system call, too.
@@ -8,6 +13,7 @@ the command's process group, and ends with it. Rejected: attaching strace, becau
 import collections
 import contextlib
 import ctypes
+import errno
 import fcntl
 import os
 import platform
@@ -23,6 +29,8 @@ LOAD_WORD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
 ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
 NOTIF_RECV, NOTIF_SEND, CONTINUE = 0xC0502100, 0xC0182101, 1
 NOTICE_BYTES = 80
+#: How often the switch is read while a sync waits.
+LOOK_EVERY_S = 0.05
 
 
 def hold_syncs() -> int:
@@ -43,31 +51,40 @@ def hold_syncs() -> int:
     return notices
 
 
-def release(notices: int, sync: bytes) -> None:
+def answer(notices: int, sync: bytes, error: int = 0) -> None:
+    """Lets a sync go on, or ends it with the error."""
     with contextlib.suppress(FileNotFoundError):  # a signal interrupted the call, and the kernel will announce it again
-        fcntl.ioctl(notices, NOTIF_SEND, bytearray(sync + struct.pack("qiI", 0, 0, CONTINUE)))
+        fcntl.ioctl(notices, NOTIF_SEND, bytearray(sync + struct.pack("qiI", 0, -error, 0 if error else CONTINUE)))
 
 
-def supervise(notices: int, switch: str, seconds: float) -> None:
-    held = collections.deque()
+def read_switch(switch: str) -> str:
+    try:
+        with open(switch) as file:
+            return file.read()
+    except FileNotFoundError:
+        return "0"
+
+
+def supervise(notices: int, switch: str) -> None:
+    held = collections.deque()  # when each sync began, and its id
+    wait = None
     while True:
-        wait = max(0, held[0][0] - time.monotonic()) if held else None
         if select.select([notices], [], [], wait)[0]:
             notice = bytearray(NOTICE_BYTES)
             with contextlib.suppress(FileNotFoundError):
                 fcntl.ioctl(notices, NOTIF_RECV, notice)
-                if os.path.exists(switch):
-                    held.append((time.monotonic() + seconds, bytes(notice[:8])))
-                else:
-                    release(notices, bytes(notice[:8]))
-        while held and held[0][0] <= time.monotonic():
-            release(notices, held.popleft()[1])
+                held.append((time.monotonic(), bytes(notice[:8])))
+        fault = read_switch(switch)
+        error, delay_s = (errno.EIO, 0) if fault == "EIO" else (0, float(fault))
+        while held and held[0][0] + delay_s <= time.monotonic():
+            answer(notices, held.popleft()[1], error)
+        wait = min(LOOK_EVERY_S, max(0, held[0][0] + delay_s - time.monotonic())) if held else None
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 4:
+    if len(sys.argv) < 3:
         sys.exit(__doc__)
     listener = hold_syncs()
     if os.fork() == 0:
-        supervise(listener, sys.argv[1], float(sys.argv[2]))
-    os.execvp(sys.argv[3], sys.argv[3:])
+        supervise(listener, sys.argv[1])
+    os.execvp(sys.argv[2], sys.argv[2:])
