@@ -16,7 +16,7 @@ import pytest
 
 from .moto import Moto
 from .process import processes, workspace
-from .programs import TARGET, locked
+from .programs import TARGET, locked, prebuilt
 
 LONG_WITHIN_S = 3600
 LOG_LINES_SHOWN = 12
@@ -25,10 +25,16 @@ LOG_LINES_SHOWN = 12
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--binary", default=TARGET / "release/quorate", help="the program to test (default: target/release/quorate)")
     parser.addoption("--logs", default=TARGET / "tests/logs", help="the folder that gets the logs of each failed test (default: target/tests/logs)")
+    parser.addoption("--release", action="append", default=[], metavar="COMMIT=PATH", help="the program of an earlier commit (default: built once)")
     parser.addoption("--seed", type=int, help="for the tests that draw their faults at random")
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    for given in config.getoption("release"):
+        commit, _, path = given.partition("=")
+        if not Path(path).is_file():
+            raise pytest.UsageError(f"--release={given} names no program: write --release=COMMIT=PATH")
+        prebuilt[commit] = str(Path(path).absolute())
     # The user's own cluster and credentials must not reach a test.
     for variable in list(os.environ):
         if variable.startswith(("AWS_", "ETCD", "QUORATE_", "STATE_DIRECTORY")):

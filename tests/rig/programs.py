@@ -18,6 +18,8 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 CACHE = TARGET / "tests"
 FETCH_WITHIN_S = 900
 BUILD_WITHIN_S = 3000
+#: The programs of earlier commits that the user has built already.
+prebuilt: dict[str, str] = {}
 
 
 def from_debian(name: str, package: str) -> str:
@@ -68,6 +70,8 @@ def beside(binary: str, name: str) -> Path:
 
 def release(commit: str) -> str:
     """The path of our program as an earlier commit builds it."""
+    if commit in prebuilt:
+        return prebuilt[commit]
     program = TARGET / f"release-{commit}/quorate"
     with locked(commit):
         if not program.exists():

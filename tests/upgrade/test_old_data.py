@@ -6,7 +6,7 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from rig import Dev, RefusedError, b64, free_port, run, until
+from rig import ROOT, Dev, RefusedError, b64, free_port, run, until
 from rig.cluster import DEV_OFFSETS
 
 HERE = Path(__file__).parent
@@ -122,6 +122,7 @@ def test_every_keyspace_of_456937c_takes_a_write(dev):
     assert page(dev[2], "plain/new")
 
 
-def test_the_data_commands_routes_and_metrics_of_943fda6_are_all_there(binary):
+@pytest.mark.parametrize("commit", ["943fda6", "dbda395"])
+def test_the_data_commands_routes_and_metrics_of_a_release_are_all_there(binary, commit):
     """Its program `check` was recorded together with the data, and says what it compares."""
-    print(run(sys.executable, HERE / "943fda6/check", binary, timeout=300))
+    print(run(sys.executable, HERE / commit / "check", binary, environment={"QUORATE_PYTHON": str(ROOT / "clients/python")}, timeout=300))

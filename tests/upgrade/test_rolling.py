@@ -1,4 +1,7 @@
-"""Three nodes of an earlier release become nodes of this one under load. The first run builds that release from the git history."""
+"""Three nodes of an earlier release become nodes of this one under load.
+
+The first run builds that release from the git history, unless `--release COMMIT=PATH` names its program.
+"""
 
 import pytest
 from rig import Cluster, run, until
@@ -10,9 +13,9 @@ pytestmark = pytest.mark.long
 KINDS = ["consensus", "quorum", "gossip"]
 
 
-@pytest.mark.parametrize(("commit", "kinds"), [("456937c", []), ("943fda6", KINDS), ("ac2646b", KINDS)], ids=["456937c", "943fda6", "ac2646b"])
-def test_no_request_fails_and_no_write_is_lost(binary, folder, commit, kinds):
-    upgrade(Cluster(release(commit), folder, settings=SETTINGS), binary, kinds)
+@pytest.mark.parametrize("commit", ["456937c", "943fda6", "ac2646b", "dbda395"])
+def test_no_request_fails_and_no_write_is_lost(binary, folder, commit):
+    upgrade(Cluster(release(commit), folder, settings=SETTINGS), binary, [] if commit == "456937c" else KINDS)
 
 
 def test_the_commands_for_users_say_the_same_at_a_node_without_their_routes(binary, folder):
