@@ -7,7 +7,7 @@ import json
 import random
 from typing import Any
 
-from rig import UNREACHABLE, Answer
+from rig import UNREACHABLE, Answer, Node
 
 from .stage import Stage
 
@@ -48,6 +48,36 @@ class Caller:
             answer = Answer(0, repr(error))
         self.count += 1
         if answer.status in (0, 401) or answer.status >= 500 or self.count % REQUESTS_AT_ONE_NODE == 0:
-            self.connection.close()
-            self.node, self.connection = random.choice([node for node in self.stage.nodes if node is not self.node]), None
+            self.move()
         return answer
+
+    def move(self) -> None:
+        if self.connection:
+            self.connection.close()
+        self.node, self.connection = random.choice(self.alternatives()), None
+
+    def alternatives(self) -> list[Node]:
+        return [node for node in self.stage.nodes if node is not self.node]
+
+
+class Resident(Caller):
+    """Never leaves its node."""
+
+    def __init__(self, stage: Stage, user: tuple[str, str], node: Node, timeout_s: float) -> None:
+        super().__init__(stage, user, timeout_s)
+        self.node = node
+
+    def alternatives(self) -> list[Node]:
+        return [self.node]
+
+
+class Forewarned(Caller):
+    """Keeps away from the nodes of which the stage has announced that they will fail."""
+
+    def send(self, request: str, body: Any, headers: dict[str, str]) -> Answer:
+        if self.node in self.stage.announced:
+            self.move()
+        return super().send(request, body, headers)
+
+    def alternatives(self) -> list[Node]:
+        return [node for node in super().alternatives() if node not in self.stage.announced]

@@ -1,18 +1,23 @@
-"""The faults. Each ends by itself, and returns whom it has met. None ends the elder's process."""
+"""The faults. Each says first which nodes it makes unhealthy, ends by itself, and returns whom it has met. None ends the elder's process."""
 
 from __future__ import annotations
 
+import contextlib
 import random
 import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from rig import Node, until
 from rig.disks import can_be_slow
 from rig.links import delayed
+from rig.network import Link, between, flapping
 
 from .stage import Stage
 from .store import write_ballast
+
+#: How long before a fault it is announced: longer than a worker waits for tasks at one node.
+NOTICE_S = 2.5
 
 
 class Faults:
@@ -20,19 +25,57 @@ class Faults:
         self.stage, self.chance = stage, chance
         #: While this is set, some node runs the previous release, so the feature level stays low and nodes may go back.
         self.holds_level = True
+        #: The nodes that the present fault makes unhealthy, and whether the clients of the transfers are told of them beforehand.
+        self.blamed: list[Node] = []
+        self.is_announced = False
 
-    def rounds(self) -> Iterator[Callable[[], str]]:
-        """Every kind once in a random order, again and again."""
+    def rounds(self, names: Sequence[str] | None = None) -> Iterator[Callable[[], str]]:
+        """Every kind once in a random order, again and again; or only the kinds with these names."""
         kinds = [self.kill, self.kill_zone, self.pause, self.cut, self.cut_link, self.delay, self.full_disk, self.lost_disk]
         kinds += [self.clock_jump, self.upgrade, self.backup, self.replace, *[self.slow_disk] * can_be_slow()]
+        # The previous release does not get over these.
+        gray = [self.rejecting_link, self.flapping_link, self.lossy_node, self.large_packets_lost, self.thin_link, self.reaches_only_one]
+        gray += [self.slow_syncs, self.hanging_disk, self.failing_disk]
+        chosen = [getattr(self, name) for name in names] if names else kinds + gray
         while True:
-            yield from self.chance.sample(kinds, len(kinds))
+            for kind in self.chance.sample(chosen, len(chosen)):
+                if not self.stage.is_upgraded() and not self.holds_level:
+                    yield self.upgrade
+                if kind not in gray or self.stage.is_upgraded():
+                    yield kind
+                elif set(chosen) <= set(gray):
+                    self.holds_level = False  # nothing else could be done
+
+    def blame(self, *nodes: Node) -> None:
+        self.blamed = list(nodes)
+        if self.is_announced and len(nodes) < len(self.stage.nodes):
+            self.stage.announced = self.blamed
+            self.hold(NOTICE_S, NOTICE_S)
+
+    def victim(self, node: Node) -> Node:
+        self.blame(node)
+        return node
+
+    def links(self, some: Sequence[Node], others: Sequence[Node]) -> list[Link]:
+        return between(map(self.stage.place, some), map(self.stage.place, others))
+
+    def endure(self, fault: contextlib.AbstractContextManager[object]) -> None:
+        with fault:
+            self.hold(10, 25)
 
     def hold(self, least_s: float, most_s: float) -> None:
         end = time.monotonic() + self.chance.uniform(least_s, most_s)
         while time.monotonic() < end:
             self.stage.look_after()
             time.sleep(0.1)
+
+    def endure_with_ballast(self, fault: contextlib.AbstractContextManager[object]) -> None:
+        """For the faults that the small writes of the loads would not show."""
+        end = time.monotonic() + 15
+        with fault:
+            while time.monotonic() < end:
+                write_ballast(self.stage)
+                self.hold(0.2, 0.2)
 
     def any_node(self) -> Node:
         return self.chance.choice(self.stage.nodes)
@@ -48,6 +91,7 @@ class Faults:
         return self.kill_all([node for node in self.stage.nodes if self.stage.place(node) % 3 == zone])
 
     def kill_all(self, nodes: list[Node]) -> str:
+        self.blame(*nodes)
         for node in nodes:
             node.kill()
         self.hold(0, 15)
@@ -56,14 +100,14 @@ class Faults:
         return named(*nodes)
 
     def pause(self) -> str:
-        node = self.any_node()
+        node = self.victim(self.any_node())
         node.pause()
         self.hold(1, 25)
         node.resume()
         return named(node)
 
     def cut(self) -> str:
-        node = self.any_node()
+        node = self.victim(self.any_node())
         self.stage.network.cut(self.stage.place(node))
         self.hold(2, 25)
         self.stage.network.heal(self.stage.place(node))
@@ -77,28 +121,76 @@ class Faults:
         self.stage.network.heal_link(*places)
         return f"from node {nodes[0].number} to node {nodes[1].number}"
 
+    def rejecting_link(self) -> str:
+        one, other = self.chance.sample(self.stage.nodes, 2)
+        self.endure(self.stage.network.rejecting(self.links([one], [other])))
+        return f"between {named(one, other)}"
+
+    def flapping_link(self) -> str:
+        one, other = self.chance.sample(self.stage.nodes, 2)
+        broken_s, well_s = self.chance.choice([(3, 2), (1, 1), (0.3, 0.7)])
+        self.endure(flapping(lambda: self.stage.network.losing(self.links([one], [other])), broken_s, well_s))
+        return f"between {named(one, other)}, {broken_s} s off and {well_s} s on"
+
+    def lossy_node(self) -> str:
+        node, percent = self.victim(self.any_node()), self.chance.choice([5, 25])
+        self.endure(self.stage.network.losing(self.links([node], self.stage.nodes), percent=percent))
+        return f"{named(node)}, {percent} %"
+
+    def large_packets_lost(self) -> str:
+        node = self.victim(self.any_node())
+        self.endure_with_ballast(self.stage.network.losing(self.links([node], self.stage.nodes), above_bytes=1400))
+        return named(node)
+
+    def thin_link(self) -> str:
+        node = self.victim(self.any_node())
+        self.endure_with_ballast(self.stage.network.thin(self.stage.place(node), 1_000_000))
+        return f"{named(node)}, 1 Mbit/s"
+
+    def reaches_only_one(self) -> str:
+        node, reached, *others = self.chance.sample(self.stage.nodes, len(self.stage.nodes))
+        self.blame(node)
+        self.endure(self.stage.network.losing(self.links([node], others)))
+        return f"{named(node)} reaches {named(reached)}"
+
     def delay(self) -> str:
         nodes, round_trip_ms = self.chance.choice([[self.any_node()], self.stage.nodes]), self.chance.choice([20, 70, 200])
+        self.blame(*nodes)
         with delayed(self.stage.network, [self.stage.place(node) for node in nodes], round_trip_ms):
             self.hold(20, 40)
         return f"{named(*nodes)}, {round_trip_ms} ms"
 
     def slow_disk(self) -> str:
-        node = self.any_node()
+        node = self.victim(self.any_node())
         with self.stage.disks[node].slow(node.pid):
             self.hold(10, 30)
         return named(node)
 
     def full_disk(self) -> str:
-        node, end = self.mortal(), time.monotonic() + 15  # a node may start again for it
-        with self.stage.disks[node].full():
-            while time.monotonic() < end:
-                write_ballast(self.stage)
-                self.hold(0.2, 0.2)
+        node = self.victim(self.mortal())  # it may start again
+        self.endure_with_ballast(self.stage.disks[node].full())
+        return named(node)
+
+    def slow_syncs(self) -> str:
+        node, seconds = self.victim(self.any_node()), self.chance.choice([0.04, 0.5])
+        self.endure(self.stage.syncs[node].slow(seconds))
+        return f"{named(node)}, {seconds} s"
+
+    def hanging_disk(self) -> str:
+        node = self.victim(self.any_node())
+        self.endure(self.stage.syncs[node].hanging())
+        return named(node)
+
+    def failing_disk(self) -> str:
+        node = self.victim(self.mortal())
+        with self.stage.syncs[node].failing():
+            time.sleep(self.chance.uniform(2, 15))  # the node may end for it, so nobody looks after it
+            node.kill()
+        node.start()
         return named(node)
 
     def lost_disk(self) -> str:
-        node = self.mortal()
+        node = self.victim(self.mortal())
         node.kill()
         self.stage.join(node)
         return named(node)
@@ -118,6 +210,7 @@ class Faults:
         behind = [other for other in stage.nodes if other.binary != stage.binary]
         goes_back = self.holds_level and (node not in behind or behind == [node])
         nodes = [node] if self.holds_level else behind or [node]
+        self.blame(*nodes)
         for node in nodes:
             assert node.stop() == 0, f"node {node.number} did not stop in good order: {node.said()[-400:]}"
             node.binary = stage.previous if goes_back else stage.binary
@@ -141,6 +234,7 @@ class Faults:
         stage = self.stage
         [new] = [node for node in stage.cluster if node not in stage.nodes]
         old = self.chance.choice([node for node in stage.nodes[1:] if stage.place(node) % 3 != stage.place(new) % 3])
+        self.blame(old)
         new.binary = old.binary
         stage.join(new)
         stage.nodes = [*stage.nodes, new]

@@ -5,8 +5,10 @@ from __future__ import annotations
 import collections
 import statistics
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
+
+from rig.pauses import Call, pauses
 
 #: How many changes a watcher may be ahead of the client that made one, and how many refused writes are remembered.
 WINDOW = 20_000
@@ -19,6 +21,8 @@ EVENT_MARGIN_S = 3
 RECOVERY_S_MAX = 20
 #: A network that has been slow for a while makes requests slow, and explains no longer stall than this.
 SLOW_STALL_S_MAX = 10
+#: While a majority is healthy, no event excuses a longer stall at a healthy node.
+HEALTHY_STALL_S_MAX = 2
 
 
 class WrongError(AssertionError):
@@ -142,6 +146,17 @@ def explanation(stall: Stall, events: Sequence[tuple[float, dict[str, Any]]], he
         return None
     within = (event for time, event in events if stall.began - EVENT_MARGIN_S <= holds_until(time, event) and time <= stall.ended + EVENT_MARGIN_S)
     return next((event for event in within if event["severity"] != "info"), None)
+
+
+def has_healthy_majority(zones: Mapping[int, str], blamed: Iterable[int]) -> bool:
+    """`zones` has the zone of each node. Each keyspace is spread over three zones, so it has a healthy majority if the trouble is in one."""
+    return len({zones[node] for node in blamed}) <= 1
+
+
+def forbidden_stalls(calls: Mapping[str, Sequence[Call]], began: float, ended: float) -> list[Stall]:
+    """The stalls that break the claim. `calls` has the requests of each client that was at healthy nodes from `began` to `ended`."""
+    found = ((client, pause) for client, its in calls.items() for pause in pauses([call for call in its if call.answered > began], began, ended))
+    return [Stall(client, pause.began, pause.began + pause.seconds) for client, pause in found if pause.seconds > HEALTHY_STALL_S_MAX]
 
 
 def growth(resource: str, samples: Sequence[float]) -> str | None:

@@ -18,7 +18,7 @@ from rig import HOST, UNREACHABLE, Process, free_port, is_listening, until
 from workflows.databases import ACCOUNTS, book, by_commit, by_compensation
 from workflows.states import ARN, ROLE
 
-from .caller import Caller
+from .caller import Caller, Forewarned
 from .judges import require
 from .record import Record
 from .stage import ROOT, Stage
@@ -38,14 +38,15 @@ class Money:
     """Moves coins between two PostgreSQL servers, by two-phase commit and by sagas. Every fifth transfer is to no account, and must be undone."""
 
     def __init__(self, stage: Stage, record: Record) -> None:
-        self.stage, self.record, self.caller = stage, record, Caller(stage, ROOT)
+        self.stage, self.record, self.caller = stage, record, Forewarned(stage, ROOT)
         self.numbers, self.moved, self.is_finished = itertools.count(), 0, False
+        self.progressed = time.time()
         self.insist("CreateActivity", name="book")
         self.ways = {"commits": by_commit(), "sagas": by_compensation()}
         for way, definition in self.ways.items():
             self.insist("CreateStateMachine", name=way, definition=json.dumps(definition), roleArn=ROLE)
         for _ in range(3):  # they outlast the run, since its last transfers need them
-            threading.Thread(target=self.work, args=(Caller(stage, ROOT, timeout_s=5),), daemon=True).start()
+            threading.Thread(target=self.work, args=(Forewarned(stage, ROOT, timeout_s=5),), daemon=True).start()
         record.repeat(self.transfer, 1.5)
 
     def insist(self, name: str, /, **request: Any) -> Any:
@@ -58,21 +59,28 @@ class Money:
 
     def transfer(self) -> None:
         began, running = time.time(), {}
+        self.progressed = began
         for way, _ in itertools.product(self.ways, range(BATCH_LEN)):
             number = next(self.numbers)
             order = {"from": 1 + number % ACCOUNTS, "to": 0 if number % 5 == 4 else 1 + number * 7 % ACCOUNTS}
             self.insist("StartExecution", stateMachineArn=f"{ARN}:stateMachine:{way}", name=str(number), input=json.dumps(order))
             running[f"{ARN}:execution:{way}:{number}"] = order["to"] > 0
-            self.record.success("transfers", began)
+            self.progress(began)
         for execution, moves in running.items():
             ended = until(f"{execution} ends", functools.partial(self.ending, execution), END_WITHIN_S, pause_s=0.2)
             require(ended["status"] == ("SUCCEEDED" if moves else "FAILED"), f"a transfer has ended as it must not: {ended}")
             self.moved += moves
-            self.record.success("transfers", began)
+            self.progress(began)
         databases = (self.stage.source, self.stage.target)
         until("no branch is in doubt", lambda: not any(it.prepared() for it in databases), END_WITHIN_S, pause_s=0.1)
         changes = [it.change() for it in databases]
         require(changes == [-self.moved, self.moved], f"{self.moved} coins were moved, and the databases have changed by {changes}")
+
+    def progress(self, began: float) -> None:
+        """An execution of the batch has started or ended, which was owed since the one before did."""
+        self.record.success("transfers", began)
+        self.record.call("transfers", self.progressed)
+        self.progressed = time.time()
 
     def ending(self, execution: str) -> Any:
         described = self.insist("DescribeExecution", executionArn=execution)

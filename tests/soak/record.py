@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from matplotlib.figure import Figure
+from rig.pauses import Call
 
 from .judges import SLACK, Stall
 
@@ -35,6 +36,8 @@ class Record:
         #: For each load: when it last succeeded, and the durations of its requests since the last sample.
         self.succeeded: dict[str, float] = dict.fromkeys(LOADS, 0)
         self.durations: dict[str, list[float]] = collections.defaultdict(list)
+        #: For each client that the claim about healthy nodes covers: its requests since `take_calls`.
+        self.calls: dict[str, list[Call]] = collections.defaultdict(list)
         (folder / "samples.csv").write_text("minute,of,what,value\n")
 
     def say(self, text: str) -> None:
@@ -68,6 +71,15 @@ class Record:
             if self.succeeded[load] and now - self.succeeded[load] > STALL_S:
                 self.stalls.append(Stall(load, self.succeeded[load], now))
             self.succeeded[load] = now
+
+    def call(self, client: str, sent: float, *, done: bool = True) -> None:
+        with self.guard:
+            self.calls[client].append(Call(sent, time.time(), done))
+
+    def take_calls(self) -> dict[str, list[Call]]:
+        with self.guard:
+            calls, self.calls = self.calls, collections.defaultdict(list)
+        return calls
 
     def waiting(self) -> list[str]:
         """The loads that have not succeeded just now."""

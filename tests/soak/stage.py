@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from rig import Authority, Cluster, Network, Node, RefusedError, until
-from rig.disks import Disk
+from rig.disks import Disk, Syncs
 from workflows.databases import Database, settings
 
 #: One place is free for the next node that joins.
@@ -33,6 +33,7 @@ class Stage:
         self.network = stack.enter_context(Network(len(ZONES)))
         self.cluster = Cluster(binary, folder, len(ZONES), founders=NODE_COUNT, network=self.network, name="soak")
         self.disks = {node: stack.enter_context(Disk(folder / f"disk-{node.number}")) for node in self.cluster}
+        self.syncs = {node: Syncs(folder / f"syncs-{node.number}") for node in self.cluster}
         stack.callback(self.cluster.kill)
         self.nodes: list[Node] = list(self.cluster.founders)
         self.elder = self.nodes[0]
@@ -42,6 +43,8 @@ class Stage:
         self.tls = ssl.create_default_context(cafile=self.ca.cert())
         #: The nodes whose processes have ended without being asked to, with their last words.
         self.ended: list[str] = []
+        #: The nodes that are about to fail or are failing, if clients are told of it.
+        self.announced: list[Node] = []
         for node in self.cluster:
             self.prepare(node)
         self.cluster.up()
@@ -64,9 +67,13 @@ class Stage:
     def place(self, node: Node) -> int:
         return self.cluster.nodes.index(node)
 
+    def is_upgraded(self) -> bool:
+        return all(node.binary == self.binary for node in self.nodes)
+
     def prepare(self, node: Node) -> None:
         node.flags.remove("--insecure")
         node.use_tls(self.ca)
+        node.prefix += self.syncs[node].prefix
         node.data = self.disks[node].folder / "data"
         node.binary = self.binary if node is self.elder else self.previous
         node.configure(f'zone = "{ZONES[self.place(node)]}"\npeer_tls.secret = "{"5" * 64}"\n{BOUNDS}{self.sections()}')

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import functools
 import itertools
@@ -12,10 +13,10 @@ import time
 from typing import Any
 
 import quorate
-from rig import attempt, until
+from rig import Node, attempt, until
 from rig.programs import beside
 
-from .caller import Caller
+from .caller import Caller, Resident
 from .judges import Holders, Objects, count_of, require
 from .record import Record
 from .stage import APP, ROOT, Stage
@@ -27,6 +28,8 @@ LIST_EVERY = 1000
 ROUND_S = 60
 #: The statuses after which a write has certainly not been done.
 NOT_DONE = (401, 412, 429, 507)
+#: A sentinel asks again after this time, so one request that a fault has swallowed is no stall of 2 s yet.
+SENTINEL_TIMEOUT_S = 1
 
 
 def client_of(stage: Stage) -> quorate.Client:
@@ -164,6 +167,33 @@ class Locks:
 
     def finish(self) -> None:
         """Each holder has judged what the one before it did."""
+
+
+class Sentinels:
+    """A client that stays at each node. It writes and reads in each kind of keyspace and renews a lease, and goes on only after a success."""
+
+    def __init__(self, stage: Stage, record: Record) -> None:
+        self.stage, self.record = stage, record
+        lease = stage.elder.do("POST /v1/leases", {"term_ms": 3_600_000}).json()["lease"]
+        for node in stage.cluster:
+            keys = [f"/v1/kv//{name}/sentinel-{stage.place(node)}" for name in ("chain", "jobs", "consensus", "quorum")]
+            requests = [f"{method} {key}" for key in keys for method in ("PUT", "GET")] + [f"POST /v1/leases/{lease}/renew"]
+            record.repeat(functools.partial(self.call, Resident(stage, APP, node, SENTINEL_TIMEOUT_S), collections.deque(requests)), 0.05)
+
+    def name(self, node: Node) -> str:
+        return f"the sentinel at {node.host}"
+
+    def call(self, caller: Caller, requests: collections.deque[str]) -> None:
+        if caller.node not in self.stage.nodes:
+            return
+        sent = time.time()
+        done = caller.ask(requests[0], b"here" if requests[0].startswith("PUT") else None).status == 200
+        self.record.call(self.name(caller.node), sent, done=done)
+        if done:
+            requests.rotate(-1)
+
+    def finish(self) -> None:
+        """The calls are judged after each fault."""
 
 
 def write_ballast(stage: Stage) -> None:

@@ -1,8 +1,9 @@
 """The judges of the soak test accept what is right, and refuse each kind of mistake."""
 
 import pytest
+from rig.pauses import Call
 
-from .judges import Holders, Objects, Stall, WrongError, explanation, growth
+from .judges import Holders, Objects, Stall, WrongError, explanation, forbidden_stalls, growth, has_healthy_majority
 
 RIGHT = [
     ("on_answer", "a", "1 first", 11),
@@ -60,6 +61,38 @@ def test_a_slow_way_explains_a_stall_until_it_has_recovered_or_the_fault_is_over
     assert explanation(stall, [(10, slow), (33, recovered)], 25) is None
     assert explanation(Stall("any", 30, 41), [(10, slow)], 50) is None
     assert explanation(stall, [(40, slow)], 50) is None
+
+
+def steady(began, ended):
+    return [Call(tenth / 10, tenth / 10 + 0.01, True) for tenth in range(began * 10, ended * 10)]
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "ended"),
+    [
+        ([Call(10, 12.5, True)], 12.5),
+        ([Call(10, 11, False), Call(11, 12, False), Call(12, 13, False)], 13.01),
+        ([Call(tenth / 10, tenth / 10 + 0.001, False) for tenth in range(100, 130)], 13.01),
+    ],
+    ids=["a late answer", "timeouts", "quick refusals"],
+)
+def test_a_stall_of_over_2_s_at_one_healthy_node_is_caught(meanwhile, ended):
+    calls = {"well": steady(0, 20), "stalled": [*steady(0, 10), *meanwhile, *steady(13, 20)]}
+    assert forbidden_stalls(calls, 5, 20) == [Stall("stalled", 10, pytest.approx(ended))]
+
+
+def test_a_stall_that_has_not_ended_is_caught():
+    assert forbidden_stalls({"a": [*steady(0, 10), Call(10, 11, False)]}, 5, 20) == [Stall("a", 10, 20)]
+
+
+def test_a_short_stall_a_rest_and_a_stall_before_the_fault_are_not():
+    calls = {"short": [Call(10, 11, False), Call(11, 11.9, True)], "rests": [*steady(5, 6), *steady(15, 16)], "early": [Call(0, 6, True)]}
+    assert forbidden_stalls(calls, 5, 20) == []
+
+
+def test_a_majority_is_healthy_while_the_trouble_is_in_one_zone():
+    zones = dict(enumerate("abcab"))
+    assert [has_healthy_majority(zones, blamed) for blamed in ([], [2], [1, 4], [0, 1], range(5))] == [True, True, True, False, False]
 
 
 def test_a_leak_is_growth_and_a_sawtooth_is_not():

@@ -14,23 +14,29 @@ from rig import TARGET, until
 from rig.programs import release
 
 from .faults import Faults
-from .judges import EVENT_MARGIN_S, SLACK, explanation, growth
+from .judges import EVENT_MARGIN_S, SLACK, explanation, forbidden_stalls, growth, has_healthy_majority
 from .products import END_WITHIN_S, Money, Web
 from .record import SAMPLE_INTERVAL_S, Record
-from .stage import FAKETIME, Stage
-from .store import Locks, Registers, Registry
+from .stage import FAKETIME, ZONES, Stage
+from .store import Locks, Registers, Registry, Sentinels
 
 #: The last commit with an earlier feature level.
-PREVIOUS = "d3997e19"
+PREVIOUS = "dbda395"
 #: In a shorter run, histories that are kept for five minutes still grow in the second quarter.
 GROWTH_JUDGED_FROM_HOURS = 0.5
 CALM_S = 5
 
 
+def described(stall):
+    return f"{stall.load} stalled for {stall.ended - stall.began:.1f} s from {time.strftime('%H:%M:%S', time.gmtime(stall.began))}"
+
+
 class Soak:
     def __init__(self, stage, record, seed):
         self.stage, self.record, self.faults = stage, record, Faults(stage, random.Random(seed))
-        self.loads = [load(stage, record) for load in (Registry, Registers, Locks, Money, Web)]
+        self.sentinels = Sentinels(stage, record)
+        self.loads = [self.sentinels, *(load(stage, record) for load in (Registry, Registers, Locks, Money, Web))]
+        self.forbidden, self.claims_judged = [], 0
         self.spans, self.counts, self.longest, self.unexplained = [], collections.Counter(), {}, []
         record.repeat(self.sample, SAMPLE_INTERVAL_S)
 
@@ -39,20 +45,22 @@ class Soak:
         nodes = [("elder" if node is stage.elder else f"place {stage.place(node) + 1}", node.pid, node.data) for node in stage.nodes]
         self.record.sample([*nodes, ("proxy", self.loads[-1].proxy.pid, None), ("clients and judges", os.getpid(), None)])
 
-    def run(self, hours):
+    def run(self, hours, names):
         began, elder = time.monotonic(), self.stage.elder.pid
         until("all loads have begun", lambda: not self.record.waiting() or self.record.wrongs, END_WITHIN_S, pause_s=0.2)
-        for fault in self.faults.rounds():
+        for fault in self.faults.rounds(names):
             share = (time.monotonic() - began) / (hours * 3600)
             if share >= 1 or self.record.wrongs:
                 break
-            self.faults.holds_level = share < 0.25
+            self.faults.holds_level &= share < 0.25
             self.suffer(fault)
         assert self.stage.elder.pid == elder, "the elder has not run from beginning to end"
 
     def suffer(self, fault):
         self.stage.log_in()
         began, kind = time.time(), fault.__name__.replace("_", " ")
+        members, was_upgraded = list(self.stage.nodes), self.stage.is_upgraded()
+        self.faults.blamed, self.faults.is_announced = [], self.faults.chance.random() < 0.5
         whom = fault()
         healed = time.time()
         self.stage.whole()
@@ -67,6 +75,22 @@ class Soak:
             if "invariant" in event["reason"] and any(node.number == event["by"] and node.binary == self.stage.binary for node in self.stage.nodes):
                 self.record.wrong(f"{event['message']}: {event['reason']}")
         self.explain_stalls(kind, began, healed)
+        calls = self.record.take_calls()
+        if was_upgraded:  # the previous release does not make the claim
+            self.judge_claim(kind, members, calls, began)
+        self.stage.announced = []
+
+    def judge_claim(self, kind, members, calls, began):
+        """While a majority is healthy, no healthy node stalls: neither in the fault, nor when the others return."""
+        stage, blamed = self.stage, self.faults.blamed
+        if not has_healthy_majority(dict(enumerate(ZONES)), map(stage.place, blamed)):
+            return
+        clients = [self.sentinels.name(node) for node in members if node not in blamed]
+        clients += ["transfers"] if stage.announced == blamed else []
+        self.claims_judged += 1
+        for stall in forbidden_stalls({client: calls[client] for client in clients}, began, time.time()):
+            self.record.say(f"    {described(stall)}: A MAJORITY WAS HEALTHY")
+            self.forbidden.append(f"{described(stall)}, around `{kind}`")
 
     def explain_stalls(self, kind, began, healed):
         while self.record.stalls:
@@ -74,8 +98,7 @@ class Soak:
             since = f"since={int(time.time() - min(began, stall.began)) + EVENT_MARGIN_S + 1}s&limit=1000"
             listed = [event for which in ("severity=warning", "kind=network.recovered") for event in self.stage.get(f"events?{which}&{since}")["events"]]
             event = explanation(stall, [(datetime.datetime.fromisoformat(it["time"].replace("Z", "+00:00")).timestamp(), it) for it in listed], healed)
-            took_s = round(stall.ended - stall.began, 1)
-            text = f"{stall.load} stalled for {took_s} s from {time.strftime('%H:%M:%S', time.gmtime(stall.began))}"
+            took_s, text = round(stall.ended - stall.began, 1), described(stall)
             self.record.say(f"    {text}: {event['message'] if event else 'NO EVENT EXPLAINS IT'}")
             self.longest[kind] = max(self.longest.get(kind, (0, "")), (took_s, stall.load))
             if not event:
@@ -116,13 +139,14 @@ def test_all_products_hold_under_one_fault_after_the_other(binary, folder, pytes
         soak = Soak(stage, record, seed)
         record.say(f"{hours} hours with seed {seed}; the results go to {results}")
         try:
-            soak.run(hours)
+            soak.run(hours, pytestconfig.getoption("faults"))
             soak.finish()
         finally:
             record.draw(soak.spans)
             (results / "events.json").write_text(stage.elder.request("GET /v1/events?limit=1000").text)
         report = {"hours": hours, "seed": seed, "faults": soak.counts, "successes": record.counts, "longest_stalls_s": soak.longest}
         report.update(wrong=record.wrongs, unexplained=soak.unexplained, growing=soak.grown() if hours >= GROWTH_JUDGED_FROM_HOURS else None)
+        report.update(faults_with_a_healthy_majority=soak.claims_judged, stalls_at_healthy_nodes=soak.forbidden)
         (results / "report.json").write_text(json.dumps(report, indent=2))
         print(json.dumps(report, indent=2))
-        assert not (report["wrong"] or report["unexplained"] or report["growing"]), f"see {results}"
+        assert not (report["wrong"] or report["unexplained"] or soak.forbidden or report["growing"]), f"see {results}"
