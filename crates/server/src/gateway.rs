@@ -12,12 +12,12 @@ use quorate_frontend::{Cluster, Frontend, Limits, Member, NodeParts, serve_nodes
 use quorate_gateway::v1::respondent;
 use quorate_gateway::{ClientTls, serve as serve_gateway};
 use quorate_node::config::{Config, GossipKey, MemberConfig};
-use quorate_node::keyspace::{Keyspace, Message, until_stopped};
+use quorate_node::keyspace::{Keyspace, Message};
 use quorate_node::metrics::Metrics;
 use quorate_runtime::net::Exchange;
 use quorate_workflow_host::Workflows;
 use tokio::net::TcpListener;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use crate::exposure;
@@ -48,12 +48,10 @@ impl GatewayParts {
         clients: TcpListener,
         frontend: Frontend,
         workflows: Workflows,
-        stopped: watch::Receiver<bool>,
     ) -> impl Future<Output = io::Result<()>> + use<> {
         let respondent = respondent(frontend.clone(), Some(workflows.clone()));
-        let nodes = serve_nodes(frontend.clone(), respondent, self.exchange.clone(), stopped.clone()).map(Ok);
-        let clients =
-            serve_gateway(clients, frontend, Some(workflows), self.client_tls.clone(), until_stopped(stopped).boxed());
+        let nodes = serve_nodes(frontend.clone(), respondent, self.exchange.clone()).map(Ok);
+        let clients = serve_gateway(clients, frontend, Some(workflows), self.client_tls.clone());
         async move { tokio::try_join!(clients, nodes).map(drop) }
     }
 
@@ -65,10 +63,9 @@ impl GatewayParts {
         clients: TcpListener,
         frontend: Frontend,
         workflows: Workflows,
-        stopped: watch::Receiver<bool>,
     ) -> anyhow::Result<(LocalBoxFuture<'static, io::Result<()>>, Vec<JoinHandle<()>>)> {
         if count == 1 {
-            return Ok((self.serve(clients, frontend, workflows, stopped).boxed_local(), Vec::new()));
+            return Ok((self.serve(clients, frontend, workflows).boxed_local(), Vec::new()));
         }
         let mut listeners = vec![clients.into_std()?];
         for _ in 1..count {
@@ -76,9 +73,9 @@ impl GatewayParts {
         }
         let (mut threads, mut outcomes) = (Vec::new(), FuturesUnordered::new());
         for listener in listeners {
-            let (parts, workflows, stopped) = (self.clone(), workflows.clone(), stopped.clone());
+            let (parts, workflows) = (self.clone(), workflows.clone());
             let (ended, outcome) = oneshot::channel();
-            let serve = move || drop(ended.send(parts.block_on_serving(listener, workflows, stopped)));
+            let serve = move || drop(ended.send(parts.block_on_serving(listener, workflows)));
             threads.push(std::thread::Builder::new().name("gateway".to_owned()).spawn(serve)?);
             outcomes.push(outcome);
         }
@@ -93,16 +90,10 @@ impl GatewayParts {
         Ok((serving.boxed_local(), threads))
     }
 
-    fn block_on_serving(
-        &self,
-        clients: std::net::TcpListener,
-        workflows: Workflows,
-        stopped: watch::Receiver<bool>,
-    ) -> io::Result<()> {
+    fn block_on_serving(&self, clients: std::net::TcpListener, workflows: Workflows) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        tokio::task::LocalSet::new().block_on(&runtime, async {
-            self.serve(TcpListener::from_std(clients)?, self.frontend(), workflows, stopped).await
-        })
+        tokio::task::LocalSet::new()
+            .block_on(&runtime, async { self.serve(TcpListener::from_std(clients)?, self.frontend(), workflows).await })
     }
 }
 

@@ -44,11 +44,14 @@ impl Running {
             outcome = &mut self.gossip => outcome,
             () = stop => {
                 journal::on_signal(self.membership.me().0);
-                // First the other nodes hear that this node leaves, and running calls get their answers. Then the log writes what waits.
+                // 1. The ports refuse new connections, streams end, and running calls get their answers.
+                // 2. Only then do the other nodes hear that this node leaves: a write that is under way at a member which is removed may
+                //    never learn its outcome.
+                // 3. The log writes what waits.
                 self.stop_gateways.send_replace(true);
                 let drained = async {
-                    let answered = timeout(STOP_TIMEOUT, &mut self.gateway);
-                    let _ = tokio::join!(answered, self.membership.leave()).0; // calls that are not done by then are cut off
+                    let _ = timeout(STOP_TIMEOUT, &mut self.gateway).await; // calls that are not done by then are cut off
+                    self.membership.leave().await;
                     self.stop_loops.send_replace(true);
                 };
                 tokio::join!(drained, &mut self.first_loop).1

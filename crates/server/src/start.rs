@@ -7,7 +7,7 @@ use anyhow::Context;
 use futures_util::FutureExt as _;
 use quorate_frontend::auth::Auth;
 use quorate_frontend::snapshot::SharedSchedule;
-use quorate_frontend::{NodeParts, Tenants};
+use quorate_frontend::{NodeParts, Stop, Tenants};
 use quorate_gateway::{ClientTls, serve_metrics};
 use quorate_node::config::Config;
 use quorate_node::membership::Membership;
@@ -51,6 +51,7 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
     let measured = Arc::clone(&tenants);
     node.metrics.also(move |page| measured.put_metrics(page));
 
+    let (stop_gateways, gateways_stopped) = watch::channel(false);
     let parts = GatewayParts {
         keyspace: node.keyspace.clone(),
         cluster: gateway::cluster(&config),
@@ -68,10 +69,10 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
             tenants,
             exchange: Some(node.exchange.clone()),
             client_ports: Some(quorate_etcd::previous::nodes()),
+            stop: Stop::new(gateways_stopped),
         },
     };
     let workflows = workflows::start(&config, &parts, launch.jsonata_arguments.clone())?;
-    let (stop_gateways, gateways_stopped) = watch::channel(false);
     let frontend = parts.frontend();
     tasks::start(server, &node, &peer_tls, &membership, &frontend);
     for (listener, tls) in ports.metrics {
@@ -81,8 +82,7 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
         let begun_s = folder::begun_s(&config.data);
         spawn_local(frontend.snapshots.clone().back_up_regularly(config.backup.clone(), destination, begun_s));
     }
-    let starting =
-        parts.start(config.bounds.gateway_thread_count(), ports.clients, frontend, workflows, gateways_stopped);
+    let starting = parts.start(config.bounds.gateway_thread_count(), ports.clients, frontend, workflows);
     let (gateway, threads) = starting.await.with_context(|| cannot_start(file))?;
     let gateway = spawn_local(gateway);
     tracing::info!(

@@ -11,13 +11,13 @@ use quorate_etcd_messages::codec::Codec;
 use quorate_etcd_messages::rpc::{self, Rpc};
 use quorate_frontend::{Frontend, RESHARD_BYTES_MAX};
 use tonic::body::Body;
-use tonic::codegen::Service;
+use tonic::codegen::{BoxStream, Service};
 use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
 
 use crate::call::CallContext;
 use crate::unary::{self, Encoding};
-use crate::{election, framing, health, kv, lease, maintenance, watch};
+use crate::{election, errors, framing, health, kv, lease, maintenance, watch};
 
 /// Answers a call. Its sender has the permissions that do not depend on the message.
 pub fn serve(frontend: Frontend, rpc: Rpc, request: http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> {
@@ -56,8 +56,9 @@ pub fn serve(frontend: Frontend, rpc: Rpc, request: http::Request<Body>) -> BoxF
             let method = Method(move |request| {
                 let (mut cx, message) = CallContext::of_grpc(frontend.clone(), request);
                 async move {
-                    let answer = $handler(&mut cx, message).await?;
-                    Ok::<_, Status>(cx.response.map(|()| answer))
+                    let answers = $handler(&mut cx, message).await?;
+                    let answers = until_stop(&cx.frontend, rpc, Box::pin(answers));
+                    Ok::<_, Status>(cx.response.map(|()| answers))
                 }
             });
             let mut server = Grpc::new(Codec::default()).max_decoding_message_size(bytes_max);
@@ -81,6 +82,15 @@ pub fn serve(frontend: Frontend, rpc: Rpc, request: http::Request<Body>) -> BoxF
             answer.map(|answer| framing::respond(answer, framing::frame_bytes))
         }),
     }
+}
+
+/// The answers of a stream. An endless one ends when the node is told to stop, with a status on which clients open it at another node.
+#[must_use]
+pub fn until_stop<T: 'static>(frontend: &Frontend, rpc: Rpc, answers: BoxStream<T>) -> BoxStream<T> {
+    if !rpc.is_endless() {
+        return answers;
+    }
+    Box::pin(frontend.stop.ends_stream(answers, |error| Err(errors::status(&error))))
 }
 
 /// A function as a service of tonic.

@@ -120,11 +120,13 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
                 }
             };
         }
-        let must_close =
-            request.version() < Version::HTTP_2 && self.idle_time() >= IDLE_MIN && self.limit.is_nearly_full();
+        let is_http1 = request.version() < Version::HTTP_2;
+        let is_in_the_way = is_http1 && self.idle_time() >= IDLE_MIN && self.limit.is_nearly_full();
+        let frontend = services.frontend().clone();
         Box::pin(services.page(request, self.websocket.clone()).map(move |mut response| {
-            if must_close {
-                // A rarely used connection is left to other clients. This header tells its client so before it sends another request.
+            if is_in_the_way || (is_http1 && frontend.stop.has_begun()) {
+                // A rarely used connection is left to other clients, and a node that stops closes all. This header tells the client so
+                // before it sends another request.
                 response.headers_mut().entry(header::CONNECTION).or_insert(HeaderValue::from_static("close"));
             }
             Ok(dated(response))

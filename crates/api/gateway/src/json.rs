@@ -25,6 +25,7 @@ use super::permission;
 use super::request_log::Asked;
 use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
 use quorate_etcd::errors::{self, OrStatus};
+use quorate_etcd::grpc::until_stop;
 use quorate_etcd::rpc::{Kind, Rpc};
 use quorate_etcd::unary::{self, Encoding, from_json, to_json};
 use quorate_etcd::{CallContext, Form, StreamedResponse, observe, open_watch, renewals, snapshot};
@@ -118,18 +119,23 @@ async fn answer(
     // Over a WebSocket each frame is a whole message, so only plain HTTP takes a range's answer in parts.
     let streamed_form = matches!(framing, Framing::Values).then_some(Form::Json);
     let cx = CallContext::new(frontend.clone(), call.caller.clone(), metadata_in(headers), streamed_form);
-    let asked = Asked::rpc(rpc, services.client());
     Ok(match rpc {
         Rpc::Watch => {
             let (answers, slow_item) =
                 open_watch(frontend, &call, messages(frontend, body, framing)).await.or_status()?;
-            lines(answers, asked, outcome).map(|body| encode_slow_items_offloaded(body, slow_item))
+            lines(services, rpc, answers, outcome).map(|body| encode_slow_items_offloaded(body, slow_item))
         }
-        Rpc::LeaseKeepAlive => lines(renewals(frontend, &call, messages(frontend, body, framing)), asked, outcome),
+        Rpc::LeaseKeepAlive => {
+            lines(services, rpc, renewals(frontend, &call, messages(frontend, body, framing)), outcome)
+        }
         Rpc::Snapshot => {
-            lines(snapshot(&cx, Encoding::Json.parse(whole(frontend, body).await?)?).await?, asked, outcome)
+            let pieces = snapshot(&cx, Encoding::Json.parse(whole(frontend, body).await?)?).await?;
+            lines(services, rpc, pieces, outcome)
         }
-        Rpc::Observe => lines(observe(&cx, Encoding::Json.parse(whole(frontend, body).await?)?).await?, asked, outcome),
+        Rpc::Observe => {
+            let leaders = observe(&cx, Encoding::Json.parse(whole(frontend, body).await?)?).await?;
+            lines(services, rpc, leaders, outcome)
+        }
         _ => {
             let request = whole(frontend, body).await?;
             let (_, written, mut extensions) = unary::answer(cx, rpc, request, Encoding::Json).await?.into_parts();
@@ -241,10 +247,13 @@ struct Line<T> {
 
 /// A response with a line of JSON for each answer. An error is the last line.
 fn lines<T: Serialize + 'static>(
+    services: &Services,
+    rpc: Rpc,
     answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
-    asked: Asked<'static>,
     outcome: &mut CallOutcome,
 ) -> Response<Body> {
+    let asked = Asked::rpc(rpc, services.client());
+    let answers = until_stop(services.frontend(), rpc, Box::pin(answers));
     let answers = answers.inspect_err(move |status| asked.on_status(status));
     let written: BoxStream<Vec<u8>> = Box::pin(answers.map(|answer| to_json(&Line { result: answer? })));
     pages::streamed(JSON, body_of_lines(written, outcome.hand_over()))

@@ -90,6 +90,9 @@ impl<'a> Asked<'a> {
 
     /// Logs a request that the node could not serve.
     pub fn on_failure(self, cause: &str) {
+        if cause.ends_with(&Error::Stopped.to_string()) {
+            return self.on_mistake(&"stopping", cause); // a planned stop is no failure
+        }
         let cause = without_retry_time(cause);
         tracing::warn!(call = %self, cause, client = self.client.map(display), "a request failed");
     }

@@ -4,6 +4,16 @@
 //! listener of its own on the same port (`SO_REUSEPORT`), and the kernel spreads the connections over them. A request then crosses threads
 //! only with its one message to the keyspace's loop. [`serve`] also works on a multi-threaded runtime, but then a call costs two to three
 //! times as much.
+//!
+//! When the node is told to stop, a client must be able to tell whether its request was taken. [`Stop`](quorate_frontend::Stop) says
+//! what becomes of the calls.
+//!
+//! | connection | on a stop |
+//! |------------|-----------|
+//! | not made yet | is refused |
+//! | made by the kernel, and not accepted yet | is served, since its client may have sent a request already |
+//! | HTTP/2 | gets GOAWAY, which names the last call that is answered |
+//! | HTTP/1.1 | its next answer has `connection: close`. An idle one is closed after [`LINGER`], since a request may be on its way |
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -18,8 +28,9 @@ use quorate_workflow_host::Workflows;
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::authority::AuthorityRewriter;
 use super::connection_limit::{ConnectionLimit, ConnectionPermit};
@@ -30,7 +41,7 @@ use super::socket::Socket;
 use super::tls::ClientTls;
 use super::websocket::Websocket;
 use quorate_frontend::http2::{SHUTDOWN_GRACE, server_for_clients};
-use quorate_frontend::{Connection, Frontend};
+use quorate_frontend::{Connection, Frontend, LINGER};
 use quorate_node::metrics::Metrics;
 use quorate_tls::Stream;
 
@@ -44,8 +55,10 @@ const KERNEL_KEEP_ALIVE: (Duration, Duration, u32) = (Duration::from_secs(120), 
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the server waits before it accepts again when the machine has run out of sockets.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+/// How many connections a server that stops still takes from the kernel's queue; more than that queue holds.
+const QUEUED_MAX: usize = 4_096;
 
-/// Serves the clients of `listener` until `shutdown`, then lets their calls finish.
+/// Serves the clients of `listener` until the node is told to stop, then lets their calls finish.
 ///
 /// # Errors
 /// When the listener fails.
@@ -54,9 +67,8 @@ pub fn serve(
     frontend: Frontend,
     workflows: Option<Workflows>,
     tls: Option<ClientTls>,
-    shutdown: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, io::Result<()>> {
-    Box::pin(accept(listener, frontend, workflows, tls, shutdown)) // boxed, so that the server is compiled here, and not again in each crate that calls it
+    Box::pin(accept(listener, frontend, workflows, tls)) // boxed, so that the server is compiled here, and not again in each crate that calls it
 }
 
 async fn accept(
@@ -64,7 +76,6 @@ async fn accept(
     frontend: Frontend,
     workflows: Option<Workflows>,
     tls: Option<ClientTls>,
-    mut shutdown: BoxFuture<'static, ()>,
 ) -> io::Result<()> {
     // Response headers contain the configuration, so the gateway asks for it first. A keyspace that cannot answer yet is served all the
     // same, because serializable reads and health checks do not need the configuration.
@@ -77,25 +88,20 @@ async fn accept(
 
     let metrics = frontend.metrics.clone();
     let limit = ConnectionLimit::new(metrics.clone(), &frontend.limits);
-    let (closing, closed) = watch::channel(false);
+    let mut stopping = pin!(frontend.stop.begun());
     let mut server = server_for_clients();
     server.http1().header_read_timeout(HEAD_TIMEOUT);
-    let gateway = Gateway { server, services: Services::new(frontend, workflows), limit: limit.clone(), tls, closed };
+    let gateway = Gateway { server, services: Services::new(frontend, workflows), limit, tls };
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             biased;
-            () = &mut shutdown => break,
+            () = &mut stopping => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((socket, address)) => match limit.acquire() {
-                Ok(permit) => {
-                    connections.spawn(admit(gateway.clone(), permit, socket, address));
-                }
-                Err(full) => turn_away(&full, &address, &metrics),
-            },
+            Ok((socket, address)) => gateway.spawn(socket, address, &mut connections),
             Err(error) if is_aborted_connection(&error) => {}
             Err(error) if is_out_of_resources(&error) => {
                 turn_away(&error, &"unknown", &metrics);
@@ -104,12 +110,33 @@ async fn accept(
             Err(error) => return Err(error),
         }
     }
-    closing.send_replace(true);
+    for (socket, address) in close(listener)? {
+        gateway.spawn(socket, address, &mut connections);
+    }
     let all_ended = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(SHUTDOWN_GRACE, all_ended).await.is_err() {
+    if timeout(SHUTDOWN_GRACE, all_ended).await.is_err() {
         tracing::debug!("calls that did not end in time are cut");
     }
     Ok(()) // connections and background tasks that are left end when their sets are dropped
+}
+
+/// Closes the listener, and returns the connections that waited in its queue, which the kernel would reset.
+fn close(listener: TcpListener) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
+    let listener = listener.into_std()?; // tokio would not look at the queue before its next event
+    let mut queued = Vec::new();
+    for _ in 0..QUEUED_MAX {
+        match listener.accept() {
+            Ok(accepted) => queued.push(accepted),
+            Err(error) if is_aborted_connection(&error) => {}
+            Err(_) => break, // the queue is empty, or there are no files left
+        }
+    }
+    drop(listener);
+    let register = |(socket, address): (std::net::TcpStream, _)| {
+        socket.set_nonblocking(true)?;
+        Ok((TcpStream::from_std(socket)?, address))
+    };
+    queued.into_iter().map(register).collect()
 }
 
 /// Whether the connection failed before the server accepted it.
@@ -147,22 +174,28 @@ struct Gateway {
     services: Services,
     limit: ConnectionLimit,
     tls: Option<ClientTls>,
-    closed: watch::Receiver<bool>,
+}
+
+impl Gateway {
+    /// Serves a new connection in a task of its own, unless there are too many.
+    fn spawn(&self, socket: TcpStream, address: SocketAddr, connections: &mut JoinSet<()>) {
+        match self.limit.acquire() {
+            Ok(permit) => drop(connections.spawn(admit(self.clone(), permit, socket, address))),
+            Err(full) => turn_away(&full, &address, &self.services.frontend().metrics),
+        }
+    }
 }
 
 /// Does the handshake if the port has TLS, and serves the client for as long as its certificate is trusted.
-async fn admit(mut gateway: Gateway, _permit: ConnectionPermit, socket: TcpStream, address: SocketAddr) {
+async fn admit(gateway: Gateway, _permit: ConnectionPermit, socket: TcpStream, address: SocketAddr) {
     // Without `TCP_NODELAY`, small answers wait for the client's acknowledgements. A socket that refuses the option works, but more slowly.
     let _ = (socket.set_nodelay(true), keep_alive(&socket));
     let Some(tls) = &gateway.tls else {
         let connection = Connection { address, is_tls: false, common_name: None };
         return serve_connection(gateway, Stream::Plain(socket), connection).await;
     };
-    let accepted = tokio::select! {
-        accepted = tls.accept(socket, address) => accepted,
-        _ = gateway.closed.changed() => None,
-    };
-    let Some((stream, mut session)) = accepted else { return };
+    let accepted = gateway.services.frontend().stop.ends_wait(tls.accept(socket, address)).await;
+    let Ok(Some((stream, mut session))) = accepted else { return };
     tokio::select! {
         () = serve_connection(gateway, stream, session.connection.clone()) => {}
         () = session.distrusted() => {}
@@ -170,22 +203,27 @@ async fn admit(mut gateway: Gateway, _permit: ConnectionPermit, socket: TcpStrea
 }
 
 async fn serve_connection(gateway: Gateway, stream: Stream, connection: Connection) {
-    let Gateway { mut server, services, limit, mut closed, .. } = gateway;
+    let Gateway { mut server, services, limit, .. } = gateway;
+    let stopping = services.frontend().stop.begun();
     let client = connection.address;
     let idle_clock = IdleClock::new(limit.clone());
     server.http1().timer(idle_clock.clone());
     let socket = Socket::new(stream, services.frontend().metrics.clone(), idle_clock);
     let rewritten = TokioIo::new(AuthorityRewriter::new(socket.clone(), HEAD_TIMEOUT));
-    let websocket = Websocket::new(closed.clone());
+    let websocket = Websocket::default();
     let calls = Arc::new(Semaphore::new(CALLS_MAX));
     let last_request = Mutex::new(Instant::now());
     let service = ConnectionService { services, connection, websocket: websocket.clone(), limit, calls, last_request };
     let connection = server.serve_connection_with_upgrades(rewritten, service);
     let mut connection = pin!(connection);
-    let closing = async { closed.wait_for(|closed| *closed).await.is_ok() };
+    let closing = async {
+        stopping.await;
+        let _ = timeout(LINGER, socket.until_http2()).await; // only HTTP/2 can close a connection without losing a request
+    };
     let ended = tokio::select! {
+        biased;
         ended = socket.run(connection.as_mut()) => ended,
-        _ = closing => {
+        () = closing => {
             connection.as_mut().graceful_shutdown();
             socket.run(connection).await
         }

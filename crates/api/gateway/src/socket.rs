@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
@@ -21,11 +22,12 @@ pub(super) struct Socket {
     cork: Arc<Mutex<Cork<Stream>>>,
     metrics: Arc<Metrics>,
     idle_clock: IdleClock,
+    has_spoken_http2: Arc<AtomicBool>,
 }
 
 impl Socket {
     pub fn new(stream: Stream, metrics: Arc<Metrics>, idle_clock: IdleClock) -> Self {
-        Self { cork: Arc::new(Mutex::new(Cork::new(stream))), metrics, idle_clock }
+        Self { cork: Arc::new(Mutex::new(Cork::new(stream))), metrics, idle_clock, has_spoken_http2: Arc::default() }
     }
 
     /// Runs hyper's `connection` to its end, and writes what is gathered whenever it waits.
@@ -41,6 +43,11 @@ impl Socket {
             }
         })
         .await
+    }
+
+    /// Completes once the server has spoken HTTP/2. It sets no waker, so it must be polled after [`Socket::run`], by the same task.
+    pub async fn until_http2(&self) {
+        poll_fn(|_| if self.has_spoken_http2.load(Ordering::Relaxed) { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
     fn cork(&self) -> MutexGuard<'_, Cork<Stream>> {
@@ -72,6 +79,7 @@ impl AsyncWrite for AuthorityRewriter<Socket> {
     ) -> Poll<io::Result<usize>> {
         let mut cork = self.socket.cork();
         let written = if self.is_http2 {
+            self.socket.has_spoken_http2.store(true, Ordering::Relaxed);
             cork.poll_gather(cx, parts)
         } else {
             Pin::new(&mut cork.stream).poll_write_vectored(cx, parts)

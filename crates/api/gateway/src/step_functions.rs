@@ -1,6 +1,8 @@
 //! The JSON protocol of AWS Step Functions: `POST /`, with the operation in `X-Amz-Target`. A request proves its sender by a signature, a
 //! token or a certificate.
 
+use std::pin::pin;
+
 use http::header::AUTHORIZATION;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -21,6 +23,8 @@ const REGION_BYTES_MAX: usize = 32;
 /// The operations whose clients want to wait.
 const WAITING: [&str; 6] =
     ["ExchangeTasks", "GetActivityTask", "StartSyncExecution", "StopExecution", "TestState", "WaitForExecution"];
+/// Those of them that a client may give up, and send to another node.
+const LONG_POLLS: [&str; 3] = ["ExchangeTasks", "GetActivityTask", "WaitForExecution"];
 
 pub(super) fn is_call<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST && request.uri().path() == "/" && request.headers().contains_key(TARGET)
@@ -33,7 +37,12 @@ pub(super) async fn respond(services: &Services, workflows: &Workflows, request:
     let operation = known.and_then(|known| known.rsplit('.').next()).unwrap_or("unknown");
     let asked = Asked::new(["StepFunctions", operation], services.client());
     let asked = if WAITING.contains(&operation) { asked.waiting() } else { asked };
-    let answered = asked.time(answer(services, workflows, request)).await;
+    let answering = pin!(asked.time(answer(services, workflows, request)));
+    let answered = if LONG_POLLS.contains(&operation) {
+        services.frontend().stop.ends_wait(answering).await.unwrap_or_else(|stopped| Err(exception(&stopped)))
+    } else {
+        answering.await
+    };
     match &answered {
         Ok(_) => {}
         Err(refused) if refused.status >= 500 || refused.name == "ThrottlingException" => {

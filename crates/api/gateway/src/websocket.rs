@@ -28,7 +28,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio::io::AsyncWriteExt;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_tungstenite::WebSocketStream;
@@ -44,6 +44,7 @@ use super::json::{self, Framing};
 use super::pages;
 use super::service::Services;
 use quorate_etcd::rpc::Rpc;
+use quorate_frontend::Stop;
 use quorate_frontend::http2::KEEP_ALIVE;
 
 /// How many requests may wait for the call to take them. When there are more, the client has to wait (backpressure).
@@ -97,10 +98,9 @@ pub(super) fn is_upgrade<B>(request: &Request<B>) -> bool {
 }
 
 /// The WebSocket that a connection may be upgraded to. A request opens it, and it runs when hyper has finished with the connection.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Websocket {
     opened: Arc<Mutex<Option<OpenCall>>>,
-    closed: watch::Receiver<bool>,
 }
 
 /// The call that the upgrade request names, and the connection's bytes once hyper hands them over.
@@ -112,11 +112,6 @@ struct OpenCall {
 }
 
 impl Websocket {
-    /// No call is open at first. `closed` turns true when the server stops.
-    pub fn new(closed: watch::Receiver<bool>) -> Self {
-        Self { opened: Arc::default(), closed }
-    }
-
     /// Answers a request to upgrade to a WebSocket.
     pub fn open(&self, services: &Services, rpc: Rpc, mut request: Request<Incoming>) -> Response<Body> {
         let mut response = match create_response_with_body(&request, Body::empty) {
@@ -150,7 +145,7 @@ impl Websocket {
                     .max_frame_size(Some(bytes_max))
                     .read_buffer_size(READ_BUFFER_BYTES);
                 let socket = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await;
-                run(services, rpc, headers, Socket(socket), self.closed).await
+                run(services, rpc, headers, Socket(socket)).await
             }
             Err(error) => return tracing::debug!(%error, "a connection did not become a WebSocket"),
         };
@@ -160,13 +155,7 @@ impl Websocket {
     }
 }
 
-async fn run(
-    services: Services,
-    rpc: Rpc,
-    headers: HeaderMap,
-    socket: Socket,
-    closed: watch::Receiver<bool>,
-) -> Result<(), tungstenite::Error> {
+async fn run(services: Services, rpc: Rpc, headers: HeaderMap, socket: Socket) -> Result<(), tungstenite::Error> {
     let (mut answers, mut messages) = socket.split();
     let (requests, received) = mpsc::channel(REQUESTS_MAX);
     let body = Body::new(StreamBody::new(ReceiverStream::new(received)));
@@ -176,7 +165,7 @@ async fn run(
                 Ok(()) => return Ok(()), // the client closed the socket, or it or the call was silent for too long
                 Err(error) => close_frame_for(error)?,
         },
-        close = send_answers(&mut answers, call, closed) => close?,
+        close = send_answers(&mut answers, call, &services.frontend().stop) => close?,
     };
     let closing = async {
         answers.send(Message::Close(Some(close))).await?;
@@ -217,7 +206,7 @@ async fn forward_requests(
 async fn send_answers(
     answers: &mut SplitSink<Socket, Message>,
     call: impl Future<Output = Response<Body>>,
-    mut closed: watch::Receiver<bool>,
+    stop: &Stop,
 ) -> Result<CloseFrame, tungstenite::Error> {
     let mut lines = pin!(stream::once(call).flat_map(|response| response.into_body().into_data_stream()));
     let mut pings = interval_at(Instant::now() + KEEP_ALIVE.0, KEEP_ALIVE.0);
@@ -226,10 +215,10 @@ async fn send_answers(
         let line = tokio::select! {
             line = lines.next() => match line {
                 Some(Ok(line)) => Some(line),
+                Some(Err(_)) | None if stop.has_begun() => return Ok(close(CloseCode::Away, "the node is stopping")),
                 Some(Err(_)) | None => return Ok(close(CloseCode::Normal, "")), // an error was sent as a line
             },
             _ = pings.tick() => None,
-            _ = closed.wait_for(|closed| *closed) => return Ok(close(CloseCode::Away, "the node is stopping")),
         };
         match line {
             Some(line) => send_line(answers, line).await?,

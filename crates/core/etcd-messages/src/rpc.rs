@@ -77,6 +77,12 @@ macro_rules! table {
                 matches!(self, Self::Watch | Self::LeaseKeepAlive)
             }
 
+            /// Whether its answers go on until the client leaves.
+            #[must_use]
+            pub fn is_endless(self) -> bool {
+                matches!(self, Self::Watch | Self::LeaseKeepAlive | Self::Observe | Self::HealthWatch)
+            }
+
             /// How it goes.
             #[must_use]
             pub fn kind(self) -> Kind {

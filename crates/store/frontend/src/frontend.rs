@@ -25,6 +25,7 @@ use crate::peers::{ClientPorts, Peers, Term};
 use crate::resharder::Resharder;
 use crate::route::Router;
 use crate::snapshot::{SharedSchedule, Snapshots};
+use crate::stop::Stop;
 use crate::stores::Stores;
 use crate::survey::Survey;
 use crate::tenants::Tenants;
@@ -55,6 +56,8 @@ pub struct Roles {
     pub auth: Arc<Auth>,
     /// The rates and quotas of keyspaces and users.
     pub tenants: Arc<Tenants>,
+    /// Whether the node was told to stop.
+    pub stop: Stop,
 
     /// Which keyspace has a key, and which nodes have a keyspace.
     pub topology: Arc<Topology>,
@@ -111,13 +114,15 @@ pub struct NodeParts {
     pub exchange: Option<Exchange<Message>>,
     /// Reaches their client ports.
     pub client_ports: Option<Arc<dyn ClientPorts>>,
+    /// Whether the node was told to stop.
+    pub stop: Stop,
 }
 
 impl Frontend {
     /// The frontend of one gateway thread, for the node whose default keyspace is `keyspace`. All frontends of a process share `metrics`.
     #[must_use]
     pub fn new(keyspace: Keyspace, cluster: Cluster, limits: Limits, metrics: Arc<Metrics>, node: NodeParts) -> Self {
-        let NodeParts { config, schedule, mounts, membership, auth, tenants, exchange, client_ports } = node;
+        let NodeParts { config, schedule, mounts, membership, auth, tenants, exchange, client_ports, stop } = node;
         let topology = Arc::new(Topology {
             keyspace: keyspace.clone(),
             mounts: mounts.clone(),
@@ -134,6 +139,7 @@ impl Frontend {
             topology: topology.clone(),
             leader: leader.clone(),
             auth: auth.clone(),
+            stop: stop.clone(),
             request_bytes_max: limits.request_bytes_max,
         };
         let router = Arc::new(Router::new(local, topology.clone(), peers.clone()));
@@ -197,6 +203,7 @@ impl Frontend {
             membership,
             auth,
             tenants,
+            stop,
             topology,
             leader,
             peers,

@@ -21,7 +21,7 @@
 //! stores peers auth tenants            # this node's keyspaces; other nodes; this node's copy of the users; rates and quotas
 //! cluster hub                          # where keyspaces are, and whether there is a leader; the watchers of one keyspace
 //! request compare_and_set              # all requests and replies; writes with conditions
-//! limits declined                      # bounds on memory, threads and connections; "not here"
+//! limits declined stop                 # bounds on memory, threads and connections; "not here"; what a planned stop ends
 //! error                                # all reasons to refuse a request
 //! ```
 
@@ -46,6 +46,7 @@ mod resharder;
 mod route;
 mod serve;
 pub mod snapshot;
+mod stop;
 mod stores;
 mod survey;
 mod tenants;
@@ -73,6 +74,7 @@ pub use request::{
 };
 pub use resharder::{RESHARD_BYTES_MAX, Resharder};
 pub use serve::serve_nodes;
+pub use stop::{LINGER, Stop};
 pub use stores::{Store, Stores, after, message_bytes, piece};
 pub use survey::{Respondent, Survey, Unanswered};
 pub use tenants::Tenants;

@@ -15,7 +15,6 @@ use quorate_model::{NodeId, Wire};
 use quorate_node::keyspace::Message;
 use quorate_runtime::net::{Exchange, Stream};
 use quorate_runtime::recorder;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::error::Error;
@@ -31,25 +30,20 @@ use crate::request::{Call, RangeReply, Reply, Request, WatchAnswer, are_slow_to_
 use crate::resharder::RESHARD_BYTES_MAX;
 use crate::survey::Respondent;
 
-/// Answers the requests of other nodes until `stopped` is true, then lets the running requests finish. Watches and observed elections
-/// end at once, since they continue at another member.
-pub fn serve_nodes(
-    frontend: Frontend,
-    respondent: Respondent,
-    exchange: Exchange<Message>,
-    stopped: watch::Receiver<bool>,
-) -> BoxFuture<'static, ()> {
+/// Answers the requests of other nodes until this node is told to stop, then lets the running requests finish. Watches, observed elections
+/// and waits for locks end at once, since they continue at another member.
+pub fn serve_nodes(frontend: Frontend, respondent: Respondent, exchange: Exchange<Message>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let connections = exchange.request_connections();
         let mut serving = JoinSet::new();
         loop {
             let (node, stream) = tokio::select! {
-                () = until(stopped.clone()) => break,
+                () = frontend.stop.begun() => break,
                 Some(_) = serving.join_next(), if !serving.is_empty() => continue,
                 Some(connection) = connections.next() => connection,
             };
             let (frontend, respondent) = (frontend.clone(), respondent.clone());
-            serving.spawn(serve_connection(frontend, respondent, exchange.clone(), node, stream, stopped.clone()));
+            serving.spawn(serve_connection(frontend, respondent, exchange.clone(), node, stream));
         }
         let drained = async {
             connections.close().await;
@@ -61,27 +55,22 @@ pub fn serve_nodes(
     })
 }
 
-async fn until(mut stopped: watch::Receiver<bool>) {
-    let _ = stopped.wait_for(|stopped| *stopped).await; // a sender that is gone also means to stop
-}
-
 async fn serve_connection(
     frontend: Frontend,
     respondent: Respondent,
     exchange: Exchange<Message>,
     node: NodeId,
     stream: Stream,
-    stopped: watch::Receiver<bool>,
 ) {
-    let stopping = until(stopped.clone());
+    let stopping = frontend.stop.begun();
     let refused = exchange.until_refused(node, &stream);
     let service = service_fn(move |request| {
-        let (frontend, stopped, is_peer) = (frontend.clone(), stopped.clone(), exchange.is_peer(node));
+        let (frontend, is_peer) = (frontend.clone(), exchange.is_peer(node));
         let respondent = respondent.clone();
         async move {
             // Without TLS, a removed node asks again at the port for clients, as soon as it has heard of its removal.
             let answered = if is_peer {
-                answer(frontend, respondent, request, stopped).await
+                answer(frontend, respondent, request).await
             } else {
                 Ok(Response::new(refusal(Error::NodesOnly)))
             };
@@ -110,7 +99,6 @@ async fn answer(
     frontend: Frontend,
     respondent: Respondent,
     request: HttpRequest<Incoming>,
-    stopped: watch::Receiver<bool>,
 ) -> Result<Response<Body>, StatusCode> {
     let (head, body) = request.into_parts();
     let mut messages = Messages::of(body, frontend.limits.message_bytes_max() + RESHARD_BYTES_MAX);
@@ -164,7 +152,7 @@ async fn answer(
         }
         _ => return Err(StatusCode::NOT_FOUND),
     };
-    Ok(Response::new(answers.map_or_else(refusal, |answers| message_stream(answers.take_until(until(stopped))))))
+    Ok(Response::new(answers.map_or_else(refusal, |answers| message_stream(answers.take_until(frontend.stop.begun())))))
 }
 
 /// The call that a request is, if both nodes record their steps.

@@ -76,6 +76,8 @@ mod watch;
 mod workflows;
 mod writes;
 
+use std::pin::pin;
+
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
@@ -133,10 +135,17 @@ pub(crate) async fn respond(services: &Services, request: Request<Incoming>) -> 
         ROUTES.iter().filter(|(_, its, _)| its == method).find_map(|route| Some((route, parameter(route.2, path)?)));
     if let Some((&(route, _, pattern), parameter)) = matched {
         let asked = Asked::new([method.as_str(), pattern], services.client());
-        let waits = route == Route::TakeLock
-            || head.uri.query().is_some_and(|query| query.split('&').any(|parameter| parameter.starts_with("wait=")));
-        let asked = if waits || workflows::waits(route) { asked.waiting() } else { asked };
-        let answered = asked.time(answer(services, route, parameter, &head, Body::new(body))).await;
+        let has_wait =
+            head.uri.query().is_some_and(|query| query.split('&').any(|parameter| parameter.starts_with("wait=")));
+        let waits = has_wait || route == Route::TakeLock || workflows::waits(route);
+        let asked = if waits { asked.waiting() } else { asked };
+        let answering = pin!(asked.time(answer(services, route, parameter, &head, Body::new(body))));
+        let is_long_poll = (has_wait && method.is_safe()) || route == Route::ExchangeTasks;
+        let answered = if is_long_poll {
+            services.frontend().stop.ends_wait(answering).await.unwrap_or_else(|stopped| Err(stopped.into()))
+        } else {
+            answering.await
+        };
         return answered
             .inspect_err(|refused| asked.on_refusal(refused.0, &refused.1))
             .unwrap_or_else(Refused::response);

@@ -139,7 +139,7 @@ pub(super) async fn open(services: &Services, head: &Parts) -> Result<Response<B
         };
         merged.topics.push(stream::iter(first).chain(stream::unfold(subscription, Subscription::next)).boxed());
     }
-    Ok(event_stream(stream::unfold(merged, Merged::next)))
+    Ok(event_stream(services, stream::unfold(merged, Merged::next)))
 }
 
 /// The topics that a request names, each with its parameters and its cursor.

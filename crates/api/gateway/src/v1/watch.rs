@@ -195,11 +195,13 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
     }
     let mut heartbeat = interval(services.frontend().limits.progress_interval.min(HEARTBEAT));
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    Ok(event_stream(stream::iter(first).chain(stream::unfold(Some((watcher, heartbeat)), next_text))))
+    Ok(event_stream(services, stream::iter(first).chain(stream::unfold(Some((watcher, heartbeat)), next_text))))
 }
 
-/// An answer that consists of server-sent events.
-pub(super) fn event_stream(texts: impl Stream<Item = String> + Send + 'static) -> Response<Body> {
+/// An answer that consists of server-sent events. When the node is told to stop, it ends without an event `error`, so that
+/// the client goes on from its last id.
+pub(super) fn event_stream(services: &Services, texts: impl Stream<Item = String> + Send + 'static) -> Response<Body> {
+    let texts = texts.take_until(services.frontend().stop.begun());
     let events = texts.map(|text| Ok::<_, Status>(Frame::data(Bytes::from(text))));
     let mut response = streamed("text/event-stream", Body::new(StreamBody::new(events)));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));

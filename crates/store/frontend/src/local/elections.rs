@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_kv::lock::{Place, QueueRequest};
 use quorate_kv::{Command, LeaseId, Span, TxnDone};
 
-use super::queue::{Queue, Withdraw};
+use super::queue::{Queue, Waiter, Withdraw};
 use crate::declined::Declined;
 use crate::error::Error;
 use crate::request::{Reply, typed};
@@ -15,6 +15,7 @@ use crate::stores::Stores;
 
 pub(super) async fn campaign(
     stores: &Arc<Stores>,
+    waiter: Waiter<'_>,
     name: &Bytes,
     lease: LeaseId,
     value: &Bytes,
@@ -25,9 +26,9 @@ pub(super) async fn campaign(
     if there.is_some_and(|there| there != *value) {
         proclaim(stores, &place, value).await?;
     }
-    let revision = queue.wait_for_turn(&place).await?;
-    withdraw.disarm();
-    Ok(Reply::Holds(revision, place))
+    let turned = queue.wait_for_turn(&place, waiter).await;
+    withdraw.on_ended(&turned).await;
+    Ok(Reply::Holds(turned?, place))
 }
 
 pub(super) async fn proclaim(stores: &Stores, place: &Place, value: &Bytes) -> Result<Reply, Declined> {

@@ -12,13 +12,13 @@ use quorate_kv::{Command, Delete, KeyValue, LeaseId, Span};
 use quorate_node::parse;
 use tokio::time::timeout;
 
-use super::queue::{Queue, Withdraw};
+use super::queue::{Queue, Waiter, Withdraw};
 use crate::declined::Declined;
 use crate::error::Error;
 use crate::request::{LockRequest, Reply};
 use crate::stores::{Store, Stores, read_offloaded};
 
-pub(super) async fn lock(stores: &Arc<Stores>, request: &LockRequest) -> Result<Reply, Declined> {
+pub(super) async fn lock(stores: &Arc<Stores>, waiter: Waiter<'_>, request: &LockRequest) -> Result<Reply, Declined> {
     let LockRequest { name, lease, mode, value, has_other_locks, is_resumable, wait_ms } = request;
     let claim = QueueRequest::lock(name, *lease, *mode, value.clone());
     let mut queue = Queue::named(stores, name)?;
@@ -39,17 +39,15 @@ pub(super) async fn lock(stores: &Arc<Stores>, request: &LockRequest) -> Result<
         queue.leave(&place).await?;
         return Err(Error::LockHeld.into());
     }
-    let revision = match wait_ms.filter(|wait_ms| *wait_ms > 0) {
-        Some(wait_ms) => {
-            let turned = timeout(Duration::from_millis(wait_ms), queue.wait_for_turn(&place)).await;
-            turned.map_err(|_| Error::LockHeld)??
-        }
-        None => queue.wait_for_turn(&place).await?,
+    let waiting = queue.wait_for_turn(&place, waiter);
+    let turned = match wait_ms.filter(|wait_ms| *wait_ms > 0) {
+        Some(wait_ms) => timeout(Duration::from_millis(wait_ms), waiting).await.map_err(|_| Error::LockHeld)?,
+        None => waiting.await,
     };
     if let Some(withdraw) = withdraw {
-        withdraw.disarm();
+        withdraw.on_ended(&turned).await;
     }
-    Ok(Reply::Holds(revision, place))
+    Ok(Reply::Holds(turned?, place))
 }
 
 pub(super) async fn unlock(stores: &Stores, key: &Bytes) -> Result<Reply, Declined> {

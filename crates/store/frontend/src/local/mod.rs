@@ -25,8 +25,10 @@ use crate::cluster::{LeaderStatus, Topology};
 use crate::declined::Declined;
 use crate::error::Pending;
 use crate::request::{Call, Reply, Request};
+use crate::stop::Stop;
 use crate::stores::Stores;
 pub(crate) use queue::Queue;
+use queue::Waiter;
 
 /// Carries out requests at this node; see the module.
 pub(crate) struct Local {
@@ -34,6 +36,7 @@ pub(crate) struct Local {
     pub topology: Arc<Topology>,
     pub leader: Arc<LeaderStatus>,
     pub auth: Arc<Auth>,
+    pub stop: Stop,
     /// See [`Limits::request_bytes_max`](crate::Limits::request_bytes_max).
     pub request_bytes_max: usize,
 }
@@ -59,9 +62,11 @@ impl Local {
             Request::Leased(number, request) => leases::answer(stores, *number, request).boxed(),
             Request::Names(request) => browse::names(stores, request).boxed(),
             Request::History(request) => browse::history(stores, request).boxed(),
-            Request::Lock(request) => locks::lock(stores, request).boxed(),
+            Request::Lock(request) => locks::lock(stores, self.waiter(call), request).boxed(),
             Request::Unlock(key) => locks::unlock(stores, key).boxed(),
-            Request::Campaign { name, lease, value } => elections::campaign(stores, name, *lease, value).boxed(),
+            Request::Campaign { name, lease, value } => {
+                elections::campaign(stores, self.waiter(call), name, *lease, value).boxed()
+            }
             Request::Proclaim(place, value) => elections::proclaim(stores, place, value).boxed(),
             Request::Leader(name) => elections::leader(stores, name).boxed(),
             Request::Resign(place) => elections::resign(stores, place).boxed(),
@@ -73,6 +78,10 @@ impl Local {
             Request::CorruptAlarms(number) => alarms::list_corrupt(stores, *number).boxed(),
             Request::LowerAlarm(number, alarm) => alarms::lower(stores, *number, *alarm).boxed(),
         }
+    }
+
+    fn waiter<'a>(&'a self, call: &'a Call) -> Waiter<'a> {
+        Waiter { call, stop: &self.stop }
     }
 
     /// A client that requires a leader is not served by a node that knows none, but another member may know one.

@@ -20,7 +20,8 @@ use quorate_kv::{Command, KeyValue, LeaseId, Revision, Span};
 
 use crate::declined::Declined;
 use crate::error::Error;
-use crate::request::{WatchSpec, expected, typed};
+use crate::request::{Call, WatchSpec, expected, typed};
+use crate::stop::Stop;
 use crate::stores::{Store, Stores};
 
 /// How soon to try again if the outcome of a lease renewal is unknown.
@@ -31,6 +32,13 @@ const RENEW_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Queue {
     stores: Arc<Stores>,
     pub store: Arc<Store>,
+}
+
+/// The call that waits in a queue, and the stop of this node, which ends the wait.
+#[derive(Clone, Copy)]
+pub(super) struct Waiter<'w> {
+    pub call: &'w Call,
+    pub stop: &'w Stop,
 }
 
 impl Queue {
@@ -61,10 +69,11 @@ impl Queue {
     /// revision at that time.
     ///
     /// # Errors
-    /// [`Error::SessionExpired`] if the place's key is gone.
-    pub(super) async fn wait_for_turn(&self, place: &Place) -> Result<Revision, Declined> {
+    /// [`Error::SessionExpired`] if the place's key is gone. When this node stops, a forwarded call goes on at another member, and any other
+    /// one ends with [`Error::Stopped`].
+    pub(super) async fn wait_for_turn(&self, place: &Place, waiter: Waiter<'_>) -> Result<Revision, Declined> {
         tokio::select! {
-            turned = self.wait_until_first(place) => turned,
+            turned = self.wait_until_first(place, waiter) => turned,
             expired = self.renew_until_gone(place.lease) => Err(expired.into()),
         }
     }
@@ -81,7 +90,7 @@ impl Queue {
         }
     }
 
-    async fn wait_until_first(&self, place: &Place) -> Result<Revision, Declined> {
+    async fn wait_until_first(&self, place: &Place, waiter: Waiter<'_>) -> Result<Revision, Declined> {
         let mut view = self.store.view_from(place.created).await?;
         loop {
             if !place.still_stands(&view) {
@@ -92,7 +101,11 @@ impl Queue {
             subscription.create(deletion(OWN, place.key.clone(), view.revision()));
             subscription.create(deletion(AHEAD, ahead.key, view.revision()));
             loop {
-                let answer = subscription.next().await?;
+                let answer = tokio::select! {
+                    biased;
+                    () = waiter.stop.begun() => return Err(waiter.on_stop()),
+                    answer = subscription.next() => answer?,
+                };
                 if answer.end.is_some() || !answer.events.is_empty() {
                     break; // one of the keys is gone, or the watch ended because history was compacted: check again
                 }
@@ -116,6 +129,12 @@ impl Queue {
     }
 }
 
+impl Waiter<'_> {
+    fn on_stop(self) -> Declined {
+        if self.call.forwarded_for.is_some() { Declined::NotHere } else { Error::Stopped.into() }
+    }
+}
+
 /// Makes a client leave the queue if it disconnects while it waits.
 pub(super) struct Withdraw {
     waiting: Option<(Queue, Place)>,
@@ -126,8 +145,15 @@ impl Withdraw {
         Self { waiting: Some((queue.clone(), place.clone())) }
     }
 
-    pub fn disarm(mut self) {
-        self.waiting = None;
+    /// The wait has ended like this. The place stays if the client has its turn, or if its request goes on at another member.
+    pub async fn on_ended(mut self, turned: &Result<Revision, Declined>) {
+        if let (Some((queue, place)), Err(Declined::Refused(Error::Stopped))) = (&self.waiting, turned) {
+            // The client asks another node as soon as it has the answer, and must not find a place that is about to be deleted.
+            let _ = queue.leave(place).await; // if this fails, the place disappears when its lease ends
+        }
+        if matches!(turned, Ok(_) | Err(Declined::NotHere | Declined::Refused(Error::Stopped))) {
+            self.waiting = None;
+        }
     }
 }
 

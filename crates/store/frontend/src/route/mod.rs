@@ -97,7 +97,9 @@ impl Router {
                 return Err(if is_moved { Error::KeysMoved } else { Error::NoLeader });
             }
             let _stage = Stage::Forward.enter();
-            Forwarding::new(self, call, request).run().await
+            let waits = matches!(request, Request::Lock(_) | Request::Campaign { .. });
+            let forwarding = Forwarding::new(self, call, request).run();
+            if waits { self.local.stop.ends_wait(forwarding).await? } else { forwarding.await }
         })
     }
 
