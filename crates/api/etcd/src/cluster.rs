@@ -7,7 +7,7 @@
 //! |------|------|
 //! | list | the registered nodes, as this node knows them or, if linearizable, as the configuration master knows them |
 //! | add | registers the node; `quorate node join` with the same address then writes what it starts from, on its machine |
-//! | remove | other nodes take the node's place in its chains, and then the node is forgotten |
+//! | remove | other nodes take the node's place in its chains, and then the node is forgotten; refused if the rest would have no majority |
 //! | update | changes the node's address |
 //! | promote | always refused: a joining node is promoted automatically when it has caught up |
 
@@ -19,7 +19,7 @@ use tonic::Status;
 use crate::call::{Answer, CallContext};
 use crate::errors::{self, EtcdError, OrStatus};
 use quorate_etcd_messages::etcdserverpb as pb;
-use quorate_frontend::Error;
+use quorate_frontend::{Error, RemovalError};
 use quorate_node::config::is_address;
 
 /// The configuration master's state, as this node knows it.
@@ -39,7 +39,6 @@ fn members(cx: &CallContext, state: &State) -> Vec<pb::Member> {
     if state.nodes.is_empty() {
         return configured(cx); // the cluster is still being founded
     }
-    let is_learner = |node| state.chains.values().all(|chain| !chain.configuration.is_member(node));
     let members = state.nodes.iter().map(|(node, registered)| pb::Member {
         id: node.0.into(),
         name: if registered.has_begun() { name(cx, *node) } else { String::new() },
@@ -49,9 +48,13 @@ fn members(cx: &CallContext, state: &State) -> Vec<pb::Member> {
         } else {
             Vec::new()
         },
-        is_learner: is_learner(*node),
+        is_learner: is_learner(state, *node),
     });
     members.collect()
+}
+
+fn is_learner(state: &State, node: NodeId) -> bool {
+    !state.members(0).contains(&node) && state.chains.values().all(|chain| !chain.configuration.is_member(node))
 }
 
 /// The cluster registers addresses without a scheme, so all nodes are listed with the scheme of this one.
@@ -153,7 +156,14 @@ pub async fn add(cx: &CallContext, request: pb::MemberAddRequest) -> Answer<pb::
 }
 
 pub async fn remove(cx: &CallContext, request: pb::MemberRemoveRequest) -> Answer<pb::MemberRemoveResponse> {
-    decide(cx, Command::Remove(node(request.id)?)).await?;
+    let node = node(request.id)?;
+    match cx.frontend.removals.remove(node, Command::Remove(node)).await {
+        Ok(swami::Answer::Refused(refusal)) => return Err(refused(&refusal)),
+        Ok(_) => {}
+        // Clients of etcd recognize the error by its text, which therefore cannot have the reason.
+        Err(RemovalError::Needed(_)) => return Err(errors::status(&Error::Unhealthy)),
+        Err(RemovalError::Undecided(refusal)) => return Err(errors::status(&refusal.into())),
+    }
     let members = members(cx, &known_state(cx).await?);
     Ok(pb::MemberRemoveResponse { header: cx.header(Revision(0)), members })
 }
@@ -173,7 +183,7 @@ pub async fn promote(cx: &CallContext, request: pb::MemberPromoteRequest) -> Ans
     let state = known_state(cx).await?;
     let has_begun = state.nodes.get(&node).ok_or(EtcdError::MemberNotFound)?.has_begun();
     let is_in = |is: fn(&Chain, NodeId) -> bool| state.chains.values().any(|chain| is(chain, node));
-    Err(if is_in(|chain, node| chain.configuration.is_member(node)) {
+    Err(if !is_learner(&state, node) {
         EtcdError::MemberNotLearner.into()
     } else if !has_begun
         || is_in(|chain, node| {
@@ -182,6 +192,11 @@ pub async fn promote(cx: &CallContext, request: pb::MemberPromoteRequest) -> Ans
         })
     {
         EtcdError::LearnerNotReady.into()
+    } else if state.voters.is_some() {
+        Status::failed_precondition(format!(
+            "quorate: node {} gets a vote by itself, when it has caught up and replaces a voter or completes three or five",
+            node.0
+        ))
     } else {
         Status::failed_precondition(format!(
             "quorate: node {} takes the place of the next member that goes; `quorate chain resize` makes room for it now",

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_backup::entry;
 use quorate_control::swami::{self, Refusal};
 use quorate_kv::{Alarm, AlarmKind, Revision};
 use quorate_model::NodeId;
 use quorate_protocols::chain::ChangeError;
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::convert::{self, header};
@@ -16,7 +16,7 @@ use crate::errors::{self, EtcdError, OrStatus};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_frontend::auth::Action;
 use quorate_frontend::snapshot::{STALL_MAX, SnapshotError};
-use quorate_frontend::{Answers, Error, Health, offload};
+use quorate_frontend::{Answers, Call, Checksum, Error, Fits, Health, Maintenance, Reply, Request};
 use quorate_node::keyspace::View;
 
 /// The metadata of a Snapshot call that names a keyspace to leave out. It may be repeated.
@@ -25,8 +25,8 @@ pub const WITHOUT_KEYSPACE: &str = "quorate-without-keyspace";
 /// How often to check whether this node knows the new leader.
 const MOVED_LOOK: Duration = Duration::from_millis(5);
 
-/// How often to check whether all compacted data has been freed.
-const SWEPT_LOOK: Duration = Duration::from_millis(50);
+/// How long the status of a node that is no member waits for a member: three round trips of 300 ms.
+const MEMBER_WITHIN: Duration = Duration::from_secs(1);
 
 pub async fn alarm(cx: &CallContext, request: pb::AlarmRequest) -> Answer<pb::AlarmResponse> {
     use pb::alarm_request::AlarmAction;
@@ -41,7 +41,9 @@ pub async fn alarm(cx: &CallContext, request: pb::AlarmRequest) -> Answer<pb::Al
             cx.frontend.alarms.raise(Alarm { member: id, kind }).await.or_status()?
         }
         (AlarmAction::Deactivate, Some(_)) => cx.frontend.alarms.lower(&is_wanted).await.or_status()?,
-        (AlarmAction::Activate | AlarmAction::Deactivate, None) => (cx.frontend.keyspace.revision(), Vec::new()),
+        (AlarmAction::Activate | AlarmAction::Deactivate, None) => {
+            cx.frontend.alarms.list(&|_| false).await.or_status()?
+        }
     };
     let alarms = alarms.into_iter().map(member).collect();
     Ok(pb::AlarmResponse { header: cx.header(revision), alarms })
@@ -50,14 +52,20 @@ pub async fn alarm(cx: &CallContext, request: pb::AlarmRequest) -> Answer<pb::Al
 pub async fn status(cx: &CallContext, _: pb::StatusRequest) -> Answer<pb::StatusResponse> {
     let Health { status, view, problem } = cx.frontend.leader.health().await.or_status()?;
     let mut errors = Vec::from_iter(problem.map(|problem| format!("quorate: {problem}")));
-    let alarms = view.as_ref().map_or_else(Vec::new, View::alarms);
+    let (revision, alarms) = match &view {
+        Some(view) => (view.revision(), view.alarms()),
+        None if status.has_part => Default::default(),
+        // A node without a copy serves what the members have. It tells its status also if none of them answers.
+        None => {
+            timeout(MEMBER_WITHIN, cx.frontend.alarms.of_default()).await.ok().and_then(Result::ok).unwrap_or_default()
+        }
+    };
     errors.extend(alarms.into_iter().map(text));
     if status.head == 0 {
         errors.push(errors::text(&Error::NoLeader));
     }
     // At least 1, because etcdctl divides by it.
     let bytes = convert::wire(view.as_ref().map_or(0, View::bytes_in_use)).max(1);
-    let revision = view.as_ref().map_or(Revision(0), View::revision);
     let header = header(&cx.frontend, revision);
     Ok(pb::StatusResponse {
         header: Some(header),
@@ -77,32 +85,30 @@ pub async fn status(cx: &CallContext, _: pb::StatusRequest) -> Answer<pb::Status
 }
 
 pub async fn defragment(cx: &CallContext, _: pb::DefragmentRequest) -> Answer<pb::DefragmentResponse> {
-    // Compacted data is freed piece by piece in the background. As in etcd, this call returns when all of it has
-    // been freed.
-    while cx.frontend.stores.default_store().local_view().await.or_status()?.is_sweeping() {
-        tokio::time::sleep(SWEPT_LOOK).await;
-    }
+    let _: Revision = maintain(cx, Maintenance::Defragment).await?;
     // etcd sends no header in this answer, and its Rust client relies on that.
     Ok(pb::DefragmentResponse { header: None })
 }
 
 pub async fn hash(cx: &CallContext, _: pb::HashRequest) -> Answer<pb::HashResponse> {
-    let view = cx.frontend.stores.default_store().local_view().await.or_status()?;
-    let header = cx.header(view.revision());
-    Ok(pb::HashResponse { header, hash: fold(view.digest()) })
+    let Checksum { revision, hash, .. } = maintain(cx, Maintenance::Hash).await?;
+    Ok(pb::HashResponse { header: cx.header(revision), hash })
 }
 
 pub async fn hash_kv(cx: &CallContext, request: pb::HashKvRequest) -> Answer<pb::HashKvResponse> {
-    let view = cx.frontend.stores.default_store().local_view().await.or_status()?;
     let at = convert::revision(request.revision);
-    let (newest, compacted) = (view.revision(), view.compacted());
-    let at = if at == Revision(0) { newest } else { at };
+    let Checksum { revision, compacted, hash } = maintain(cx, Maintenance::HashHistory(at)).await?;
     Ok(pb::HashKvResponse {
-        header: cx.header(newest),
-        hash: offload(move || entry::hash_kv(&view, at, None)).await.or_status()?.or_status()?,
+        header: cx.header(revision),
+        hash,
         compact_revision: if compacted == Revision(0) { -1 } else { convert::wire(compacted.0) },
-        hash_revision: convert::wire(at.0),
+        hash_revision: convert::wire(if at == Revision(0) { revision } else { at }.0),
     })
+}
+
+/// Asks the default keyspace. The gateway has checked that the sender may make the call.
+async fn maintain<T: Fits<Reply>>(cx: &CallContext, request: Maintenance) -> Answer<T> {
+    cx.frontend.gate.ask(&Call::of_node(), Request::Maintain(0, request)).await.or_status()
 }
 
 /// Takes a snapshot, and sends it in pieces.
@@ -118,7 +124,7 @@ pub async fn snapshot(cx: &CallContext, _: pb::SnapshotRequest) -> Answer<Answer
         while file.remaining_bytes > 0 {
             let (blob, remaining_bytes) = (file.read().await.map_err(snapshot_status)?, file.remaining_bytes);
             let response = pb::SnapshotResponse { header, remaining_bytes, blob, version: VERSION.to_owned() };
-            let sent = tokio::time::timeout(STALL_MAX, sender.send(response)).await;
+            let sent = timeout(STALL_MAX, sender.send(response)).await;
             sent.map_err(|_| Error::AnswerNotRead).or_status()?.or_status()?;
         }
         Ok(())
@@ -131,6 +137,9 @@ pub async fn move_leader(cx: &CallContext, request: pb::MoveLeaderRequest) -> An
     let command = swami::Command::Lead { chain: 0, node: NodeId(node) };
     match cx.frontend.topology.decide(command).await.or_status()? {
         swami::Answer::Refused(Refusal::Unfit(ChangeError::Leads(_))) => {} // the node is the leader already
+        swami::Answer::Refused(refusal @ Refusal::NoChain) => {
+            return Err(Status::failed_precondition(format!("quorate: {refusal}")));
+        }
         swami::Answer::Refused(_) => return Err(EtcdError::BadTransferee.into()),
         _ => {}
     }
@@ -139,7 +148,7 @@ pub async fn move_leader(cx: &CallContext, request: pb::MoveLeaderRequest) -> An
             tokio::time::sleep(MOVED_LOOK).await;
         }
     };
-    tokio::time::timeout(cx.frontend.keyspace.patience(), moved).await.map_err(|_| Error::TimedOut).or_status()?;
+    timeout(cx.frontend.keyspace.patience(), moved).await.map_err(|_| Error::TimedOut).or_status()?;
     Ok(pb::MoveLeaderResponse { header: cx.header(Revision(0)) })
 }
 
@@ -174,9 +183,4 @@ fn member(alarm: Alarm) -> pb::AlarmMember {
 /// The text of an alarm, as etcd prints it.
 fn text(alarm: Alarm) -> String {
     format!("memberID:{} alarm:{} ", alarm.member, member(alarm).alarm().as_str_name())
-}
-
-/// Folds a hash of 64 bits to 32 bits.
-fn fold(hash: u64) -> u32 {
-    u32::try_from((hash >> 32) ^ (hash & u64::from(u32::MAX))).expect("both halves have 32 bits")
 }

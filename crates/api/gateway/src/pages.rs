@@ -11,7 +11,7 @@ use tonic::body::Body;
 
 use quorate_etcd::{CLUSTER_VERSION, VERSION, errors};
 use quorate_frontend::{Call, Frontend, RangeRequest};
-use quorate_node::keyspace::Refusal;
+use quorate_node::keyspace::{Refusal, View};
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
@@ -62,12 +62,15 @@ pub(super) async fn page(frontend: &Frontend, request: &Request<Incoming>) -> Re
         "/metrics" => response(StatusCode::OK, quorate_metrics::CONTENT_TYPE, metrics(frontend).await),
         "/debug/vars" => {
             let arguments: Vec<String> = std::env::args().collect();
-            let Ok(view) = frontend.keyspace.peek().await else {
-                return response(StatusCode::SERVICE_UNAVAILABLE, TEXT, "the keyspace does not answer\n");
+            let view = match frontend.keyspace.peek().await {
+                Ok(view) => Some(view),
+                Err(Refusal::Behind | Refusal::NotMember) => None, // this node has no current copy
+                Err(_) => return response(StatusCode::SERVICE_UNAVAILABLE, TEXT, "the keyspace does not answer\n"),
             };
+            let view = view.as_ref();
             let vars = serde_json::json!({
-                "cmdline": arguments, "calls": frontend.metrics.totals(), "revision": view.revision().0,
-                "keys": view.keys(), "bytes_in_use": view.bytes_in_use(), "leases": view.lease_count(),
+                "cmdline": arguments, "calls": frontend.metrics.totals(), "revision": view.map(|view| view.revision().0),
+                "keys": view.map(View::keys), "bytes_in_use": view.map(View::bytes_in_use), "leases": view.map(View::lease_count),
             });
             json_response(StatusCode::OK, &vars)
         }
@@ -208,7 +211,7 @@ impl Check {
                 Err(refusal) => Some(refusal.to_string()),
             },
             // Before it reads any keys, the node must know which keyspace holds them.
-            Self::LinearizableRead if frontend.stores.store_of(&[]).is_err() => {
+            Self::LinearizableRead if frontend.mounts.holding([]).is_err() => {
                 Some("it is not known yet which keyspaces there are".to_owned())
             }
             Self::LinearizableRead | Self::ForwardedRead if !frontend.auth.knows_users().await => {
@@ -236,9 +239,13 @@ async fn is_surely_spare(frontend: &Frontend) -> bool {
     is_candidate && is_spare(frontend) // it may have learned more meanwhile
 }
 
-/// Whether the chain of the default keyspace neither has this node, nor waits for it.
+/// Whether the default keyspace neither has this node, nor waits for it.
 fn is_spare(frontend: &Frontend) -> bool {
     let (state, me) = (frontend.mounts.directory().borrow().state.clone(), frontend.cluster.me());
+    if let Some(voters) = &state.voters {
+        let is_wanted = frontend.mounts.directory().borrow().system.contains(&me);
+        return state.nodes.contains_key(&me) && !voters.nodes.contains(&me) && !is_wanted;
+    }
     let Some(chain) = state.chains.get(&0).filter(|_| state.nodes.contains_key(&me)) else { return false };
     let is_whole = chain.configuration.members().len() >= chain.wanted_len as usize;
     chain.configuration.replicas().all(|node| node != me) && (is_whole || !state.fits(me, 0))

@@ -51,6 +51,7 @@ impl Plan {
     /// Starts member `node`. The member stops when its handle is dropped.
     async fn start(&self, node: u32) -> Membership {
         let config = Config {
+            default_keyspace: None,
             chain: None,
             system: None,
             cluster: self.cluster.clone(),

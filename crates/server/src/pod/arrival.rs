@@ -82,7 +82,8 @@ async fn resumed(pod: &Pod, shared: &Config) -> anyhow::Result<Option<Config>> {
     );
     let zone = zone(shared).await.inspect_err(|error| tracing::warn!("the zone stays as it was: {error:#}"));
     let Config { node, members, chain, system, .. } = own;
-    let config = Config { node, members, chain, system, zone: zone.unwrap_or(own.zone), ..shared.clone() };
+    let (zone, default_keyspace) = (zone.unwrap_or(own.zone), shared.default_keyspace.or(own.default_keyspace));
+    let config = Config { node, members, chain, system, zone, default_keyspace, ..shared.clone() };
     if volume::has(data, LEAVING) {
         match verdict(pod, &config).await {
             Some(Verdict::Stays) => volume::unmark(data, LEAVING)?,

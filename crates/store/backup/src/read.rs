@@ -68,7 +68,9 @@ impl<R: Read + Seek> Snapshot<R> {
         };
         let keyspaces = Vec::<SavedKeyspace>::from_bytes(listed.clone()).map_err(damaged)?;
         let is_default = |first: &SavedKeyspace| {
-            first.number == 0 && first.wish.replication == Replication::Chain && first.totals.is_some()
+            first.number == 0
+                && matches!(first.wish.replication, Replication::Chain | Replication::Consensus)
+                && first.totals.is_some()
         };
         let mut totals = keyspaces.iter().filter_map(|keyspace| keyspace.totals);
         let is_possible = keyspaces.first().is_some_and(is_default)

@@ -120,6 +120,8 @@ wire_enum! { Command, "command",
     16 => Compare,
     17 => Prepare(branch),
     18 => Finish { run, commit },
+    19 => LeaseTakeOver,
+    20 => LeaseExpire { id, taken_over_at },
 }
 
 /// Only a put, a deletion and a transaction have an id. The tag of any other command is refused before its content is read: commands
@@ -168,6 +170,7 @@ wire_enum! { Done, "command's answer",
     12 => ViewStored,
     13 => Prepared(holds),
     14 => Finished,
+    15 => LeasesTakenOver,
 }
 
 wire_enum! { Refused, "refusal",

@@ -275,6 +275,15 @@ pub enum Command {
     },
     /// End a lease and delete its keys, in their order, at one revision.
     LeaseRevoke(LeaseId),
+    /// A new leader keeps the time of leases from here on. Exists since feature level 15.
+    LeaseTakeOver,
+    /// Revoke a lease that has run out, unless a leader has taken over since. Exists since feature level 15.
+    LeaseExpire {
+        /// Its id.
+        id: LeaseId,
+        /// The index of the last [`Command::LeaseTakeOver`] at the time when the lease ran out.
+        taken_over_at: u64,
+    },
     /// Raise an alarm.
     AlarmRaise(Alarm),
     /// Lower an alarm.
@@ -371,6 +380,8 @@ pub enum Done {
     Levelled,
     /// There is a view of the store to compare.
     ViewStored,
+    /// Expiries of earlier leaders are refused from here on.
+    LeasesTakenOver,
     /// The order of a resharding is done.
     Resharded {
         /// Whether the store has deleted all keys that belong to other shards.
@@ -419,7 +430,7 @@ pub enum Refused {
     TooManyIds,
     /// The answer is too long to be remembered.
     LongAnswer,
-    /// A node with a later claim moves keys between shards.
+    /// A node with a later claim moves keys between shards, or a later leader keeps the time of leases.
     Superseded,
     /// The conditions of a transaction, or a command with an id, read too much. Refused since feature level 1.
     ReadsTooMuch,

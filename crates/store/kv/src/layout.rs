@@ -14,6 +14,7 @@
 //! | `n`        | number, id               | nothing: the operation id has this number         |
 //! | `s`        |                          | which keys of a hashed keyspace this store has    |
 //! | `v`        |                          | the feature level, if it is not 0                 |
+//! | `w`        |                          | the index at which a leader last took the leases over, if one did |
 //! | `t`        | revision, place          | a span whose keys are deleted, and not all buried yet |
 //! | `u`        | revision, place          | a lease that has ended, and whose keys are not all buried yet |
 //! | `x`        | run                      | a prepared branch of a transaction over several stores |
@@ -46,6 +47,7 @@ pub(crate) const MEMORY: u8 = b'o';
 pub(crate) const NUMBERED: u8 = b'n';
 pub(crate) const SHARE: u8 = b's';
 pub(crate) const LEVEL: &[u8] = b"v";
+pub(crate) const TAKEN_OVER: &[u8] = b"w";
 pub(crate) const RANGE_TOMBSTONE: u8 = b't';
 pub(crate) const LEASE_TOMBSTONE: u8 = b'u';
 pub(crate) const PREPARED: u8 = b'x';

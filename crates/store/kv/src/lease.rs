@@ -17,7 +17,7 @@ use super::command::{LeaseId, Refused, Revision, Span};
 use super::layout::{self, Bounds, LEASED_HEAD_BYTES, Place};
 use super::mvcc::Step;
 use super::range_tombstone::LEASES_LEVEL;
-use super::table::Table;
+use super::table::{Table, decoded};
 use super::view::View;
 
 /// The keys of a lease are buried at once if there are no more than this. Tests use a small number, so that they have range tombstones.
@@ -116,6 +116,24 @@ impl<T: Table> View<T> {
         self.meta.bytes -= old.len() as u64;
         self.table.insert_at(&layout::lease(id), term);
         Ok(term_ms)
+    }
+
+    /// The index of the last [`Command::LeaseTakeOver`](super::Command::LeaseTakeOver); 0 if there was none.
+    #[must_use]
+    pub fn leases_taken_over_at(&self) -> u64 {
+        self.table.get(layout::TAKEN_OVER).map_or(0, decoded)
+    }
+
+    pub(crate) fn take_over_leases(&mut self, index: u64) {
+        self.table.insert_at(layout::TAKEN_OVER, index.to_bytes());
+    }
+
+    /// Like `revoke`, unless a leader has taken over after `taken_over_at`: that leader may have renewed the lease.
+    pub(crate) fn expire(&mut self, id: LeaseId, taken_over_at: u64) -> Result<u32, Refused> {
+        if taken_over_at != self.leases_taken_over_at() {
+            return Err(Refused::Superseded);
+        }
+        self.revoke(id)
     }
 
     /// Ends a lease and deletes its keys, in their order, at one revision. Returns how many it buried at once.

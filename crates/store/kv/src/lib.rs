@@ -254,6 +254,13 @@ impl<T: Table> Kv<T> {
                 view.prolong(*id, *term_ms).map(|granted_ms| (Done::LeaseGranted(granted_ms), 0))
             }
             Command::LeaseRevoke(id) => view.revoke(*id).map(|changes| (Done::LeaseRevoked, changes)),
+            Command::LeaseTakeOver => {
+                view.take_over_leases(index);
+                Ok((Done::LeasesTakenOver, 0))
+            }
+            Command::LeaseExpire { id, taken_over_at } => {
+                view.expire(*id, *taken_over_at).map(|changes| (Done::LeaseRevoked, changes))
+            }
             Command::AlarmRaise(alarm) => {
                 view.raise(*alarm);
                 Ok((Done::Alarms(alloc::vec![*alarm]), 0))
@@ -353,7 +360,9 @@ impl<T: Table> Machine for Kv<T> {
             Command::Mount { prefix, .. } | Command::Unmount { prefix, .. } => meets(&Span::prefix(prefix.clone())),
             // Only the store knows which keys are deleted with a lease. A compaction ends all reads of old revisions, and another share
             // ends reads of many keys.
-            Command::LeaseRevoke(_) | Command::Compact(_) | Command::Reshard { .. } => true,
+            Command::LeaseRevoke(_) | Command::LeaseExpire { .. } | Command::Compact(_) | Command::Reshard { .. } => {
+                true
+            }
             // A read that missed a branch would not wait for its outcome, which other stores may show already.
             Command::Prepare(_) | Command::Finish { .. } => true,
             Command::LeaseGrant { .. }
@@ -361,7 +370,7 @@ impl<T: Table> Machine for Kv<T> {
             | Command::AlarmRaise(_)
             | Command::AlarmLower(_) => reads_leases(query) || query.0.iter().any(Span::is_all),
             Command::Once { command, .. } => Self::touches(command, query),
-            Command::Forget(_) | Command::Level(_) | Command::Compare => false, // no read sees a difference
+            Command::Forget(_) | Command::Level(_) | Command::Compare | Command::LeaseTakeOver => false, // no read sees a difference
         }
     }
 

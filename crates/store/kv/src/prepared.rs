@@ -175,7 +175,9 @@ impl<T: Table> View<T> {
                 Command::Txn(txn) => txn.any_span(&|span, access| self.conflicts(span, access)),
                 Command::Once { id, command } => self.has_prepared_id(id) || self.holds_up(command),
                 Command::Prepare(branch) => self.holds_up_branch(branch),
-                Command::LeaseRevoke(lease) => self.lease(*lease).is_some() && self.needs(*lease),
+                Command::LeaseRevoke(id) | Command::LeaseExpire { id, .. } => {
+                    self.lease(*id).is_some() && self.needs(*id)
+                }
                 Command::Mount { prefix, .. } => self.conflicts(&Span::prefix(prefix.clone()), Access::Write),
                 _ => false, // it changes no key that the store owns
             }

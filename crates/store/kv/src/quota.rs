@@ -64,6 +64,7 @@ impl<T: Table> View<T> {
                     | Command::Unmount { .. }
                     | Command::Forget(_)
                     | Command::Level(_)
+                    | Command::LeaseTakeOver
                     | Command::Compare
                     | Command::Finish { .. }
             )

@@ -108,6 +108,7 @@ pub(crate) fn check_entry(key: &Bytes, value: &Bytes) -> Result<(), DecodeError>
             key.len() == layout::CHANGE_HEAD_BYTES && i64::from_bytes(value.clone()).is_ok()
         }
         _ if key == layout::LEVEL => u32::from_bytes(value.clone()).is_ok(),
+        _ if key == layout::TAKEN_OVER => u64::from_bytes(value.clone()).is_ok(),
         Some(&layout::ALARM) => key.len() == 10 && matches!(key[1], 1 | 2) && value.is_empty(),
         _ => false,
     };

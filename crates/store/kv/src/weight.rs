@@ -28,6 +28,8 @@ pub(super) fn weight(command: &Command) -> usize {
             | Command::LeaseGrant { .. }
             | Command::LeaseProlong { .. }
             | Command::LeaseRevoke(_)
+            | Command::LeaseTakeOver
+            | Command::LeaseExpire { .. }
             | Command::AlarmRaise(_)
             | Command::AlarmLower(_)
             | Command::Forget(_)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use futures_util::future::LocalBoxFuture;
 use quorate_control::cluster::SYSTEM_KEYSPACE;
-use quorate_control::swami;
+use quorate_control::swami::{self, Replication};
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::paxos::log;
 use quorate_runtime::host::{Host, HostError, panic_text};
@@ -21,8 +21,8 @@ use crate::config::Config;
 use crate::folder;
 use crate::keyspace::{
     AdapterOptions, Directory, Founding, Keyspace, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, LoopMetrics, Message,
-    OrderedBy, REQUESTS_LEN_MAX, Role, STORE_RUNS_HELP, Schedule, TickTimer, chain_processes, host_config,
-    start_new_epoch, system_processes, until_stopped,
+    OrderedBy, REQUESTS_LEN_MAX, Role, STORE_RUNS_HELP, Schedule, TickTimer, chain_processes, consensus_processes,
+    host_config, start_new_epoch, system_processes, until_stopped,
 };
 use crate::memory::MemoryBudget;
 use crate::metrics::Metrics;
@@ -139,20 +139,27 @@ impl Node {
         let kv = Kv::new(store.table("kv")?, config.bounds.quota_bytes);
         let (keyspace, end) = Keyspace::new(kv.view().clone(), REQUESTS_LEN_MAX, config.bounds.request_timeout());
 
-        let founding = founding(&config, bootstrap, &agreement);
+        let founding = founding(&config, &first, bootstrap, &agreement);
+        let (ordered_by, mut processes) = match first.voters() {
+            Some(voters) => {
+                (OrderedBy::Consensus, consensus_processes(&config, 0, voters, bootstrap.knows_promises(), kv)?)
+            }
+            None => {
+                let members = first_chain(me, &founding.chain, bootstrap);
+                (OrderedBy::Chain, chain_processes(me, 0, &members, Some(swami::LEASE.term), kv))
+            }
+        };
         let options = AdapterOptions {
             me,
             keyspace: 0,
             name: swami::DEFAULT.to_owned(),
-            ordered_by: OrderedBy::Chain,
+            ordered_by,
             bounds: config.bounds.clone(),
             auto_compaction: config.auto_compaction(None),
             schedule: Schedule::default(),
             store: store.clone(),
             memory: memory.share(),
         };
-        let term = Some(swami::LEASE.term);
-        let mut processes = chain_processes(me, 0, &first_chain(me, &founding.chain, bootstrap), term, kv);
         let failover_min = config.bounds.failover_min();
         processes.extend(system_processes(me, config.system(), bootstrap.knows_promises(), failover_min)?);
         start_new_epoch(&mut processes);
@@ -171,9 +178,10 @@ impl Node {
         let timer = TickTimer::default();
         let adapter = LogAdapter::new(options, side, &end, of_loop.clone(), timer.clone());
         let (host, recovered) = Host::open(host, disk, peers, processes, adapter, end.incoming)?;
-        let member = host.driver().process(Pid::chain(me.0, 0)).and_then(Role::chain);
-        if let Some((lacks, member)) = member.and_then(|member| Some((member.lacks()?, member))) {
-            let holds = member.applied();
+        let member = host.driver().process(ordered_by.member(me, 0));
+        let (in_chain, voter) = (member.and_then(Role::chain), member.and_then(Role::consensus));
+        let gap = in_chain.and_then(|member| Some((member.lacks()?, member.applied())));
+        if let Some((lacks, holds)) = gap.or_else(|| Some((voter?.lacks()?, voter?.status().applied))) {
             let why = format!(
                 "the log begins after entry {lacks}, but the store holds only what came of entry {holds}: the store's folder is older than \
                  the log's"
@@ -188,7 +196,8 @@ impl Node {
         if remembers {
             first.write(&config.data)?; // the node has recovered what it had lost
         }
-        bootstrap.record(&config.data, remembers)?;
+        // Without the mark of the loss, the next start would take a voter that has yet to recall its promises for a new one.
+        bootstrap.record(&config.data, remembers && voter.is_none_or(log::Node::remembers))?;
         if let Some(torn) = &recovered.torn {
             let (bytes, file, offset) = (torn.bytes, &torn.file, torn.offset);
             tracing::warn!(
@@ -197,7 +206,14 @@ impl Node {
         }
         let metrics = metrics(of_loop, store.clone(), Arc::clone(&memory), host.net().metrics());
         let exchange = host.net().exchange();
-        let first_loop = Box::pin(run(config.clone(), host, end.requests, timer, store, agreement, stopped));
+        let running = run(config.clone(), host, end.requests, timer, store, agreement, stopped);
+        let mismatch = until_other_kind(first.replication(), directory.clone());
+        let first_loop = Box::pin(async move {
+            tokio::select! {
+                outcome = running => outcome,
+                error = mismatch => Err(error),
+            }
+        });
         Ok(Self { config, keyspace, exchange, directory, metrics, memory, first_loop })
     }
 }
@@ -231,6 +247,19 @@ async fn run(
     }
 }
 
+/// Ends when the cluster turns out to have another kind of default keyspace than the `own` one. Founders compare it when they connect, but
+/// a node that has lost its folder has only its configuration.
+async fn until_other_kind(own: Replication, mut directory: watch::Receiver<Directory>) -> anyhow::Error {
+    let differs = |known: &Directory| known.state.revision > 0 && known.state.default_replication() != own;
+    let found = directory.wait_for(differs).await.map(|known| known.state.default_replication().name());
+    let Ok(kind) = found else { return std::future::pending().await }; // the loop has ended, and reports why
+    anyhow!(
+        "the default keyspace of this cluster is of the kind `{kind}`, and this node began with `{}`: write default_keyspace = \"{kind}\" \
+         into its configuration, empty its data folder, and start it without --found",
+        own.name()
+    )
+}
+
 fn metrics(of_loop: LoopMetrics, store: Store, memory: Arc<MemoryBudget>, net: Arc<NetMetrics>) -> Arc<Metrics> {
     let mut metrics = Metrics::default();
     metrics.first_loop = of_loop;
@@ -245,11 +274,12 @@ fn metrics(of_loop: LoopMetrics, store: Store, memory: Arc<MemoryBudget>, net: A
 }
 
 /// The nodes and the chain with which the cluster is founded, from the configuration.
-fn founding(config: &Config, bootstrap: Bootstrap, agreement: &Agreement) -> Founding {
+fn founding(config: &Config, first: &FirstMembers, bootstrap: Bootstrap, agreement: &Agreement) -> Founding {
     let nodes = config.members.iter().map(|member| (NodeId(member.id), member.addresses())).collect();
     Founding {
         nodes,
         chain: config.chain(),
+        voters: first.voters(),
         is_awaited: Arc::clone(&agreement.is_awaited),
         is_new: bootstrap == Bootstrap::Founds,
         zone: config.zone.clone(),

@@ -12,7 +12,7 @@ use quorate_protocols::paxos::log::{Outcome, Request};
 use quorate_runtime::clock;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Config, MemberConfig, is_address};
+use crate::config::{Config, DefaultKeyspace, MemberConfig, is_address};
 use crate::keyspace::{Keyspace, Refusal};
 
 /// A node that wants to be registered.
@@ -46,8 +46,11 @@ pub struct Welcome {
     pub nodes: Vec<NodeAddress>,
     /// The members of the `_system` log, as far as the node that answered knows.
     pub system: Vec<u32>,
-    /// The members of the chain, head first, as far as the node that answered knows.
+    /// The members of the chain, head first, or the voters of the default keyspace, as far as the node that answered knows.
     pub chain: Vec<u32>,
+    /// The kind of the default keyspace, unless it is a chain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_keyspace: Option<DefaultKeyspace>,
 }
 
 impl Welcome {
@@ -58,6 +61,7 @@ impl Welcome {
         Config {
             cluster: self.cluster.clone(),
             node: self.node,
+            default_keyspace: config.default_keyspace.or(self.default_keyspace),
             chain: Some(self.chain.clone()),
             system: Some(self.system.clone()),
             members: self.nodes.iter().cloned().map(member).collect(),
@@ -138,6 +142,7 @@ impl Registrar<'_> {
             client: addresses.client.clone(),
         });
         let itself = NodeAddress { node: node.0, peer: newcomer.peer, client: newcomer.client };
+        let members = cluster.own.as_ref().map_or(before.members(0), |own| own.acts_on.members());
         Ok(Welcome {
             node: node.0,
             is_new,
@@ -147,7 +152,8 @@ impl Registrar<'_> {
             has_settings: before.level >= quorate_control::settings::LEVEL,
             nodes: others.chain([itself]).collect(),
             system: cluster.system.iter().map(|node| node.0).collect(),
-            chain: cluster.own.acts_on.members().iter().map(|node| node.0).collect(),
+            chain: members.iter().map(|node| node.0).collect(),
+            default_keyspace: DefaultKeyspace::setting_for(before.default_replication()),
         })
     }
 }

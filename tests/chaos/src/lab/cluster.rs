@@ -143,6 +143,7 @@ impl Lab {
                 gossip_keys: vec![key],
                 peer_tls: Default::default(),
                 bounds: Bounds::default(),
+                default_keyspace: None,
                 chain: None,
                 system: None,
                 members: members.clone(),

@@ -30,6 +30,18 @@ pub struct ChainList {
     pub nodes: Vec<RegisteredRow>,
     /// All chains.
     pub chains: Vec<ChainRow>,
+    /// The voters of the default keyspace, if it is of the kind `consensus`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub voters: Option<VotersRow>,
+}
+
+/// The voters of a default keyspace of the kind `consensus`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct VotersRow {
+    /// Their numbers.
+    pub nodes: Vec<u32>,
+    /// The voter that has last reported that it leads.
+    pub leader: Option<u32>,
 }
 
 /// A registered node.
@@ -144,12 +156,19 @@ impl OwnRow {
 }
 
 impl ChainList {
-    /// The place of each registered node in the chain of the default keyspace, by the node's number.
+    /// The place of each registered node in the default keyspace, by the node's number.
     #[must_use]
     pub fn places(&self) -> BTreeMap<u32, &'static str> {
         let spares = self.nodes.iter().map(|registered| (registered.node, "spare"));
         let mut places: BTreeMap<_, _> = spares.collect();
-        places.extend(self.chains.iter().take(1).flat_map(ChainRow::places));
+        match &self.voters {
+            Some(VotersRow { nodes, leader }) => {
+                places.extend(
+                    nodes.iter().map(|node| (*node, if *leader == Some(*node) { "leader" } else { "follower" })),
+                );
+            }
+            None => places.extend(self.chains.iter().take(1).flat_map(ChainRow::places)),
+        }
         places
     }
 
@@ -172,7 +191,7 @@ impl ChainList {
             members: chain.configuration.members().iter().map(|node| MemberRow { node: node.0 }).collect(),
             joiner: chain.configuration.joiner().map(|node| node.0),
             swami: cluster.swami.map(|node| node.0),
-            own: own(if *keyspace == 0 { Some(&cluster.own) } else { owns.get(keyspace) }, cluster.state.level),
+            own: own(if *keyspace == 0 { cluster.own.as_ref() } else { owns.get(keyspace) }, cluster.state.level),
         });
         Self {
             asked: asked.0,
@@ -180,6 +199,10 @@ impl ChainList {
             system: cluster.system.iter().map(|node| node.0).collect(),
             nodes: nodes.collect(),
             chains: chains.collect(),
+            voters: cluster.state.voters.as_ref().map(|voters| VotersRow {
+                nodes: voters.nodes.iter().map(|node| node.0).collect(),
+                leader: voters.leader.map(|node| node.0),
+            }),
         }
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_control::swami::{self, Answer, Command, DEFAULT, NewKeyspace, Replication, ReshardStep};
-use quorate_kv::{Command as KvCommand, Range, Span};
+use quorate_kv::{Range, Span};
 use quorate_model::NodeId;
 use quorate_protocols::abd::Quorums;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::admin::{submit, unless_refused};
 use super::error::{Refused, sentence};
 use crate::pages::to_json;
-use quorate_frontend::{Call, Error, Frontend, RangeRequest};
+use quorate_frontend::{Call, Error, Frontend, Maintenance, RangeRequest, Request};
 use quorate_node::keyspace::{Keyspace, Refusal, RegisterRequest};
 use quorate_node::mounts::{LocalBackend, Mount};
 
@@ -237,12 +237,12 @@ pub(super) async fn rows(frontend: &Frontend) -> Result<Vec<KeyspaceRow>, Refuse
             None => mount.slept_at.map(|revision| revision.0),
         })
     };
-    let nodes = members(0).unwrap_or_default();
+    let nodes: Vec<_> = cluster.state.members(0).iter().map(|node| node.0).collect();
     let default = KeyspaceRow {
         keyspace: 0,
         name: DEFAULT.to_owned(),
         prefix: String::new(),
-        replication: Replication::Chain.name().to_owned(),
+        replication: cluster.state.default_replication().name().to_owned(),
         revision: holds(&nodes).then(|| revision_of(&frontend.keyspace)).flatten(),
         nodes,
         wanted_nodes: wanted_nodes(0),
@@ -450,15 +450,11 @@ pub(super) async fn compact(frontend: &Frontend, name: &str, revision: u64) -> R
             )),
         });
     };
-    frontend.topology.awake(mount.number).await;
-    let mounts = frontend.mounts.all();
-    let mount = mounts.iter().find(|known| known.number == mount.number).unwrap_or(mount);
-    if let Some(LocalBackend::Registers(_)) = mount.backend {
+    if mount.replication == Replication::Quorum {
         return Err(Refused::bad_request(format!("keyspace {name} keeps no versions that could be forgotten")));
     }
-    let command = KvCommand::Compact(quorate_kv::Revision(revision));
-    let store = frontend.stores.for_mount(mount)?;
-    frontend.stores.propose(&store, command).await.map_err(Error::from).map_err(|error| match error {
+    let request = Request::Maintain(mount.number, Maintenance::Compact(quorate_kv::Revision(revision)));
+    frontend.gate.answer(&Call::of_node(), request).await.map_err(|error| match error {
         Error::Compacted | Error::FutureRevision => Refused::bad_request(sentence(&error)),
         error => error.into(),
     })?;

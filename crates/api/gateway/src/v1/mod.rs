@@ -94,13 +94,13 @@ use super::request_log::Asked;
 use super::service::Services;
 pub use super::survey::SilentNode;
 pub use admin::{Copies, Head, Length};
-pub use alarms::{AlarmList, AlarmName, AlarmRow, PATH as ALARMS_PATH};
+pub use alarms::{AlarmList, AlarmName, AlarmRow, ListedAlarm, PATH as ALARMS_PATH};
 pub use audit::{AuditPage, AuditRow, PATH as AUDIT_PATH};
 pub use backups::{
     BackupList, PATH as BACKUPS_PATH, SCHEDULES_PATH as BACKUP_SCHEDULES_PATH, ScheduleList, ScheduleRow,
 };
 pub use bundle::{MANIFEST as BUNDLE_MANIFEST, Manifest, Missing, PATH as BUNDLE_PATH, bundle_name};
-pub use chains::{ChainList, ChainRow, MemberRow, OwnRow, PATH as CHAINS_PATH, RegisteredRow};
+pub use chains::{ChainList, ChainRow, MemberRow, OwnRow, PATH as CHAINS_PATH, RegisteredRow, VotersRow};
 pub use commits::{BranchList, PATH as COMMITS_PATH, Resolve, Resolved, ShownBranch};
 pub(super) use error::Refused;
 pub use events::{EventList, LIMIT_MAX as EVENTS_LIMIT_MAX, PATH as EVENTS_PATH};
@@ -231,7 +231,7 @@ async fn answer(
         Route::ShowStatus => status::show(services, head).await?,
         Route::ShowKeyspaceStatus => status::of_keyspaces(services, head).await?,
         Route::ShowRoundTrips => status::round_trips(services, head).await?,
-        Route::ListAlarms => alarms::list(frontend).await?,
+        Route::ListAlarms => alarms::list(services).await?,
         Route::DisarmAlarms => alarms::disarm(frontend, head).await?,
         Route::ListFigures => figures::list(services, head).await?,
         Route::ListOwnFigures => figures::own(services, head)?,

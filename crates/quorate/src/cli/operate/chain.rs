@@ -148,16 +148,17 @@ async fn numbers_of(remote: &Remote, keyspace: &str) -> anyhow::Result<Vec<u32>>
 }
 
 /// The names of keyspaces by their numbers, which is all that a list of chains has.
-struct KeyspaceNames(BTreeMap<u32, String>);
+#[derive(Default)]
+pub(super) struct KeyspaceNames(BTreeMap<u32, String>);
 
 impl KeyspaceNames {
     /// Asks the cluster. Chains are shown even if that fails, since they are looked at when something is wrong.
-    async fn ask(remote: &Remote) -> Self {
+    pub(super) async fn ask(remote: &Remote) -> Self {
         let rows = remote.http_get::<KeyspaceList>(KEYSPACES_PATH).await.map(|list| list.keyspaces);
         Self(rows.into_iter().flatten().map(|row| (row.keyspace, row.name)).collect())
     }
 
-    fn of(&self, number: u32) -> String {
+    pub(super) fn of(&self, number: u32) -> String {
         match self.0.get(&number) {
             Some(name) => name.clone(),
             None if number == 0 => DEFAULT_KEYSPACE.to_owned(),
@@ -189,7 +190,13 @@ async fn show(remote: &Remote) -> anyhow::Result<()> {
                 lines.extend(why_writes_wait(chain).or_else(|| shortage(chain)).map(Line::from));
             }
         }
-        if chains.is_empty() {
+        if let Some(voters) = &gathered.voters {
+            let nodes = Vec::from_iter(voters.nodes.iter().map(u32::to_string)).join(", ");
+            let leader = voters.leader.map_or_else(|| "nobody".to_owned(), |node| format!("node {node}"));
+            let line =
+                format!("keyspace default is no chain: nodes {nodes} keep it by consensus, and {leader} has led last");
+            lines.push(line.into());
+        } else if chains.is_empty() {
             lines.push(format!("node {asked} knows of no chain yet").into());
         }
         lines.extend(no_majority.map(Line::from));
@@ -253,7 +260,7 @@ pub(super) async fn verdict(remote: &Remote, patience: Duration, lists: &[(&Stri
         None if is_of_outsider(list) => Some(
             "this node is not among the nodes of its cluster, so ask another one what the cluster can lose".to_owned(),
         ),
-        None => (!chains.chains.is_empty()).then(|| can_lose::UNKNOWN.to_owned()),
+        None => chains.is_founded().then(|| can_lose::UNKNOWN.to_owned()),
     };
     if let Some(warning) = no_majority(&chains) {
         // A lease proves that there was a majority a moment ago, which perhaps only this machine does not reach.
@@ -281,9 +288,9 @@ fn is_of_outsider(list: &ChainList) -> bool {
     !list.nodes.is_empty() && list.nodes.iter().all(|registered| registered.node != list.asked)
 }
 
-/// A warning, if the cluster has chains and too few members of the `_system` log answer to decide on them.
-fn no_majority(Chains { system, system_answered, has_majority, chains, .. }: &Chains) -> Option<String> {
-    (!chains.is_empty() && !has_majority).then(|| {
+/// A warning, if the cluster is founded and too few members of the `_system` log answer to decide anything.
+fn no_majority(chains @ Chains { system, system_answered, has_majority, .. }: &Chains) -> Option<String> {
+    (chains.is_founded() && !has_majority).then(|| {
         format!(
             "Only {} of the {} nodes that decide on members answer with their data, and nothing is decided without a majority. \
              Start the others. If their folders are lost, `quorate recover` begins a new cluster with the data of one node.",

@@ -6,7 +6,7 @@
 //! | a keyspace that the survivor holds | is on the survivor, with the survivor's data |
 //! | a keyspace that only other nodes held | is on the survivor and starts empty, so that its keys can be written |
 //! | the wanted length of a chain | stays; nodes that join fill the chain |
-//! | the node count of any other keyspace | is one, until an operator moves the keyspace |
+//! | the node count of any other keyspace | is one, and the old count is remembered (`restored`) |
 //! | users and roles | stay |
 //! | moves | are cancelled |
 //!
@@ -18,6 +18,7 @@ use alloc::vec;
 use quorate_model::NodeId;
 
 use super::system::{Addresses, Registered, State, Wanted};
+use super::voters::Voters;
 use quorate_protocols::abd;
 use quorate_protocols::chain::Configuration;
 
@@ -33,12 +34,14 @@ impl State {
         next.nodes = [(node, Registered { addresses, added: revision, wanted })].into();
         next.moves.clear();
         next.purposes.clear();
+        self.numbers().for_each(|number| next.remember_copies(number, self.wanted_copies(number)));
         self.nodes.keys().for_each(|old| next.placement.forget_node(*old));
         next.trust = super::trust::Trust::default(); // the new cluster has a CA of its own
         for chain in next.chains.values_mut() {
             (chain.revision, chain.changes) = (revision, VecDeque::new());
             chain.configuration = Configuration::alone(node);
         }
+        next.voters = self.voters.as_ref().map(|_| Voters::first(vec![node]));
         for (number, keyspace) in &mut next.keyspaces {
             keyspace.founders = vec![node];
             keyspace.quorums = None;

@@ -15,6 +15,7 @@ use super::refusal::Refusal;
 use super::shard::ReshardStep;
 use super::system::{Addresses, Chain, Founded, State};
 use super::trust::TrustCommand;
+use super::voters::Voters;
 use crate::auth;
 use quorate_protocols::chain::Change;
 
@@ -28,6 +29,15 @@ pub enum Command {
         /// The chains, by the number of their keyspace.
         chains: BTreeMap<u32, Founded>,
     },
+    /// Found the cluster with a default keyspace of the kind `consensus`, and at feature level 15.
+    FoundByConsensus {
+        /// The nodes.
+        nodes: BTreeMap<NodeId, Addresses>,
+        /// The first voters of the default keyspace.
+        voters: Vec<NodeId>,
+    },
+    /// The leader of such a default keyspace reports its voters.
+    Voters(Voters),
     /// Add a node.
     Register(Addresses),
     /// Change the addresses of a node.

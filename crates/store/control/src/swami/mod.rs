@@ -65,12 +65,15 @@ pub mod placement;
 pub mod purpose;
 mod quotas;
 mod refusal;
+mod removal;
 mod rest;
+mod restored;
 mod settings;
 mod shard;
 mod system;
 pub mod trust;
 mod users;
+mod voters;
 mod wire;
 
 pub use decide::{Decision, Observed, decide};
@@ -83,11 +86,14 @@ pub use moves::{Move, Pass, Stage, Step};
 pub use mutant::Mutant;
 pub use quotas::UserQuota;
 pub use refusal::Refusal;
+pub use removal::Objection;
+pub use restored::RESTORED_LEVEL;
 pub use shard::{ReshardStep, Resharding, called};
 pub use system::{
     ADDRESS_BYTES_MAX, Addresses, Answer, CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, CHANGES_LEN_MAX, Chain, Command, Founded,
     NODE_COUNT_MAX, Query, Registered, State, System, Wanted,
 };
+pub use voters::{VOTERS_LEVEL, Voters, next_voters};
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -129,6 +129,12 @@ pub enum Refusal {
     /// The node lacks the role that the keyspace needs.
     #[error("node {} does not have the role that this keyspace needs: `quorate node list` shows the roles", .0.0)]
     LacksRole(NodeId),
+    /// The command is for the chain of the default keyspace, and the founders chose `consensus`.
+    #[error(
+        "the default keyspace is of the kind `consensus`, and has no chain: the members of the `_system` log keep it, and elect its \
+         leader. `quorate node join`, `drain` and `remove` change them"
+    )]
+    NoChain,
 }
 
 pub(super) fn check(addresses: &Addresses) -> Result<(), Refusal> {
@@ -173,4 +179,5 @@ wire_enum! { Refusal, "refusal",
     60 => Level(level),
     61 => UnknownUser(name),
     62 => LacksRole(node),
+    90 => NoChain,
 }

@@ -39,7 +39,7 @@ impl State {
         match (self.chains.get(&number), self.keyspaces.get(&number)) {
             (Some(chain), _) => chain.configuration.members(),
             (None, Some(keyspace)) => &keyspace.founders,
-            (None, None) => &[],
+            (None, None) => self.voters.as_ref().filter(|_| number == 0).map_or(&[], |voters| &voters.nodes),
         }
     }
 

@@ -5,9 +5,11 @@
 //! | command | effect | refused when |
 //! |---------|--------|--------------|
 //! | `Found` | sets the first nodes and chains | the state is not empty; nodes and chains are inconsistent |
+//! | `FoundByConsensus` | the same, with voters instead of chain 0 | as `Found` |
+//! | `Voters` | records the voters and the leader of the default keyspace: see `voters` | the report is outdated |
 //! | `Register` | adds a node, in service; the same peer address gives the same node | there are too many nodes |
 //! | `Update` | changes a node's addresses | the node is unknown; another node has the peer address |
-//! | `Restore` | puts a node back in service | the node is unknown, or being removed |
+//! | `Restore` | puts a node back in service, which takes back a removal that is not complete | the node is unknown; below feature level 15, it is being removed |
 //! | `Drain` | makes a node leave all chains | the node is unknown, or being removed |
 //! | `Remove` | like `Drain`, and then forgets the node | the node is unknown |
 //! | `Lose` | like `Remove`, without waiting for data that only this node had | the node is unknown |
@@ -41,6 +43,7 @@ use super::purpose::Purpose;
 use super::refusal::{Refusal, check, check_len};
 use super::shard::Resharding;
 use super::trust::Trust;
+use super::voters::Voters;
 use crate::auth;
 use crate::settings::Settings;
 use quorate_protocols::chain::{Change, Configuration};
@@ -147,6 +150,10 @@ pub struct State {
     pub(super) purposes: BTreeMap<NodeId, Purpose>,
     /// The bytes of the keyspaces that count, or have counted, for a user's quota. Encoded from feature level 13 on.
     pub(super) sizes: BTreeMap<u32, u64>,
+    /// The voters of the default keyspace, if it is of the kind `consensus`. Encoded from feature level 15 on.
+    pub voters: Option<Voters>,
+    /// How many copies the keyspaces had that a restore has left on one node. Encoded from feature level 15 on.
+    pub(super) restored_copies: BTreeMap<u32, u32>,
 }
 
 /// The state machine of the `_system` log.
@@ -188,6 +195,7 @@ impl State {
         let mut settled = self.keyspaces.values().filter(|keyspace| keyspace.replication != Replication::Chain);
         self.chains.values().any(|chain| chain.configuration.replicas().any(|other| other == node))
             || settled.any(|keyspace| keyspace.founders.contains(&node))
+            || self.members(0).contains(&node)
     }
 
     fn found(
@@ -221,6 +229,17 @@ impl State {
         }
         *self = next;
         Ok(Answer::Done { revision: 1 })
+    }
+
+    fn found_by_consensus(
+        &mut self,
+        nodes: &BTreeMap<NodeId, Addresses>,
+        voters: &[NodeId],
+    ) -> Result<Answer, Refusal> {
+        let founded = Founded { wanted_len: voters.len() as u32, members: voters.to_vec() };
+        let answer = self.found(nodes, &[(0, founded)].into())?;
+        self.choose_consensus();
+        Ok(answer)
     }
 
     fn set_len(&mut self, chain: u32, len: u32) -> Result<Answer, Refusal> {
@@ -291,6 +310,8 @@ impl Machine for System {
         let state = &mut self.state;
         let done = match command {
             Command::Found { nodes, chains } => state.found(nodes, chains),
+            Command::FoundByConsensus { nodes, voters } => state.found_by_consensus(nodes, voters),
+            Command::Voters(voters) => state.on_voters(voters),
             Command::Register(addresses) => state.register(addresses),
             Command::Update(node, addresses) => state.update(*node, addresses),
             Command::Restore(node) => state.want(*node, Wanted::InService),
@@ -324,7 +345,10 @@ impl Machine for System {
             Command::Move { name, to } => state.move_to(name, to),
             Command::Moved { keyspace, at, step } => state.on_moved(*keyspace, *at, step),
         };
-        done.unwrap_or_else(Answer::Refused)
+        match done {
+            Err(Refusal::UnknownChain(0)) if state.voters.is_some() => Answer::Refused(Refusal::NoChain),
+            done => done.unwrap_or_else(Answer::Refused),
+        }
     }
 
     fn read(&self, query: &Query) -> Answer {
@@ -377,7 +401,9 @@ impl Machine for System {
             Command::Placement(command) => command.to_bytes().len(),
             Command::Sizes(sizes) => 16 + 16 * sizes.len(),
             Command::Create(wish) => 16 + wish.name.len() + wish.prefix.len() + 5 * wish.nodes.len(),
-            Command::CreateAvoiding(..) => command.to_bytes().len(),
+            Command::CreateAvoiding(..) | Command::FoundByConsensus { .. } | Command::Voters(_) => {
+                command.to_bytes().len()
+            }
             Command::Delete(name) | Command::Reshard(name, _) => 16 + name.len(),
             Command::Move { name, to } => 8 + name.len() + 5 * to.len(),
             Command::Rest { keyspaces, .. } | Command::Wake(keyspaces) => 16 + 5 * keyspaces.len(),

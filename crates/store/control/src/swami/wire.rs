@@ -8,8 +8,10 @@ use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 
 use super::placement::{self, Placement};
 use super::purpose;
+use super::restored::RESTORED_LEVEL;
 use super::system::{Addresses, Answer, Chain, Command, Founded, Registered, State, Wanted};
 use super::trust::{self, Trust};
+use super::voters::VOTERS_LEVEL;
 use crate::{auth, settings};
 use quorate_protocols::chain::membership;
 
@@ -66,6 +68,12 @@ impl Wire for State {
         if self.level >= settings::TENANTS_LEVEL {
             self.sizes.encode(out);
         }
+        if self.level >= VOTERS_LEVEL {
+            self.voters.encode(out);
+        }
+        if self.level >= RESTORED_LEVEL {
+            self.restored_copies.encode(out);
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -91,6 +99,8 @@ impl Wire for State {
             placement: if level >= placement::LEVEL { Wire::decode(input)? } else { Placement::default() },
             purposes: if level >= purpose::LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
             sizes: if level >= settings::TENANTS_LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
+            voters: if level >= VOTERS_LEVEL { Wire::decode(input)? } else { None },
+            restored_copies: if level >= RESTORED_LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
         })
     }
 }
@@ -126,6 +136,8 @@ wire_enum! { Command, "system command",
     71 => Purpose(node, purpose),
     72 => Sizes(sizes),
     73 => CreateAvoiding(wish, down),
+    90 => FoundByConsensus { nodes, voters },
+    91 => Voters(voters),
 }
 
 wire_enum! { Answer, "system answer",

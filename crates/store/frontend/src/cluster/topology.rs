@@ -178,7 +178,7 @@ impl Topology {
     /// How the keyspace that has `key` is replicated, as far as this node knows.
     pub fn replication_of(&self, key: &Bytes) -> Replication {
         let mount = self.mounts.holding([&Span::Key(key.clone())]).ok().flatten();
-        mount.map_or(Replication::Chain, |mount| mount.replication)
+        mount.map_or_else(|| self.mounts.directory().borrow().state.default_replication(), |mount| mount.replication)
     }
 
     /// Whether the version of `key` that was read at revision `now` can be compared with what a client read at

@@ -15,6 +15,9 @@
 //!
 //! A member that does not answer is not waited for once it has left the chain, and never for longer than [`ANSWER_WITHIN`]. It may report
 //! a lower term until it hears from the others, as a member of etcd does that is cut off.
+//!
+//! If the default keyspace is of the kind `consensus`, the term counts its leaders, and a node reports the term that it knows, as in etcd.
+//! A failed voter never leaves, so each election would delay all calls for [`ANSWER_WITHIN`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +76,7 @@ impl Term {
 
     fn announce_in_turn(&self, known: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if self.topology.level() < LEVEL {
+            if self.topology.level() < LEVEL || self.topology.state().voters.is_some() {
                 return self.topology.keyspace.on_announced_term(known);
             }
             let turn = Arc::clone(&self.announcing).lock_owned().await;

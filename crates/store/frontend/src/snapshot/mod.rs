@@ -1,4 +1,6 @@
 //! Takes a snapshot of all keyspaces, wherever they are. It has every keyspace that the caller did not leave out, or it fails.
+//! Only a scheduled backup goes on without a `local` keyspace that cannot be read: that keyspace is gone with one node, and no person is
+//! there to leave it out.
 //!
 //! Keyspaces are read one after the other, the default one last. It has all leases, so no saved key lacks a lease that was alive. The
 //! file is assembled on disk, without a name: its first page says where its last one is, and a slow client then holds no view of a store.
@@ -15,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use quorate_backup::{Piece, SavedKeyspace, SavedSettings, SnapshotWriter, check_space};
-use quorate_control::swami::{NewKeyspace, State};
+use quorate_control::swami::{NewKeyspace, Replication, State};
 use quorate_kv::Revision;
 use quorate_node::metrics::Metrics;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
@@ -24,7 +26,7 @@ use tokio::time::timeout;
 use crate::cluster::Topology;
 use crate::error::{Error, Pending};
 use crate::limits::offload;
-use crate::peers::Peers;
+use crate::peers::{AnswerStream, Peers};
 use crate::request::Shard;
 pub use quorate_backup::Backup;
 pub use schedule::{FailedBackup, ScheduleStatus, SharedSchedule};
@@ -70,9 +72,18 @@ pub struct SnapshotFile {
     pub revision: Revision,
     /// How many bytes were not read yet.
     pub remaining_bytes: u64,
+    /// The names of the keyspaces that were skipped because they could not be read.
+    lacking: Vec<String>,
     file: Arc<File>,
     _last_handle: LastHandle,
     _permit: SemaphorePermit<'static>,
+}
+
+/// What a snapshot does about a `local` keyspace that cannot be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfUnreadable {
+    Fail,
+    Skip,
 }
 
 /// Outlives the other handles of a file without a name, and closes it on another thread. Closing the last handle frees all of the file's
@@ -113,6 +124,14 @@ pub struct Snapshots {
 impl Snapshots {
     /// Takes a snapshot, without the keys of the keyspaces with these names.
     pub fn take<'a>(&'a self, without: &'a [String]) -> Pending<'a, SnapshotFile, SnapshotError> {
+        self.assemble(without, IfUnreadable::Fail)
+    }
+
+    fn assemble<'a>(
+        &'a self,
+        without: &'a [String],
+        unreadable: IfUnreadable,
+    ) -> Pending<'a, SnapshotFile, SnapshotError> {
         Box::pin(async move {
             let permit = timeout(STALL_MAX, SNAPSHOTS.acquire()).await.map_err(|_| Error::TooManyRequests)?;
             let permit = permit.expect("it is never closed");
@@ -124,18 +143,22 @@ impl Snapshots {
             let file = on_thread(move || tempfile::tempfile_in(folder)).await?;
             let last_handle = LastHandle(Some(file.try_clone()?));
             let mut writer = on_thread(move || SnapshotWriter::new(file)).await?;
+            let mut lacking = Vec::new();
             for saved in keyspaces.iter_mut().rev().filter(|saved| is_wanted(saved)) {
-                writer = self.copy(saved, writer).await.map_err(|error| match error {
-                    SnapshotError::Cluster(_) if saved.number == 0 => error,
-                    SnapshotError::Cluster(_)
-                        if self.topology.may_have_previous_release()
-                            && !before.has_part(saved.number, self.topology.me()) =>
-                    {
-                        SnapshotError::NotUpgraded(saved.wish.name.clone())
+                let may_lack = unreadable == IfUnreadable::Skip && saved.wish.replication == Replication::Local;
+                // A hashed keyspace may have many shards on the dead node, and each would be waited for.
+                if may_lack && before.members(saved.number).iter().all(|node| self.topology.down().contains(node)) {
+                    lacking.push(saved.name.clone());
+                    continue;
+                }
+                match self.open(saved).await {
+                    Ok(pieces) => {
+                        let copied = self.copy(pieces, saved, writer).await;
+                        writer = copied.map_err(|error| self.blame(saved, &before, error))?;
                     }
-                    SnapshotError::Cluster(error) => SnapshotError::Keyspace(saved.wish.name.clone(), error),
-                    error => error,
-                })?;
+                    Err(_) if may_lack => lacking.push(saved.name.clone()),
+                    Err(error) => return Err(self.blame(saved, &before, error.into())),
+                }
             }
             let after = self.topology.newest_state().await?;
             keyspaces.iter().filter(|saved| is_wanted(saved)).try_for_each(|saved| check_shard(saved, &after))?;
@@ -146,6 +169,7 @@ impl Snapshots {
                 Ok(SnapshotFile {
                     revision,
                     remaining_bytes: file.metadata()?.len(),
+                    lacking,
                     file,
                     _last_handle: last_handle,
                     _permit: permit,
@@ -155,24 +179,41 @@ impl Snapshots {
         })
     }
 
+    /// Names the keyspace in an error of the cluster.
+    fn blame(&self, saved: &SavedKeyspace, state: &State, error: SnapshotError) -> SnapshotError {
+        match error {
+            SnapshotError::Cluster(_) if saved.number == 0 => error,
+            SnapshotError::Cluster(_)
+                if self.topology.may_have_previous_release() && !state.has_part(saved.number, self.topology.me()) =>
+            {
+                SnapshotError::NotUpgraded(saved.wish.name.clone())
+            }
+            SnapshotError::Cluster(error) => SnapshotError::Keyspace(saved.wish.name.clone(), error),
+            error => error,
+        }
+    }
+
+    async fn open(&self, saved: &SavedKeyspace) -> Result<AnswerStream<Piece>, Error> {
+        let shard = Shard { number: saved.number, count: saved.wish.shard_count.map_or(0, u32::from) };
+        timeout(STALL_MAX, self.export(shard)).await.map_err(|_| Error::TimedOut)?
+    }
+
     /// Writes a keyspace to the file, and notes its totals.
     async fn copy(
         &self,
+        mut pieces: AnswerStream<Piece>,
         saved: &mut SavedKeyspace,
         mut writer: SnapshotWriter<File>,
     ) -> Result<SnapshotWriter<File>, SnapshotError> {
-        let shard = Shard { number: saved.number, count: saved.wish.shard_count.map_or(0, u32::from) };
-        let mut pieces = timeout(STALL_MAX, self.export(shard)).await.map_err(|_| Error::TimedOut)??;
+        let number = saved.number;
         while saved.totals.is_none() {
             let piece = timeout(STALL_MAX, pieces.next()).await.ok().flatten().ok_or(Error::TimedOut)??;
             if let Piece::End(totals) = piece {
                 saved.totals = Some(totals);
             }
             let folder = self.staging.clone();
-            writer = offload(move || {
-                check_space(&folder, 0).and_then(|()| writer.add(shard.number, piece)).map(|()| writer)
-            })
-            .await??;
+            writer = offload(move || check_space(&folder, 0).and_then(|()| writer.add(number, piece)).map(|()| writer))
+                .await??;
         }
         Ok(writer)
     }
@@ -180,8 +221,7 @@ impl Snapshots {
 
 /// The keyspaces that may have keys, by number.
 fn listed(state: &State) -> Vec<SavedKeyspace> {
-    let node_count =
-        |number| state.chains.get(&number).map_or(state.members(number).len() as u32, |chain| chain.wanted_len);
+    let node_count = |number| state.wanted_copies(number);
     let others = state.keyspaces.iter().filter(|(_, keyspace)| keyspace.is_open).map(|(number, keyspace)| {
         let wish =
             NewKeyspace::new(keyspace.called(), keyspace.prefix.clone(), keyspace.replication, node_count(*number));
@@ -189,7 +229,9 @@ fn listed(state: &State) -> Vec<SavedKeyspace> {
             NewKeyspace { shard_count: keyspace.shard.map(|shard| shard.count), quorums: keyspace.quorums, ..wish };
         SavedKeyspace { number: *number, name: keyspace.name.clone(), wish, totals: None }
     });
-    std::iter::once(SavedKeyspace::default_on(node_count(0), None)).chain(others).collect()
+    let mut default = SavedKeyspace::default_on(node_count(0), None);
+    default.wish.replication = state.default_replication();
+    std::iter::once(default).chain(others).collect()
 }
 
 fn check_shard(saved: &SavedKeyspace, state: &State) -> Result<(), SnapshotError> {

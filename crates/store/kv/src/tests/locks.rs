@@ -176,3 +176,14 @@ fn a_plain_key_under_the_name_of_a_lock_delays_nobody() {
     assert_eq!((first.ahead(store.view()), inner.ahead(store.view())), (None, None));
     assert_eq!(second.ahead(store.view()), Some(first));
 }
+
+#[test]
+fn an_expiry_from_before_a_takeover_ends_no_lease() {
+    let (mut store, id) = (Store::default(), LeaseId(7));
+    store.apply(1, &Command::LeaseTakeOver);
+    store.apply(2, &Command::LeaseGrant { id, term_ms: 1_000 });
+    let late = Command::LeaseExpire { id, taken_over_at: store.view().leases_taken_over_at() };
+    store.apply(3, &Command::LeaseTakeOver);
+    assert_eq!(answer(&mut store, late).outcome, Err(Refused::Superseded));
+    assert_eq!(answer(&mut store, Command::LeaseExpire { id, taken_over_at: 3 }).outcome, Ok(Done::LeaseRevoked));
+}

@@ -152,6 +152,7 @@ impl Reference {
             Command::Level(_) => Ok(Done::Levelled), // bounds that these histories never reach
             Command::Compare => Ok(Done::ViewStored),
             Command::Once { .. } => panic!("an id is looked at before its command"),
+            Command::LeaseTakeOver | Command::LeaseExpire { .. } => panic!("these histories have no leaders"),
             Command::Mount { .. }
             | Command::Unmount { .. }
             | Command::Reshard { .. }

@@ -1,5 +1,6 @@
 //! The first members: the nodes with which this node's logs start. They are the members of the default chain and of the `_system` log
 //! before anything was decided.
+//! They also say whether the default keyspace is a chain at all.
 //!
 //! The first start of the node writes them to a file in the data folder, and each later start reads this file. All later decisions of the
 //! cluster are in the logs. So the list of members in the present configuration neither founds nor decides anything; it only says where to
@@ -21,10 +22,10 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use bytes::Bytes;
 use quorate_control::cluster::SYSTEM_KEYSPACE;
-use quorate_control::swami::{self, Command, State, System};
+use quorate_control::swami::{self, Command, Replication, State, System};
 use quorate_model::{NodeId, Pid, Wire as _};
 use quorate_protocols::paxos::log::{self, Item, Members, Order};
 use quorate_runtime::host::stream_of;
@@ -35,7 +36,7 @@ use serde::{Deserialize, Serialize};
 
 use super::acquaintances::Acquaintances;
 use super::{Bootstrap, cannot_write};
-use crate::config::{Config, MemberConfig, voters_among};
+use crate::config::{Config, DefaultKeyspace, MemberConfig, voters_among};
 use crate::folder;
 use crate::keyspace::Record;
 
@@ -58,6 +59,8 @@ pub struct FirstMembers {
     founding: Option<i64>,
     /// The members of the default chain, head first.
     chain: Vec<u32>,
+    /// The voters of the default keyspace, if it is of the kind `consensus`. `chain` then only lists the founders.
+    voters: Option<Vec<u32>>,
     /// The members of the `_system` log.
     system: Vec<u32>,
     /// All nodes of the cluster at that time, with their addresses.
@@ -70,16 +73,49 @@ impl FirstMembers {
     /// `known` is what the node last knew of the cluster.
     ///
     /// # Errors
-    /// When the file cannot be read.
+    /// When the file cannot be read, or the `default_keyspace` of the configuration cannot have its effect.
     pub fn of(config: &Config, bootstrap: Bootstrap, log: Option<&dyn Disk>, known: &State) -> anyhow::Result<Self> {
         let noted = Self::read(&config.data)?;
         if bootstrap == Bootstrap::Founds {
+            ensure!(
+                config.default_replication() == Replication::Chain || config.members.len() != 2,
+                "of two founders, only one would keep a default keyspace of the kind `consensus`: list a third member, or leave \
+                 `default_keyspace` out"
+            );
             // An earlier start that was cut short may have told other nodes this number.
             let founding = noted.and_then(|noted| noted.founding).unwrap_or_else(|| rand::random_range(1..=i64::MAX));
             return Ok(Self { founding: Some(founding), ..Self::configured(config) });
         }
         let known = noted.or_else(|| Self::of_log(config, log?, known));
-        Ok(known.unwrap_or_else(|| Self::configured(config)))
+        let first = known.unwrap_or_else(|| Self::configured(config));
+        let founded = first.replication();
+        ensure!(
+            config.default_keyspace.is_none_or(|configured| configured.replication() == founded),
+            "this cluster was founded with a default keyspace of the kind `{}`, and that cannot change: take `default_keyspace` out of \
+             the configuration. A new cluster that is restored from a snapshot can have another kind",
+            founded.name()
+        );
+        first.complete(config, &State::default()).check_default_keyspace().map_err(anyhow::Error::msg)?;
+        Ok(first)
+    }
+
+    /// How the default keyspace is replicated.
+    #[must_use]
+    pub fn replication(&self) -> Replication {
+        if self.voters.is_some() { Replication::Consensus } else { Replication::Chain }
+    }
+
+    /// The voters with which the log of the default keyspace starts; `None` if it is a chain.
+    #[must_use]
+    pub fn voters(&self) -> Option<Vec<NodeId>> {
+        Some(self.voters.as_ref()?.iter().copied().map(NodeId).collect())
+    }
+
+    /// How the default keyspace in the data folder of `config` is replicated. Without a readable file, the configuration says it.
+    #[must_use]
+    pub fn replication_in(config: &Config) -> Replication {
+        let noted = Self::read(&config.data).ok().flatten();
+        noted.map_or(config.default_replication(), |noted| noted.replication())
     }
 
     /// What the node tells other nodes about its founding when it connects.
@@ -88,11 +124,15 @@ impl FirstMembers {
         let numbers = |nodes: &[u32], between| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(between);
         let founds = bootstrap == Bootstrap::Founds;
         let number = self.founding.map_or(0, i64::unsigned_abs);
-        let founding = (founds || number > 0).then(|| Founding {
-            members: format!("the chain {}, decided by {}", numbers(&self.chain, " > "), numbers(&self.system, ", ")),
-            number,
-            is_first_epoch: founds,
-        });
+        let default = match &self.voters {
+            None => format!("the chain {}", numbers(&self.chain, " > ")),
+            Some(voters) => {
+                let (voters, all) = (numbers(voters, ", "), numbers(&self.chain, ", "));
+                format!("default_keyspace = \"consensus\" on {voters} of the nodes {all}")
+            }
+        };
+        let members = format!("{default}, decided by {}", numbers(&self.system, ", "));
+        let founding = (founds || number > 0).then_some(Founding { members, number, is_first_epoch: founds });
         let acquaintances = Some(Arc::new(Acquaintances::read(&config.data)) as _);
         Introduction { founding, address: config.me().peer.clone(), known_nodes: acquaintances, founders: None }
     }
@@ -102,7 +142,10 @@ impl FirstMembers {
     pub fn configured(config: &Config) -> Self {
         let numbers = |nodes: Vec<NodeId>| nodes.iter().map(|node| node.0).collect();
         let (chain, system) = (numbers(config.chain()), numbers(config.system()));
-        Self { founding: None, chain, system, nodes: config.members.clone() }
+        // For a node that joins, `chain` has the voters of that time. They may lag behind the members of the `_system` log.
+        let voters = config.chain.clone().unwrap_or_else(|| numbers(config.system()));
+        let voters = (config.default_replication() == Replication::Consensus).then_some(voters);
+        Self { founding: None, chain, voters, system, nodes: config.members.clone() }
     }
 
     /// Whether the file says that this node founded the cluster from this folder. [`FirstMembers::of`] reports a damaged file.
@@ -153,7 +196,7 @@ impl FirstMembers {
         }
         let found = log.votes().find_map(|(_, vote)| match &vote.item {
             Item::Entry(entry) => match &entry.command {
-                Order::Command(command @ Command::Found { .. }) => Some(command),
+                Order::Command(command @ (Command::Found { .. } | Command::FoundByConsensus { .. })) => Some(command),
                 _ => None,
             },
             Item::Nothing => None,
@@ -177,11 +220,15 @@ impl FirstMembers {
 
     /// The nodes and the chain in `state`. They also determine the members of the `_system` log, if nothing else names them.
     fn decided(state: &State) -> Option<Self> {
-        let chain: Vec<_> = state.chains.get(&0)?.configuration.members().iter().map(|node| node.0).collect();
+        let chain: Vec<_> = state.members(0).iter().map(|node| node.0).collect();
+        if chain.is_empty() {
+            return None;
+        }
+        let voters = state.voters.as_ref().map(|_| chain.clone());
         let nodes: Vec<_> = nodes_of(state).collect();
         let others = nodes.iter().map(|node| node.id).filter(|node| !chain.contains(node));
         let all: Vec<_> = chain.iter().copied().chain(others).collect();
-        Some(Self { founding: None, system: voters_among(&all), chain, nodes })
+        Some(Self { founding: None, system: voters_among(&all), chain, voters, nodes })
     }
 
     /// The configuration, with these as the first members and with all nodes of the cluster. Nodes that the configuration leaves out get
@@ -190,6 +237,7 @@ impl FirstMembers {
     pub fn complete(&self, config: &Config, known: &State) -> Config {
         let mut complete = config.clone();
         (complete.chain, complete.system) = (Some(self.chain.clone()), Some(self.system.clone()));
+        complete.default_keyspace = DefaultKeyspace::setting_for(self.replication());
         for known in self.cluster(known) {
             let is_new =
                 |other: &MemberConfig| other.id != known.id && other.client != known.client && other.peer != known.peer;

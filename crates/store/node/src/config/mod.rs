@@ -16,6 +16,7 @@ mod auto_compaction;
 mod backup;
 mod bounds;
 mod client_tls;
+mod default_keyspace;
 mod gossip_key;
 mod peer_tls;
 mod roles;
@@ -43,6 +44,7 @@ pub use auto_compaction::{AutoCompaction, AutoCompactionMode, KeyspaceConfig};
 pub use backup::BackupConfig;
 pub use bounds::Bounds;
 pub use client_tls::ClientTlsConfig;
+pub use default_keyspace::DefaultKeyspace;
 pub use gossip_key::{GossipKey, key_ring};
 pub use peer_tls::PeerTlsConfig;
 pub use roles::NodeRole;
@@ -126,6 +128,8 @@ pub struct Config {
     /// How long executions are kept, and what their tasks may reach.
     #[serde(default, skip_serializing_if = "is_default")]
     pub workflows: WorkflowsConfig,
+    /// How the default keyspace is replicated. The founders choose it for good; by default as the data folder says, or else as a chain.
+    pub default_keyspace: Option<DefaultKeyspace>,
     /// The members of the chain, head first, when this node was added; by default all of `members`, which found the cluster.
     pub chain: Option<Vec<u32>>,
     /// The members of the `_system` log when this node was added; by default the first of `members`.
@@ -330,6 +334,7 @@ impl Config {
                 return Err(format!("`{name}` is empty or names a node twice: leave it out, or list its members"));
             }
         }
+        self.check_default_keyspace()?;
         if self.cluster.is_empty() {
             return Err("`cluster` is empty: give the cluster a name, the same on all of its nodes".into());
         }

@@ -11,7 +11,7 @@ const LEFT_OUT: &str = "(left out)";
 /// For each table, the settings that hold no secret. `*` stands for the name of a keyspace.
 const PLAIN: &[(&str, &str)] = &[
     ("", "cluster node data listen_client listen_peer insecure hosts zone roles feature_level_max chain system"),
-    ("", "auto_compaction_mode auto_compaction_retention"),
+    ("", "default_keyspace auto_compaction_mode auto_compaction_retention"),
     ("member", "id name client peer"),
     ("keyspace.*", "auto_compaction_mode auto_compaction_retention"),
     ("bounds", "quota_bytes log_bytes checkpoint_bytes cache_bytes request_timeout_ms progress_ms idempotency_ttl_ms"),

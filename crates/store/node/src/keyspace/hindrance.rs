@@ -41,13 +41,16 @@ pub enum Hindrance {
     /// It has no place in the chain.
     #[error("this node is no member of the chain, and passes requests on to the members")]
     Outside,
+    /// It has no vote in a default keyspace of the kind `consensus`.
+    #[error("this node is no voter of the default keyspace, and passes requests on to the voters")]
+    Spare,
 }
 
 impl Hindrance {
     /// Whether an operator should know of it. A healthy cluster has joiners and spares.
     #[must_use]
     pub fn is_trouble(&self) -> bool {
-        !matches!(self, Self::Joining | Self::Outside)
+        !matches!(self, Self::Joining | Self::Outside | Self::Spare)
     }
 
     fn of_place(place: Place, slow_sync: Option<Duration>) -> Option<Self> {
@@ -68,8 +71,10 @@ impl Cluster {
             Some(Hindrance::Unagreed(self.founders.clone()))
         } else if self.state.revision == 0 {
             Some(Hindrance::Unfounded(self.founders.clone()))
+        } else if self.is_spare {
+            Some(Hindrance::Spare)
         } else {
-            let status = &self.own.status;
+            let status = &self.own.as_ref()?.status;
             Hindrance::of_place(status.place, status.has_slow_disk.then_some(status.sync))
         }
     }

@@ -8,12 +8,20 @@
 //! log has all that any member has. Otherwise the answer is unknown, and the question waits.
 //!
 //! A new head reads the leases from the store in pieces, and a lease that a client asks for at once.
+//!
+//! **A deposed leader ends no lease.** Under consensus, a command that a leader proposed just before it was cut off can enter the log much
+//! later: its node sends it again to the next leader. That leader may have renewed the lease meanwhile. So a leader of the default keyspace
+//! first *takes over*, with a command, and keeps no time before that is applied. It ends leases with `LeaseExpire`, which names the last
+//! takeover in its store.
+//! 1. An expiry that is ordered before the takeover is applied before the new leader answers for the lease.
+//! 2. An expiry of an earlier leader that is ordered after the takeover names an earlier one, and the store refuses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_kv::{AlarmKind, Command, Expiry, LeaseId};
 use quorate_model::Instant;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::log_adapter::Member;
 use super::peer_rpc::Unconfirmed;
@@ -43,21 +51,52 @@ pub(super) struct Lessor {
     checked_at: Option<Instant>,
     /// Answers that may leave only if this node is still the head. They are dropped with the lessor when it is not.
     pub unconfirmed: Unconfirmed,
+    takeover: Takeover,
+}
+
+/// How far a lessor is with its takeover.
+#[derive(Debug, Default)]
+enum Takeover {
+    /// It is applied, or the lessor needs none.
+    #[default]
+    Done,
+    Due,
+    Proposed(oneshot::Receiver<()>),
 }
 
 impl Lessor {
+    /// A lessor that keeps no time before it has taken over.
+    pub fn taking_over() -> Self {
+        Self { takeover: Takeover::Due, ..Self::default() }
+    }
+
+    /// Where to say that the takeover is applied, if the caller has to propose one now.
+    pub fn take_over(&mut self) -> Option<oneshot::Sender<()>> {
+        if let Takeover::Proposed(applied) = &mut self.takeover {
+            match applied.try_recv() {
+                Ok(()) => self.takeover = Takeover::Done,
+                Err(TryRecvError::Closed) => self.takeover = Takeover::Due,
+                Err(TryRecvError::Empty) => {}
+            }
+        }
+        let Takeover::Due = self.takeover else { return None };
+        let (sender, applied) = oneshot::channel();
+        self.takeover = Takeover::Proposed(applied);
+        Some(sender)
+    }
+
     /// Reads the grants and revocations that were applied since the last call.
     pub fn update(&mut self, member: Member<'_>, now: Instant) {
         let (standing, view) = (member.standing(), member.machine().view());
         let Some(expiry) = &mut self.expiry else {
-            if standing.is_up_to_date {
+            if standing.is_up_to_date && matches!(self.takeover, Takeover::Done) {
                 (self.expiry, self.unread) = (Some(Expiry::default()), Some(LeaseId(i64::MIN)));
                 self.seen = standing.applied;
                 self.read_more(view, now);
             }
             return;
         };
-        // Leases that exist after a revocation: a prepared transaction held it up, or a grant of the same id follows.
+        // Leases that exist after a revocation: a prepared transaction held it up, a takeover came between, or a grant of the same id follows.
         let mut surviving = BTreeSet::new();
         let is_corrupt = || view.alarms().iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
         for (index, command) in member.applied_after(self.seen) {
@@ -73,11 +112,13 @@ impl Lessor {
                         expiry.granted(id, term_ms, now);
                     }
                 }
-                Command::LeaseRevoke(id) if view.lease(id).is_some() && !is_corrupt() => {
+                Command::LeaseRevoke(id) | Command::LeaseExpire { id, .. }
+                    if view.lease(id).is_some() && !is_corrupt() =>
+                {
                     surviving.insert(id);
                     expiry.postponed(id, now);
                 }
-                Command::LeaseRevoke(id) => {
+                Command::LeaseRevoke(id) | Command::LeaseExpire { id, .. } => {
                     expiry.revoked(id);
                     // An alarm refused the revocation: the lease continues, and has to expire once more.
                     if let Some(term_ms) = view.lease(id) {

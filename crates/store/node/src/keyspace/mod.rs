@@ -41,7 +41,8 @@ pub use registers::{RegisterAdapter, RegisterAnswer, RegisterLoopRequest, Regist
 pub use reply_to::ReplyTo;
 pub use signals::{InUse, Signals, Usage};
 pub use start::{
-    Processes, chain_processes, host_config, register_processes, start_new_epoch, system_processes, until_stopped,
+    Processes, chain_processes, consensus_processes, host_config, register_processes, start_new_epoch,
+    system_processes, until_stopped,
 };
 pub use tick_timer::TickTimer;
 
@@ -77,11 +78,8 @@ pub enum Refusal {
     /// The request was sent and no answer came in time: it may or may not take effect.
     #[error("etcdserver: request timed out")]
     Unknown,
-    /// This node's data folder was lost or replaced. Nothing happened; ask another node, and put the folder back.
-    #[error("etcdserver: corrupt cluster")]
-    Lost,
-    /// This node started or returned a moment ago, or is cut off, and does not know how old its data is. Ask again, or another
-    /// node.
+    /// This node started or returned a moment ago, or is cut off, and does not know how old its data is; or its folder is an old copy.
+    /// Ask again, or another node.
     #[error("this node is catching up")]
     Behind,
     /// This node is no member of the keyspace. Nothing happened; ask another node.
@@ -166,8 +164,10 @@ pub struct Cluster {
     pub system: Vec<NodeId>,
     /// The node whose swami decides, as far as this node knows.
     pub swami: Option<NodeId>,
-    /// The state of this node's member of the default chain.
-    pub own: Own,
+    /// The state of this node's member of the default chain; `None` if the default keyspace is of the kind `consensus`.
+    pub own: Option<Own>,
+    /// Whether this node has no vote in a default keyspace of that kind.
+    pub is_spare: bool,
     /// The nodes that this node's logs began with.
     pub founders: Vec<NodeId>,
     /// Whether this node serves nothing until a majority of them has agreed on that list.

@@ -38,6 +38,8 @@ pub enum PeerRpcBody {
     RemainingIs(Option<LeaseTime>),
     /// At this index of the log, the sender's store had this hash.
     Holds(u64, u64),
+    /// The sender has followed the log of a default keyspace by consensus to its end, and could vote.
+    CaughtUp,
 }
 
 /// A request to the adapter on another node, or the answer.
@@ -124,6 +126,7 @@ wire_enum! { PeerRpcBody, "note",
     3 => Remaining(lease),
     4 => RemainingIs(time),
     5 => Holds(index, hash),
+    6 => CaughtUp,
 }
 
 #[cfg(test)]
@@ -148,6 +151,7 @@ mod tests {
             PeerRpcBody::Remaining(LeaseId(i64::MAX)),
             PeerRpcBody::RemainingIs(Some(LeaseTime { granted_ms: 60, remaining_ms: 3 })),
             PeerRpcBody::Holds(9, u64::MAX),
+            PeerRpcBody::CaughtUp,
         ] {
             let rpc = PeerRpc { id, body };
             assert_eq!(PeerRpc::from_bytes(rpc.to_bytes()), Ok(rpc));

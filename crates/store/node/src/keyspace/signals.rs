@@ -130,6 +130,11 @@ impl Signals {
         self.term.fetch_max(configuration, Ordering::Relaxed);
     }
 
+    /// See [`Keyspace::term`].
+    pub(super) fn term(&self) -> u64 {
+        self.term.load(Ordering::Relaxed)
+    }
+
     /// The chain has its first head, or another one.
     pub(super) fn on_new_head(&self) {
         self.head_changes.fetch_add(1, Ordering::Relaxed);

@@ -57,6 +57,36 @@ pub fn chain_processes(
     ]
 }
 
+/// The member and the client of a log by consensus that began with `voters`. `remembers` is as for [`system_processes`].
+///
+/// # Errors
+/// When `voters` cannot be the members of a log.
+pub fn consensus_processes(
+    config: &Config,
+    keyspace: u32,
+    voters: Vec<NodeId>,
+    remembers: bool,
+    kv: Kv,
+) -> anyhow::Result<Processes> {
+    let me = config.node_id();
+    let options = log::NodeOptions {
+        lease: Some(swami::LEASE),
+        patience_max: Some(swami::PATIENCE_MAX),
+        patience_min: config.bounds.failover_min(),
+        read_rounds: config.bounds.read_rounds,
+        ..log::NodeOptions::default()
+    };
+    let outside = Pid::outside(me.0, keyspace);
+    let member = log::Node::new(me, log::Members::first(voters)?, options, kv).observed_by(outside).shown_to(outside);
+    let member = member.with_nonce(rand::random());
+    let member = if remembers { member.begun_anew() } else { member };
+    let client = log::Client::new(log::ClientBounds::default()).measuring();
+    Ok(vec![
+        (Pid::consensus(me.0, keyspace), Role::Consensus(log::Role::Node(Box::new(member)))),
+        (Pid::client(me.0, keyspace), Role::Consensus(log::Role::Client(client))),
+    ])
+}
+
 /// The storage of the registers of `keyspace` on the disk with the name `disk`, and their client.
 pub fn register_processes(me: NodeId, keyspace: u32, disk: u64, configuration: abd::Configuration) -> Processes {
     let storage = abd::Storage::new(me, disk, configuration.clone());

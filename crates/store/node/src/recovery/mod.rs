@@ -42,7 +42,7 @@ use quorate_runtime::wal::{Disk as _, Folder};
 use serde::Serialize;
 
 use crate::bootstrap::{Bootstrap, FirstMembers, known_cluster};
-use crate::config::{CONFIG_NAME, Config};
+use crate::config::{CONFIG_NAME, Config, DefaultKeyspace};
 use crate::keyspace::{Processes, Role, system_processes};
 pub use keyspace::Holding;
 use keyspace::{Content, STEP_LEN, Salvage, SalvagedKeyspace};
@@ -132,7 +132,8 @@ impl Draft {
         let mut salvage =
             Salvage { me: config.node_id(), old: &self.data, new: self.folder.path(), cluster, decisions: None };
         say("the default keyspace");
-        let mut default = salvage.log_driven(0, Replication::Chain, system_of(salvage.me)?)?;
+        let replication = FirstMembers::replication_in(config);
+        let mut default = salvage.log_driven(0, replication, system_of(salvage.me)?)?;
         let known = known(system_log(&mut default), known_cluster::read(&self.data));
         self.survey.nodes = nodes(&known);
         let mut survey = |name: &str, replication: Replication, nodes: &[NodeId], content| {
@@ -141,7 +142,7 @@ impl Draft {
             self.survey.keyspaces.push(KeyspaceSurvey { name, replication, nodes, content });
         };
         let members = |number| known.chains.get(&number).map(|chain| chain.configuration.members());
-        survey(DEFAULT, Replication::Chain, members(0).unwrap_or_default(), default.content.clone());
+        survey(DEFAULT, replication, known.members(0), default.content.clone());
 
         let mut held = BTreeMap::new();
         for (number, keyspace) in &known.keyspaces {
@@ -189,7 +190,8 @@ fn complete(
     known: &State,
     held: &BTreeMap<u32, u64>,
 ) -> anyhow::Result<()> {
-    let alone = alone(config, salvage.cluster);
+    let default_keyspace = DefaultKeyspace::setting_for(known.default_replication());
+    let alone = Config { default_keyspace, ..alone(config, salvage.cluster) };
     let log = system_log(&mut default);
     if log.status().applied == 0 {
         // No entries lead to this state. A node that joins would replay the log from slot 1, so that slot must be gone: then it gets a copy.

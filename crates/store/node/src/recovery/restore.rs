@@ -11,7 +11,7 @@ use quorate_backup::{Checksum, SavedKeyspace, SavedSettings, Snapshot, Totals, d
 use quorate_control::auth::{self, Table as Auth};
 use quorate_control::settings::{self, Settings};
 use quorate_control::swami::{
-    Answer, CHAIN_LENGTH_MAX, Command, Founded, INTERNAL_LEVEL, NewKeyspace, Replication, System,
+    Answer, CHAIN_LENGTH_MAX, Command, Founded, INTERNAL_LEVEL, NewKeyspace, RESTORED_LEVEL, Replication, System,
 };
 use quorate_kv::Revision;
 use quorate_model::time::HybridTime;
@@ -25,7 +25,7 @@ use super::keyspace::Salvage;
 use super::new_store::{Bump, NewStore, check_key};
 use super::replacement::{DraftFolder, check_empty, finish_replacement, sync_name};
 use super::{complete, decisions, system_of};
-use crate::config::Config;
+use crate::config::{Config, DefaultKeyspace};
 use crate::keyspace::Role;
 use crate::mounts::LogStart;
 use crate::snapshot;
@@ -57,6 +57,8 @@ pub struct NewCluster {
     settings: Settings,
     /// The name of each other keyspace's log.
     held: BTreeMap<u32, u64>,
+    /// How many copies the keyspaces had that are no chains, and were on several nodes.
+    copies: BTreeMap<u32, u32>,
     restored: Restored,
     folder: DraftFolder,
     created: CreatedFolder,
@@ -98,6 +100,7 @@ impl NewCluster {
             system,
             settings: Settings::default(),
             held: BTreeMap::new(),
+            copies: BTreeMap::new(),
             restored: Restored::default(),
             folder,
             created,
@@ -128,6 +131,10 @@ impl NewCluster {
     pub fn load(&mut self, snapshot: &mut Snapshot<File>, progress: &dyn Fn()) -> anyhow::Result<Option<Revision>> {
         let mut keyspaces = snapshot.keyspaces()?;
         let default = keyspaces.remove(0);
+        // The new cluster has the saved kind, unless its configuration names one.
+        let saved_kind = DefaultKeyspace::setting_for(default.wish.replication);
+        self.config.default_keyspace = self.config.default_keyspace.or(saved_kind);
+        self.config.check_default_keyspace().map_err(anyhow::Error::msg)?;
         if self.config.members.len() == 1 {
             let len = default.wish.node_count.clamp(1, CHAIN_LENGTH_MAX);
             decide(&mut self.system, &Command::SetLength { chain: 0, len })?;
@@ -138,6 +145,9 @@ impl NewCluster {
         for saved in &keyspaces {
             let number = self.create(saved)?;
             new_numbers.insert(saved.number, number);
+            if saved.wish.replication != Replication::Chain && saved.wish.node_count > 1 {
+                self.copies.insert(number, saved.wish.node_count);
+            }
             // A keyspace that was left out gets an empty store, so that its revision is bumped, too.
             let name =
                 self.fill(number, saved, snapshot, progress).with_context(|| format!("keyspace {}", saved.name))?;
@@ -221,8 +231,18 @@ impl NewCluster {
         }
         let (me, path) = (self.config.node_id(), self.folder.path());
         let salvage = Salvage { me, old: path, new: path, cluster: &self.cluster, decisions: None };
-        self.store.finish(me, Replication::Chain, self.bump)?;
-        let default = salvage.restored(0, Replication::Chain, system_of(me)?)?;
+        let replication = self.config.default_replication();
+        if replication == Replication::Consensus {
+            let wanted_len = state.wanted_copies(0);
+            state.choose_consensus();
+            self.copies.insert(0, wanted_len);
+        }
+        if !self.copies.is_empty() && self.config.feature_level_max.is_none_or(|max| max >= RESTORED_LEVEL) {
+            state.level = state.level.max(RESTORED_LEVEL);
+            self.copies.iter().for_each(|(number, copies)| state.remember_copies(*number, *copies));
+        }
+        self.store.finish(me, replication, self.bump)?;
+        let default = salvage.restored(0, replication, system_of(me)?)?;
         (self.restored.revision, self.restored.keys) = (default.content.revision, default.content.keys);
         complete(&self.config, &salvage, default, &state, &self.held)?;
         self.folder.install()?;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::CanLose;
-use crate::v1::chains::{ChainList, ChainRow, OwnRow};
+use crate::v1::chains::{ChainList, ChainRow, OwnRow, VotersRow};
 
 /// All chains, with how far each member is.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -23,6 +23,9 @@ pub struct Chains {
     pub can_lose: Option<CanLose>,
     /// The chains, in the order of their keyspaces.
     pub chains: Vec<ChainReport>,
+    /// The voters of the default keyspace, if it is of the kind `consensus`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub voters: Option<VotersRow>,
 }
 
 /// A chain.
@@ -117,6 +120,7 @@ impl Chains {
             has_majority: false,
             can_lose: None,
             chains,
+            voters: list.voters.clone(),
         }
     }
 
@@ -142,6 +146,12 @@ impl Chains {
         for chain in &mut self.chains {
             chain.judge(presumed);
         }
+    }
+
+    /// Whether the node that was asked knows where the default keyspace is.
+    #[must_use]
+    pub fn is_founded(&self) -> bool {
+        !self.chains.is_empty() || self.voters.is_some()
     }
 
     /// Whether all members of the chains and of the `_system` log have answered.

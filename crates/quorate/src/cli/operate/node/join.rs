@@ -114,7 +114,13 @@ pub(super) async fn join(remote: &Remote, args: JoinArgs) -> anyhow::Result<()> 
             "Below feature level 5, also copy [bounds], [keyspace] and `auto_compaction_*`: as the head, it follows its own file."
         );
     }
-    say!("It takes the place of a member that fails or is removed; `quorate chain resize` lets it join at once.");
+    if welcome.default_keyspace.is_some() {
+        say!(
+            "It becomes a voter of the default keyspace if it completes three or five, or when a voter is drained or removed."
+        );
+    } else {
+        say!("It takes the place of a member that fails or is removed; `quorate chain resize` lets it join at once.");
+    }
     Ok(())
 }
 

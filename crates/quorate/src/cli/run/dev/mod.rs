@@ -40,7 +40,9 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use http::Method;
 use quorate_client::http::Connections;
-use quorate_node::config::{Bounds, Config, GossipKey, KeyspaceConfig, MemberConfig, PeerTlsConfig, WorkflowsConfig};
+use quorate_node::config::{
+    Bounds, Config, DefaultKeyspace, GossipKey, KeyspaceConfig, MemberConfig, PeerTlsConfig, WorkflowsConfig,
+};
 use quorate_node::{bootstrap, folder};
 use quorate_server::interrupted;
 use quorate_timing::duration::milliseconds;
@@ -123,6 +125,9 @@ pub struct DevArgs {
     /// other nodes. It is at most 15000, so that the ports of five nodes stay below 65536.
     #[arg(long, default_value_t = PORT, value_parser = first_port)]
     port: u16,
+    /// How a new cluster replicates its default keyspace. Later starts keep it.
+    #[arg(long, value_name = "KIND", conflicts_with_all = ["demo", "jlb"])]
+    default_keyspace: Option<DefaultKeyspace>,
     /// Answer linearizable reads, watches and writes within this time, or call the outcome unknown.
     #[arg(long = "patience", alias = "patience-ms", default_value = "7s", value_parser = milliseconds)]
     patience_ms: u64,
@@ -396,6 +401,15 @@ fn write_config(args: &DevArgs, home: &Home, members: &[MemberConfig], me: &Memb
     folder::make_private(&folder).with_context(|| format!("cannot make the folder {}", folder.display()))?;
     let path = folder.join("quorate.toml");
     let before = Config::read(&path).ok().filter(|_| bootstrap::was_told(&folder));
+    let founded = before.as_ref().map(Config::default_replication);
+    let replication = args.default_keyspace.map(DefaultKeyspace::replication).or(founded);
+    if let Some(founded) = founded.filter(|_| founded != replication) {
+        bail!(
+            "the default keyspace in {} is of the kind `{}`: leave out --default-keyspace, or name another folder with --data",
+            data.display(),
+            founded.name()
+        );
+    }
     if let Some(before) = before.filter(|before| before.members != members) {
         let port = before.members[0].client.rsplit_once(':').map_or("", |(_, port)| port);
         bail!(
@@ -415,6 +429,7 @@ fn write_config(args: &DevArgs, home: &Home, members: &[MemberConfig], me: &Memb
         auto_compaction_retention: args.auto_compaction.auto_compaction_retention.clone(),
         workflows: home.workflows.clone(),
         bounds: Bounds { request_timeout_ms: args.patience_ms, ..Bounds::default() },
+        default_keyspace: replication.and_then(DefaultKeyspace::setting_for),
         members: members.to_vec(),
         ..Config::default()
     };

@@ -71,11 +71,14 @@ impl State {
     }
 
     /// How many of its members a keyspace needs; `None` if it is left out.
-    fn len_min(&self, number: u32) -> Option<usize> {
+    pub(in super::super) fn len_min(&self, number: u32) -> Option<usize> {
         let len = self.members(number).len();
         if let Some(chain) = self.chains.get(&number) {
             let least = self.least_copies(number) as usize;
             return Some(if chain.configuration.is_held() { least } else { least.min(len) }); // one that still grows takes writes
+        }
+        if number == 0 {
+            return self.voters.as_ref().map(|_| len / 2 + 1);
         }
         let keyspace = self.keyspaces.get(&number)?;
         match (keyspace.replication, keyspace.quorums) {

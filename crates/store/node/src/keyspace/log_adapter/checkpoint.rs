@@ -23,7 +23,7 @@ impl LogAdapter {
     /// restarted, there may be many such entries. A node without a place in the chain may always cut: no write waits for it, and no node
     /// tells it what is committed.
     pub(super) fn has_new_checkpoint(&self, cx: &AdapterContext<'_, Role>) -> bool {
-        let (stored, standing) = (self.stored(cx), self.member(cx).standing());
+        let (stored, standing) = (self.stored(cx), self.standing(cx));
         if standing.has_place && self.keeps_log_for_absent(cx) {
             return false;
         }

@@ -11,9 +11,10 @@ use quorate_model::{Instant, NodeId, Pid};
 use quorate_protocols::chain::Request;
 use quorate_runtime::host::AdapterContext;
 
+use super::super::lessor::Lessor;
 use super::super::peer_rpc::{PeerRpc, PeerRpcBody, PeerRpcId};
 use super::super::{LeaseTime, Refusal, ReplyTo};
-use super::{LogAdapter, Member, PendingRequest, Role};
+use super::{LogAdapter, Member, PendingRequest, Role, Voting};
 
 /// How long an RPC waits for its answer before it is sent again.
 const RPC_TIMEOUT: Duration = Duration::from_millis(500);
@@ -43,6 +44,11 @@ impl PeerRpcCaller {
     }
 }
 
+/// Only the leader of the default keyspace takes over. Other keyspaces end a lease when it is gone there, which no later leader can undo.
+pub(super) fn new_lessor(voting: Option<&Voting>) -> Lessor {
+    if voting.is_some() { Lessor::taking_over() } else { Lessor::default() }
+}
+
 impl LogAdapter {
     /// Whether this node is certainly the head, because its own lease has not run out.
     pub(super) fn keeps_time(&self, cx: &AdapterContext<'_, Role>) -> bool {
@@ -51,6 +57,18 @@ impl LogAdapter {
             Member::Consensus(_) => cx.now < self.leads_until,
         };
         self.is_head(cx) && is_sure
+    }
+
+    /// On the head, lets the lessor follow the log. Any other node forgets the times of leases.
+    pub(super) fn update_lessor(&mut self, cx: &mut AdapterContext<'_, Role>) {
+        if !self.is_head(cx) {
+            self.lessor = new_lessor(self.voting.as_ref());
+            return;
+        }
+        if let Some(applied) = self.lessor.take_over() {
+            self.request(PendingRequest::Own(applied), Request::Command(Command::LeaseTakeOver), cx);
+        }
+        self.lessor.update(self.member(cx), cx.now);
     }
 
     /// Revokes leases that have expired. It runs after a batch, so that renewals in the same batch still count.
@@ -73,8 +91,14 @@ impl LogAdapter {
     }
 
     pub(super) fn revoke(&mut self, leases: Vec<LeaseId>, cx: &mut AdapterContext<'_, Role>) {
-        for lease in leases {
-            self.request(PendingRequest::Revoke(lease), Request::Command(Command::LeaseRevoke(lease)), cx);
+        for id in leases {
+            let command = match self.voting {
+                Some(_) => {
+                    Command::LeaseExpire { id, taken_over_at: self.member(cx).machine().view().leases_taken_over_at() }
+                }
+                None => Command::LeaseRevoke(id),
+            };
+            self.request(PendingRequest::Revoke(id), Request::Command(command), cx);
         }
     }
 
@@ -141,6 +165,7 @@ impl LogAdapter {
                 self.answer_rpc(PeerRpc { id: rpc.id, body }, cx);
             }
             PeerRpcBody::Holds(index, hash) => self.comparison.on_hash(from.node, index, hash),
+            PeerRpcBody::CaughtUp => self.on_newcomer_caught_up(from.node, now),
             PeerRpcBody::KeptAlive(term) => {
                 if let Some(PendingRpc { caller: PeerRpcCaller::KeepAlive(sender), .. }) = self.rpcs.remove(&rpc.id) {
                     let _ = sender.send(Ok(term));

@@ -28,17 +28,17 @@ impl LogAdapter {
 }
 
 fn put_default(member: Member<'_>, wal: &Wal, page: &mut Page) {
-    let Member::Chain(node) = member else { return };
     let help = "How long writing and syncing the log took.";
     page.histogram("etcd_disk_wal_fsync_duration_seconds", help, wal.sync_time());
     page.gauge("quorate_wal_bytes", "The size of the log on disk.", wal.bytes());
     page.gauge("quorate_wal_full", "Whether the log takes no new work until it has freed itself.", wal.is_full());
 
-    let level = u64::from(node.machine().view().level());
+    let level = u64::from(member.machine().view().level());
     page.gauge("quorate_feature_level", "The feature level of the default keyspace.", level);
-    let checkpoint = node.machine().stored().unwrap_or(0);
+    let checkpoint = member.machine().stored().unwrap_or(0);
     page.gauge("quorate_store_checkpoint_index", "The index of the last checkpoint on disk.", checkpoint);
 
+    let Member::Chain(node) = member else { return };
     let status = node.status();
     page.gauge("quorate_chain_joined", "Whether this member knows its place in the chain.", status.joined);
     page.gauge("quorate_chain_linked", "Whether its neighbours have greeted it.", status.linked);

@@ -17,6 +17,7 @@ mod catch_up;
 mod checkpoint;
 mod comparison;
 mod configuration;
+mod drains;
 mod full_disk;
 mod leases;
 mod lull;
@@ -38,6 +39,7 @@ mod space;
 mod standing;
 mod system;
 mod upkeep;
+mod voting;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -57,7 +59,7 @@ use super::lessor::Lessor;
 use super::peer_rpc::{PeerRpc, PeerRpcBody, PeerRpcId};
 use super::processes::{Message, Role};
 use super::tick_timer::TickTimer;
-use super::{DirectorySender, KeyspaceEnd, KeyspaceRequest, Kv, LoopMetrics, Refusal, Signals, View};
+use super::{Cluster, DirectorySender, KeyspaceEnd, KeyspaceRequest, Kv, LoopMetrics, Refusal, Signals, View};
 use auto_compaction::Compactor;
 use catch_up::CatchUp;
 use comparison::Comparison;
@@ -74,6 +76,7 @@ use shared_reads::answer_readers;
 use space::Space;
 pub use system::Founding;
 use system::SystemAdapter;
+use voting::Voting;
 
 /// A log of at most this size can be rewritten in a moment.
 const SMALL_LOG_BYTES: u64 = 1 << 20;
@@ -115,6 +118,10 @@ pub struct LogAdapter {
     lull: lull::Lull,
     system: Option<SystemAdapter>,
     secondary: Option<SecondaryKeyspace>,
+    /// Only in a default keyspace of the kind `consensus`.
+    voting: Option<Voting>,
+    /// The slot of the change of members for which a checkpoint was last ordered, and when.
+    members_checkpoint: (u64, Instant),
     /// The smallest size of the log since the last checkpoint began, in bytes.
     log_bytes_min: u64,
     /// The size of the log after the last batch.
@@ -169,6 +176,7 @@ impl LogAdapter {
         };
         end.revisions.send_replace(Revision(0)); // until the node has caught up
         let (retention, compactor, comparison) = schedule::resume(&options);
+        let voting = (system.is_some() && options.ordered_by == OrderedBy::Consensus).then(Voting::default);
         Self {
             retention,
             compactor,
@@ -188,11 +196,13 @@ impl LogAdapter {
             deferred_rpcs: Vec::new(),
             // RPCs of an earlier epoch may still be answered, so no token is ever used twice.
             token_next: clock::wall_ms() << 20,
-            lessor: Lessor::default(),
+            lessor: leases::new_lessor(voting.as_ref()),
             timer,
             catch_up: CatchUp::default(),
             system,
             secondary,
+            voting,
+            members_checkpoint: (0, Instant::default()),
             log_bytes_min: 0,
             log_bytes: 0,
             told_kept_bytes: 0,
@@ -232,7 +242,8 @@ impl LogAdapter {
 
     /// The node that orders the log, as far as this node knows.
     fn head(&self, cx: &AdapterContext<'_, Role>) -> Option<NodeId> {
-        self.member(cx).head(self.options.me)
+        let head = self.member(cx).head(self.options.me);
+        if head != Some(self.options.me) && self.is_spare(cx) { self.recorded_leader() } else { head }
     }
 
     fn is_head(&self, cx: &AdapterContext<'_, Role>) -> bool {
@@ -278,9 +289,9 @@ impl HostAdapter<Role> for LogAdapter {
     fn on_request(&mut self, request: KeyspaceRequest, cx: &mut AdapterContext<'_, Role>) {
         request.on_taken();
         match request {
-            KeyspaceRequest::Propose(_, sender) if self.is_lost() => drop(sender.send(Err(Refusal::Lost))),
-            KeyspaceRequest::Read(_, sender) if self.is_lost() => drop(sender.send(Err(Refusal::Lost))),
-            KeyspaceRequest::Peek(sender) if self.is_lost() => drop(sender.send(Err(Refusal::Lost))),
+            KeyspaceRequest::Propose(_, sender) if self.is_lost() => drop(sender.send(Err(Refusal::Behind))),
+            KeyspaceRequest::Read(_, sender) if self.is_lost() => drop(sender.send(Err(Refusal::Behind))),
+            KeyspaceRequest::Peek(sender) if self.is_lost() => drop(sender.send(Err(Refusal::Behind))),
             KeyspaceRequest::Peek(sender) if !self.catch_up.is_done() => drop(sender.send(Err(Refusal::Behind))),
             KeyspaceRequest::Propose(command, sender) => {
                 // Under load the adapter still accepts compaction, which shrinks the store, and the lowering of an alarm, which is small
@@ -309,9 +320,8 @@ impl HostAdapter<Role> for LogAdapter {
                 None => drop(sender.send(Err(Refusal::NotMember))),
             },
             KeyspaceRequest::Cluster(sender) => {
-                let cluster = self.own(cx).and_then(|own| self.system.as_ref()?.cluster(own, cx));
-                if let Some(cluster) = cluster {
-                    let _ = sender.send(Box::new(cluster));
+                if let Some(cluster) = self.system.as_ref().and_then(|system| system.cluster(self.own(cx), cx)) {
+                    let _ = sender.send(Box::new(Cluster { is_spare: self.is_spare(cx), ..cluster }));
                 }
             }
             KeyspaceRequest::Own(sender) => {
@@ -333,6 +343,7 @@ impl HostAdapter<Role> for LogAdapter {
                 self.tell_swamis(cx);
                 self.tell_reached_ends(cx);
                 self.advance_move(cx);
+                self.advance_voting(cx);
                 self.follow_settings(cx);
                 self.resend_rpcs(cx);
                 self.advance_comparison(cx);
@@ -366,8 +377,10 @@ impl HostAdapter<Role> for LogAdapter {
                     self.chores.remove(&Chore::Alarm);
                     self.comparison.on_alarm(index);
                 }
+                (Some(PendingRequest::Own(sender)), _) => _ = sender.send(()),
                 _ => {} // the adapter needs no answer, or the request has had one
             },
+            Message::Local(LocalMessage::MembersChanged { token }) => drop(self.pending.remove(&token)),
             Message::Local(LocalMessage::Busy { token }) => self.on_refused(token, Refusal::Busy),
             Message::Local(LocalMessage::NotMember { token }) => self.on_refused(token, Refusal::NotMember),
             // The command was executed, but no member has kept its result.
@@ -398,21 +411,17 @@ impl HostAdapter<Role> for LogAdapter {
 
     fn after_batch(&mut self, cx: &mut AdapterContext<'_, Role>) {
         self.shared_read = None;
-        let member = self.member(cx);
-        if member.head(self.options.me) == Some(self.options.me) {
-            self.lessor.update(member, cx.now);
-        } else {
-            self.lessor = Lessor::default();
-        }
+        self.update_lessor(cx);
         self.answer_deferred_rpcs(cx);
         let member = self.member(cx);
         self.signals.on_change(member.machine().view());
-        let standing = member.standing();
+        let standing = self.standing(cx);
         self.signals.set_settled(standing.applied >= standing.last);
         if let Member::Chain(node) = member {
             self.report_configuration(node.configuration());
         }
         self.track_lease(cx);
+        self.track_leader(cx);
         self.report_trouble(standing);
         self.request_catch_up(standing, cx);
         self.track_backpressure(standing, cx.now);

@@ -36,8 +36,6 @@ pub(super) struct Moving {
     newcomer_read: Option<oneshot::Receiver<Result<Arc<View>, Refusal>>>,
     /// On the leader: the change of the members that was last requested.
     member_change: Option<MemberChange>,
-    /// The slot of the change of members for which a checkpoint was last ordered, and when.
-    checkpoint: (u64, Instant),
 }
 
 /// A requested change of the members.
@@ -71,7 +69,7 @@ impl LogAdapter {
         if since == 0 || since <= self.stored(cx) || cx.wal().is_short_of_space() {
             return;
         }
-        let Some(ordered) = self.secondary.as_mut().map(|secondary| &mut secondary.moving.checkpoint) else { return };
+        let ordered = &mut self.members_checkpoint;
         if ordered.0 != since || cx.now - ordered.1 >= CHECKPOINT_TIMEOUT {
             *ordered = (since, cx.now);
             let _ = self.send_to_member(LocalMessage::Checkpoint, cx); // else it is ordered again

@@ -5,6 +5,7 @@ use quorate_model::Pid;
 use quorate_protocols::chain::Request;
 use quorate_protocols::operation::LocalMessage;
 use quorate_runtime::host::{AdapterContext, Busy};
+use tokio::sync::oneshot;
 
 use super::super::{Message, Refusal, ReplyTo, Role, View};
 use super::LogAdapter;
@@ -20,6 +21,14 @@ pub(super) enum PendingRequest {
     Chore(Chore),
     /// The [`Chore::Alarm`] for the comparison at this index.
     Corrupt(u64),
+    /// Any other request of the adapter, which only has to know when it is done.
+    Own(oneshot::Sender<()>),
+}
+
+impl PendingRequest {
+    pub fn is_of_client(&self) -> bool {
+        matches!(self, Self::Propose(_) | Self::Read(_) | Self::Peek(_))
+    }
 }
 
 /// A request of the adapter itself, of which only one is in flight at a time.
@@ -47,7 +56,7 @@ impl LogAdapter {
         request: Request<Command, Query>,
         cx: &mut AdapterContext<'_, Role>,
     ) -> Option<u64> {
-        if self.withholds(&pending) {
+        if self.withholds(&pending) || (pending.is_of_client() && self.is_spare(cx)) {
             self.refuse(pending, Refusal::NotMember);
             return None;
         }
@@ -77,6 +86,7 @@ impl LogAdapter {
             PendingRequest::Revoke(lease) => self.lessor.ended(lease),
             PendingRequest::Chore(chore) => _ = self.chores.remove(&chore),
             PendingRequest::Corrupt(_) => _ = self.chores.remove(&Chore::Alarm),
+            PendingRequest::Own(sender) => drop(sender),
         }
     }
 

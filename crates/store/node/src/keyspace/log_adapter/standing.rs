@@ -31,9 +31,8 @@ impl LogAdapter {
     /// Whether the node refuses a request although its member might answer: another node is about to have the keyspace, or too few
     /// founders have agreed on the cluster.
     pub(super) fn withholds(&self, pending: &PendingRequest) -> bool {
-        let is_of_client =
-            matches!(pending, PendingRequest::Propose(_) | PendingRequest::Read(_) | PendingRequest::Peek(_));
-        (is_of_client && self.hands_over()) || self.system.as_ref().is_some_and(SystemAdapter::awaits_founders)
+        (pending.is_of_client() && self.hands_over())
+            || self.system.as_ref().is_some_and(SystemAdapter::awaits_founders)
     }
 
     /// The status of the loop.
@@ -41,7 +40,7 @@ impl LogAdapter {
         let leaseless_for = self.leaseless_since.map_or(Duration::ZERO, |since| cx.now - since);
         let status = self.member(cx).status(self.options.me, leaseless_for);
         let is_current = self.catch_up.is_done();
-        Status { serving: status.serving && is_current, is_current, ..status }
+        self.with_vote(Status { serving: status.serving && is_current, is_current, ..status }, cx)
     }
 
     /// Reports what keeps the member from serving, when that changes.

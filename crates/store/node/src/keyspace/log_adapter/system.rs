@@ -20,9 +20,9 @@ use quorate_runtime::host::AdapterContext;
 use quorate_runtime::net::Levels;
 
 use super::super::{Cluster, Directory, DirectorySender, Own, Refusal, ReplyTo};
-use super::Role;
 use super::narrator::{self, Narrator};
 use super::placement::Placer;
+use super::{Role, drains};
 
 /// How long the adapter waits between two of its own requests to the log.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -47,6 +47,8 @@ pub struct Founding {
     pub nodes: BTreeMap<NodeId, Addresses>,
     /// The members of the chain, head first.
     pub chain: Vec<NodeId>,
+    /// The voters of the default keyspace, if it is of the kind `consensus` and so has no chain.
+    pub voters: Option<Vec<NodeId>>,
     /// True until a majority of these nodes has agreed on them. Meanwhile this node serves no request.
     pub is_awaited: Arc<AtomicBool>,
     /// Whether this start of the node founds the cluster.
@@ -59,6 +61,9 @@ pub struct Founding {
 
 impl Founding {
     fn command(&self) -> Command {
+        if let Some(voters) = &self.voters {
+            return Command::FoundByConsensus { nodes: self.nodes.clone(), voters: voters.clone() };
+        }
         let wanted_len = u32::try_from(self.chain.len()).unwrap_or(u32::MAX);
         let chains = [(0, Founded { wanted_len, members: self.chain.clone() })].into();
         Command::Found { nodes: self.nodes.clone(), chains }
@@ -294,9 +299,11 @@ impl SystemAdapter {
         self.removed_peers_until = some_removed.then(until);
         let others = state.nodes.iter().filter(|(node, _)| **node != self.me);
         self.peers.extend(others.map(|(node, registered)| (*node, registered.addresses.peer.clone())));
-        self.directory.send_replace(Directory { state: Arc::new(state.clone()), system: members.to_vec() });
+        let before =
+            self.directory.send_replace(Directory { state: Arc::new(state.clone()), system: members.to_vec() });
+        let drained = drains::notices(&before, &self.directory.borrow(), self.me, &self.reachable);
         cx.set_peers(&self.peers);
-        notices.into_iter().for_each(Notice::record);
+        notices.into_iter().chain(drained).for_each(Notice::record);
     }
 
     /// Whether this node should rewrite its own log, because the members of the `_system` log have changed and it is this node's turn.
@@ -391,7 +398,7 @@ impl SystemAdapter {
     }
 
     /// The cluster, as far as this node knows.
-    pub fn cluster(&self, own: Own, cx: &AdapterContext<'_, Role>) -> Option<Cluster> {
+    pub fn cluster(&self, own: Option<Own>, cx: &AdapterContext<'_, Role>) -> Option<Cluster> {
         let log = log_of(self.me, cx)?;
         let leader = log.status().promised.node;
         Some(Cluster {
@@ -399,6 +406,7 @@ impl SystemAdapter {
             system: log.members().nodes().to_vec(),
             swami: Some(leader).filter(|leader| leader.0 > 0),
             own,
+            is_spare: false,
             founders: self.founding.nodes.keys().copied().collect(),
             awaits_founders: self.awaits_founders(),
         })

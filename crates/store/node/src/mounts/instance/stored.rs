@@ -2,16 +2,15 @@
 
 use std::cell::OnceCell;
 
-use quorate_control::swami::{LEASE, PATIENCE_MAX, Replication};
-use quorate_model::{NodeId, Pid};
-use quorate_protocols::paxos::log;
+use quorate_control::swami::{LEASE, Replication};
+use quorate_model::NodeId;
 use quorate_storage::Store;
 
 use super::log_start::first_voters;
 use super::{KeyspaceInstance, LogStart, Opened};
 use crate::keyspace::{
-    AdapterOptions, Keyspace, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, OrderedBy, REQUESTS_LEN_MAX, Role,
-    SecondaryKeyspace, TickTimer, chain_processes, start_new_epoch,
+    AdapterOptions, Keyspace, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, OrderedBy, REQUESTS_LEN_MAX,
+    SecondaryKeyspace, TickTimer, chain_processes, consensus_processes, start_new_epoch,
 };
 use crate::mounts::LocalBackend;
 use crate::repair::MismatchedFiles;
@@ -37,7 +36,10 @@ impl KeyspaceInstance {
         let replication = self.keyspace.replication;
         let members = self.members(log_start);
         let (ordered_by, mut processes) = match replication {
-            Replication::Consensus => (OrderedBy::Consensus, self.consensus_processes(me, log_start, kv)?),
+            Replication::Consensus => {
+                let voters = first_voters(&folder.join("log"), self.nodes())?;
+                (OrderedBy::Consensus, consensus_processes(config, self.number, voters, !log_start.is_after_loss, kv)?)
+            }
             Replication::Local => (OrderedBy::Chain, chain_processes(me, self.number, &members, None, kv)),
             _ => (OrderedBy::Chain, chain_processes(me, self.number, &members, Some(LEASE.term), kv)),
         };
@@ -65,29 +67,6 @@ impl KeyspaceInstance {
         }
         let backend = LocalBackend::Store(keyspace);
         Ok(Opened { host, backend, requests: end.requests, tick: || KeyspaceRequest::Tick, timer, store: Some(store) })
-    }
-
-    /// The member and the client of a log that is ordered by consensus.
-    fn consensus_processes(&self, me: NodeId, log_start: LogStart, kv: Kv) -> anyhow::Result<Vec<(Pid, Role)>> {
-        let folder = self.context.folder(self.number).join("log");
-        let members = log::Members::first(first_voters(&folder, self.nodes())?)?;
-        let bounds = &self.context.config.bounds;
-        let options = log::NodeOptions {
-            lease: Some(LEASE),
-            patience_max: Some(PATIENCE_MAX),
-            patience_min: bounds.failover_min(),
-            read_rounds: bounds.read_rounds,
-            ..log::NodeOptions::default()
-        };
-        let outside = Pid::outside(me.0, self.number);
-        let member = log::Node::new(me, members, options, kv).observed_by(outside).shown_to(outside);
-        let member = member.with_nonce(rand::random());
-        let member = if log_start.is_after_loss { member } else { member.begun_anew() };
-        let client = log::Client::new(log::ClientBounds::default()).measuring();
-        Ok(vec![
-            (Pid::consensus(me.0, self.number), Role::Consensus(log::Role::Node(Box::new(member)))),
-            (Pid::client(me.0, self.number), Role::Consensus(log::Role::Client(client))),
-        ])
     }
 
     /// The members of the chain as this node sees them before it receives a configuration. A node that lost its log does not count itself,

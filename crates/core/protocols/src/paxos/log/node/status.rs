@@ -1,6 +1,6 @@
 //! The status of a node, for its host and for tests.
 
-use quorate_model::{Machine, NodeId};
+use quorate_model::{Instant, Machine, NodeId};
 
 use super::super::super::ballot::Ballot;
 use super::super::leader::{Phase, Proposals};
@@ -71,6 +71,12 @@ impl<M: Machine> Node<M> {
         let answered = self.pace.as_ref().and_then(|pace| pace.followers.get(&node)?.confirmed_at);
         leading.round.confirmed.contains_key(&node)
             || answered.is_some_and(|at| leading.round.asked <= at + self.fixed_term())
+    }
+
+    /// Whether a leader, which may be this member, holds a lease from this member.
+    #[must_use]
+    pub fn has_granted(&self, now: Instant) -> bool {
+        self.grant.is_some_and(|grant| grant.holder.is_some() && now < grant.until)
     }
 
     /// The machine, with everything applied that is known to be chosen.
