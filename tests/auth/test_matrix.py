@@ -41,8 +41,7 @@ def key_rpcs(at: str) -> list[Row]:
     # Each of them again, nested in a branch that is not taken.
     rows += [("Txn", {"failure": [{"request_txn": {"success": [{fields[rpc]: message}]}}]}, who) for rpc, message, who in rows]
     for keys, who in reads:
-        rows += [("Txn", {"compare": [keys]}, who), ("Watch", {"create_request": keys}, who)]
-        rows += [] if at else [("RangeStream", keys, who)]  # nodes do not forward it
+        rows += [("Txn", {"compare": [keys]}, who), ("Watch", {"create_request": keys}, who), ("RangeStream", keys, who)]
     for lease, who in ((own, OWNER), (foreign, ROOT)):
         rows += [("LeaseKeepAlive", {"ID": lease}, who), ("LeaseTimeToLive", {"ID": lease, "keys": True}, who)]
     for queue, lease, who in ((at + "q/e", own, OWNER), (at + "r/e", foreign, ROOT)):
@@ -98,9 +97,8 @@ def key_routes(at: str) -> list[Row]:
             (f"PUT /v1/locks/{at}q/l?lease={lease}&fence=1", None, who, "lock is lost"),
             (f"POST /v1/locks/{at}q/l", {"shared": True, "lease": str(lease), "duration_ms": 600_000}, who),
         ]
-        if not at:  # nodes do not forward requests for versions
-            base = f"/v1/versions/{below}v"
-            rows += [(f"PUT {base}", "a-value", who), (f"GET {base}", None, who), (f"DELETE {base}?before=1", None, who)]
+        base = f"/v1/versions/{below}v"
+        rows += [(f"PUT {base}", "a-value", who), (f"GET {base}", None, who), (f"DELETE {base}?before=1", None, who)]
     # Ranges of which the owner has only the beginning, and a key that it may write but not read.
     rows += [(f"{route}?from={at}q/z&range_end={at}q1", None, ROOT) for route in RANGE_ROUTES]
     rows += [(f"DELETE /v1/kv?prefix={at}drop", None, ROOT), (f"PUT /v1/kv/{at}drop", "a-value", OWNER)]
@@ -167,6 +165,7 @@ OTHER_ROUTES: list[Row] = [
     ("GET /v1/keyspaces", None, ROOT), ("GET /v1/keyspaces/far", None, ROOT), ("DELETE /v1/keyspaces/x", None, ROOT, "404"),
     ("POST /v1/keyspaces", {"name": "x", "prefix": "q/x", "replication": "x"}, ROOT, "400"),
     *((f"POST /v1/keyspaces/far/{change}", {}, ROOT, "400") for change in ("move", "compact", "shards")),
+    ("POST /v1/keyspaces/far/compact", {"revision": 10**9}, ROOT, "future revision"),
     ("PUT /v1/services/web", {}, ROOT), ("PATCH /v1/services/web", {}, ROOT), ("GET /v1/services", None, ROOT), ("GET /v1/services/web", None, ROOT),
     *((f"GET /v1/{path}", None, ROOT) for path in ("live-services", "live-services?settings_only=true", "services/web/live", "services/web/reports", "proxies")),
     *((f"{method} /v1/services/web/targets/127.0.0.1:9", {}, ROOT) for method in ("PUT", "PATCH", "DELETE")), ("DELETE /v1/services/web", None, ROOT),
@@ -195,8 +194,13 @@ RPC_CASES = [
 
 @pytest.fixture(scope="module")
 def users(binary, module_folder):
-    users = Users(Cluster(binary, module_folder).up())
-    users.do("POST /v1/keyspaces", {"name": "far", "prefix": "far/", "replication": "local", "on": [3]})
+    return prepared(Cluster(binary, module_folder).up(), far=3)
+
+
+def prepared(cluster, far):
+    """Gives a cluster all that the rows speak of. Only the node with the number `far` has the keyspace of that name."""
+    users = Users(cluster)
+    users.do("POST /v1/keyspaces", {"name": "far", "prefix": "far/", "replication": "local", "on": [far]})
     users.add(USER, OWNER, ROOT)
     for at, leases in LEASES.items():
         users.permit(OWNER, at + "mine")

@@ -21,6 +21,8 @@ use crate::{features, rooms};
 /// A longer file gets a warning. It does not fail, since a hard limit invites packing statements into lines.
 const FILE_LINES_MAX: usize = 500;
 
+const ONE_ROUTER: &str = "a node that is no member could not answer: send a `Request` through the gate";
+
 /// What must not be written: a text, the folders it must not stand in, folders that are exempt, and why.
 const BANS: &[Ban] = &[
     Ban {
@@ -69,6 +71,10 @@ const BANS: &[Ban] = &[
         except: &["crates/check/checker/tests"],
         why: "only tests make mutants",
     },
+    Ban { text: ".stores.", within: &["crates/api"], except: &[], why: ONE_ROUTER },
+    Ban { text: "keyspace.keep_alive(", within: &["crates/api"], except: &[], why: ONE_ROUTER },
+    Ban { text: "keyspace.propose(", within: &["crates/api"], except: &[], why: ONE_ROUTER },
+    Ban { text: "keyspace.remaining(", within: &["crates/api"], except: &[], why: ONE_ROUTER },
     Ban { text: "todo!(", within: &["crates", "xtask"], except: &[], why: "what is not there is not called" },
     Ban { text: "#[ignore", within: &["crates", "xtask"], except: &[], why: "a test that does not run proves nothing" },
     Ban {

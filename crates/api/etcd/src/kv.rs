@@ -1,10 +1,13 @@
 //! The KV service.
 
+use std::collections::VecDeque;
+
 use crate::call::{Answer, CallContext};
 use crate::errors::{self, OrStatus};
-use futures_util::stream;
+use futures_util::stream::{self, Fuse};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use prost::Message;
-use quorate_kv::{Command, Done, Range, Revision};
+use quorate_kv::{Command, Done, Found, KeyValue, Revision};
 use tonic::Status;
 use tonic::codegen::BoxStream;
 
@@ -12,8 +15,9 @@ use super::convert::{self, header};
 use super::previous;
 use super::streamed_answer::StreamedResponse;
 use quorate_etcd_messages::etcdserverpb as pb;
-use quorate_frontend::{Error, RangeReply, RangeRequest, Request, WholeRange, after, are_slow_to_encode, offload};
-use quorate_node::keyspace::{InUse, View};
+use quorate_frontend::{
+    Error, MemoryPermit, Pages, RangeReply, RangeRequest, Request, StreamedRange, WholeRange, are_slow_to_encode,
+};
 
 pub async fn range(cx: &mut CallContext, request: pb::RangeRequest) -> Answer<pb::RangeResponse> {
     let call = cx.call()?;
@@ -36,7 +40,7 @@ pub async fn range(cx: &mut CallContext, request: pb::RangeRequest) -> Answer<pb
 }
 
 pub async fn range_stream(cx: &CallContext, request: pb::RangeRequest) -> Answer<BoxStream<pb::RangeStreamResponse>> {
-    let call = cx.call_under_leader()?;
+    let call = cx.call()?;
     let serializable = request.serializable;
     let range = convert::range(request)?;
     let filtered =
@@ -47,12 +51,19 @@ pub async fn range_stream(cx: &CallContext, request: pb::RangeRequest) -> Answer
     if filtered.iter().any(|revision| *revision != Revision(0)) {
         return Err(Status::unimplemented("etcdserver: RangeStream does not support revision filters"));
     }
-    let (view, in_use, count) =
-        cx.frontend.keys.view_to_walk(&call, &range, serializable).await.map_err(Error::of_read).or_status()?;
-    let header = header(&cx.frontend, view.revision());
-    let left = (range.limit > 0).then_some(range.limit);
-    let chunks = RangeChunks { header, view, range, left, count, done: false, _in_use: in_use };
-    Ok(chunks.into_stream())
+    let request = RangeRequest { serializable, accepts_stream: true, ..RangeRequest::new(range) };
+    let (revision, count, more, pages) =
+        match cx.frontend.keys.range(&call, request).await.map_err(Error::of_read).or_status()? {
+            RangeReply::Streamed(StreamedRange { outline, pages }) => {
+                (outline.revision, outline.count, outline.more, pages)
+            }
+            RangeReply::Whole(WholeRange { revision, found, permit, .. }) => {
+                let held = stream::iter(permit).filter_map(async |_: MemoryPermit| None);
+                (revision, found.count, found.more, stream::iter([Ok(found.kvs)]).chain(held).boxed())
+            }
+        };
+    let end = convert::found(cx.header(revision), Found { kvs: Vec::new(), count, more });
+    Ok(Chunks { pages: pages.fuse(), unsent: VecDeque::new(), end }.into_stream())
 }
 
 pub async fn put(cx: &mut CallContext, request: pb::PutRequest) -> Answer<pb::PutResponse> {
@@ -112,47 +123,45 @@ fn reads(txn: &pb::TxnRequest) -> Vec<&pb::RangeRequest> {
     found
 }
 
-/// A range that is sent in chunks, all from one view. The last chunk has the header, the count, and whether there are
-/// more keys.
-struct RangeChunks {
-    header: pb::ResponseHeader,
-    view: View,
-    range: Range,
-    /// How many keys the limit still allows; `None` without a limit.
-    left: Option<u64>,
-    count: u64,
-    done: bool,
-    _in_use: InUse,
+/// The answer to a range, cut into the messages of a stream.
+struct Chunks {
+    pages: Fuse<Pages>,
+    /// The keys of the pages that were read.
+    unsent: VecDeque<KeyValue>,
+    /// What the last chunk has besides its keys: the header, the count, and whether there are more keys.
+    end: pb::RangeResponse,
 }
 
 /// The size of a chunk: at most this many keys, and about this many bytes.
-const CHUNK_KEYS: u64 = 512;
+const CHUNK_KEYS: usize = 512;
 const CHUNK_BYTES: usize = 256 << 10;
 
-impl RangeChunks {
-    fn chunk(&mut self) -> Result<pb::RangeStreamResponse, Error> {
-        let keys_max = self.left.map_or(CHUNK_KEYS, |left| left.min(CHUNK_KEYS));
-        let found = quorate_frontend::piece(&self.view, &self.range, keys_max as usize, CHUNK_BYTES)?;
-        let taken = found.kvs.len() as u64;
-        self.left = self.left.map(|left| left - taken);
-        self.done = !found.more || self.left == Some(0);
-        let more = self.done && found.more;
-        if let Some(last) = found.kvs.last() {
-            self.range.span = after(&self.range.span, &last.key);
-        }
-        let mut response = convert::found(None, found);
-        (response.count, response.more) = if self.done { (convert::wire(self.count), more) } else { (0, false) };
-        response.header = self.done.then_some(self.header);
-        Ok(pb::RangeStreamResponse { range_response: Some(response) })
+impl Chunks {
+    fn into_stream(self) -> BoxStream<pb::RangeStreamResponse> {
+        Box::pin(stream::try_unfold(Some(self), async |chunks| match chunks {
+            Some(chunks) => chunks.next().await.map(Some).map_err(Error::of_read).or_status(),
+            None => Ok(None),
+        }))
     }
 
-    /// Reads each chunk on another thread: at an old revision, one chunk may have to skip any number of newer keys.
-    fn into_stream(self) -> BoxStream<pb::RangeStreamResponse> {
-        Box::pin(stream::try_unfold(self, |mut chunks| async move {
-            if chunks.done {
-                return Ok(None);
-            }
-            offload(move || Ok(Some((chunks.chunk()?, chunks)))).await.flatten().or_status()
-        }))
+    /// The next chunk, and the rest if there is one.
+    async fn next(mut self) -> Result<(pb::RangeStreamResponse, Option<Self>), Error> {
+        let (mut kvs, mut bytes) = (Vec::new(), 0);
+        while kvs.len() < CHUNK_KEYS && bytes < CHUNK_BYTES && self.has_more().await? {
+            let kv = self.unsent.pop_front().expect("there are more");
+            bytes += kv.key.len() + kv.value.len();
+            kvs.push(convert::key_value(kv));
+        }
+        let (response, rest) = if self.has_more().await? { (Default::default(), Some(self)) } else { (self.end, None) };
+        Ok((pb::RangeStreamResponse { range_response: Some(pb::RangeResponse { kvs, ..response }) }, rest))
+    }
+
+    async fn has_more(&mut self) -> Result<bool, Error> {
+        while self.unsent.is_empty()
+            && let Some(page) = self.pages.try_next().await?
+        {
+            self.unsent = page.into();
+        }
+        Ok(!self.unsent.is_empty())
     }
 }

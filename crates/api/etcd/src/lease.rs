@@ -107,8 +107,13 @@ async fn renew(
     request: Answer<pb::LeaseKeepAliveRequest>,
 ) -> Answer<pb::LeaseKeepAliveResponse> {
     let id = request?.id;
-    let revision = frontend.keyspace.revision();
     frontend.term.announce().await;
-    let ttl = frontend.gate.keep_alive(call, LeaseId(id)).await.or_status()?.map_or(0, in_seconds);
+    let (revision, term_ms) = match frontend.gate.keep_alive(call, LeaseId(id)).await {
+        // Go's client gives up its leases on this error, so only `required_for` says it, when it has lasted.
+        Err(Error::NoLeader) => Err(Error::TimedOut),
+        renewed => renewed,
+    }
+    .or_status()?;
+    let ttl = term_ms.map_or(0, in_seconds);
     Ok(pb::LeaseKeepAliveResponse { header: Some(header(frontend, revision)), id, ttl })
 }

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_kv::{Alarm, Command, Revision};
+use quorate_kv::{Alarm, Revision};
 
 use crate::cluster::Topology;
 use crate::error::{Error, Pending};
-use crate::request::{Call, Request, typed};
+use crate::request::{Call, Maintenance, Request, typed};
 use crate::route::Router;
-use crate::stores::Stores;
 
 /// How long a keyspace other than the default one may take to list its alarms: a new connection, a request and a read, at round trips
 /// of 300 ms. `etcdctl endpoint health` waits 5 s for the list.
@@ -27,7 +26,6 @@ type Filter<'f> = &'f (dyn Fn(&Alarm) -> bool + Sync);
 /// The alarms of all keyspaces, as one list. Its callers have checked permissions.
 pub struct Alarms {
     pub(crate) topology: Arc<Topology>,
-    pub(crate) stores: Arc<Stores>,
     pub(crate) router: Arc<Router>,
 }
 
@@ -38,19 +36,23 @@ impl Alarms {
     /// When the default keyspace does not answer.
     pub fn list<'a>(&'a self, is_wanted: Filter<'a>) -> Pending<'a, (Revision, Vec<Alarm>)> {
         Box::pin(async move {
-            let view = self.stores.default_store().view_of_all().await?;
-            let mut alarms = view.alarms();
+            let (revision, mut alarms) = self.of_default().await?;
             let others = self.corrupt_keyspaces().await.into_iter().map(|(_, alarm)| alarm);
             let others: BTreeSet<_> = others.filter(|alarm| !alarms.contains(alarm)).collect();
             alarms.extend(others);
             alarms.retain(is_wanted);
-            Ok((view.revision(), alarms))
+            Ok((revision, alarms))
         })
+    }
+
+    /// The revision and the alarms of the default keyspace alone.
+    pub fn of_default(&self) -> Pending<'_, (Revision, Vec<Alarm>)> {
+        self.ask_default(Maintenance::Alarms)
     }
 
     /// Raises an alarm in the default keyspace, and returns it.
     pub fn raise(&self, alarm: Alarm) -> Pending<'_, (Revision, Vec<Alarm>)> {
-        Box::pin(async move { self.change_alarm(Command::AlarmRaise(alarm)).await })
+        self.ask_default(Maintenance::RaiseAlarm(alarm))
     }
 
     /// Lowers the alarms for which `is_wanted` holds, in all keyspaces that have them, and returns them.
@@ -59,12 +61,11 @@ impl Alarms {
     /// See [`Error`]. Some of the alarms may be lowered then.
     pub fn lower<'a>(&'a self, is_wanted: Filter<'a>) -> Pending<'a, (Revision, Vec<Alarm>)> {
         Box::pin(async move {
-            let raised = self.stores.default_store().view_of_all().await?.alarms();
-            let mut revision = self.topology.keyspace.revision();
+            let (mut revision, raised) = self.of_default().await?;
             let mut lowered = BTreeSet::new();
             for alarm in raised {
                 if is_wanted(&alarm) {
-                    let (after, gone) = self.change_alarm(Command::AlarmLower(alarm)).await?;
+                    let (after, gone) = self.ask_default(Maintenance::LowerAlarm(alarm)).await?;
                     revision = after;
                     lowered.extend(gone);
                 }
@@ -99,8 +100,7 @@ impl Alarms {
         self.router.ask(request).await
     }
 
-    async fn change_alarm(&self, command: Command) -> Result<(Revision, Vec<Alarm>), Error> {
-        let (revision, done) = self.stores.propose(self.stores.default_store(), command).await?;
-        Ok((revision, typed(done)?))
+    fn ask_default(&self, request: Maintenance) -> Pending<'_, (Revision, Vec<Alarm>)> {
+        Box::pin(self.router.ask(Request::Maintain(0, request)))
     }
 }

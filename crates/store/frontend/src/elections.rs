@@ -1,10 +1,11 @@
 //! The stream of an election's leaders. The node that has the election's keys keeps its queue (`local/elections`).
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_kv::lock::queue_of;
 use quorate_kv::{EventKind, KeyValue, Revision, Span};
 
@@ -103,7 +104,9 @@ impl Observer<'_> {
         let mut was_answered = true;
         while std::mem::take(&mut was_answered) {
             for peer in topology.others_with(number) {
-                let Ok(mut events) = peers.observe_at(&peer, &call, name).await else { continue };
+                // A member that is paused or cut off does not end its stream.
+                let opened = stream::once(peers.observe_at(&peer, &call, name));
+                let mut events = pin!(opened.try_flatten().take_until(topology.until_left(number, peer.node)));
                 while let Some(event) = events.next().await {
                     let LeaderEvent { revision, leader } = match event {
                         Ok(event) => event,

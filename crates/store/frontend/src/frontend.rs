@@ -67,7 +67,7 @@ pub struct Roles {
     pub peers: Arc<Peers>,
     /// The term for the headers of etcd's API.
     pub term: Term,
-    /// The stores on this node, for a caller that has passed the gate.
+    /// The stores on this node. No API uses them, since a node that is no member could not answer then.
     pub stores: Arc<Stores>,
     /// Checks permissions, and answers requests about leases, locks and elections.
     pub gate: Arc<Gate>,
@@ -162,7 +162,6 @@ impl Frontend {
             keys: Keys {
                 gate: gate.clone(),
                 router: router.clone(),
-                stores: stores.clone(),
                 topology: topology.clone(),
                 leader: leader.clone(),
                 transactions: transactions.clone(),
@@ -182,7 +181,7 @@ impl Frontend {
                 peers: peers.clone(),
                 progress_interval: limits.progress_interval,
             },
-            alarms: Alarms { topology: topology.clone(), stores: stores.clone(), router: router.clone() },
+            alarms: Alarms { topology: topology.clone(), router: router.clone() },
             snapshots: Snapshots {
                 topology: topology.clone(),
                 peers: peers.clone(),

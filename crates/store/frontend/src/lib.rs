@@ -67,15 +67,16 @@ pub use journals::Journals;
 pub use keys::Keys;
 pub use limits::{AnswerSender, Answers, Limits, MemoryPermit, http2, offload, offload_message};
 pub use request::{
-    BROWSE_LEVEL, BranchRequest, Call, Connection, Events, Fits, Granted, History, HistoryRequest, InternalRequest,
-    LeaderEvent, LeasedRequest, Listener, Listing, LockQueue, LockQueues, LockRequest, Name, Names, NamesRequest,
-    Pages, RangeReply, RangeRequest, Reply, Request, ReshardRequest, Selection, Shard, StreamedRange, TxnReply,
-    WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
+    BROWSE_LEVEL, BranchRequest, Call, Checksum, Connection, Events, Fits, Granted, History, HistoryRequest,
+    InternalRequest, LeaderEvent, LeasedRequest, Listener, Listing, LockQueue, LockQueues, LockRequest, Maintenance,
+    Name, Names, NamesRequest, Pages, RangeReply, RangeRequest, Reply, Request, ReshardRequest, Selection, Shard,
+    StreamedRange, TxnReply, VersionsFound, VersionsReply, VersionsRequest, WatchAnswer, WatchEnd, WatchRequest,
+    WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
 };
 pub use resharder::{RESHARD_BYTES_MAX, Resharder};
 pub use serve::serve_nodes;
 pub use stop::{LINGER, Stop};
-pub use stores::{Store, Stores, after, message_bytes, piece};
+pub use stores::{Store, Stores, after, message_bytes};
 pub use survey::{Respondent, Survey, Unanswered};
 pub use tenants::Tenants;
 pub use watch::{WatchRequests, WatchStream, Watches};

@@ -39,6 +39,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use quorate_model::{DecodeError, Reader, Wire};
 
 use crate::{Compare, Comparison, Delete, Op, OpDone, Operand, Put, Range, Span, Table, Txn, TxnDone, View};
 
@@ -65,6 +66,16 @@ impl Version {
     fn of_digits(digits: &[u8]) -> Option<Self> {
         let version = core::str::from_utf8(digits).ok()?.parse().ok().map(Self)?;
         (version.digits() == digits).then_some(version)
+    }
+}
+
+impl Wire for Version {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.0.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        Wire::decode(input).map(Self)
     }
 }
 

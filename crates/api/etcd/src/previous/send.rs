@@ -239,6 +239,14 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall<'_>, request: FrontendRequ
             let time = LeaseTime { granted_ms: 1_000 * answer.granted_ttl, remaining_ms: 1_000 * answer.ttl };
             Reply::TimeToLive(client::at(answer.header), (answer.ttl >= 0).then_some(time), answer.keys)
         }
+        FrontendRequest::RenewLease(LeaseId(id)) => {
+            // A stream with one request has one answer.
+            let answer: pb::LeaseKeepAliveResponse =
+                outgoing.unary(Rpc::LeaseKeepAlive, pb::LeaseKeepAliveRequest { id }).await?;
+            Reply::Renewed(client::at(answer.header), (answer.ttl > 0).then_some(1_000 * answer.ttl))
+        }
+        // Only a node that was removed sends these to a port for clients.
+        FrontendRequest::Maintain(..) | FrontendRequest::Versions(..) => return Err(errors::status(&Error::Removed)),
         FrontendRequest::Leases => {
             let answer: pb::LeaseLeasesResponse = outgoing.unary(Rpc::LeaseLeases, pb::LeaseLeasesRequest {}).await?;
             Reply::Leases(client::at(answer.header), answer.leases.iter().map(|lease| LeaseId(lease.id)).collect())

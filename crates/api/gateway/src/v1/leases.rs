@@ -114,7 +114,7 @@ pub(super) async fn renew(services: &Services, id: &str, head: &Parts) -> Result
     Query::of(head, &[])?;
     let id = id_of(id)?;
     let lease = format!("{:x}", id.0);
-    let term_ms = services.frontend().gate.keep_alive(&services.call(), id).await?;
+    let (_, term_ms) = services.frontend().gate.keep_alive(&services.call(), id).await?;
     let term_ms =
         term_ms.ok_or_else(|| Refused::not_found(format!("lease {lease} is gone: it ran out or was revoked")))?;
     Ok(to_json(&GrantedLease { lease, term_ms }))
@@ -148,7 +148,7 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Re
 pub(super) async fn times(frontend: &Frontend, leases: &[LeaseId]) -> Vec<Option<LeaseTime>> {
     let (deadline, mut times) = (Instant::now() + TIMES_WITHIN, Vec::new());
     for some in leases.chunks(TIMES_AT_ONCE) {
-        let asked: Vec<_> = some.iter().map(|lease| frontend.keyspace.remaining(*lease)).collect();
+        let asked: Vec<_> = some.iter().map(|lease| frontend.gate.remaining(*lease)).collect();
         let Ok(answers) = timeout_at(deadline, join_all(asked)).await else { break };
         times.extend(answers.into_iter().map(|answer| answer.ok().flatten()));
     }
@@ -161,7 +161,7 @@ pub(super) async fn show(services: &Services, id: &str, head: &Parts) -> Result<
     let query = Query::of(head, &["after", "limit"])?;
     let (limit, frontend, call) = (page::limit(&query)?, services.frontend(), services.call());
     let reading = async {
-        let time = frontend.keyspace.remaining(id).await?.ok_or(Error::LeaseNotFound)?;
+        let time = frontend.gate.remaining(id).await?.ok_or(Error::LeaseNotFound)?;
         Ok((time, frontend.gate.lease_keys(&call, id, page::first_after(&query), limit).await?))
     };
     let (time, found) = counted(services, Rpc::LeaseTimeToLive, reading).await?;

@@ -146,7 +146,7 @@ pub(super) async fn renew(services: &Services, name: &Bytes, head: &Parts) -> Re
     let fence =
         query.number("fence", 1..=i64::MAX)?.ok_or_else(|| Refused::bad_request("say which lock: `&fence=`"))?;
     let fence = Revision(fence.unsigned_abs());
-    let term_ms = services.frontend().gate.keep_alive(&services.call(), lease).await?;
+    let (_, term_ms) = services.frontend().gate.keep_alive(&services.call(), lease).await?;
     let place = match term_ms {
         Some(_) => held_key(services, name, lease, fence).await?,
         None => None,
@@ -273,7 +273,7 @@ async fn break_lock(
 
 /// Ends the lease of a broken lock if it would never end. Such a lease was only for this lock.
 async fn end_if_endless(services: &Services, lease: LeaseId) -> Result<(), Refused> {
-    let time = services.frontend().keyspace.remaining(lease).await?;
+    let time = services.frontend().gate.remaining(lease).await?;
     if time.is_some_and(|time| time.granted_ms >= FOR_EVER_MS) {
         end(services, lease).await?;
     }
@@ -311,7 +311,7 @@ async fn row(services: &Services, name: &Bytes) -> Result<LockRow, Refused> {
     row.broken = broken(services, name).await?;
     for holder in &mut row.holders {
         let lease = parse::lease(&holder.lease).map_err(Refused::bad_request)?;
-        let time = services.frontend().keyspace.remaining(lease).await?;
+        let time = services.frontend().gate.remaining(lease).await?;
         holder.left_ms = left_ms(time);
     }
     Ok(row)

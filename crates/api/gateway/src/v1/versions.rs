@@ -16,15 +16,13 @@
 //! `PUT` of a base also takes `version=1`, or `if-match` with the `etag` of that version. Then the write is refused if somebody else has
 //! changed the base since. A client that got no answer may send such a request again: it is not done twice.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode, header};
 use quorate_etcd::rpc::Rpc;
+use quorate_kv::Txn;
 use quorate_kv::version::{Moved, Version, Versions};
-use quorate_kv::{Command, Txn};
 use serde::Serialize;
 use serde_json::json;
 use tonic::body::Body;
@@ -35,16 +33,15 @@ use super::page;
 use super::request::{Query, Tags, read_body};
 use crate::pages::{JSON, json_response, response, to_json};
 use crate::service::Services;
-use quorate_frontend::{Frontend, Listing, Name, Selection, Store, Stores, offload, typed};
-use quorate_node::keyspace::View;
+use quorate_frontend::{
+    Call, Frontend, Listing, Name, Request, Selection, VersionsFound, VersionsReply, VersionsRequest,
+};
 
 /// The path of the bases. The name of a base follows.
 pub const PATH: &str = "/v1/versions/";
 
 /// How often to try while others change the base. Each failed try means that one of the others succeeded.
 const TRIES_MAX: usize = 20;
-/// How many names a list has at most.
-const LIST_LEN_MAX: u64 = 1000;
 
 /// How the key with the newest version of a base ends, and the length of its value.
 const NEWEST: Bytes = Bytes::from_static(b"/newest");
@@ -63,7 +60,7 @@ struct BaseRow {
     name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     name_base64: Option<String>,
-    /// Left out if this node cannot read the base.
+    /// Left out if the base's keyspace does not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     newest: Option<u32>,
 }
@@ -80,27 +77,18 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Re
         _ => None,
     });
     let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
-    let viewing: Vec<_> = names.iter().map(|name| view_of(frontend, name)).collect();
-    let views = join_all(viewing).await;
-    // Each row reads the value of its base, which may be long and on a disk.
-    let rows = move || names.iter().zip(&views).filter_map(|(name, view)| row(name, view.as_ref())).collect();
-    let bases: Vec<_> = offload(rows).await?;
+    let rows: Vec<_> = names.iter().map(|name| row(frontend, name)).collect();
+    let bases = join_all(rows).await.into_iter().flatten().collect();
     let next = found.next.map(|from| page::next(PATH.trim_end_matches('/'), &query, "from", &from));
     Ok(to_json(&BasePage { bases, next }))
 }
 
-/// `None` if this node cannot read the base.
-async fn view_of(frontend: &Frontend, name: &Bytes) -> Option<View> {
-    let base = Base::of(frontend, name).await.ok()?;
-    base.view().await.ok()
-}
-
 /// `None` if the name is that of no base, though one of its keys looks like it.
-fn row(name: &Bytes, view: Option<&View>) -> Option<BaseRow> {
-    let versions = Versions::of(name.clone());
-    let newest = match view {
-        Some(view) => Some(versions.newest(view).filter(|newest| versions.base(view, *newest).is_some())?.0),
-        None => None,
+async fn row(frontend: &Frontend, name: &Bytes) -> Option<BaseRow> {
+    let reading = async { Base::of(frontend, name)?.read(VersionsRequest::Newest).await };
+    let newest = match reading.await {
+        Ok(VersionsReply { newest, found }) => Some(found.and(newest)?.0),
+        Err(_) => None,
     };
     let (name, name_base64) = text_or_base64(name);
     Some(BaseRow { name, name_base64, newest })
@@ -109,47 +97,44 @@ fn row(name: &Bytes, view: Option<&View>) -> Option<BaseRow> {
 /// Reads a base, a detail or a list.
 pub(super) async fn get(frontend: &Frontend, name: Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
     let query = Query::of(head, &["version", "detail", "list", "after"])?;
-    let base = Base::of(frontend, &name).await?;
-    let view = base.view().await?;
-    let newest = base.versions.newest(&view).ok_or_else(|| base.missing())?;
+    let base = Base::of(frontend, &name)?;
     let version = version(&query, "version")?;
-    let of_version = version.unwrap_or(newest);
-    let (version, value) = match (text(&query, "list"), query.get("detail")) {
-        (Some("versions"), _) => {
-            let after = self::version(&query, "after")?.unwrap_or(Version(0));
-            let (versions, more) = base.versions.list(&view, after, LIST_LEN_MAX);
-            let versions: Vec<u32> = versions.iter().map(|version| version.0).collect();
-            return Ok(json_response(StatusCode::OK, &json!({ "more": more, "versions": versions })));
-        }
-        (Some("details"), _) => {
-            let after = query.get("after").cloned().unwrap_or_default();
-            let (details, more) = base.versions.details(&view, of_version, &after, LIST_LEN_MAX);
-            let details: Vec<_> = details.iter().map(|detail| String::from_utf8_lossy(detail)).collect();
-            let list = json!({ "details": details, "more": more, "version": of_version.0 });
-            return Ok(json_response(StatusCode::OK, &list));
-        }
+    let request = match (text(&query, "list"), query.get("detail")) {
+        (Some("versions"), _) => VersionsRequest::Versions(self::version(&query, "after")?.unwrap_or(Version(0))),
+        (Some("details"), _) => VersionsRequest::Details(version, query.get("after").cloned().unwrap_or_default()),
         (Some(_), _) => return Err(Refused::bad_request("`list` is `versions` or `details`")),
-        (None, None) => (of_version, base.versions.base(&view, of_version)),
-        (None, Some(name)) => match base.versions.detail(&view, name, version) {
-            Some(detail) => (detail.version, Some(detail.value)),
-            None => (of_version, None),
-        },
+        (None, None) => VersionsRequest::Base(version),
+        (None, Some(name)) => VersionsRequest::Detail(name.clone(), version),
     };
-    let Some(value) = value else {
-        let (name, what) = (&base.name, if query.get("detail").is_some() { "that detail" } else { "that version" });
-        let why = format!(
-            "{name} does not have {what}, or has forgotten it: it is at version {}, and `quorate version list {name}` has what there is",
-            newest.0
-        );
-        return Err(Refused::not_found(why));
-    };
-    Ok(tagged(response(StatusCode::OK, "application/octet-stream", value), version))
+    let VersionsReply { newest, found } = base.read(request).await?;
+    let newest = newest.ok_or_else(|| base.missing())?;
+    match found {
+        Some(VersionsFound::Value(version, value)) => {
+            Ok(tagged(response(StatusCode::OK, "application/octet-stream", value), version))
+        }
+        Some(VersionsFound::Versions(versions, more)) => {
+            let versions: Vec<u32> = versions.iter().map(|version| version.0).collect();
+            Ok(json_response(StatusCode::OK, &json!({ "more": more, "versions": versions })))
+        }
+        Some(VersionsFound::Details(version, details, more)) => {
+            let details: Vec<_> = details.iter().map(|detail| String::from_utf8_lossy(detail)).collect();
+            Ok(json_response(StatusCode::OK, &json!({ "details": details, "more": more, "version": version.0 })))
+        }
+        Some(VersionsFound::Sweep(_)) | None => {
+            let (name, what) = (&base.name, if query.get("detail").is_some() { "that detail" } else { "that version" });
+            let why = format!(
+                "{name} does not have {what}, or has forgotten it: it is at version {}, and `quorate version list {name}` has what there is",
+                newest.0
+            );
+            Err(Refused::not_found(why))
+        }
+    }
 }
 
 /// Makes a new version, or writes a detail.
 pub(super) async fn put(frontend: &Frontend, name: Bytes, head: &Parts, body: Body) -> Result<Response<Body>, Refused> {
     let query = Query::of(head, &["version", "detail", "carry"])?;
-    let base = Base::of(frontend, &name).await?;
+    let base = Base::of(frontend, &name)?;
     let (mut version, carry) = (version(&query, "version")?, query.get("carry").is_some());
     match Tags::of(&head.headers, &header::IF_MATCH)? {
         None => {}
@@ -179,58 +164,58 @@ pub(super) async fn forget(frontend: &Frontend, name: Bytes, head: &Parts) -> Re
     let Some(oldest) = version(&query, "before")? else {
         return Err(Refused::bad_request("say which versions to forget: `before=3` are 1 and 2"));
     };
-    let base = Base::of(frontend, &name).await?;
+    let base = Base::of(frontend, &name)?;
     if let Err(Moved { newest }) = base.run(base.versions.forget(oldest)).await? {
         let newest = newest.ok_or_else(|| base.missing())?;
         let why = format!("{} is at version {}, and the newest is never forgotten", base.name, newest.0);
         return Err(Refused::conflict(why));
     }
-    while let Some(sweep) = base.versions.sweep(&base.view().await?) {
+    while let Some(VersionsFound::Sweep(sweep)) = base.read(VersionsRequest::Sweep).await?.found {
         base.run(sweep).await?.ok(); // a sweep has no conditions that could fail
     }
     Ok(response(StatusCode::OK, JSON, "{}"))
 }
 
-/// A base, and the way to the keyspace that holds it.
+/// A base, for a client whose permissions on all of its keys were checked.
 struct Base<'f> {
+    key: Bytes,
     name: String,
     versions: Versions,
-    stores: &'f Stores,
-    store: Arc<Store>,
+    frontend: &'f Frontend,
 }
 
 impl<'f> Base<'f> {
-    async fn of(frontend: &'f Frontend, name: &Bytes) -> Result<Self, Refused> {
-        let versions = Versions::of(name.clone());
-        frontend.topology.awake(frontend.topology.number_of(&versions.span())?).await;
-        let store = frontend.stores.store_of(&[versions.span()])?;
-        Ok(Self { name: String::from_utf8_lossy(name).into_owned(), versions, stores: &frontend.stores, store })
+    fn of(frontend: &'f Frontend, key: &Bytes) -> Result<Self, Refused> {
+        let versions = Versions::of(key.clone());
+        frontend.topology.number_of(&versions.span())?; // all of its keys must be in one keyspace
+        Ok(Self { key: key.clone(), name: String::from_utf8_lossy(key).into_owned(), versions, frontend })
     }
 
-    async fn view(&self) -> Result<View, Refused> {
-        Ok(self.stores.view(&self.store, &[self.versions.span()]).await?)
+    async fn read(&self, request: VersionsRequest) -> Result<VersionsReply, Refused> {
+        Ok(self.frontend.gate.ask(&Call::of_node(), Request::Versions(self.key.clone(), request)).await?)
+    }
+
+    async fn newest(&self) -> Result<Option<Version>, Refused> {
+        Ok(self.read(VersionsRequest::Newest).await?.newest)
     }
 
     /// The newest version if it is in `seen`. Otherwise any version in `seen`, with which the write is refused.
     async fn newest_of(&self, seen: &[Version]) -> Result<Version, Refused> {
-        let newest = if seen.len() > 1 { self.versions.newest(&self.view().await?) } else { None };
+        let newest = if seen.len() > 1 { self.newest().await? } else { None };
         Ok(newest.filter(|newest| seen.contains(newest)).unwrap_or(seen[0]))
     }
 
     async fn run(&self, txn: Txn) -> Result<Result<(), Moved>, Refused> {
-        let command = Command::Txn(txn);
-        self.store.check_kind(&command)?;
-        let (_, done) = self.stores.propose(&self.store, command).await?;
-        Ok(Versions::done(&typed(done)?))
+        let reply = self.frontend.keys.txn(&Call::of_node(), txn, false).await?;
+        Ok(Versions::done(&reply.done))
     }
 
     /// Makes the next version. If `seen` is given, only on top of that version.
     async fn put(&self, seen: Option<Version>, value: Bytes) -> Result<Version, Refused> {
         for _ in 0..TRIES_MAX {
-            let view = self.view().await?;
-            let newest = self.versions.newest(&view);
-            if let Some(newest) = newest
-                && self.versions.base(&view, newest).as_ref() == Some(&value)
+            let VersionsReply { newest, found } = self.read(VersionsRequest::Base(None)).await?;
+            if let Some(VersionsFound::Value(newest, there)) = found
+                && there == value
             {
                 return Ok(newest); // the value is the same, so there is no new version
             }
@@ -245,10 +230,10 @@ impl<'f> Base<'f> {
     }
 
     /// Writes a detail for `version`, or for the newest version if none is given.
-    async fn put_detail(&self, name: &[u8], version: Option<Version>, value: Bytes) -> Result<Version, Refused> {
+    async fn put_detail(&self, name: &Bytes, version: Option<Version>, value: Bytes) -> Result<Version, Refused> {
         let mut tried = match version {
             Some(version) => version,
-            None => self.versions.newest(&self.view().await?).ok_or_else(|| self.missing())?,
+            None => self.newest().await?.ok_or_else(|| self.missing())?,
         };
         for _ in 0..TRIES_MAX {
             match self.run(self.versions.put_detail(tried, name, value.clone())).await? {
@@ -256,8 +241,8 @@ impl<'f> Base<'f> {
                 Err(Moved { newest: None }) => return Err(self.missing()),
                 Err(Moved { newest: Some(newest) }) if version.is_none() => tried = newest,
                 Err(Moved { newest: Some(newest) }) => {
-                    let there = self.versions.detail(&self.view().await?, name, version);
-                    let is_done = there.is_some_and(|there| there.value == value); // the client sent the request twice
+                    let there = self.read(VersionsRequest::Detail(name.clone(), version)).await?.found;
+                    let is_done = there == Some(VersionsFound::Value(tried, value)); // the client sent the request twice
                     return if is_done { Ok(tried) } else { Err(self.moved(newest)) };
                 }
             }

@@ -8,11 +8,13 @@ use crate::cluster::Topology;
 use crate::request::{LockRequest, Request, spans_of, spans_of_command};
 use crate::tenants::Demand;
 
-/// `None` if the action is never refused: a client must be able to give up a lock or a lease, and an operator to free space.
+/// `None` if the action is never refused: a client must be able to keep or give up a lock or a lease, and an operator to free space.
 pub(super) fn demand_of(topology: &Topology, action: Action<'_>) -> Option<Demand> {
     let queued;
     let (spans, puts) = match action {
-        Action::Request(Request::Unlock(_) | Request::Resign(_) | Request::RevokeLease(_)) => return None,
+        Action::Request(Request::Unlock(_) | Request::Resign(_) | Request::RevokeLease(_) | Request::RenewLease(_)) => {
+            return None;
+        }
         Action::Command(Command::Compact(_)) | Action::Request(Request::Change(Command::Compact(_))) => return None,
         Action::Command(command) | Action::Request(Request::Change(command)) => {
             (spans_of_command(command), puts_of(command))

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_control::auth::{Resource, Verb};
-use quorate_kv::LeaseId;
+use quorate_kv::{LeaseId, Revision};
 use quorate_logging::Stage;
 use quorate_model::Wire as _;
+use quorate_node::keyspace::LeaseTime;
 use quorate_runtime::clock;
 use ring::digest;
 
@@ -104,11 +105,18 @@ impl Gate {
         typed(self.answer(call, request).await?)
     }
 
-    /// Renews a lease, and returns its term in milliseconds; `None` if it does not exist.
-    pub fn keep_alive<'a>(&'a self, call: &'a Call, lease: LeaseId) -> Pending<'a, Option<i64>> {
+    /// Renews a lease. Returns the store's revision, and the lease's term in milliseconds; `None` if it does not exist.
+    pub fn keep_alive<'a>(&'a self, call: &'a Call, lease: LeaseId) -> Pending<'a, (Revision, Option<i64>)> {
+        // A stream of renewals outlasts a moment without a leader: see `LeaderStatus::required_for`.
+        let call = Call { requires_leader: false, ..call.clone() };
+        Box::pin(async move { self.ask(&call, Request::RenewLease(lease)).await })
+    }
+
+    /// How long a lease has left; `None` if it does not exist. For a caller whose permissions were checked.
+    pub fn remaining(&self, lease: LeaseId) -> Pending<'_, Option<LeaseTime>> {
         Box::pin(async move {
-            self.authorize(call, Action::KeepAlive(lease)).await?;
-            Ok(self.topology.keyspace.keep_alive(lease).await?)
+            let (_, time, _): (Revision, _, Vec<Bytes>) = self.router.ask(Request::TimeToLive(lease, false)).await?;
+            Ok(time)
         })
     }
 

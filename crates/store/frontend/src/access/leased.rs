@@ -28,7 +28,7 @@ impl Gate {
         };
         let state = if changes_end {
             if let Some(lease) = lease
-                && self.topology.keyspace.remaining(lease).await?.is_none()
+                && self.remaining(lease).await?.is_none()
             {
                 return Ok(true); // as for each new lock, which must not depend on all keyspaces
             }

@@ -37,8 +37,6 @@ pub enum Action<'a> {
     ChangeBelow(&'a [u8]),
     /// Read these keys.
     ReadBelow(&'a [u8]),
-    /// Renew a lease.
-    KeepAlive(LeaseId),
     /// Look at a user.
     ShowUser(&'a str),
     /// Look at a role.
@@ -82,7 +80,6 @@ pub(crate) fn needs(action: Action<'_>) -> Vec<Need<'_>> {
         Action::ReadKeys(keys) => keys.iter().cloned().map(Span::Key).map(read).collect(),
         Action::ReadBelow(name) => vec![read(below(name))],
         Action::ChangeBelow(name) => vec![write(below(name)), read(below(name))],
-        Action::KeepAlive(lease) => vec![Need::LeasedKeys(Right::Write, Some(lease))],
         Action::ShowUser(name) => vec![Need::IsUser(name)],
         Action::ShowRole(name) => vec![Need::HasRole(name)],
         Action::List(resource) => vec![Need::Grant(Verb::See, resource, None)],
@@ -105,6 +102,7 @@ fn of_request(request: &Request) -> Vec<Need<'static>> {
         Request::Change(command) => of_command(command),
         Request::GrantLease { prolongs: false, .. } | Request::TimeToLive(_, false) => vec![Need::User],
         Request::GrantLease { id, prolongs: true, .. } => vec![Need::LeaseEnd(*id)],
+        Request::RenewLease(lease) => vec![Need::LeasedKeys(Right::Write, Some(*lease))],
         Request::RevokeLease(lease) => vec![Need::LeaseEnd(*lease)],
         Request::TimeToLive(lease, true) => vec![Need::LeasedKeys(Right::Read, Some(*lease))],
         Request::Leases => vec![Need::LeasedKeys(Right::Read, None)],
@@ -113,11 +111,12 @@ fn of_request(request: &Request) -> Vec<Need<'static>> {
         Request::Unlock(key) => vec![write(Span::Key(key.clone()))],
         Request::Proclaim(place, value) => of_txn(&place.proclaim(value.clone())),
         Request::Resign(place) => of_txn(&place.leave()),
-        Request::Leader(name) => vec![read(below(name))],
+        Request::Leader(name) | Request::Versions(name, _) => vec![read(below(name))],
         Request::Reshard(..)
         | Request::Leased(..)
         | Request::CorruptAlarms(_)
         | Request::LowerAlarm(..)
+        | Request::Maintain(..)
         | Request::RefreshUsers
         | Request::Branch(..)
         | Request::Internal(..)

@@ -13,11 +13,9 @@
 mod browse;
 mod shards;
 
-use std::slice;
 use std::sync::Arc;
 
-use quorate_kv::{Command, Delete, KeyValue, Put, Range, Span, Txn};
-use quorate_node::keyspace::{InUse, View};
+use quorate_kv::{Command, Delete, KeyValue, Put, Span, Txn};
 
 use crate::access::Gate;
 use crate::auth::Action;
@@ -25,14 +23,12 @@ use crate::cluster::{LeaderStatus, Topology};
 use crate::error::{Error, Pending};
 use crate::request::{Call, Deleted, RangeReply, RangeRequest, Request, TxnReply, WholeRange, Written, typed};
 use crate::route::Router;
-use crate::stores::{Stores, count_keys};
 use crate::two_phase_commit::Transactions;
 
 /// Reads and writes keys for clients; see the module.
 pub struct Keys {
     pub(crate) gate: Arc<Gate>,
     pub(crate) router: Arc<Router>,
-    pub(crate) stores: Arc<Stores>,
     pub(crate) topology: Arc<Topology>,
     pub(crate) leader: Arc<LeaderStatus>,
     pub(crate) transactions: Transactions,
@@ -50,25 +46,6 @@ impl Keys {
     pub fn range_whole<'a>(&'a self, call: &'a Call, request: RangeRequest) -> Pending<'a, WholeRange> {
         let request = RangeRequest { accepts_stream: false, ..request };
         Box::pin(async move { self.range(call, request).await?.whole().await })
-    }
-
-    /// A view from which the keys of `range` can be read piece by piece, and the number of these keys. The keyspace
-    /// does not go to sleep while the returned [`InUse`] exists.
-    pub fn view_to_walk<'a>(
-        &'a self,
-        call: &'a Call,
-        range: &'a Range,
-        serializable: bool,
-    ) -> Pending<'a, (View, InUse, u64)> {
-        Box::pin(async move {
-            self.gate.admit(call, Action::Read(&range.span)).await?;
-            let spans = slice::from_ref(&range.span);
-            let store = self.stores.store_of(spans)?;
-            self.topology.check_revision_is_local(&range.span, range.revision)?;
-            let view = self.stores.view_for(&store, self.stores.freshness(serializable, range.revision), spans).await?;
-            let count = count_keys(&view, range).await?;
-            Ok((Arc::unwrap_or_clone(view), store.keyspace.in_use(), count))
-        })
     }
 
     /// Writes a key. Returns the previous version if the request asks for it.

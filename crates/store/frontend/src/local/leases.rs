@@ -11,7 +11,7 @@ use crate::auth::random;
 use crate::cluster::Topology;
 use crate::declined::Declined;
 use crate::error::Error;
-use crate::request::{LeasedRequest, LockQueues, NAMES_BYTES_MAX, Reply, by_lock, typed};
+use crate::request::{LeasedRequest, LockQueues, NAMES_BYTES_MAX, ROUTED_LEVEL, Reply, by_lock, typed};
 use crate::stores::{Stores, propose_in_turn, read_offloaded};
 
 /// How many random ids may turn out to be taken before a grant fails.
@@ -43,6 +43,22 @@ pub(super) async fn revoke(stores: &Stores, topology: &Topology, lease: LeaseId)
     Ok(Reply::At(revision))
 }
 
+pub(super) async fn renew(topology: &Topology, lease: LeaseId) -> Result<Reply, Declined> {
+    let revision = topology.keyspace.revision(); // a client may conclude that the lease lived at this revision
+    let term_ms = while_member(topology, topology.keyspace.keep_alive(lease)).await?;
+    Ok(Reply::Renewed(revision, term_ms))
+}
+
+/// Waits for the head's answer about a lease for as long as this node is a member. A node that is none may have left because it does not
+/// reach the head, so it asks through a member, as for a write.
+async fn while_member<T>(topology: &Topology, asking: impl Future<Output = Result<T, Refusal>>) -> Result<T, Declined> {
+    tokio::select! {
+        biased;
+        () = topology.until_left(0, topology.me()), if topology.level() >= ROUTED_LEVEL => Err(Declined::NotHere),
+        answer = asking => Ok(answer?),
+    }
+}
+
 pub(super) async fn time_to_live(
     stores: &Stores,
     topology: &Topology,
@@ -50,7 +66,7 @@ pub(super) async fn time_to_live(
     with_keys: bool,
 ) -> Result<Reply, Declined> {
     let store = stores.default_store();
-    let time = store.keyspace.remaining(lease).await?;
+    let time = while_member(topology, store.keyspace.remaining(lease)).await?;
     let view = if with_keys { store.view_of_all().await? } else { store.local_view().await? };
     let mut keys = Vec::new();
     if with_keys && time.is_some() {

@@ -11,9 +11,11 @@ mod internal;
 mod keys;
 mod leases;
 mod locks;
+mod maintenance;
 mod queue;
 mod reshard;
 mod users;
+mod versions;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -58,6 +60,7 @@ impl Local {
             Request::GrantLease { id, term_ms, prolongs } => leases::grant(stores, *id, *term_ms, *prolongs).boxed(),
             Request::RevokeLease(lease) => leases::revoke(stores, topology, *lease).boxed(),
             Request::TimeToLive(lease, with_keys) => leases::time_to_live(stores, topology, *lease, *with_keys).boxed(),
+            Request::RenewLease(lease) => leases::renew(topology, *lease).boxed(),
             Request::Leases => leases::list(stores).boxed(),
             Request::Leased(number, request) => leases::answer(stores, *number, request).boxed(),
             Request::Names(request) => browse::names(stores, request).boxed(),
@@ -73,6 +76,8 @@ impl Local {
             Request::Reshard(shard, request) => reshard::answer(stores, *shard, request).boxed(),
             Request::Branch(number, request) => branches::answer(stores, *number, request).boxed(),
             Request::Internal(number, request) => internal::answer(stores, *number, request).boxed(),
+            Request::Maintain(number, request) => maintenance::answer(stores, *number, *request).boxed(),
+            Request::Versions(name, request) => versions::answer(stores, name, request).boxed(),
             Request::RefreshUsers => users::refresh(auth, topology).boxed(),
             Request::CheckLease(check) => users::check_lease(stores, auth, check).boxed(),
             Request::CorruptAlarms(number) => alarms::list_corrupt(stores, *number).boxed(),

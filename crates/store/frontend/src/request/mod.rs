@@ -6,16 +6,19 @@
 //! | `reply`, `typed` | all replies; the type in which each reaches the code that asked |
 //! | `caller` | who a request claims to come from |
 //! | `browse` | pages of names, of a key's history, and of what leases hold |
+//! | `maintenance`, `versions` | alarms, compaction and checksums of a store; reads of a base |
 //! | `of_nodes` | requests that only nodes send |
 //! | `watch`, `events` | the requests and answers of streams |
 
 mod browse;
 mod caller;
 mod events;
+mod maintenance;
 mod of_nodes;
 mod queues;
 mod reply;
 mod typed;
+mod versions;
 mod watch;
 
 use std::num::NonZeroU32;
@@ -23,6 +26,7 @@ use std::num::NonZeroU32;
 use bytes::Bytes;
 use quorate_kv::lock::{Mode, Place};
 use quorate_kv::share::{Copied, Leaving};
+use quorate_kv::version::Versions;
 use quorate_kv::{Alarm, Command, LeaseId, Op, Range, Reshard, Span, Txn};
 use quorate_model::{wire_enum, wire_struct};
 use quorate_node::keyspace::View;
@@ -33,6 +37,7 @@ pub use caller::{Caller, Connection};
 pub(crate) use caller::{Credentials, Token};
 pub use events::Events;
 pub(crate) use events::event_bytes;
+pub use maintenance::{Checksum, Maintenance};
 pub use of_nodes::{BranchRequest, InternalRequest};
 pub(crate) use of_nodes::{LeaseCheck, Right};
 pub use queues::{LockQueue, LockQueues};
@@ -43,8 +48,12 @@ pub use reply::{
 };
 pub use typed::{Fits, typed};
 pub(crate) use typed::{Locked, expected};
+pub use versions::{VersionsFound, VersionsReply, VersionsRequest};
 pub(crate) use watch::NO_WATCH_ID;
 pub use watch::{Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
+
+/// From this feature level on, nodes forward renewals, maintenance and reads of versions.
+pub(crate) const ROUTED_LEVEL: u32 = 15;
 
 /// The context of a request: the options that its client sent along, and whether another node forwarded it.
 #[derive(Clone, Debug, Default)]
@@ -131,6 +140,12 @@ pub enum Request {
     Branch(u32, BranchRequest),
     /// A request to the internal keyspace with this number. From feature level 4 on.
     Internal(u32, InternalRequest),
+    /// Renews a lease. From feature level 15 on.
+    RenewLease(LeaseId),
+    /// A request about the store of the keyspace with this number. From feature level 15 on.
+    Maintain(u32, Maintenance),
+    /// Reads the base with this name. From feature level 15 on.
+    Versions(Bytes, VersionsRequest),
 }
 
 /// Reads keys.
@@ -214,7 +229,7 @@ pub enum ReshardRequest {
 /// Whether a request may be sent to a second node when its outcome at the first one is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retry {
-    /// Yes: the request changes nothing.
+    /// Yes: the request changes nothing, or does no harm if it is done twice.
     Freely,
     /// Only with an operation id, which keeps it from being applied twice.
     WithId,
@@ -237,6 +252,12 @@ impl Request {
             | Self::Leader(_)
             | Self::RefreshUsers
             | Self::CheckLease(_)
+            | Self::RenewLease(_)
+            | Self::Versions(..)
+            | Self::Maintain(
+                _,
+                Maintenance::Alarms | Maintenance::Defragment | Maintenance::Hash | Maintenance::HashHistory(_),
+            )
             | Self::CorruptAlarms(_) => Retry::Freely,
             // A second copy of a Prepare could arrive after the commit, and be committed again.
             Self::Branch(_, BranchRequest::Prepare(_)) | Self::Internal(_, InternalRequest::Change(_)) => Retry::Never,
@@ -251,8 +272,14 @@ impl Request {
             | Self::Proclaim(..)
             | Self::Resign(_)
             | Self::Reshard(..)
+            | Self::Maintain(_, Maintenance::RaiseAlarm(_) | Maintenance::LowerAlarm(_) | Maintenance::Compact(_))
             | Self::LowerAlarm(..) => Retry::Never,
         }
+    }
+
+    /// Whether other nodes may get the request while the cluster has this feature level. The senders of older requests check it themselves.
+    pub(crate) fn is_known_at(&self, level: u32) -> bool {
+        level >= ROUTED_LEVEL || !matches!(self, Self::RenewLease(_) | Self::Maintain(..) | Self::Versions(..))
     }
 
     /// One of the request's keys, by which its keyspace is found: all of its keys are in one keyspace. A request
@@ -272,6 +299,8 @@ impl Request {
             Self::Lock(LockRequest { name, .. }) | Self::Campaign { name, .. } | Self::Leader(name) => {
                 quorate_kv::lock::queue_of(name)
             }
+            Self::Versions(name, _) => Versions::of(name.clone()).span().start().clone(),
+            Self::RenewLease(_) | Self::Maintain(..) => Bytes::new(),
             Self::Unlock(key) => key.clone(),
             Self::Proclaim(place, _) | Self::Resign(place) => place.key.clone(),
             Self::Reshard(..) | Self::CorruptAlarms(_) | Self::LowerAlarm(..) => Bytes::new(),
@@ -321,6 +350,7 @@ wire_enum! { Request, "request",
     20 => Names(request), 21 => History(request), 22 => Leased(number, request),
     40 => RefreshUsers, 41 => CheckLease(check), 50 => Internal(number, request),
     60 => Branch(number, request),
+    70 => RenewLease(lease), 71 => Maintain(number, request), 72 => Versions(name, request),
 }
 
 wire_struct!(RangeRequest { range, serializable, page_bytes, accepts_stream, shard });

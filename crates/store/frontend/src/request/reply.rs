@@ -10,7 +10,9 @@ use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 use quorate_node::keyspace::LeaseTime;
 
 use super::browse::{History, Names};
+use super::maintenance::Checksum;
 use super::queues::LockQueues;
+use super::versions::VersionsReply;
 use crate::error::Error;
 use crate::limits::MemoryPermit;
 
@@ -62,6 +64,12 @@ pub enum Reply {
     Runs(Vec<Bytes>),
     /// The changes of an internal keyspace up to this revision.
     Changes(Revision, Vec<Event>),
+    /// The term of the renewed lease in milliseconds, if the lease exists.
+    Renewed(Revision, Option<i64>),
+    /// A checksum of a store.
+    Checksum(Checksum),
+    /// What was read of a base.
+    Versions(Box<VersionsReply>),
 }
 
 /// The reply to a range request.
@@ -208,6 +216,7 @@ wire_enum! { Reply, "reply",
     25 => Queues(page),
     40 => Allowed(is_allowed), 50 => Changes(revision, events),
     60 => Runs(runs),
+    70 => Renewed(revision, term_ms), 71 => Checksum(checksum), 72 => Versions(reply),
 }
 
 // The message of a streamed range has only the outline. The keys follow in further messages.

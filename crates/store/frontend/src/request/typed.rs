@@ -10,8 +10,10 @@ use quorate_node::keyspace::{LeaseTime, RegisterAnswer};
 use quorate_protocols::abd::{self, Version, Versioned};
 
 use super::browse::{History, Names};
+use super::maintenance::Checksum;
 use super::queues::LockQueues;
 use super::reply::{Granted, LeaderEvent, RangeReply, Reply, TxnReply, Written};
+use super::versions::VersionsReply;
 use crate::error::Error;
 
 /// The type of some of the variants of the reply `R`.
@@ -78,6 +80,10 @@ table! { Reply:
     Vec<KeyValue> { Reply::Places(places) => places }
     LockQueues { Reply::Queues(page) => page }
     (Revision, Vec<Event>) { Reply::Changes(revision, events) => (revision, events) }
+    (Revision, Option<i64>) { Reply::Renewed(revision, term_ms) => (revision, term_ms) }
+    (Revision, Vec<Alarm>) { Reply::Changed(revision, Done::Alarms(alarms)) => (revision, alarms) }
+    Checksum { Reply::Checksum(checksum) => checksum }
+    VersionsReply { Reply::Versions(reply) => *reply }
     Locked {
         Reply::Changed(_, Done::Prepared(holds)) => Locked::Holds(holds),
         Reply::Changed(_, Done::Txn(first)) => Locked::Before(first),

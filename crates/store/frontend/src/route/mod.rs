@@ -96,6 +96,11 @@ impl Router {
                     && self.number_for(&request).is_ok_and(|number| number != expected_number);
                 return Err(if is_moved { Error::KeysMoved } else { Error::NoLeader });
             }
+            if !request.is_known_at(self.topology.level()) {
+                // While the cluster is upgraded, only this node can answer.
+                self.topology.awake(self.number_for(&request)?).await;
+                return Ok(self.local.answer(call, &request).await?);
+            }
             let _stage = Stage::Forward.enter();
             let waits = matches!(request, Request::Lock(_) | Request::Campaign { .. });
             let forwarding = Forwarding::new(self, call, request).run();
@@ -106,7 +111,9 @@ impl Router {
     /// The number of the keyspace that a request addresses.
     fn number_for(&self, request: &Request) -> Result<u32, Error> {
         match request {
-            Request::CorruptAlarms(number) | Request::LowerAlarm(number, _) => Ok(*number),
+            Request::CorruptAlarms(number) | Request::LowerAlarm(number, _) | Request::Maintain(number, _) => {
+                Ok(*number)
+            }
             Request::Internal(number, _) | Request::Branch(number, _) | Request::Leased(number, _) => Ok(*number),
             Request::CheckLease(check) => Ok(check.keyspace),
             _ => match request.shard() {

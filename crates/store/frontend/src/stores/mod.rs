@@ -36,11 +36,11 @@ use capabilities::REGISTERS_CAN;
 pub(crate) use capabilities::{Others, leases_of, unsupported};
 pub(crate) use prepared::{propose_in_turn, view_after_prepared, view_to_copy};
 use reads::needed_for;
-pub(crate) use reads::{COPIES_IN_MEMORY, count_keys, read_offloaded, read_page, read_range, read_txn};
+pub(crate) use reads::{COPIES_IN_MEMORY, read_offloaded, read_page, read_range, read_txn};
 pub(crate) use registers::{PAGE_LEN, RegisterStore, key_value};
 pub use store::Store;
 use store::{Freshness, Proposed};
-pub use streamed_range::{after, message_bytes, piece};
+pub use streamed_range::{after, message_bytes};
 pub(crate) use streamed_range::{beyond, rest_from};
 
 /// The stores of this node, as one gateway uses them; see the module.

@@ -25,7 +25,7 @@ pub(crate) const COPIES_IN_MEMORY: usize = 2;
 pub(super) const FREE_BYTES: usize = 4 << 10;
 
 /// The number of keys in a range.
-pub(crate) async fn count_keys(view: &View, range: &Range) -> Result<u64, Error> {
+async fn count_keys(view: &View, range: &Range) -> Result<u64, Error> {
     let counted = Range { count_only: true, ..range.clone() };
     Ok(read_offloaded(view, move |view| view.range(&counted)).await??.count)
 }

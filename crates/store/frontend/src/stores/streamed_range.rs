@@ -223,7 +223,7 @@ fn read_key(view: &View, range: &Range, key: &Bytes) -> Result<Option<KeyValue>,
 ///
 /// # Errors
 /// When the revision cannot be read.
-pub fn piece(view: &View, range: &Range, keys_max: usize, bytes_max: usize) -> Result<Found, Refused> {
+pub(super) fn piece(view: &View, range: &Range, keys_max: usize, bytes_max: usize) -> Result<Found, Refused> {
     let (mut found, mut bytes) = (Found::default(), 0);
     view.walk(range, |kv| {
         found.more = found.kvs.len() >= keys_max || bytes >= bytes_max;

@@ -12,10 +12,12 @@
 //! The watchers of a chain that sleeps wait here, too. The relay answers for it until it wakes, or until a watcher needs its history.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use quorate_control::swami::Replication;
 use quorate_kv::Revision;
@@ -282,7 +284,10 @@ impl Relay {
         let peer = others.swap_remove(attempt.checked_rem(others.len())?);
         let listener = Listener { forwarded_for: self.watches.topology.forwarded_for(self.number), ..self.listener };
         let opening = self.watches.peers.watch_at(&peer, listener, outgoing.boxed());
-        let answers = timeout(OPEN_WITHIN, opening).await.ok()?.ok()?;
+        let answers = tokio::select! {
+            opened = timeout(OPEN_WITHIN, opening) => opened.ok()?.ok()?,
+            () = self.watches.topology.until_left(self.number, peer.node) => return None,
+        };
         Some(Upstream { node: Some(peer.node), requests, answers })
     }
 
@@ -293,16 +298,9 @@ impl Relay {
         matches!(watched, Some(Ok((_, Some(_)))))
     }
 
-    /// Whether `node` is still the right member to relay from. The member itself may not know yet that it has left the
-    /// keyspace.
+    /// Whether `node` is still the right one to relay from: this node while it is a member, and otherwise another one.
     fn is_still_upstream(&self, node: Option<NodeId>) -> bool {
-        match node {
-            _ if self.watches.topology.asleep_at(self.number).is_some() => false,
-            Some(node) if !self.is_member_here() => {
-                self.watches.topology.others_with(self.number).iter().any(|peer| peer.node == node)
-            }
-            node => node.is_none() && self.is_member_here(),
-        }
+        self.watches.topology.asleep_at(self.number).is_none() && node.is_none() == self.is_member_here()
     }
 
     /// Relays the member's answers to the client until the member's stream ends. Returns whether there were any.
@@ -313,6 +311,9 @@ impl Relay {
     ) -> Result<bool, Error> {
         let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
         let mut has_answers = false;
+        // A member that is paused or cut off does not end its stream.
+        let (topology, number) = (Arc::clone(&self.watches.topology), self.number);
+        let mut left = pin!(OptionFuture::from(upstream.node.map(|node| topology.until_left(number, node))));
         loop {
             tokio::select! {
                 answer = upstream.answers.next() => {
@@ -326,6 +327,7 @@ impl Relay {
                         let _ = upstream.requests.try_send(request);
                     }
                 }
+                _ = &mut left, if upstream.node.is_some() => return Ok(has_answers),
                 _ = checks.tick() => {
                     if !self.is_still_upstream(upstream.node) {
                         return Ok(has_answers);
