@@ -42,3 +42,15 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuorateCompensationParked", job="quorate-bad"}', value: 1 }
           - { labels: '{alertname="QuorateCommitNeedsPerson", job="quorate-bad"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_keyspace_copies_missing{job="quorate", keyspace="good"}', values: 0+0x10 }
+      - { series: 'quorate_keyspace_copies_missing{job="quorate", keyspace="bad"}', values: 2+0x10 }
+      - { series: 'quorate_keyspace_copies_missing{job="quorate", keyspace="chain"}', values: 1+0x10 }
+      - { series: 'quorate_chain_members_missing{job="quorate", keyspace="chain"}', values: 1+0x10 }
+    promql_expr_test:
+      - expr: count by (alertname, keyspace) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="QuorateKeyspaceShort", keyspace="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateChainShort", keyspace="chain"}', value: 1 }

@@ -26,6 +26,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The chain of {{ $labels.keyspace }} lacks a member, so the next failure may stop its writes. Run quorate chain show."
+      - alert: QuorateKeyspaceShort
+        expr: max by (job, keyspace) (quorate_keyspace_copies_missing{job=~"quorate.*"}) > 0 unless max by (job, keyspace) (quorate_chain_members_missing) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Keyspace {{ $labels.keyspace }} has fewer copies than it should have: a node is down, or a restore has left it on one node. Run quorate status."
       - alert: QuorateChainBelowLeastCopies
         expr: quorate_chain_members{job=~"quorate.*"} < quorate_chain_least_copies{job=~"quorate.*"}
         for: 1m
@@ -122,6 +128,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A backup of {{ $labels.instance }} failed. Its log says why."
+      - alert: QuorateBackupIncomplete
+        expr: max by (job) (quorate_backup_last_lacking_keyspaces{job=~"quorate.*"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The newest backup of {{ $labels.job }} lacks {{ $value }} keyspaces. `quorate events --kind backup.incomplete` names them."
       - alert: QuorateBackupOverdue
         expr: time() - quorate_backup_last_success_timestamp_seconds{job=~"quorate.*"} > 2 * quorate_backup_interval_seconds{job=~"quorate.*"}
         for: 30m

@@ -185,6 +185,54 @@ def test_any_node_lists_the_backups_of_the_node_that_saves_them(binary, folder):
     assert "not known whether node 2 schedules backups" in asked.request("GET /v1/backups").text
 
 
+def test_scheduled_backups_go_on_without_a_dead_local_keyspace_and_keep_its_last_copy(binary, folder):
+    first, _, last = cluster = Cluster(binary, folder, name="saved")
+    first.configure(f'[backup]\nto = "{folder}/backups"\ninterval_ms = "1s"\nkeep = 1')
+    cluster.up()
+    first.insist("keyspace", "create", "mine", "--prefix", "mine/", "--replication", "local", "--on", 3)
+    first.insist("put", "mine/a", 1)
+    wait_for_backup(first)
+    last.kill()
+    until("three backups lack it", lambda: len(first.events("backup.incomplete")) >= 3, 60)
+    assert first.events("backup.incomplete")[0]["message"].endswith("-lacks1.db lacks keyspace mine")
+    assert first.metric("quorate_backup_last_lacking_keyspaces") == 1
+    assert "lacks 1 of the keyspaces" in first.quorate("snapshot", "schedule")
+    whole, _ = until("older ones are removed", lambda: len(kept := backups(first)) == 2 and kept)
+    fetch = ["snapshot", "fetch", "--config", first.config]
+    assert "keyspace mine (local): LEFT OUT" in first.insist(*fetch, folder / "newest.db")
+    assert "keyspace mine (local): revision 2, 1 keys" in first.quorate(*fetch, folder / "whole.db", "--name", whole["name"])
+    last.start()
+    until("a whole backup replaces both", lambda: [backup["lacking_keyspaces"] for backup in backups(first)] == [0])
+
+
+def test_one_of_three_nodes_saves_the_first_backup(binary, folder):
+    cluster = Cluster(binary, folder, name="saved", settings=f'backup.to = "{folder}/backups"').up()
+    until("all know a backup", lambda: all(node.metric("quorate_backup_last_bytes") for node in cluster))
+    assert sum(node.metric("quorate_backup_successes_total") for node in cluster) == 1
+
+
+def test_restored_keyspaces_get_their_copies_back_or_say_what_to_do(cluster, binary, folder):
+    kinds, file = ("consensus", "gossip", "quorum"), folder / "three.db"
+    for kind in kinds:
+        cluster[0].insist("keyspace", "create", kind, "--prefix", f"/{kind}/", "--replication", kind)
+        cluster[0].insist("put", f"/{kind}/a", kind)
+    until("gossip has spread", lambda: all(node.insist("get", "/gossip/a") for node in cluster))
+    cluster[0].insist("snapshot", "save", file)
+    cluster.kill()
+    new = first_of_three(binary, folder / "new")
+    restore(new, file)
+
+    def missing():
+        return [new.metric(f'quorate_keyspace_copies_missing{{keyspace="{kind}"}}') for kind in kinds]
+
+    assert missing() == [2, 2, 2]
+    assert "add more with `quorate node join`" in new.quorate("status")
+    third = grow(new)[2]
+    until("only the registers lack copies", lambda: missing() == [0, 0, 2])
+    assert [third.insist("get", f"/{kind}/a", "--print-value-only") for kind in kinds] == list(kinds)
+    until("the status says why", lambda: "keyspace quorum has no copy to spare. A restore has left it on one node" in new.quorate("status"))
+
+
 def test_the_format_of_the_first_release_is_restored(new):
     # A node at feature level 0 wrote the file after `put a 1`, `put a 2` and `put b 3`.
     restore(new, Path(__file__).with_name("first-format.snapshot"))

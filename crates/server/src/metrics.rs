@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use quorate_frontend::auth::Auth;
 use quorate_gateway::ClientTls;
-use quorate_node::membership::{Membership, Standing};
+use quorate_node::membership::Membership;
 use quorate_node::node::Node;
 use quorate_node::peer_tls::PeerTls;
 use quorate_node::settings;
+use quorate_runtime::clock;
 
 /// Adds the parts beside the first loop. The workflow engine adds its own metrics later.
 pub(crate) fn add(
@@ -20,8 +21,9 @@ pub(crate) fn add(
     let directory = node.directory.clone();
     node.metrics.also(move |page| {
         let (directory, roster) = (directory.borrow().clone(), membership.roster());
-        let is_dead =
-            |node| roster.get(node).is_some_and(|entry| matches!(entry.standing, Standing::Dead | Standing::Left));
+        // Gossip forgets a node that has been dead for long.
+        let down = roster.down(clock::now());
+        let is_dead = |node| down.contains(&node) || roster.get(node).is_none();
         directory.put_metrics(is_dead, page);
         settings::put_metrics(&directory.state, page);
         membership.put_metrics(page);

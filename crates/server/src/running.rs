@@ -23,6 +23,8 @@ pub(crate) struct Running {
     pub membership: Membership,
     /// Ends only when gossip fails.
     pub gossip: LocalBoxFuture<'static, anyhow::Result<()>>,
+    /// Ends only when the data folder is gone.
+    pub sampler: LocalBoxFuture<'static, anyhow::Result<()>>,
     /// Ends when all gateways have ended, or one has failed.
     pub gateway: JoinHandle<std::io::Result<()>>,
     /// The threads of the gateways, if there are several.
@@ -42,6 +44,7 @@ impl Running {
                 outcome.context("the gateway broke").and_then(|outcome| outcome.context("the gateway failed"))
             }
             outcome = &mut self.gossip => outcome,
+            outcome = &mut self.sampler => outcome,
             () = stop => {
                 journal::on_signal(self.membership.me().0);
                 // 1. The ports refuse new connections, streams end, and running calls get their answers.

@@ -9,13 +9,14 @@ use quorate_frontend::auth::Auth;
 use quorate_frontend::snapshot::SharedSchedule;
 use quorate_frontend::{NodeParts, Stop, Tenants};
 use quorate_gateway::{ClientTls, serve_metrics};
+use quorate_node::anchor::Anchor;
 use quorate_node::config::Config;
 use quorate_node::membership::Membership;
 use quorate_node::mounts::KeyspaceSupervisor;
 use quorate_node::node::Node;
 use quorate_node::peer_tls::PeerTls;
 use quorate_node::repair::{self, SetAside};
-use quorate_node::{bootstrap, folder};
+use quorate_node::{bootstrap, folder, sampler};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::spawn_local;
@@ -75,6 +76,8 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
     let workflows = workflows::start(&config, &parts, launch.jsonata_arguments.clone())?;
     let frontend = parts.frontend();
     tasks::start(server, &node, &peer_tls, &membership, &frontend);
+    let anchor = Anchor::of(&config.data);
+    let sampler = sampler::run(node.metrics.clone(), node.keyspace.clone(), frontend.mounts.clone(), anchor);
     for (listener, tls) in ports.metrics {
         spawn_local(serve_metrics(listener, frontend.clone(), tls));
     }
@@ -98,7 +101,18 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
     spawn_local(systemd::report(node.keyspace.clone()));
     let gossip = gossip.map(|outcome| outcome.context("the node failed")).boxed_local();
     let (first_loop, system) = (node.first_loop, node.keyspace);
-    Ok(Running { first_loop, system, membership, gossip, gateway, threads, supervisor, stop_gateways, stop_loops })
+    Ok(Running {
+        first_loop,
+        system,
+        membership,
+        gossip,
+        sampler,
+        gateway,
+        threads,
+        supervisor,
+        stop_gateways,
+        stop_loops,
+    })
 }
 
 /// The open ports of a node.

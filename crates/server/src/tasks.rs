@@ -12,7 +12,7 @@ use quorate_node::membership::{Membership, Standing};
 use quorate_node::node::Node;
 use quorate_node::peer_tls::PeerTls;
 use quorate_node::responder::Responder;
-use quorate_node::{sampler, settings};
+use quorate_node::settings;
 use quorate_runtime::net::{Exchange, LinkChange};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::broadcast::error::RecvError;
@@ -34,7 +34,6 @@ pub(crate) fn start(server: &Server, node: &Node, tls: &PeerTls, membership: &Me
     spawn_local(frontend.tenants.clone().follow(frontend.topology.clone()));
     spawn_local(frontend.transactions.recover());
     spawn_local(frontend.journals.follow());
-    spawn_local(sampler::run(node.metrics.clone(), node.keyspace.clone(), frontend.mounts.clone()));
     spawn_local(Diagnosis { exchange: node.exchange.clone(), membership: membership.clone() }.run());
     spawn_local(frontend.resharder.run(node.directory.clone()));
 }

@@ -71,6 +71,7 @@ kinds! {
     NodeReachable "node.reachable" Info;
     NodeAdded "node.added" Info;
     NodeDraining "node.draining" Info;
+    NodeDrained "node.drained" Info;
     NodeRestored "node.restored" Info;
     NodeLeaving "node.leaving" Info;
     NodeRemoved "node.removed" Info;
@@ -99,6 +100,7 @@ kinds! {
     AlarmRaised "alarm.raised" Error;
     AlarmLowered "alarm.lowered" Info;
     BackupSaved "backup.saved" Info;
+    BackupIncomplete "backup.incomplete" Warning;
     BackupFailed "backup.failed" Error;
     CertificateChanged "certificate.changed" Info;
     CertificateRefused "certificate.refused" Error;

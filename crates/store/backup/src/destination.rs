@@ -1,7 +1,8 @@
 //! Where the backups of a cluster are kept: a folder, or a bucket of S3.
 //!
 //! A backup is called `CLUSTER-20270115T080000Z-rREVISION.db`, and gets that name only when it is complete. Files with other names are
-//! never listed or removed, so clusters can share a destination.
+//! never listed or removed, so clusters can share a destination. A backup that lacks two keyspaces because they could not be read ends in
+//! `-rREVISION-lacks2.db`.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -17,6 +18,8 @@ use crate::s3::{Bucket, S3Config};
 /// How the names of incomplete files begin, and after how long without a write they count as the remains of a crash.
 const INCOMPLETE: &str = ".quorate-part-";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
+/// What precedes the number of lacking keyspaces in a name.
+const LACKS: &str = "-lacks";
 /// The space that snapshots leave on a disk, since logs and stores may share it.
 const FREE_BYTES_MIN: u64 = 128 << 20;
 
@@ -34,7 +37,7 @@ enum Place {
     S3(Box<Bucket>),
 }
 
-/// A complete backup.
+/// A backup that was written to its end.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Backup {
     /// When it was begun, in seconds since 1970.
@@ -45,6 +48,9 @@ pub struct Backup {
     pub name: String,
     /// Its size.
     pub bytes: u64,
+    /// How many keyspaces it lacks, because they could not be read.
+    #[serde(default)]
+    pub lacking_keyspaces: usize,
 }
 
 impl Destination {
@@ -81,12 +87,20 @@ impl Destination {
 
     fn backup_named(&self, name: &str, bytes: u64) -> Option<Backup> {
         let (time, revision) = name.strip_prefix(&self.stem)?.strip_suffix(".db")?.split_once("-r")?;
-        Some(Backup { time_s: parse_timestamp(time)?, revision: revision.parse().ok()?, name: name.to_owned(), bytes })
+        let (revision, lacking) = revision.split_once(LACKS).unwrap_or((revision, "0"));
+        Some(Backup {
+            time_s: parse_timestamp(time)?,
+            revision: revision.parse().ok()?,
+            name: name.to_owned(),
+            bytes,
+            lacking_keyspaces: lacking.parse().ok()?,
+        })
     }
 
     /// Stores `file`, whose position is at its start, as the backup of this time.
-    pub fn store(&self, time_s: u64, revision: u64, mut file: &File) -> io::Result<Backup> {
-        let name = format!("{}{}-r{revision}.db", self.stem, timestamp(time_s));
+    pub fn store(&self, time_s: u64, revision: u64, lacking_keyspaces: usize, mut file: &File) -> io::Result<Backup> {
+        let lacks = if lacking_keyspaces > 0 { format!("{LACKS}{lacking_keyspaces}") } else { String::new() };
+        let name = format!("{}{}-r{revision}{lacks}.db", self.stem, timestamp(time_s));
         match &self.place {
             Place::S3(bucket) => bucket.upload(&name, file)?,
             Place::Folder(folder) => {
@@ -100,7 +114,7 @@ impl Destination {
                 File::open(folder)?.sync_all()?;
             }
         }
-        Ok(Backup { time_s, revision, name, bytes: file.metadata()?.len() })
+        Ok(Backup { time_s, revision, name, bytes: file.metadata()?.len(), lacking_keyspaces })
     }
 
     /// Copies a backup to `out`.
@@ -112,10 +126,16 @@ impl Destination {
     }
 
     /// Removes backups from before `newest`, so that `keep` are left, counting that one. Backups from before `since_s` stay, and do not
-    /// count.
+    /// count. Nor does one that lacks fewer keyspaces than all later ones: it may have the last copy of a keyspace.
     pub fn prune(&self, newest: &Backup, keep: usize, since_s: u64) -> io::Result<()> {
         let older = self.list()?.into_iter().rev().filter(|backup| (since_s..newest.time_s).contains(&backup.time_s));
-        older.skip(keep.saturating_sub(1)).try_for_each(|backup| match &self.place {
+        let mut lacking_min = newest.lacking_keyspaces;
+        let superseded = older.filter(|backup| {
+            let is_superseded = backup.lacking_keyspaces >= lacking_min;
+            lacking_min = lacking_min.min(backup.lacking_keyspaces);
+            is_superseded
+        });
+        superseded.skip(keep.saturating_sub(1)).try_for_each(|backup| match &self.place {
             Place::S3(bucket) => bucket.remove(&backup.name),
             Place::Folder(folder) => match fs::remove_file(folder.join(&backup.name)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()), // another node was faster
@@ -159,12 +179,28 @@ mod tests {
         let times =
             |cluster| of(cluster).list().expect("listed").iter().map(|backup| backup.time_s).collect::<Vec<_>>();
         assert!(times("a/b").is_empty());
-        of("a/b-2").store(1, 1, &file).expect("stored");
+        of("a/b-2").store(1, 1, 0, &file).expect("stored");
         // A node whose clock was wrong made the first one.
         for time_s in [99, 1, 2, 3, 4] {
-            let newest = of("a/b").store(time_s, 1, &file).expect("stored");
+            let newest = of("a/b").store(time_s, 1, 0, &file).expect("stored");
             of("a/b").prune(&newest, 2, 2).expect("pruned");
         }
         assert_eq!((times("a/b"), times("a/b-2")), (vec![1, 3, 4, 99], vec![1]));
+    }
+
+    #[test]
+    fn the_last_backup_of_a_keyspace_stays_until_a_later_one_has_it() {
+        let (folder, file) = (tempfile::tempdir().expect("a folder"), tempfile::tempfile().expect("a file"));
+        let destination = Destination::new("a", folder.path(), &S3Config::default()).expect("a folder");
+        let times_after = |time_s, lacking| {
+            let newest = destination.store(time_s, 1, lacking, &file).expect("stored");
+            destination.prune(&newest, 1, 0).expect("pruned");
+            Vec::from_iter(destination.list().expect("listed").iter().map(|backup| backup.time_s))
+        };
+        assert_eq!(times_after(1, 0), [1]);
+        assert_eq!(times_after(2, 1), [1, 2]);
+        assert_eq!(times_after(3, 1), [1, 3]);
+        assert_eq!(times_after(4, 2), [1, 3, 4]);
+        assert_eq!(times_after(5, 0), [5]);
     }
 }

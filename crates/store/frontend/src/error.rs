@@ -353,7 +353,6 @@ impl From<Refusal> for Error {
             Refusal::OverQuota => Self::NoSpace,
             Refusal::KeyTooLong => Self::KeyTooLong,
             Refusal::Unknown => Self::TimedOut,
-            Refusal::Lost => Self::Corrupt,
             Refusal::Behind | Refusal::NotMember => Self::NoLeader,
             Refusal::Removed => Self::Removed,
             Refusal::Unfit => Self::Unhealthy,

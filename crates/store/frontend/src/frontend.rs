@@ -22,6 +22,7 @@ use crate::keys::Keys;
 use crate::limits::Limits;
 use crate::local::Local;
 use crate::peers::{ClientPorts, Peers, Term};
+use crate::removal::Removals;
 use crate::resharder::Resharder;
 use crate::route::Router;
 use crate::snapshot::{SharedSchedule, Snapshots};
@@ -87,6 +88,8 @@ pub struct Roles {
     pub alarms: Alarms,
     /// Snapshots and scheduled backups.
     pub snapshots: Snapshots,
+    /// Removes nodes.
+    pub removals: Removals,
     /// Moves keys between shards.
     pub resharder: Resharder,
     /// Fetches the events of other nodes.
@@ -189,6 +192,7 @@ impl Frontend {
                 staging: limits.staging.clone(),
                 schedule,
             },
+            removals: Removals { topology: topology.clone(), peers: peers.clone() },
             resharder: Resharder { topology: topology.clone(), router: router.clone() },
             journals: Journals::new(topology.clone(), peers.clone()),
             survey: Survey { topology: topology.clone(), peers: peers.clone() },

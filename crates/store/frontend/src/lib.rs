@@ -17,7 +17,7 @@
 //! watch two_phase_commit               # clients' watches; transactions over several keyspaces
 //! access internal alarms resharder     # the gate, and changes of users; the cluster's own keyspaces; alarms; moving keys between shards
 //! route snapshot journals survey       # here or at another member; snapshots and scheduled backups; other nodes' events; questions to them
-//! local                                # carries out each request at this node
+//! local removal                        # carries out each request at this node; removes a node that the others can do without
 //! stores peers auth tenants            # this node's keyspaces; other nodes; this node's copy of the users; rates and quotas
 //! cluster hub                          # where keyspaces are, and whether there is a leader; the watchers of one keyspace
 //! request compare_and_set              # all requests and replies; writes with conditions
@@ -41,6 +41,7 @@ mod keys;
 mod limits;
 mod local;
 pub mod peers;
+mod removal;
 mod request;
 mod resharder;
 mod route;
@@ -66,6 +67,7 @@ pub use internal::{Internal, Internals};
 pub use journals::Journals;
 pub use keys::Keys;
 pub use limits::{AnswerSender, Answers, Limits, MemoryPermit, http2, offload, offload_message};
+pub use removal::{RemovalError, Removals};
 pub use request::{
     BROWSE_LEVEL, BranchRequest, Call, Checksum, Connection, Events, Fits, Granted, History, HistoryRequest,
     InternalRequest, LeaderEvent, LeasedRequest, Listener, Listing, LockQueue, LockQueues, LockRequest, Maintenance,

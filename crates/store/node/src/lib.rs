@@ -15,9 +15,10 @@
 //! keyspace                               # handles and adapters of the loops that own the data
 //! memory                                 # the budget that all keyspaces share
 //! config
-//! figures files folder hex parse
+//! anchor figures files folder hex parse
 //! ```
 
+pub mod anchor;
 pub mod bootstrap;
 pub mod config;
 pub mod diagnosis;

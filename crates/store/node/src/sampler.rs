@@ -1,6 +1,7 @@
 //! Measures the node's [main figures](crate::figures): it reads the counters that exist anyway, and keeps how much each has grown.
 //!
-//! It sends no message to a loop, so it wakes no keyspace, and goes on while a loop is busy.
+//! It sends no message to a loop, so it wakes no keyspace, and goes on while a loop is busy. After each sample it looks whether the data
+//! folder is [still there](crate::anchor).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use quorate_etcd_messages::rpc::Rpc;
 use quorate_metrics::Distribution;
 use quorate_runtime::clock;
 
+use crate::anchor::Anchor;
 use crate::figures::{INTERVAL, Percentiles, Rates, Sample};
 use crate::keyspace::{Keyspace, LoopMetrics, Usage};
 use crate::metrics::{Metrics, cpu_time, resident_bytes};
@@ -19,7 +21,15 @@ use crate::mounts::{Mount, Mounts};
 const INTERVAL_MS: u64 = INTERVAL.as_millis() as u64;
 
 /// Adds a sample to `metrics.figures` after each interval, until the node stops. `keyspace` is the default one.
-pub fn run(metrics: Arc<Metrics>, keyspace: Keyspace, mounts: Mounts) -> LocalBoxFuture<'static, ()> {
+///
+/// # Errors
+/// When the data folder is gone. The node must end then.
+pub fn run(
+    metrics: Arc<Metrics>,
+    keyspace: Keyspace,
+    mounts: Mounts,
+    mut anchor: Anchor,
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let mut before = Reading::of(&metrics, &keyspace, &mounts);
         loop {
@@ -29,6 +39,7 @@ pub fn run(metrics: Arc<Metrics>, keyspace: Keyspace, mounts: Mounts) -> LocalBo
             let now = Reading::of(&metrics, &keyspace, &mounts);
             metrics.figures.add(now.sample_since(&before), now.rates_since(&before));
             before = now;
+            anchor = tokio::task::spawn_blocking(|| anchor.checked()).await??; // this thread has leases to renew
         }
     })
 }

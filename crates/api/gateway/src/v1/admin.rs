@@ -4,8 +4,8 @@
 //! |---------|--------------|
 //! | `POST /v1/nodes` `{"peer": "h:p", "client": "h:p"}` | registers a node; the same peer address gives the same node |
 //! | `POST /v1/nodes/N/drain` | moves the node out of all keyspaces, as other nodes take its places |
-//! | `POST /v1/nodes/N/restore` | returns the node to service |
-//! | `DELETE /v1/nodes/N` | drains the node, and forgets it when it is in no keyspace; with `?lost=1` the cluster does not wait for data that only this node had |
+//! | `POST /v1/nodes/N/restore` | returns the node to service, also one whose removal is not complete |
+//! | `DELETE /v1/nodes/N` | unless the others need the node, drains it, and forgets it when it is in no keyspace; with `?lost=1` the cluster does not wait for data that only this node had |
 //! | `POST /v1/chains/K/length` `{"length": n}` | sets the number of members of the chain |
 //! | `POST /v1/chains/K/copies` `{"least": n}` | sets how many members the chain keeps at least; `null` returns to the default |
 //! | `POST /v1/chains/K/head` `{"node": n}` | makes the member the head of the chain |
@@ -23,7 +23,7 @@ use tonic::body::Body;
 use super::error::Refused;
 use super::request::{Query, parse_json, read_body};
 use crate::pages::to_json;
-use quorate_frontend::Frontend;
+use quorate_frontend::{Frontend, RemovalError};
 use quorate_node::registration::{Newcomer, Registrar, RegistrationError};
 
 /// The longest request, in bytes.
@@ -61,9 +61,13 @@ pub(super) async fn read<T: DeserializeOwned>(body: Body) -> Result<T, Refused> 
 
 /// Has the cluster execute a command that is answered with no more than a revision.
 pub(super) async fn execute(frontend: &Frontend, command: Command) -> Result<String, Refused> {
-    match submit(frontend, command).await? {
-        Answer::Done { revision } => Ok(serde_json::json!({ "revision": revision }).to_string()),
-        _ => Ok("{}".to_owned()),
+    Ok(revision_of(&submit(frontend, command).await?))
+}
+
+fn revision_of(answer: &Answer) -> String {
+    match answer {
+        Answer::Done { revision } => serde_json::json!({ "revision": revision }).to_string(),
+        _ => "{}".to_owned(),
     }
 }
 
@@ -80,7 +84,12 @@ pub(super) async fn reach_level(frontend: &Frontend, level: u32, feature: &str) 
 /// Removes a node.
 pub(super) async fn remove(frontend: &Frontend, node: NodeId, head: &Parts) -> Result<String, Refused> {
     let is_lost = Query::of(head, &["lost"])?.number("lost", 0..=1)? == Some(1);
-    execute(frontend, if is_lost { Command::Lose(node) } else { Command::Remove(node) }).await
+    let command = if is_lost { Command::Lose(node) } else { Command::Remove(node) };
+    let answer = frontend.removals.remove(node, command).await.map_err(|error| match error {
+        RemovalError::Needed(_) => Refused::conflict(error.to_string()),
+        RemovalError::Undecided(refusal) => refusal.into(),
+    })?;
+    Ok(revision_of(&unless_refused(answer)?))
 }
 
 /// Registers a node.

@@ -1,4 +1,5 @@
-//! `/v1/alarms`: the alarms that make a store refuse requests. They are the same as those of etcd's API.
+//! `/v1/alarms`: the alarms that make a store refuse requests. They are those of etcd's API, and NOSPACE for each other
+//! keyspace that has reached its quota. etcd's API leaves these out, since its health checks would fail for one full keyspace.
 //!
 //! | request | what it does |
 //! |---------|--------------|
@@ -12,7 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::error::Refused;
 use super::request::Query;
+use super::status::full_keyspaces;
 use crate::pages::to_json;
+use crate::service::Services;
 
 /// The path of the list.
 pub const PATH: &str = "/v1/alarms";
@@ -21,7 +24,24 @@ pub const PATH: &str = "/v1/alarms";
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AlarmList {
     /// The alarms.
-    pub alarms: Vec<AlarmRow>,
+    pub alarms: Vec<ListedAlarm>,
+}
+
+/// An alarm in the list.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ListedAlarm {
+    /// The alarm.
+    #[serde(flatten)]
+    pub row: AlarmRow,
+    /// The number of the keyspace that is full, unless it is the default one. Such an alarm ends by itself, and cannot be disarmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<u32>,
+}
+
+impl From<AlarmRow> for ListedAlarm {
+    fn from(row: AlarmRow) -> Self {
+        Self { row, keyspace: None }
+    }
 }
 
 /// An alarm.
@@ -65,9 +85,14 @@ impl From<Alarm> for AlarmRow {
 }
 
 /// Answers with the alarms that are raised, as JSON.
-pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
-    let (_, raised) = frontend.alarms.list(&|_| true).await.map_err(|error| error.of_read())?;
-    Ok(as_json(raised))
+pub(super) async fn list(services: &Services) -> Result<String, Refused> {
+    let (_, raised) = services.frontend().alarms.list(&|_| true).await.map_err(|error| error.of_read())?;
+    let mut list = list_of(raised);
+    for (keyspace, node) in full_keyspaces(services).await? {
+        let row = AlarmRow { node: node.into(), alarm: AlarmName::NoSpace };
+        list.alarms.push(ListedAlarm { row, keyspace: Some(keyspace) });
+    }
+    Ok(to_json(&list))
 }
 
 /// Disarms alarms, and answers with them.
@@ -83,9 +108,9 @@ pub(super) async fn disarm(frontend: &Frontend, head: &Parts) -> Result<String, 
         node.is_none_or(|node| row.node == node) && name.is_none_or(|name| row.alarm == name)
     };
     let (_, lowered) = frontend.alarms.lower(&is_wanted).await?;
-    Ok(as_json(lowered))
+    Ok(to_json(&list_of(lowered)))
 }
 
-fn as_json(alarms: Vec<Alarm>) -> String {
-    to_json(&AlarmList { alarms: alarms.into_iter().map(AlarmRow::from).collect() })
+fn list_of(alarms: Vec<Alarm>) -> AlarmList {
+    AlarmList { alarms: alarms.into_iter().map(|alarm| AlarmRow::from(alarm).into()).collect() }
 }

@@ -1,5 +1,6 @@
 //! `GET /v1/nodes`: all nodes, as far as the node that answers knows them.
 
+use quorate_control::swami::Wanted;
 use quorate_model::NodeId;
 use quorate_runtime::clock;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,9 @@ pub struct NodeRow {
     /// What it is registered for: `in service`, `draining`, `leaving`, or `removed` once it can be stopped. Left out while that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wanted: Option<String>,
+    /// Only while it is `draining`: whether that is done, so that it holds no keyspace and does not vote.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drained: Option<bool>,
     /// Its epoch, and how many times it has spoken for itself in that epoch.
     pub incarnation: (u64, u64),
     /// The age of the last news about it, in milliseconds.
@@ -95,6 +99,11 @@ fn wanted_of(node: NodeId, decided: &keyspace::Cluster) -> Option<&'static str> 
     registered.or(decided.state.was_removed(node).then_some(left))
 }
 
+fn is_drained(node: NodeId, decided: &keyspace::Cluster) -> Option<bool> {
+    let is_draining = decided.state.nodes.get(&node)?.wanted == Wanted::Draining;
+    is_draining.then(|| decided.state.is_drained(node, &decided.system))
+}
+
 impl NodeRow {
     fn of(node: NodeId, known: &RosterEntry, cluster: &Cluster, decided: Option<&keyspace::Cluster>) -> Self {
         let member = cluster.members.iter().find(|member| member.id == u64::from(node.0));
@@ -111,6 +120,7 @@ impl NodeRow {
             name: member.map(|member| member.name.clone()).unwrap_or_default(),
             standing: known.standing,
             wanted: decided.and_then(|decided| wanted_of(node, decided)).map(str::to_owned),
+            drained: decided.and_then(|decided| is_drained(node, decided)),
             incarnation: (known.incarnation.epoch, known.incarnation.count),
             news_ms: clock::now().since(known.news_at).as_millis() as u64,
             profile,

@@ -1,4 +1,5 @@
-//! `quorate alarm`: the alarms that make a store refuse requests. They are the same as those of `etcdctl alarm`.
+//! `quorate alarm`: the alarms that make a store refuse requests. They are those of `etcdctl alarm`, and the other keyspaces that
+//! are full.
 
 use bytes::Bytes;
 use http::Method;
@@ -6,8 +7,9 @@ use quorate_cluster_client::Repeat;
 use quorate_etcd_messages::etcdserverpb::alarm_request::AlarmAction;
 use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_etcd_messages::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
-use quorate_gateway::v1::{ALARMS_PATH, AlarmList, AlarmName, AlarmRow};
+use quorate_gateway::v1::{ALARMS_PATH, AlarmList, AlarmName, AlarmRow, ListedAlarm};
 
+use super::chain::KeyspaceNames;
 use crate::cli::shared::{Line, Remote, Table, left, right};
 
 /// Shows and ends alarms.
@@ -36,10 +38,12 @@ pub async fn alarm(remote: &Remote, command: AlarmCommand) -> anyhow::Result<()>
         None => at_earlier_release(remote, command).await?,
     };
     let AlarmList { alarms } = &list;
+    let has_keyspaces = alarms.iter().any(|listed| listed.keyspace.is_some());
+    let names = if has_keyspaces { KeyspaceNames::ask(remote).await } else { KeyspaceNames::default() };
     remote.output.print(&list, || match command {
         _ if alarms.is_empty() => vec!["no alarm is raised".into()],
-        AlarmCommand::List => table(alarms),
-        AlarmCommand::Disarm => alarms.iter().map(disarmed).collect(),
+        AlarmCommand::List => table(alarms, &names),
+        AlarmCommand::Disarm => alarms.iter().map(|listed| disarmed(&listed.row)).collect(),
     })
 }
 
@@ -58,7 +62,7 @@ async fn at_earlier_release(remote: &Remote, command: AlarmCommand) -> anyhow::R
             AlarmType::Corrupt => AlarmName::Corrupt,
             AlarmType::None => return None,
         };
-        Some(AlarmRow { node: raised.member_id, alarm })
+        Some(AlarmRow { node: raised.member_id, alarm }.into())
     };
     Ok(AlarmList { alarms: alarms.iter().filter_map(row).collect() })
 }
@@ -68,14 +72,18 @@ async fn send(remote: &Remote, request: AlarmRequest) -> anyhow::Result<Vec<Alar
     Ok(answer.alarms)
 }
 
-fn table(alarms: &[AlarmRow]) -> Vec<Line> {
+fn table(alarms: &[ListedAlarm], names: &KeyspaceNames) -> Vec<Line> {
     let mut table = Table::new(&[right("node"), left("alarm"), left("what to do")]);
-    for raised in alarms {
+    for ListedAlarm { row: raised, keyspace } in alarms {
+        let of_keyspace = keyspace.map(|number| {
+            let name = names.of(number);
+            format!("keyspace {name} is full: delete keys and compact it, or raise its quota_bytes; the alarm then ends by itself")
+        });
         let advice = match raised.alarm {
             AlarmName::NoSpace => "delete keys and compact, or raise quota_bytes; then `quorate alarm disarm`",
             AlarmName::Corrupt => "its data differs from that of other nodes: repair it; then `quorate alarm disarm`",
         };
-        table.row(&[&raised.node, &raised.alarm.as_str(), &advice]);
+        table.row(&[&raised.node, &raised.alarm.as_str(), &of_keyspace.as_deref().unwrap_or(advice)]);
     }
     table.lines()
 }

@@ -28,6 +28,9 @@ pub(super) async fn schedule(remote: &Remote) -> anyhow::Result<()> {
             let newest = status.newest.as_ref().map_or("none", |backup| &backup.name);
             let outcome = match (&status.failure, &status.newest) {
                 (Some(failure), _) => format!("failed: {}", failure.reason),
+                (None, Some(Backup { lacking_keyspaces: count @ 1.., .. })) => {
+                    format!("lacks {count} of the keyspaces: see `quorate events --kind backup.incomplete`")
+                }
                 (None, Some(_)) => "ok".to_owned(),
                 (None, None) => "none has ended".to_owned(),
             };

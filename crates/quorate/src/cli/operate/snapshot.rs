@@ -319,7 +319,7 @@ pub(super) fn report(
     if !restored.keyspaces.is_empty() {
         say!("Other keyspaces: {}", restored.keyspaces.join(", "));
         say!(
-            "Chains grow as nodes join. Other kinds stay on this one node until you spread them: see docs/operate/recovery.md"
+            "They get their copies back as nodes join, except those of the kind `quorum`: see docs/operate/recovery.md"
         );
     }
     if !restored.elsewhere.is_empty() {

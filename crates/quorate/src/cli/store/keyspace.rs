@@ -6,12 +6,16 @@ use std::io::IsTerminal as _;
 use anyhow::ensure;
 use http::Method;
 use quorate_gateway::v1::{
-    CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceRow, KeyspaceWish, Places, Revision, Shards,
+    CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceRow, KeyspaceWish, Places, Revision, STATUS_PATH,
+    Shards,
 };
 use serde_json::{Value, json};
 
 use crate::cli::operate::chain::node_number;
-use crate::cli::shared::{Remote, Table, confirm, left, right};
+use crate::cli::shared::{Line, Remote, Table, confirm, left, right};
+
+/// What `show` takes from the status of a keyspace.
+const USAGE: [&str; 3] = ["keys", "bytes", "quota_bytes"];
 
 /// Makes, shows, moves and deletes keyspaces.
 #[derive(clap::Subcommand, Debug)]
@@ -30,7 +34,7 @@ keyspace is deleted, so this is refused if there is anything, unless --hide-exis
     #[command(after_help = "Example:
   quorate keyspace list --output json | jq -r '.keyspaces[].name'")]
     List,
-    /// Show a keyspace, or all shards of a hashed one.
+    /// Show a keyspace, or all shards of a hashed one, with its size and its quota.
     #[command(after_help = "Example:
   quorate keyspace show orders")]
     Show {
@@ -125,8 +129,11 @@ pub struct CreateArgs {
 pub async fn keyspace(remote: &Remote, command: KeyspaceCommand) -> anyhow::Result<()> {
     match command {
         KeyspaceCommand::Create(args) => create(remote, args).await,
-        KeyspaceCommand::List => list(remote, KEYSPACES_PATH).await,
-        KeyspaceCommand::Show { name } => list(remote, &format!("{KEYSPACES_PATH}/{name}")).await,
+        KeyspaceCommand::List => {
+            let rows = rows_at(remote, KEYSPACES_PATH).await?;
+            remote.output.print(&json!({ "keyspaces": rows }), || table(&rows))
+        }
+        KeyspaceCommand::Show { name } => show(remote, &name).await,
         KeyspaceCommand::Move { name, on } => {
             let path = format!("{KEYSPACES_PATH}/{name}/move");
             let done: Value = remote.http(Method::POST, &path, Some(&Places { on: on.clone() })).await?;
@@ -220,21 +227,62 @@ async fn with_revisions(remote: &Remote, mut rows: Vec<KeyspaceRow>) -> anyhow::
     Ok(rows)
 }
 
-/// Prints the keyspaces at `path`. For a hashed keyspace, these are all its shards.
-async fn list(remote: &Remote, path: &str) -> anyhow::Result<()> {
+/// The keyspaces at `path`. For a hashed keyspace, these are all its shards.
+async fn rows_at(remote: &Remote, path: &str) -> anyhow::Result<Vec<KeyspaceRow>> {
     let list: KeyspaceList = remote.http_get(path).await?;
-    let rows = &with_revisions(remote, list.keyspaces).await?;
-    remote.output.print(&json!({ "keyspaces": rows }), || {
-        let columns =
-            [left("keyspace"), left("prefix"), left("replication"), left("layout"), right("revision"), left("nodes")];
-        let mut table = Table::new(&columns);
-        for row in rows {
-            let revision = row.revision.map(|revision| revision.to_string()).unwrap_or_default();
-            let layout = row.shard.map_or_else(|| "ordered".to_owned(), |shard| format!("hashed/{}", shard.count));
-            table.row(&[&row.name, &row.prefix, &row.replication, &layout, &revision, &nodes_of(row)]);
+    with_revisions(remote, list.keyspaces).await
+}
+
+async fn show(remote: &Remote, name: &str) -> anyhow::Result<()> {
+    let rows = rows_at(remote, &format!("{KEYSPACES_PATH}/{name}")).await?;
+    // The rest is worth showing also if the user may not list all keyspaces, or the node is of a release without a status.
+    let status: Value = remote.http_get(&format!("{STATUS_PATH}/keyspaces?max_age=0")).await.unwrap_or_default();
+    let mut shown = Vec::new();
+    for row in &rows {
+        let mut members = json!(row);
+        let mut known = status["keyspaces"].as_array().into_iter().flatten();
+        if let Some(known) = known.find(|known| known["keyspace"] == row.keyspace) {
+            USAGE.into_iter().for_each(|member| members[member] = known[member].clone());
+        }
+        shown.push(members);
+    }
+    remote.output.print(&json!({ "keyspaces": shown }), || {
+        let mut table = Table::new(&[
+            left("keyspace"),
+            left("prefix"),
+            left("replication"),
+            left("layout"),
+            right("revision"),
+            right("keys"),
+            right("bytes"),
+            right("quota"),
+            left("nodes"),
+        ]);
+        for (row, members) in rows.iter().zip(&shown) {
+            let [keys, bytes, quota] = USAGE.map(|member| cell(members[member].as_u64()));
+            let (revision, layout, nodes) = (cell(row.revision), layout_of(row), nodes_of(row));
+            table.row(&[&row.name, &row.prefix, &row.replication, &layout, &revision, &keys, &bytes, &quota, &nodes]);
         }
         table.lines()
     })
+}
+
+fn table(rows: &[KeyspaceRow]) -> Vec<Line> {
+    let columns =
+        [left("keyspace"), left("prefix"), left("replication"), left("layout"), right("revision"), left("nodes")];
+    let mut table = Table::new(&columns);
+    for row in rows {
+        table.row(&[&row.name, &row.prefix, &row.replication, &layout_of(row), &cell(row.revision), &nodes_of(row)]);
+    }
+    table.lines()
+}
+
+fn cell(number: Option<u64>) -> String {
+    number.map(|number| number.to_string()).unwrap_or_default()
+}
+
+fn layout_of(row: &KeyspaceRow) -> String {
+    row.shard.map_or_else(|| "ordered".to_owned(), |shard| format!("hashed/{}", shard.count))
 }
 
 /// Where a keyspace is, and what is special about that.

@@ -263,6 +263,7 @@ impl State {
         self.moves.remove(&number);
         self.resting.remove(&number);
         self.sizes.remove(&number);
+        self.restored_copies.remove(&number);
         self.placement.forget_keyspace(number);
     }
 

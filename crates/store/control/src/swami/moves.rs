@@ -99,6 +99,7 @@ impl State {
             next.start_move(number, to.to_vec())?;
             next.finish_move_if_done(number);
             next.pin(number);
+            next.restored_copies.remove(&number);
             next.placement.last.take_if(|(_, shift)| shift.keyspace == number);
         }
         *self = next;

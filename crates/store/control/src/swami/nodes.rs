@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use quorate_model::NodeId;
 
 use super::refusal::{Refusal, check};
+use super::removal::REVOCABLE_LEVEL;
 use super::system::{Addresses, Answer, NODE_COUNT_MAX, Registered, State, Wanted};
 
 impl Registered {
@@ -26,6 +27,13 @@ impl State {
     #[must_use]
     pub fn was_removed(&self, node: NodeId) -> bool {
         node.0 <= self.last_node_number && !self.nodes.contains_key(&node)
+    }
+
+    /// Whether the node is being drained, and nothing needs it any more. `voters` are the members of the `_system` log.
+    #[must_use]
+    pub fn is_drained(&self, node: NodeId, voters: &[NodeId]) -> bool {
+        let is_draining = self.nodes.get(&node).is_some_and(|known| known.wanted == Wanted::Draining);
+        is_draining && !voters.contains(&node) && !self.is_placed(node)
     }
 
     pub(super) fn node_mut(&mut self, node: NodeId) -> Result<&mut Registered, Refusal> {
@@ -66,7 +74,8 @@ impl State {
     }
 
     pub(super) fn want(&mut self, node: NodeId, wanted: Wanted) -> Result<Answer, Refusal> {
-        if self.node_mut(node)?.wanted == Wanted::Leaving {
+        let takes_back = wanted == Wanted::InService && self.level >= REVOCABLE_LEVEL;
+        if self.node_mut(node)?.wanted == Wanted::Leaving && !takes_back {
             return Err(Refusal::Leaving(node));
         }
         if wanted != Wanted::InService {

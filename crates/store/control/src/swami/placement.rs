@@ -7,6 +7,7 @@
 //! | `plan` | which shifts would place the chains better? |
 //! | `rebalancer` | is it time for the next shift? |
 //! | `tolerance` | what can the cluster lose right now? |
+//! | `cause` | if it can lose nothing, why, and what helps? |
 //!
 //! | command | effect | refused when |
 //! |---------|--------|--------------|
@@ -24,6 +25,7 @@
 //! No command here adds or removes a member. A shift is a `Move`, or several `Lead`s in a row, which an operator may ask for at any time.
 //! `Cancel` only changes which nodes the swami prefers, as draining a target does.
 
+mod cause;
 mod plan;
 mod rebalancer;
 #[cfg(test)]
@@ -41,6 +43,7 @@ use quorate_protocols::chain::Change;
 
 use super::refusal::Refusal;
 use super::system::{Answer, State};
+pub use cause::Cause;
 pub use plan::{Reason, Shift};
 pub use rebalancer::Rebalancer;
 pub use tolerance::{Part, Tolerance};

@@ -15,7 +15,7 @@ mod shards;
 
 use std::sync::Arc;
 
-use quorate_kv::{Command, Delete, KeyValue, Put, Span, Txn};
+use quorate_kv::{Command, Delete, Done, KeyValue, Put, Span, Txn};
 
 use crate::access::Gate;
 use crate::auth::Action;
@@ -52,7 +52,7 @@ impl Keys {
     pub async fn put(&self, call: &Call, put: Put) -> Result<Written<Option<KeyValue>>, Error> {
         let command = Command::Put(put);
         let call = self.gate.admit(call, Action::Command(&command)).await?;
-        let (revision, done, permit) = self.router.change(&call, &command).await?;
+        let (revision, done, permit) = self.change(&call, &command).await?;
         Ok((revision, typed(done)?, permit))
     }
 
@@ -95,7 +95,18 @@ impl Keys {
 
     async fn txn_in_one(&self, call: &Call, request: &Request) -> Result<TxnReply, Error> {
         let Request::Change(command) = request else { return typed(self.router.answer(call, request).await?) };
-        let (revision, done, permit) = self.router.change(call, command).await?;
+        let (revision, done, permit) = self.change(call, command).await?;
         Ok(TxnReply::written(revision, typed(done)?, permit))
+    }
+
+    /// Carries out a write that may add data. A refusal is counted at the node that the client asked.
+    async fn change(&self, call: &Call, command: &Command) -> Result<Written<Done>, Error> {
+        let changed = self.router.change(call, command).await;
+        if let Err(error) = &changed
+            && call.forwarded_for.is_none()
+        {
+            self.gate.tenants.on_refusal(error);
+        }
+        changed
     }
 }

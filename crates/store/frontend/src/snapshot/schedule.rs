@@ -1,7 +1,8 @@
 //! Scheduled backups: a node saves one when the newest at its destination is older than the interval.
 //!
 //! So restarts do not shift the schedule, and nodes that share a destination need no election. Each waits a little longer than the node
-//! before it, and then usually finds that node's backup. If two nodes save at once, there is one backup more.
+//! before it, and then usually finds that node's backup. Nodes that start together also take turns for their first look, since a backup
+//! may be due for all of them. If two nodes save at once, there is one backup more.
 
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -17,7 +18,7 @@ use quorate_timing::Backoff;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use super::{Snapshots, on_thread};
+use super::{IfUnreadable, Snapshots, on_thread};
 use crate::error::Pending;
 use crate::lock;
 
@@ -25,6 +26,8 @@ use crate::lock;
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 /// Each node waits this part of the interval longer than the one before it, and none more than half of the interval.
 const STAGGER_PARTS: u32 = 10;
+/// The longest time between the first looks of two nodes.
+const FIRST_STAGGER_MAX: Duration = Duration::from_secs(5);
 
 /// How many listings for clients run at once. Each has a thread, which goes on when its client has left.
 static LISTINGS: Semaphore = Semaphore::const_new(2);
@@ -98,6 +101,7 @@ impl Snapshots {
             // A node that is starting would only count failures.
             let _ = self.topology.mounts.directory().wait_for(|directory| directory.state.revision > 0).await.map(drop);
             let schedule = Schedule { snapshots: self, config, destination, interval, begun_s, status };
+            tokio::time::sleep((interval / STAGGER_PARTS).min(FIRST_STAGGER_MAX) * schedule.turn()).await;
             let mut backoff = RETRY;
             loop {
                 let pause = match schedule.back_up_if_due().await {
@@ -161,7 +165,7 @@ impl Schedule {
         if due > now {
             return Ok(due - now);
         }
-        let snapshot = self.snapshots.take(&self.config.without).await?;
+        let snapshot = self.snapshots.assemble(&self.config.without, IfUnreadable::Skip).await?;
         let destination = self.destination.clone();
         let (file, revision) = (Arc::clone(&snapshot.file), snapshot.revision.0);
         if revision < saved_revision {
@@ -171,9 +175,15 @@ impl Schedule {
                  another `to`"
             ).into());
         }
-        let backup = on_thread(move || destination.store(now.as_secs(), revision, &file)).await?;
+        let lacking_count = snapshot.lacking.len();
+        let backup = on_thread(move || destination.store(now.as_secs(), revision, lacking_count, &file)).await?;
         let message = format!("saved the backup {}, of revision {revision} and {} bytes", backup.name, backup.bytes);
         Notice::new(Kind::BackupSaved, message).record();
+        if lacking_count > 0 {
+            let message = format!("the backup {} lacks keyspace {}", backup.name, snapshot.lacking.join(", "));
+            let reason = "the only node of a `local` keyspace did not answer: start that node, or delete the keyspace";
+            Notice::new(Kind::BackupIncomplete, message).because(reason).record();
+        }
         lock(&self.status).on_success(backup.clone(), began.elapsed());
         let (destination, keep, begun_s) = (self.destination.clone(), self.config.keep.get(), self.begun_s);
         on_thread(move || destination.prune(&backup, keep, begun_s))
@@ -184,8 +194,13 @@ impl Schedule {
 
     /// The age of the newest backup at which this node saves one.
     fn period(&self) -> Duration {
+        self.interval + self.interval / STAGGER_PARTS * self.turn()
+    }
+
+    /// How many nodes this one lets go first.
+    fn turn(&self) -> u32 {
         let before = self.snapshots.topology.state().nodes.range(..self.snapshots.topology.me()).count();
-        self.interval + self.interval / STAGGER_PARTS * (before as u32).min(STAGGER_PARTS / 2)
+        (before as u32).min(STAGGER_PARTS / 2)
     }
 }
 
@@ -219,6 +234,12 @@ impl ScheduleStatus {
         let (time_s, bytes) = self.newest.as_ref().map_or((0, 0), |newest| (newest.time_s, newest.bytes));
         page.gauge("quorate_backup_last_success_timestamp_seconds", "When the newest backup began; 0 is none.", time_s);
         page.gauge("quorate_backup_last_bytes", "The size of the newest backup.", bytes);
+        let lacking = self.newest.as_ref().map_or(0, |newest| newest.lacking_keyspaces);
+        page.gauge(
+            "quorate_backup_last_lacking_keyspaces",
+            "Keyspaces that the newest backup could not read.",
+            lacking,
+        );
         page.gauge("quorate_backup_last_duration_seconds", "How long this node's last backup took.", duration);
         page.gauge("quorate_backup_interval_seconds", "The configured time between backups.", interval);
         page.counter("quorate_backup_successes_total", "Backups that this node saved.", self.successes);

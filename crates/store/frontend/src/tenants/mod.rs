@@ -109,6 +109,13 @@ impl Tenants {
         Ok(())
     }
 
+    /// Counts the error of a client's write, if the quota of a keyspace is its reason.
+    pub(crate) fn on_refusal(&self, error: &Error) {
+        if *error == Error::NoSpace {
+            self.over_quota.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// Follows the settings, and reports the sizes of keyspaces. One gateway of the node must run this.
     pub fn follow(self: Arc<Self>, topology: Arc<Topology>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -137,7 +144,7 @@ impl Tenants {
         page.counter("quorate_requests_over_rate_total", help, &self.over_rate);
         page.counter(
             "quorate_requests_over_quota_total",
-            "Writes that the quota of their user refused.",
+            "Writes that the quota of their keyspace or user refused.",
             &self.over_quota,
         );
     }

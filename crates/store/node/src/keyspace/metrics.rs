@@ -92,8 +92,7 @@ pub(super) fn put_wal_metrics(wal: &Wal, page: &mut Page) {
 }
 
 impl Directory {
-    /// Adds how long each chain is, and how long it should be. A dead member stays where the chain has no copy to spare, so members for
-    /// which `is_dead` holds do not count.
+    /// Adds how many copies each keyspace has and lacks. A dead node may stay a member, so members for which `is_dead` holds do not count.
     pub fn put_metrics(&self, is_dead: impl Fn(NodeId) -> bool, page: &mut Page) {
         page.headings(|page| put_chain(0, 0, 0, page));
         for (number, chain) in &self.state.chains {
@@ -102,7 +101,20 @@ impl Directory {
             let least_copies = self.state.least_copies(*number);
             page.labelled(&[("keyspace", name)], |page| put_chain(members, chain.wanted_len, least_copies, page));
         }
+        page.headings(|page| put_copies(0, 0, page));
+        for number in self.state.numbers().filter(|_| self.state.revision > 0) {
+            let has_copy = |node: &&NodeId| !is_dead(**node) && !self.state.lacks(number, **node);
+            let copies = self.state.members(number).iter().filter(has_copy).count() as u32;
+            let wanted = self.state.wanted_copies(number);
+            page.labelled(&[("keyspace", self.state.name_of(number))], |page| put_copies(copies, wanted, page));
+        }
     }
+}
+
+fn put_copies(copies: u32, wanted: u32, page: &mut Page) {
+    page.gauge("quorate_keyspace_copies", "How many live nodes have a keyspace, whatever its kind.", copies);
+    let help = "How many copies a keyspace lacks, whatever its kind.";
+    page.gauge("quorate_keyspace_copies_missing", help, wanted.saturating_sub(copies));
 }
 
 fn put_chain(members: u32, wanted_len: u32, least_copies: u32, page: &mut Page) {
@@ -127,7 +139,7 @@ mod tests {
         Directory::default().put_metrics(|_| false, &mut page);
         let text = page.into_text();
         assert!(text.contains("# TYPE quorate_chain_members gauge\n"), "{text}");
-        assert_eq!(text.lines().map(|line| &line[..6]).collect::<Vec<_>>(), ["# HELP", "# TYPE"].repeat(3));
+        assert_eq!(text.lines().map(|line| &line[..6]).collect::<Vec<_>>(), ["# HELP", "# TYPE"].repeat(5));
     }
 
     #[test]

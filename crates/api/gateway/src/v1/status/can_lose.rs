@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_control::swami::placement::Part;
+use quorate_control::swami::placement::{Cause, Part};
 use quorate_frontend::Unanswered;
 use quorate_model::NodeId;
 use quorate_node::keyspace::Cluster;
@@ -24,6 +24,12 @@ pub struct CanLose {
     pub keyspace: Option<u32>,
     /// The zones that have a node up.
     pub zones: Vec<ZoneLoss>,
+    /// If no node can be lost: the [name](Cause::name) of the cause. Earlier releases do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// What to do about that cause, for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
 }
 
 /// What the loss of a zone would do.
@@ -88,6 +94,13 @@ impl CanLose {
             can_lose: stopped.is_none(),
             keyspace: stopped.and_then(number),
         });
-        Some(Self { nodes: tolerance.node_count, keyspace: number(tolerance.weakest), zones: zones.collect() })
+        let cause = (tolerance.node_count == 0).then(|| cluster.state.cause(tolerance.weakest, &cluster.system, up));
+        Some(Self {
+            nodes: tolerance.node_count,
+            keyspace: number(tolerance.weakest),
+            zones: zones.collect(),
+            cause: cause.as_ref().map(|cause| cause.name().to_owned()),
+            advice: cause.as_ref().map(Cause::to_string),
+        })
     }
 }

@@ -3,7 +3,7 @@
 //! | request | what it shows |
 //! |---------|---------------|
 //! | `GET /v1/status` | each node, each chain with the lag and lease of its members, the alarms, what can be lost, and how much waits for a person |
-//! | `GET /v1/status/keyspaces` | each keyspace with its keys, bytes and rates |
+//! | `GET /v1/status/keyspaces` | each keyspace with its keys, bytes, quota and rates |
 //! | `GET /v1/status/round-trips` | how long each node takes to reach each other one |
 //!
 //! The node asks all others (`own`), and its clients share their answers for `max_age`. Which members a chain has is always as new as the
@@ -15,6 +15,7 @@ mod own;
 mod round_trips;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::zip;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use quorate_node::keyspace::Cluster;
 use quorate_node::membership::Standing;
 use serde::Serialize;
 
-use super::alarms::AlarmRow;
+use super::alarms::{AlarmName, AlarmRow};
 use super::chains::ChainList;
 use super::error::Refused;
 use super::keyspaces::{self, KeyspaceRow};
@@ -81,6 +82,8 @@ struct KeyspaceStatus {
     keyspace: KeyspaceRow,
     keys: Option<u64>,
     bytes: Option<u64>,
+    /// `None` if it has no quota.
+    quota_bytes: Option<u64>,
     #[serde(flatten)]
     rates: Rates,
 }
@@ -100,11 +103,39 @@ pub(super) async fn show(services: &Services, head: &Parts) -> Result<String, Re
 pub(super) async fn of_keyspaces(services: &Services, head: &Parts) -> Result<String, Refused> {
     let answers = own_statuses(services, head).await?;
     let rows = keyspaces::rows(services.frontend()).await?;
+    let decided = services.frontend().topology.decided().await?;
+    let quotas: Vec<_> = rows.iter().map(|row| quota_bytes(services.frontend(), &decided, row.keyspace)).collect();
     let list = move || KeyspaceStatusList {
-        keyspaces: rows.into_iter().map(|row| KeyspaceStatus::of(row, &answers.answered)).collect(),
+        keyspaces: zip(rows, quotas).map(|(row, quota)| KeyspaceStatus::of(row, quota, &answers.answered)).collect(),
         unanswered: answers.unanswered.clone(),
     };
     Ok(offload_message(move || to_json(&list())).await?)
+}
+
+/// The keyspaces beside the default one that refuse puts for their quota, each with a node that says so. Keyspaces without a log have no
+/// alarms, and one that sleeps shows none, so their sizes count too.
+pub(super) async fn full_keyspaces(services: &Services) -> Result<BTreeMap<u32, u32>, Refused> {
+    let decided = services.frontend().topology.decided().await?;
+    let mut full = BTreeMap::new();
+    if decided.state.keyspaces.is_empty() {
+        return Ok(full);
+    }
+    for (node, own) in ask_all(services, HowAreYou {}, ANSWER_WITHIN).await.answered {
+        for (&number, store) in own.stores.range(1..) {
+            let has_alarm = store.alarms.iter().any(|raised| raised.alarm == AlarmName::NoSpace);
+            let is_over =
+                quota_bytes(services.frontend(), &decided, number).is_some_and(|quota| store.bytes > Some(quota));
+            if (has_alarm || is_over) && decided.state.members(number).contains(&NodeId(node)) {
+                full.entry(number).or_insert(node);
+            }
+        }
+    }
+    Ok(full)
+}
+
+fn quota_bytes(frontend: &Frontend, decided: &Cluster, number: u32) -> Option<u64> {
+    let configured = || Some(frontend.config.as_ref()?.bounds.quota_bytes);
+    decided.state.quota_bytes(number).or_else(configured).filter(|bytes| *bytes > 0)
 }
 
 fn age_max(head: &Parts) -> Result<Duration, Refused> {
@@ -159,9 +190,15 @@ impl Status {
         chains.judge(presumed);
         chains.can_lose = can_lose;
         let owns = || answers.answered.iter().map(|(_, own)| own);
+        // A node that has just returned still believes in its old place, which another node has by now.
+        let places = list.places();
+        let placed = |own: &OwnStatus| {
+            let place = places.get(&own.node.node).copied().unwrap_or("none").to_owned();
+            NodeStatus { place, ..own.node.clone() }
+        };
         Self {
             asked: list.asked,
-            nodes: owns().map(|own| own.node.clone()).collect(),
+            nodes: owns().map(placed).collect(),
             unanswered: answers.unanswered.clone(),
             alarms,
             parked_executions: owns().map(|own| own.parked_executions).max().unwrap_or(0),
@@ -173,7 +210,7 @@ impl Status {
 
 impl KeyspaceStatus {
     /// The size is that at the first of its nodes that knows it. Each request is served at one node, so the rates add up.
-    fn of(keyspace: KeyspaceRow, answers: &[(u32, OwnStatus)]) -> Self {
+    fn of(keyspace: KeyspaceRow, quota_bytes: Option<u64>, answers: &[(u32, OwnStatus)]) -> Self {
         let store_at = |node: &u32| answers.iter().find(|(its, _)| its == node)?.1.stores.get(&keyspace.keyspace);
         let stores: Vec<_> = keyspace.nodes.iter().filter_map(store_at).collect();
         let rates = Rates {
@@ -182,6 +219,6 @@ impl KeyspaceStatus {
         };
         let keys = stores.iter().find_map(|store| store.keys);
         let bytes = stores.iter().find_map(|store| store.bytes);
-        Self { keyspace, keys, bytes, rates }
+        Self { keyspace, keys, bytes, quota_bytes, rates }
     }
 }

@@ -36,7 +36,8 @@ impl core::fmt::Display for Fault {
         write!(
             f,
             "{whose} log ends at entry {last}, but everything up to entry {committed} was on its disk once: its data \
-             folder was lost or replaced. Put the right folder back and start it again"
+             folder is an older copy, or was lost. That node leaves the chain and copies what it lacks, which needs no operator while \
+             another member has the data"
         )
     }
 }

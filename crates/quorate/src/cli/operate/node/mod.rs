@@ -5,16 +5,19 @@ mod trust;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use http::Method;
-use quorate_gateway::v1::{KEYSPACES_PATH, KeyspaceList, NODES_PATH, NodeList, NodeRow};
+use quorate_gateway::v1::{CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, NODES_PATH, NodeList, NodeRow};
 use quorate_timing::duration::approximate;
 use serde_json::{Value, json};
 
 use super::chain::node_number;
-use crate::cli::shared::{Line, Remote, Table, facts, left, right};
+use crate::cli::shared::{Line, Remote, Table, aside, facts, left, right};
 use join::{JoinArgs, join};
 use trust::{CaCommand, TicketArgs};
+
+/// How often `drain --wait` asks.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Looks at the nodes of a cluster, and changes which there are.
 #[derive(clap::Subcommand, Debug)]
@@ -66,9 +69,18 @@ Keep a ticket like the password of root: a node can read and change everything."
     /// Move a node out of all keyspaces, each as another node takes its place.
     #[command(after_help = "Examples:
   quorate node drain 3
-  quorate node show 3                 until it holds no keyspace")]
-    Drain(NodeNumber),
-    /// Return a drained node to service, so that it gets keyspaces again.
+  quorate node list                   until it is called drained
+  quorate node drain 3 --wait         ends when it is drained
+
+A node is drained when it holds no keyspace, and has no vote in the `_system` log. Each of these needs another node to take it.")]
+    Drain {
+        #[command(flatten)]
+        node: NodeNumber,
+        /// Wait until the node is drained.
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Return a node to service that is drained, or whose removal is not complete, so that it gets keyspaces again.
     #[command(after_help = "Example:
   quorate node undrain 3")]
     Undrain(NodeNumber),
@@ -79,7 +91,10 @@ Keep a ticket like the password of root: a node can read and change everything."
 
 With as many nodes as a chain wants members nobody can take its place: add a node first, or `quorate chain resize`. Where a keyspace
 of another kind would keep it this is refused, and says which. A node that is down leaves chains by itself, and others go on without it;
-but what only it has, as the last writes of a keyspace by `gossip`, is waited for until it is back or --lost.")]
+but what only it has, as the last writes of a keyspace by `gossip`, is waited for until it is back or --lost.
+
+It is also refused if too few of the other nodes are up: start those that are down, or remove them first. `quorate node undrain` takes a
+removal back while the node still holds a keyspace.")]
     Remove {
         #[command(flatten)]
         node: NodeNumber,
@@ -109,8 +124,9 @@ pub async fn node(remote: &Remote, command: NodeCommand) -> anyhow::Result<()> {
         NodeCommand::Join(args) => join(remote, *args).await,
         NodeCommand::Ticket(args) => trust::ticket(remote, &args).await,
         NodeCommand::Ca(command) => trust::ca(remote, command).await,
-        NodeCommand::Drain(node) => {
-            let done = "leaves its keyspaces as others take its places: `quorate keyspace list` shows how far it is";
+        NodeCommand::Drain { node, wait: true } => drain_and_wait(remote, node_number(&node.node)?).await,
+        NodeCommand::Drain { node, wait: false } => {
+            let done = "leaves its keyspaces as others take its places; `quorate node list` calls it drained when that is done";
             change(remote, Method::POST, &node, "/drain", done).await
         }
         NodeCommand::Undrain(node) | NodeCommand::Restore(node) => {
@@ -129,6 +145,26 @@ async fn change(remote: &Remote, method: Method, which: &NodeNumber, verb: &str,
     remote.output.say(&answer, format!("node {node} {done}"))
 }
 
+async fn drain_and_wait(remote: &Remote, node: u32) -> anyhow::Result<()> {
+    let answer: Value = remote.http(Method::POST, &format!("{NODES_PATH}/{node}/drain"), None::<&()>).await?;
+    aside(&format!("waiting until other nodes have taken the places of node {node}; if there are too few, add one"));
+    loop {
+        // The node that answers may not know of the drain yet.
+        let is_known = Some(remote.http_get::<ChainList>(CHAINS_PATH).await?.revision) >= answer["revision"].as_u64();
+        let list: NodeList = remote.http_get(NODES_PATH).await?;
+        match list.nodes.iter().find(|row| row.node == node).and_then(|row| row.drained) {
+            Some(true) => return remote.output.say(&answer, format!("node {node} is drained, and can be stopped")),
+            None if is_known => bail!("the cluster does not report a drain of node {node}: see `quorate node list`"),
+            _ => tokio::time::sleep(DRAIN_POLL_INTERVAL).await,
+        }
+    }
+}
+
+/// What the node is registered for.
+fn membership(row: &NodeRow) -> &str {
+    if row.drained == Some(true) { "drained" } else { row.wanted.as_deref().unwrap_or_default() }
+}
+
 fn list_lines(list: &NodeList) -> Vec<Line> {
     let mut table = Table::new(&[
         right("node"),
@@ -144,7 +180,7 @@ fn list_lines(list: &NodeList) -> Vec<Line> {
         left("roles"),
     ]);
     for row in &list.nodes {
-        let membership = row.wanted.as_deref().unwrap_or_default();
+        let membership = membership(row);
         let [client, peer, zone, load, version, roles] = profile_of(row);
         let (health, seen) = (row.standing.name(), approximate(Duration::from_millis(row.news_ms)));
         table.row(&[&row.node, &row.name, &health, &membership, &seen, &client, &peer, &zone, &load, &version, &roles]);
@@ -193,7 +229,7 @@ async fn show(remote: &Remote, node: u32) -> anyhow::Result<()> {
             ("node", node.to_string()),
             ("name", row.name.clone()),
             ("health", row.standing.name().to_owned()),
-            ("membership", row.wanted.clone().unwrap_or_default()),
+            ("membership", membership(row).to_owned()),
             ("seen", format!("{} ago, by node {}", approximate(Duration::from_millis(row.news_ms)), list.asked)),
             ("client", client),
             ("peer", peer),

@@ -6,6 +6,9 @@ use quorate_gateway::v1::CanLose;
 pub const UNKNOWN: &str =
     "it is not known what the cluster can lose, so stop no node now. Ask again, or ask another node";
 
+/// The advice if the node that was asked is of a release that names no cause.
+const ANY_CAUSE: &str = "Start any node that `quorate node list` shows as down, wait for any joiner that `quorate chain show` has, or add nodes";
+
 /// The answer, unless it is "nothing".
 pub(super) fn answer(can_lose: &CanLose) -> Option<String> {
     let nodes = match can_lose.nodes {
@@ -28,7 +31,7 @@ pub fn warning(can_lose: &CanLose, name_of: impl Fn(u32) -> String) -> Option<St
         keyspace.map_or_else(|| "the `_system` log".to_owned(), |number| format!("keyspace {}", name_of(number)))
     };
     if can_lose.nodes == 0 {
-        let advice = "Start any node that `quorate node list` shows as down, wait for any joiner that `quorate chain show` has, or add nodes";
+        let advice = can_lose.advice.as_deref().unwrap_or(ANY_CAUSE);
         return Some(format!(
             "the cluster can lose nothing: {} has no copy to spare. {advice}",
             part(can_lose.keyspace)
@@ -55,7 +58,13 @@ mod tests {
     fn said(nodes: usize, zones: &[bool]) -> [String; 2] {
         let loss =
             |(name, can_lose): (char, &bool)| ZoneLoss { zone: name.into(), can_lose: *can_lose, keyspace: None };
-        let can_lose = CanLose { nodes, keyspace: Some(7), zones: ('a'..).zip(zones).map(loss).collect() };
+        let can_lose = CanLose {
+            nodes,
+            keyspace: Some(7),
+            zones: ('a'..).zip(zones).map(loss).collect(),
+            cause: None,
+            advice: None,
+        };
         [answer(&can_lose), warning(&can_lose, |number| number.to_string())].map(Option::unwrap_or_default)
     }
 

@@ -48,7 +48,7 @@ pub async fn status(remote: &Remote) -> anyhow::Result<()> {
     for endpoint in remote.endpoints.iter() {
         let mut row = Row { endpoint: endpoint.clone(), ..Row::default() };
         match status_of(remote, endpoint).await {
-            Ok((status, place)) => (row.status, row.place) = (Some(status), place),
+            Ok(status) => row.status = Some(status),
             Err(error) => {
                 row.error = Some(error.to_string());
                 // A status without a source is the node's own answer, which may ask for a login.
@@ -77,6 +77,7 @@ async fn add_warnings(remote: &Remote, rows: &mut [Row]) {
     let mut rows: Vec<_> = rows.iter_mut().filter(|row| row.status.is_some()).collect();
     let endpoints: Vec<_> = rows.iter().map(|row| row.endpoint.clone()).collect();
     let lists = remote.http_each::<ChainList>(&endpoints, CHAINS_PATH).await;
+    add_places(&mut rows, &lists);
     let claims = rows.iter().zip(&lists).filter_map(|(row, list)| {
         let cluster_id = row.status.as_ref()?.header?.cluster_id;
         Some(clusters::ClusterView { endpoint: &row.endpoint, cluster_id, list: list.as_ref() })
@@ -97,14 +98,21 @@ async fn add_warnings(remote: &Remote, rows: &mut [Row]) {
     }
 }
 
-/// The status of a node and its place in the chain, or why they are unknown.
-async fn status_of(remote: &Remote, endpoint: &str) -> Result<(pb::StatusResponse, Option<&'static str>), Error> {
+/// Takes all places in a cluster from the newest list. A node that has just returned still believes in its old place.
+fn add_places(rows: &mut [&mut Row], lists: &[Option<ChainList>]) {
+    let headers: Vec<_> =
+        rows.iter().map(|row| row.status.as_ref().and_then(|status| status.header).unwrap_or_default()).collect();
+    for (row, header) in rows.iter_mut().zip(&headers) {
+        let of_cluster = headers.iter().zip(lists).filter(|(other, _)| other.cluster_id == header.cluster_id);
+        let newest = of_cluster.filter_map(|(_, list)| list.as_ref()).max_by_key(|list| list.revision);
+        let node = u32::try_from(header.member_id).ok();
+        row.place = newest.zip(node).map(|(list, node)| list.places().get(&node).copied().unwrap_or("none"));
+    }
+}
+
+async fn status_of(remote: &Remote, endpoint: &str) -> Result<pb::StatusResponse, Error> {
     let mut maintenance = MaintenanceClient::new(remote.cluster().connect_to(endpoint).await?);
-    let status = maintenance.status(remote.request(pb::StatusRequest {})).await.map_err(Error::of_read)?.into_inner();
-    let me = status.header.and_then(|header| u32::try_from(header.member_id).ok());
-    let places = chain::places(endpoint, &remote.endpoints.credentials).await;
-    let place = places.and_then(|places| Some(*places.get(&me?).unwrap_or(&"none")));
-    Ok((status, place))
+    Ok(maintenance.status(remote.request(pb::StatusRequest {})).await.map_err(Error::of_read)?.into_inner())
 }
 
 fn lines(rows: &[Row]) -> Vec<Line> {

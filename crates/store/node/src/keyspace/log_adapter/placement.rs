@@ -1,4 +1,5 @@
-//! What a node proposes about [placement](quorate_control::swami::placement): its own purpose and zone, and on the leader's node, the next shift.
+//! What a node proposes about [placement](quorate_control::swami::placement): its own purpose and zone, and on the leader's node, the next
+//! shift, or the move that gives a restored keyspace its copies back.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -50,7 +51,7 @@ impl Placer {
         }
         *due = now + DECISION_INTERVAL;
         let up = reachable.iter().copied().chain([self.me]).collect();
-        rebalancer.decide(state, &up, now)
+        rebalancer.decide(state, &up, now).or_else(|| state.regrowth(&up))
     }
 
     /// Another node leads.
