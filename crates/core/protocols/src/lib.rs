@@ -10,7 +10,7 @@
 //! gossip
 //! abd chain paxos
 //! operation
-//! alf message part two_phase_commit
+//! alf mesh message part two_phase_commit
 //! ```
 #![no_std]
 extern crate alloc;
@@ -21,6 +21,7 @@ pub mod chain;
 pub mod gossip;
 pub mod jlb;
 mod labels;
+pub mod mesh;
 mod message;
 pub mod operation;
 pub mod part;

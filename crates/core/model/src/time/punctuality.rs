@@ -7,14 +7,13 @@
 
 use core::time::Duration;
 
-use super::Instant;
+use super::{Instant, Peak};
 
 /// How long a pause counts: for one to two such windows.
 const WINDOW: Duration = Duration::from_secs(30);
 
-/// The pause that is assumed for a node that was never heard before, and how long that assumption counts.
+/// The pause that is assumed for a node that was never heard before.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const FIRST_WINDOW: Duration = Duration::from_secs(1);
 
 /// How many times the longest pause to wait.
 const PAUSES: u32 = 3;
@@ -23,26 +22,19 @@ const PAUSES: u32 = 3;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Punctuality {
     heard: Instant,
-    /// When the present window ends.
-    ends: Instant,
-    /// The longest pause in the previous window, and in the present one.
-    longest: [Duration; 2],
+    pauses: Peak,
 }
 
 impl Punctuality {
     /// The punctuality of a node that is heard for the first time.
     #[must_use]
     pub fn first_heard(now: Instant) -> Self {
-        Self { heard: now, ends: now + FIRST_WINDOW, longest: [FIRST_PAUSE, Duration::ZERO] }
+        Self { heard: now, pauses: Peak::assuming(FIRST_PAUSE, now) }
     }
 
     /// Notes that the node is heard again.
     pub fn hear(&mut self, now: Instant) {
-        if now >= self.ends {
-            self.longest = [self.longest[1], Duration::ZERO];
-            self.ends = now + WINDOW;
-        }
-        self.longest[1] = self.longest[1].max(now - self.heard);
+        self.pauses.note(now - self.heard, WINDOW, now);
         self.heard = now;
     }
 
@@ -55,7 +47,7 @@ impl Punctuality {
     /// How long to wait for the node, counted from when it was heard last.
     #[must_use]
     pub fn patience(&self) -> Duration {
-        self.longest[0].max(self.longest[1]) * PAUSES
+        self.pauses.longest() * PAUSES
     }
 }
 

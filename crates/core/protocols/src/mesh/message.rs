@@ -1,0 +1,67 @@
+//! What the nodes of a mesh tell each other, and what they tell their processes.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+use quorate_model::{Instant, NodeId, wire_enum, wire_struct};
+
+/// The most padding of a greeting. It fills a jumbo frame, and fits the first window of TCP.
+pub const PADDING_BYTES_MAX: usize = 10_000;
+
+/// A greeting, or the answer to one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Greeting {
+    /// When the greeting was sent, on its sender's clock. The answer repeats it.
+    pub(super) sent: Instant,
+    /// The process that speaks.
+    pub(super) epoch: u64,
+    /// The longest time for which it has lately stood still.
+    pub(super) stall: Duration,
+    /// Its links that are not good.
+    pub(super) troubled: BTreeMap<NodeId, Quality>,
+    /// In an answer: which of the greeter's troubled peers answer the speaker, and how long ago each last did.
+    pub(super) vouched: BTreeMap<NodeId, Duration>,
+    pub(super) padding: Bytes,
+}
+
+/// How well a link works, from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Quality {
+    Good,
+    /// It has worked for some seconds, and is still on probation.
+    Avoided,
+    /// An answer was far too late in the last seconds.
+    Lossy,
+    /// An answer is overdue.
+    Doubted,
+}
+
+/// How a node reaches the others. The default is a node that reaches all directly, and has all near.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Reach {
+    /// The nodes that are overdue on every route, also if that began only a moment ago. `None` where no mesh runs.
+    pub overdue: Option<Vec<NodeId>>,
+    /// The nodes to which no route has worked well for long enough to act on it.
+    pub unreached: Vec<NodeId>,
+    /// The nodes to which messages have gone through a relay for some seconds.
+    pub detoured: Vec<NodeId>,
+    /// The round trips to the nodes that are some milliseconds away or more.
+    pub far: BTreeMap<NodeId, Duration>,
+}
+
+pub(super) fn padding(bytes: usize) -> Bytes {
+    static ZEROS: [u8; PADDING_BYTES_MAX] = [0; PADDING_BYTES_MAX];
+    Bytes::from_static(&ZEROS[..bytes.min(PADDING_BYTES_MAX)])
+}
+
+wire_struct!(Greeting { sent, epoch, stall, troubled, vouched, padding });
+wire_struct!(Reach { overdue, unreached, detoured, far });
+
+wire_enum! { Quality, "quality of a link",
+    0 => Good,
+    1 => Avoided,
+    2 => Lossy,
+    3 => Doubted,
+}

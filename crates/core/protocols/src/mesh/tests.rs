@@ -1,0 +1,116 @@
+//! Three meshes on links without delay.
+
+use super::*;
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const MILLI: Duration = Duration::from_millis(1);
+
+struct Scene {
+    meshes: Vec<Mesh>,
+    now: Instant,
+    /// The greetings that wait for a node that stands still, each with its sender and receiver.
+    waiting: Vec<(usize, usize, Greeting)>,
+    /// The size of each write, or `None` while the nodes are idle.
+    work_bytes: Option<usize>,
+    sent_bytes: usize,
+}
+
+impl Scene {
+    fn new(mutant: Option<Mutant>, work_bytes: Option<usize>) -> Self {
+        let mut meshes: Vec<_> = NODES.iter().map(|node| Mesh::new(*node, 1).breaking(mutant)).collect();
+        meshes.iter_mut().for_each(|mesh| mesh.set_peers(&NODES));
+        let mut scene = Self { meshes, now: Instant(0), waiting: Vec::new(), work_bytes, sent_bytes: 0 };
+        scene.run(1_000, None, |_, _, _| true);
+        scene
+    }
+
+    /// Lets milliseconds pass. `passes` says whether a link, by the indexes of its nodes, carries this much padding.
+    fn run(&mut self, millis: u32, paused: Option<usize>, passes: impl Fn(usize, usize, usize) -> bool) {
+        for _ in 0..millis {
+            self.now = self.now + MILLI;
+            for (from, mesh) in self.meshes.iter_mut().enumerate().filter(|(from, _)| Some(*from) != paused) {
+                NODES.iter().zip(self.work_bytes.iter().cycle()).for_each(|(node, bytes)| mesh.note_use(*node, *bytes));
+                let greetings = mesh.poll(self.now).into_iter();
+                self.waiting.extend(greetings.map(|(to, greeting)| (from, to.0 as usize - 1, greeting)));
+            }
+            for (from, to, greeting) in self.waiting.extract_if(.., |(_, to, _)| Some(*to) != paused) {
+                self.sent_bytes += greeting.padding.len();
+                if passes(from.min(to), from.max(to), greeting.padding.len()) {
+                    let answer = self.meshes[to].on_greeting(NODES[from], &greeting, self.now);
+                    self.meshes[from].on_answer(NODES[to], &answer, self.now);
+                }
+            }
+        }
+    }
+
+    fn outlook(&self, at: usize) -> Outlook {
+        self.meshes[at].outlook(self.now)
+    }
+}
+
+fn healthy() -> Outlook {
+    Outlook { reach: Reach { overdue: Some(Vec::new()), ..Reach::default() }, ..Outlook::default() }
+}
+
+#[test]
+fn a_cut_link_is_bypassed_before_a_lease_runs_out_and_used_again_after_a_probation() {
+    for phase in 0..40 {
+        let mut scene = Scene::new(None, Some(100));
+        scene.run(phase, None, |_, _, _| true);
+        scene.run(80, None, |one, other, _| (one, other) != (0, 1));
+        assert_eq!(scene.meshes[0].route(NODES[1]), Route::Via(NODES[2]), "phase {phase}");
+        scene.run(2_500, None, |one, other, _| (one, other) != (0, 1));
+        assert_eq!(scene.outlook(1).reach, Reach { detoured: [NODES[0]].into(), ..healthy().reach });
+        scene.run(2_500, None, |_, _, _| true);
+        assert_eq!(scene.meshes[0].route(NODES[1]), Route::Via(NODES[2]));
+        scene.run(1_000, None, |_, _, _| true);
+        assert_eq!(scene.outlook(0), healthy());
+    }
+}
+
+#[test]
+fn both_sides_learn_that_a_node_loses_large_packets() {
+    let unreached = |mutant| {
+        let mut scene = Scene::new(mutant, Some(4_000));
+        scene.run(200, None, |_, other, bytes| other != 2 || bytes < 1_400);
+        [0, 1, 2].map(|at| scene.outlook(at).reach.unreached.len())
+    };
+    assert_eq!(unreached(None), [1, 1, 2]);
+    assert_eq!(unreached(Some(Mutant::GreetsSmall)), [0; 3]);
+}
+
+#[test]
+fn a_node_that_stood_still_is_silent_meanwhile_and_leaves_no_trace() {
+    let after_a_pause = |mutant| {
+        let mut scene = Scene::new(mutant, Some(100));
+        scene.run(700, Some(2), |_, _, _| true);
+        assert_eq!((scene.outlook(0).silent, scene.outlook(0).relays), ([NODES[2]].into(), BTreeMap::new()));
+        scene.run(100, None, |_, _, _| true);
+        [0, 1, 2].iter().all(|at| scene.outlook(*at) == healthy())
+    };
+    assert!(after_a_pause(None));
+    assert!(!after_a_pause(Some(Mutant::BlamesPauses)));
+}
+
+#[test]
+fn a_flapping_link_changes_the_route_once() {
+    let changes = |mutant| {
+        let mut scene = Scene::new(mutant, Some(100));
+        let mut routes = Vec::new();
+        for second in 0..30 {
+            scene.run(1_000, None, |one, other, _| (one, other) != (0, 1) || second % 5 >= 3);
+            routes.push(scene.meshes[0].route(NODES[1]));
+        }
+        routes.dedup();
+        routes.len()
+    };
+    assert_eq!(changes(None), 1);
+    assert_eq!(changes(Some(Mutant::ForgetsLateness)), 12);
+}
+
+#[test]
+fn an_idle_link_carries_one_large_greeting_in_five_seconds() {
+    let mut scene = Scene::new(None, None);
+    scene.run(50_000, None, |_, _, _| true);
+    assert!(scene.sent_bytes <= 6 * 10 * PADDING_BYTES_MAX, "{}", scene.sent_bytes);
+}
