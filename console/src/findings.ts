@@ -36,9 +36,19 @@ export function findings(cluster: Cluster | undefined, health: string, events: C
     ...cluster.alarms.map((alarm) => ofAlarm(cluster, alarm)),
     ...cluster.nodes.flatMap((node) => ofNode(cluster, node, health, events)),
     ...ofChains(cluster),
+    ...ofDetours(cluster),
     ...ofNetwork(cluster, events),
     ...ofWorkflows(cluster),
   ];
+}
+
+function ofDetours({ detours }: Cluster): Finding[] {
+  return (detours ?? []).map(([one, other]) => ({
+    severity: "warning",
+    what: `The link between nodes ${one} and ${other} is cut or loses messages`,
+    why: "They talk through a third node. Check the firewalls and the MTU between them.",
+    href: link("cluster"),
+  }));
 }
 
 /** The newest way between two live nodes that has turned slow. A node that starts again has forgotten what it told before. */
@@ -190,6 +200,11 @@ function ofNode(cluster: Cluster, { node, standing, wanted }: Node, health: stri
     const [what, why] = ABSENCES[standing];
     return warning(what, (standing !== "left" && whyUnreachable(node, events)) || why);
   }
+  const fault = cluster.unfit?.find((one) => one.node === node && one.is_fault);
+  if (fault) {
+    const [what = "", ...advice] = fault.message.split(". ");
+    return [{ severity: "warning", what, why: sentence(advice.join(". ")) }];
+  }
   const silence = cluster.unanswered.find((one) => one.node === node);
   if (silence) return warning("does not tell its status", sentence(silence.reason));
   const status = cluster.statuses.find((one) => one.node === node);
@@ -246,8 +261,8 @@ function troubleOf(cluster: Cluster, chain: Chain): Trouble | undefined {
     many ? `The chains of ${names} have ${members}` : `The chain of ${names} has ${members}`;
   const joiner = chain.members.find((member) => member.place === "joiner");
   if (joiner) {
-    // A node with a slow disk stays the joiner, also when it has all the data.
-    const hasProblem = cluster.statuses.some(({ node, problems }) => node === joiner.node && problems.length > 0);
+    // An unfit node stays the joiner, also when it has all the data.
+    const hasProblem = cluster.unfit?.some(({ node }) => node === joiner.node);
     const next = hasProblem ? "follows the members, and joins when it keeps up" : "is copying the data, and then joins";
     return { severity: "warning", what, why: `Node ${joiner.node} ${next}.` };
   }

@@ -54,3 +54,14 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuorateKeyspaceShort", keyspace="bad"}', value: 1 }
           - { labels: '{alertname="QuorateChainShort", keyspace="chain"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_node_unfit{job="quorate", node="2", trouble="distance"}', values: 1+0x10 }
+      - { series: 'quorate_node_unfit{job="quorate", node="3", trouble="full_disk"}', values: 1+0x10 }
+      - { series: 'quorate_links_detoured{job="quorate"}', values: 1+0x10 }
+    promql_expr_test:
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="QuorateNodeUnfit", node="3"}', value: 1 }
+          - { labels: '{alertname="QuorateLinkBroken"}', value: 1 }

@@ -20,6 +20,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} considers another node dead. Start that node, or remove it."
+      - alert: QuorateNodeUnfit
+        expr: max by (job, node, trouble) (quorate_node_unfit{job=~"quorate.*", trouble!~"stopping|distance"}) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Work does not get through node {{ $labels.node }}: {{ $labels.trouble }}. quorate status says what to do."
+      - alert: QuorateLinkBroken
+        expr: max by (job) (quorate_links_detoured{job=~"quorate.*"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Some nodes of {{ $labels.job }} reach each other only through a third one. quorate status names them."
       - alert: QuorateChainShort
         expr: max by (job, keyspace) (quorate_chain_members_missing{job=~"quorate.*"}) > 0
         for: 5m

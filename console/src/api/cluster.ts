@@ -45,6 +45,8 @@ export interface Chain {
   wanted: number;
   least_copies: number;
   condition: "whole" | "short" | "no_spare_copy" | "growing" | "waiting" | "held";
+  /** Whether the joiner has a whole copy, and follows from afar. */
+  is_followed?: boolean;
   /** The head first, and the joiner last. */
   members: Member[];
 }
@@ -89,8 +91,13 @@ interface Status {
     nodes: number;
     keyspace: number | null;
     zones: { zone: string; can_lose: boolean; keyspace: number | null }[];
+    advice?: string;
   } | null;
   chains: Chain[];
+  /** The nodes through which work does not get. A message says what is the matter, and then what to do. */
+  unfit?: { node: number; is_fault: boolean; message: string }[];
+  /** The pairs of nodes whose messages go through a third one. */
+  detours?: [number, number][];
 }
 
 /** How the cluster would place its chains better. */

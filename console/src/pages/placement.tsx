@@ -14,11 +14,15 @@ export function CanLose({ cluster }: { cluster: Cluster }) {
     return <Notice tone="warning">It is not known what the cluster can lose, so stop no node now.</Notice>;
   }
   if (!cluster.can_lose) return null;
-  const { nodes, keyspace, zones } = cluster.can_lose;
+  const { nodes, keyspace, zones, advice } = cluster.can_lose;
   const part = (number: number | null) =>
     number === null ? "the _system log" : chainName(cluster, { keyspace: number });
   if (nodes === 0) {
-    return <Notice tone="warning">The cluster can lose nothing: {part(keyspace)} has no copy to spare.</Notice>;
+    return (
+      <Notice tone="warning">
+        The cluster can lose nothing: {part(keyspace)} has no copy to spare.{advice && ` ${advice}.`}
+      </Notice>
+    );
   }
   const needed = zones.find((zone) => !zone.can_lose);
   const anyNodes = nodes === 1 ? "any one node" : `any ${nodes} nodes`;

@@ -12,13 +12,14 @@ export function troubledFirst(chains: Chain[]): Chain[] {
 /** `hasFigures` adds the lag, the lease and the disk of each member. */
 export function ChainDiagram({ cluster, chain, hasFigures }: { cluster: Cluster; chain: Chain; hasFigures?: boolean }) {
   const vacancies = Math.min(chain.wanted - chain.members.length, VACANCIES_SHOWN_MAX);
+  const joinerWord = chain.is_followed ? "follows from afar" : "joining";
   return (
     <ol class={hasFigures ? "chain detailed" : "chain"} aria-label={`Chain of ${chainName(cluster, chain)}`}>
       {chain.members.map((member) => {
         const { node, place } = member;
         const standing = cluster.nodes.find((one) => one.node === node)?.standing ?? "unknown";
         const [kind, word] =
-          place === "joiner" ? [place, "joining"] : [standing, standing === "alive" ? place : standing];
+          place === "joiner" ? [place, joinerWord] : [standing, standing === "alive" ? place : standing];
         return (
           <li key={node} class={kind}>
             <b>node {node}</b> <small>{word}</small>

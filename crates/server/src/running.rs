@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::LocalBoxFuture;
-use quorate_node::keyspace::Keyspace;
+use quorate_node::keyspace::{Directory, Keyspace, Message};
 use quorate_node::membership::Membership;
+use quorate_runtime::net::Exchange;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -15,11 +16,16 @@ use crate::journal;
 /// How long calls may go on after the node was told to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long the node waits for others to take its places. Without a majority they never do.
+const RELIEF_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The parts that a node waits for.
 pub(crate) struct Running {
     pub first_loop: LocalBoxFuture<'static, anyhow::Result<()>>,
     /// The handle to the first loop, which has the client of the `_system` log.
     pub system: Keyspace,
+    pub exchange: Exchange<Message>,
+    pub directory: watch::Receiver<Directory>,
     pub membership: Membership,
     /// Ends only when gossip fails.
     pub gossip: LocalBoxFuture<'static, anyhow::Result<()>>,
@@ -48,12 +54,15 @@ impl Running {
             () = stop => {
                 journal::on_signal(self.membership.me().0);
                 // 1. The ports refuse new connections, streams end, and running calls get their answers.
-                // 2. Only then do the other nodes hear that this node leaves: a write that is under way at a member which is removed may
-                //    never learn its outcome.
+                // 2. Only then does it give up its places and its leads: a write that is under way at a member which is removed may never
+                //    learn its outcome. It works on until the others go on without it.
                 // 3. The log writes what waits.
                 self.stop_gateways.send_replace(true);
                 let drained = async {
                     let _ = timeout(STOP_TIMEOUT, &mut self.gateway).await; // calls that are not done by then are cut off
+                    self.exchange.announce_stop();
+                    let me = self.membership.me();
+                    let _ = timeout(RELIEF_TIMEOUT, self.directory.wait_for(|it| !it.state.can_be_relieved(me))).await;
                     self.membership.leave().await;
                     self.stop_loops.send_replace(true);
                 };

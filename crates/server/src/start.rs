@@ -104,6 +104,8 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
     Ok(Running {
         first_loop,
         system,
+        exchange: node.exchange,
+        directory: node.directory,
         membership,
         gossip,
         sampler,

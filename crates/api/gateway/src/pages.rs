@@ -148,6 +148,9 @@ async fn health(frontend: &Frontend, query: Query<'_>) -> Response<Body> {
 
 async fn unhealthy(frontend: &Frontend, query: Query<'_>) -> Option<String> {
     let serializable = query.has("serializable", "true");
+    if follows(frontend) && !serializable {
+        return Check::ForwardedRead.fails(frontend).await.map(|error| format!("RANGE ERROR:{error}"));
+    }
     let alarms = match frontend.keyspace.peek().await {
         Ok(view) => view.alarms(),
         Err(Refusal::Behind) if serializable => return None, // the node is alive, and a restart would not help
@@ -225,12 +228,22 @@ impl Check {
                 frontend.keys.range_whole(&Call::of_node(), request).await.err().map(|error| errors::text(&error))
             }
             Self::NonLearner => match frontend.leader.status().await {
-                Ok(status) if status.serving => None,
+                Ok(status) if status.serving && !is_passed_over(frontend) => None,
                 Ok(_) => Some(why_behind(frontend).await),
                 Err(error) => Some(errors::text(&error)),
             },
         }
     }
+}
+
+/// Whether work does not get through this node, and the default keyspace goes on without it.
+fn is_passed_over(frontend: &Frontend) -> bool {
+    frontend.mounts.directory().borrow().state.goes_on_without(0, frontend.cluster.me())
+}
+
+/// Whether this node follows the default keyspace from afar. That is its place for good, so it is ready if it can pass requests on.
+fn follows(frontend: &Frontend) -> bool {
+    frontend.mounts.directory().borrow().state.follower(0) == Some(frontend.cluster.me())
 }
 
 /// A node that has just returned may not know yet that the chain needs it.
@@ -253,14 +266,15 @@ fn is_spare(frontend: &Frontend) -> bool {
 
 /// Why this node does not answer from its own data.
 async fn why_behind(frontend: &Frontend) -> String {
-    let hindrance = frontend.topology.decided().await.ok().and_then(|cluster| cluster.hindrance());
+    let hindrance = frontend.topology.decided().await.ok().and_then(|cluster| cluster.hindrance(frontend.cluster.me()));
     hindrance.map_or_else(|| Refusal::Behind.to_string(), |hindrance| hindrance.to_string())
 }
 
 async fn checked(frontend: &Frontend, checks: &[Check], query: Query<'_>) -> Response<Body> {
     let (mut lines, mut failed) = (String::new(), false);
-    let checks =
-        if checks == READY && query.has("spare", "true") && is_surely_spare(frontend).await { SPARE } else { checks };
+    let forwards =
+        checks == READY && (follows(frontend) || (query.has("spare", "true") && is_surely_spare(frontend).await));
+    let checks = if forwards { SPARE } else { checks };
     for check in checks.iter().filter(|check| !query.has("exclude", check.name())) {
         match check.fails(frontend).await {
             None => lines += &format!("[+]{} ok\n", check.name()),

@@ -14,10 +14,13 @@
 //! Losses, duplicates and crashes are faults, and count neither as a way nor as a next step. Restarts do count: a process that is down
 //! comes up again.
 
+mod hosting;
 mod message;
 mod outline;
 mod view;
 
+pub(crate) use hosting::Hosting;
+pub use hosting::{Linking, News};
 pub use message::AnyMessage;
 pub use outline::{Asker, Claim, MayLose, Outline, Property};
 pub(crate) use outline::{FAITHFUL, Judged};

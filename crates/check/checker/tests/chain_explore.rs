@@ -7,7 +7,6 @@ use quorate_checker::casts::chain::{HOST, ListRequest, ListRole, Shape, cast};
 use quorate_checker::{Cast, Explorer, Faults};
 use quorate_model::Pid;
 use quorate_protocols::chain::{LocalMessage, Message, Mutant, Node, Request};
-use quorate_protocols::operation::Ends;
 
 use crate::support::explored::{self, faults, judged};
 
@@ -94,34 +93,13 @@ fn three_members_and_two_clients_hold() {
     }
 }
 
-/// At any moment, `node` hears that it reaches neither end of the chain.
-fn cut_off(node: u32, shape: &Shape) -> Cast<ListRole> {
-    let told = [Message::Local(LocalMessage::Reaches(Ends::NONE))];
-    cast(shape).tells(Pid::outside(node, HOST), Pid::chain(node, 0), told).can_always_answer()
-}
-
+/// At any moment, the middle of three members hears that a route has changed, and repeats what it waits for.
 #[test]
-fn a_tail_that_does_not_reach_the_head_proposes_by_way_of_its_predecessor() {
-    let shape = Shape::new(3, vec![(3, vec![Append(0, 1), Read(0)])]);
-    explored::holds(
-        &cut_off(3, &shape),
-        faults().losses(1).copies(1),
-        expect!["holds: 209825 states, 1264048 transitions, depth 29"],
-    );
-}
-
-#[test]
-fn a_head_that_does_not_reach_the_tail_answers_no_stale_read() {
-    let shape = Shape::new(2, vec![(2, vec![Append(0, 1), Append(0, 2)]), (1, vec![Read(0)])]);
-    explored::holds(
-        &cut_off(1, &shape),
-        faults().losses(1),
-        expect!["holds: 109283 states, 425797 transitions, depth 31"],
-    );
-    let hasty = shape.altered(|node| node.breaking(Mutant::AwaitsOneCommit));
-    explored::refuted(&cut_off(1, &hasty), faults(), expect!["refuted in 19 steps: the lists are linearizable"]);
-    let shape = Shape::new(2, vec![(2, vec![Append(0, 1)]), (1, vec![Read(0)])]);
-    explored::holds(&cut_off(1, &shape), crash_of(1), expect!["holds: 178164 states, 639037 transitions, depth 34"]);
+fn a_member_that_repeats_after_a_change_of_route_holds() {
+    let shape = Shape::new(3, vec![(2, vec![Append(0, 1), Read(0)])]);
+    let told = [Message::Local(LocalMessage::Rerouted)];
+    let cast = cast(&shape).tells(Pid::outside(2, HOST), Pid::chain(2, 0), told).can_always_answer();
+    explored::holds(&cast, faults(), expect![""]);
 }
 
 /// Two clients append, the head takes one command at a time, and one disk is full for a while.

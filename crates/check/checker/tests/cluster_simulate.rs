@@ -1,17 +1,16 @@
 //! A whole cluster under every fault that the simulator has. Each node runs all processes of a real node. One seed is one history.
 
 use std::ops::Range;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::{ListRequest, Seat as _};
+use quorate_checker::casts::chain::ListRequest;
 use quorate_checker::casts::cluster::{self, Alter, Shape, drawn, severity};
 use quorate_checker::simulate;
-use quorate_checker::simulate::{Bounds, Draw, Fault, Plan, Report, Severity};
+use quorate_checker::simulate::{Draw, Report, Severity};
 use quorate_control::swami::{self, Swami, System};
-use quorate_model::{NodeId, Pid};
-use quorate_protocols::chain::{Mutant, Node, NodeOptions, SILENCE_MAX};
+use quorate_model::NodeId;
+use quorate_protocols::chain::{Mutant, Node};
 use quorate_protocols::paxos::log;
 
 use crate::support::simulated::{MUTANT_SEEDS_MAX, first, found, holds, seeds};
@@ -167,68 +166,4 @@ fn dense() -> Severity {
 #[test]
 fn a_cluster_holds_when_one_fault_follows_the_other() {
     holds(&run(drawn, dense(), first(500)));
-}
-
-/// A client writes at node `writer`, counted from 0, while a fault of half a minute begins. A successor may be silent for `silence_max`.
-/// Returns the number of runs in which writes stall until the fault ends.
-fn stuck_by(faults: &[Fault], writer: usize, silence_max: Option<Duration>, alter: Alter) -> usize {
-    const WRITES: u32 = 20;
-    let every = Duration::from_millis(500);
-    let plan = Plan {
-        heals_at: Duration::from_secs(30),
-        faults: faults.iter().map(|fault| (Duration::from_secs(2), fault.clone())).collect(),
-        asks_at: vec![(0..WRITES).map(|at| every * at).collect()],
-        ..Plan::calm(3)
-    };
-    let production = Shape::production(3);
-    let shape = Shape {
-        options: NodeOptions { silence_max, ..production.options.clone() },
-        people: vec![(writer as u32 + 1, (1..=WRITES).map(|item| ListRequest::Append(0, item)).collect())],
-        alter,
-        ..production
-    };
-    let property = "writes go on";
-    let is_stuck = |seed: &u64| {
-        let began = OnceLock::new();
-        let cast = cluster::cast(&shape).always(property, move |view| {
-            let now = view.now(Pid::chain(3, 0));
-            let has_time = now - *began.get_or_init(|| now) < every * WRITES + SILENCE_MAX;
-            let mut members = (1..=3).filter_map(|node| view.process(Pid::chain(node, 0))?.member());
-            has_time || members.any(|member| member.status().committed >= WRITES.into())
-        });
-        let failure =
-            simulate::run(&cast, &plan, &Bounds { check_every: 50, ..cluster::bounds() }, *seed, false).failure;
-        assert!(failure.as_deref().is_none_or(|failure| failure == property), "seed {seed}: {failure:?}");
-        failure.is_some()
-    };
-    first(50).filter(is_stuck).count()
-}
-
-/// The link between two neighbours is cut. The swami still hears both, so on its own it would keep both, and writes would stall until the
-/// link is back. The client writes at the third node, because the chain's last member may be one of the two, which the other one cannot
-/// reach.
-#[test]
-fn writes_go_on_though_a_link_between_two_members_is_cut() {
-    for (between, third) in [([0, 1], 2), ([1, 2], 0)] {
-        let cut = [Fault::Cut { between, lasts: Duration::from_secs(28) }];
-        let stuck = |silence_max| stuck_by(&cut, third, silence_max, Alter::default());
-        assert_eq!(stuck(Some(SILENCE_MAX)), 0, "{between:?}");
-        assert!(stuck(None) > 0, "{between:?}: a member that never makes way is found");
-    }
-}
-
-/// A member restarts behind a partition that blocks only its incoming messages. It keeps asking for leases and greeting its neighbours, so
-/// all other nodes hear it, and it would stay in the chain. No message reaches it, so all writes would stall.
-#[test]
-fn writes_continue_although_a_member_receives_nothing() {
-    for deaf in 0..3 {
-        let side = (0..3).map(|node| node == deaf).collect();
-        let wall = Fault::Partition { side, out: false, back: true, lasts: Duration::from_secs(28) };
-        let anew = Fault::Crash { node: deaf, down: Duration::from_millis(50), tears: false };
-        let stuck = |silence_max, alter| stuck_by(&[anew.clone(), wall.clone()], (deaf + 1) % 3, silence_max, alter);
-        assert_eq!(stuck(Some(SILENCE_MAX), Alter::default()), 0, "node {deaf}");
-        assert_eq!(stuck(None, Alter::default()), 0, "node {deaf}: though nobody makes way for it");
-        let deafly = deciding(|it| it.breaking(swami::Mutant::GrantsToDeaf));
-        assert!(stuck(None, deafly) > 0, "node {deaf}: a swami that grants leases in vain is found");
-    }
 }

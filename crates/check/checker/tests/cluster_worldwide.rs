@@ -219,7 +219,8 @@ fn a_member_with_a_slow_disk_leaves_once_and_follows() {
             let (late, changes) = busy(writer, sites.clone(), Vec::new(), Alter::default(), seed);
             assert!(late < EVERY && changes == 2, "node {slow}, seed {seed}: {late:?} late, {changes} changes");
         }
-        let ignoring = Alter { swami: |it| it.breaking(swami::Mutant::IgnoresSlowness), ..Alter::default() };
+        let ignoring =
+            Alter { swami: |it| it.breaking(swami::Mutant::Ignores(swami::Trouble::SlowDisk)), ..Alter::default() };
         assert!(
             busy(writer, sites, Vec::new(), ignoring, 0).0 > EVERY * WRITES,
             "node {slow} delays every write if it stays"

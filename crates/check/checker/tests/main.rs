@@ -23,6 +23,7 @@ mod gossip_fuzz;
 mod gossip_scenarios;
 mod gossip_simulate;
 mod gossip_spread;
+mod gray_simulate;
 mod jlb;
 mod linearizable;
 mod paxos_costs;

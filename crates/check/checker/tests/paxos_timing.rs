@@ -249,11 +249,3 @@ fn a_leader_that_is_told_to_step_aside_is_followed_as_soon_as_its_lease_has_ende
     let (lead, _) = watched(cast, &sites, Vec::new(), vec![Vec::new(), vec![SECOND / 2]], 0);
     assert!(matches!(lead.leaders()[..], [1, 2 | 3]) && lead.ballots[1].1 < Duration::from_millis(700), "{lead:?}");
 }
-
-#[test]
-fn a_leader_that_sends_and_does_not_receive_is_replaced() {
-    let sites = [NEAR; 3];
-    let deaf = Fault::Partition { side: vec![true, false, false], out: false, back: true, lasts: ENDS_AT };
-    let (lead, _) = watched(paxos_log::cast(&asked_at(1, &sites, 1)), &sites, vec![(SECOND, deaf)], Vec::new(), 0);
-    assert!(matches!(lead.leaders()[..], [1, 2 | 3, ..]) && lead.left_min > Some(Duration::ZERO), "{lead:?}");
-}

@@ -69,6 +69,8 @@ kinds! {
     NodePaused "node.paused" Warning;
     NodeUnreachable "node.unreachable" Warning;
     NodeReachable "node.reachable" Info;
+    NodeUnfit "node.unfit" Warning;
+    NodeFit "node.fit" Info;
     NodeAdded "node.added" Info;
     NodeDraining "node.draining" Info;
     NodeDrained "node.drained" Info;
@@ -97,6 +99,8 @@ kinds! {
     DiskFreed "disk.freed" Info;
     NetworkSlow "network.slow" Warning;
     NetworkRecovered "network.recovered" Info;
+    NetworkDetour "network.detour" Warning;
+    NetworkDirect "network.direct" Info;
     AlarmRaised "alarm.raised" Error;
     AlarmLowered "alarm.lowered" Info;
     BackupSaved "backup.saved" Info;

@@ -62,7 +62,8 @@ impl<C, Q, A> Labelled for operation::LocalMessage<C, Q, A> {
             Self::Tune { .. } => Label::new("Tune"),
             Self::Keep(_) => Label::new("Keep"),
             Self::KeepForAbsent(_) => Label::new("KeepForAbsent"),
-            Self::Reaches(_) => Label::new("Reaches"),
+            Self::Condition(_) => Label::new("Condition"),
+            Self::Rerouted => Label::new("Rerouted"),
             Self::Synced { .. } => Label::new("Synced").heartbeat(),
             Self::StepAside => Label::new("StepAside"),
             Self::Observed { .. } => Label::new("Observed"),
@@ -109,6 +110,7 @@ impl Labelled for membership::Message {
             Self::Renew { prefix_len, .. } | Self::RenewAt { prefix_len, .. } => {
                 Label::with("Renew c{}", [*prefix_len]).heartbeat()
             }
+            Self::Report(report) => Label::with("Renew c{}", [report.prefix_len]).heartbeat(),
             Self::Invite { prefix_len } => Label::with("Invite c{}", [*prefix_len]),
             Self::Empty { prefix_len } => Label::with("Empty c{}", [*prefix_len]),
             Self::Granted { term, .. } => Label::with("Granted {} ms", [term.as_millis() as u64]).heartbeat(),
@@ -152,6 +154,7 @@ impl<M: Machine> Labelled for log::PeerMessage<M> {
             Self::Renewed { ballot, round, .. } => in_ballot("Renewed b{}.{} #{}", *ballot, *round).heartbeat(),
             Self::ReadIndex { operation } => of_operation("ReadIndex op {}.{}", *operation),
             Self::ReadIndexReply { index, .. } => Label::with("ReadIndexReply {}", [*index]),
+            Self::HandOver { heir, .. } => Label::with("HandOver to node {}", [heir.0.into()]),
             Self::Nudge { applied } => Label::with("Nudge {}", [*applied]),
             Self::Relay(_) => Label::new("Relay"),
         }

@@ -16,6 +16,7 @@
 
 mod answer_cache;
 mod client;
+mod condition;
 mod local;
 mod members;
 mod read;
@@ -27,7 +28,8 @@ mod syncs;
 pub(crate) use answer_cache::ANSWER_BYTES_MAX;
 pub use answer_cache::AnswerCache;
 pub use client::{AskAgain, Client, ClientBounds, EpochBegan, OrderedBy};
-pub use local::{Ends, Local, LocalMessage, Request};
+pub use condition::Condition;
+pub use local::{Local, LocalMessage, Request};
 pub(crate) use members::decode_members;
 pub use members::{MembersError, NextMembers, check_members};
 pub(crate) use read::{Read, Reads};
@@ -35,7 +37,7 @@ pub use role::Role;
 pub use session::{OperationState, Sessions};
 pub use snapshot::{Next, SnapshotIn, Unusable};
 pub(crate) use syncs::SyncTimer;
-pub use syncs::slow_sync_limit;
+pub use syncs::{hanging_sync_limit, slow_sync_limit};
 
 use core::fmt;
 

@@ -7,7 +7,7 @@
 //! datagram              # encrypted messages between nodes, over UDP, and a host for processes that use them
 //! host fuzz             # runs the processes of a node; entry points for fuzzers
 //! wal                   # the write-ahead log, which keeps the records of processes
-//! net background        # messages between nodes, over TCP; threads of low priority
+//! net background        # messages between nodes, over TCP and around broken links; threads of low priority
 //! interference          # where `quorate dev` stands between a node and its network and disk
 //! recorder              # the steps of this node, for a live trace
 //! clock flight buffer   # the chip clock and the wall clock; the most recent events; trimming after a burst

@@ -2,6 +2,7 @@
 
 mod bursts;
 mod outages;
+mod relays;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::cluster::{Cluster, Node, PATIENCE, until};
+use crate::cluster::{Cluster, Node, PATIENCE, run, until};
 
 /// No checkpoint starts before the disk is full, so the log runs out of space first.
 const SETTINGS: &str =
@@ -132,7 +132,7 @@ fn refuses_for(nodes: &[Node], full: u32) {
     });
 }
 
-/// Fills the disk of each member in turn. The head refuses writes, whether its own disk or another member's is full. No node exits, reads
+/// Fills the disk of each member in turn, in a chain that needs them all. The head refuses writes, whether its own disk or another member's is full. No node exits, reads
 /// continue, and writes resume when the disk grows.
 #[tokio::test]
 async fn a_full_disk_stops_writes_until_it_has_room_and_ends_no_node() {
@@ -149,6 +149,7 @@ async fn a_full_disk_stops_writes_until_it_has_room_and_ends_no_node() {
         for node in &mut cluster.nodes {
             node.serves().await;
         }
+        until("the chain keeps all members", || run(&cluster.nodes[0], &["chain", "copies", "3"]).0.then_some(()));
         let puts = fill(&cluster.nodes[0]).await;
         assert!(puts.acknowledged.len() > 100, "{} were acknowledged", puts.acknowledged.len());
         cluster.nodes[at].says("the log has no room");

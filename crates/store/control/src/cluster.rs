@@ -13,6 +13,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
+use core::time::Duration;
 
 use bytes::Bytes;
 use quorate_model::{Context, DecodeError, Event, Machine, Process, Reader, Wire, wire_enum};
@@ -26,6 +27,22 @@ use quorate_protocols::{abd, chain, contains};
 
 /// The keyspace number of the `_system` log. It is the highest number, so that no chain has it.
 pub const SYSTEM_KEYSPACE: u32 = u32::MAX;
+
+/// The shortest time that a member of a `consensus` keyspace waits for its leader. It is longer than in the `_system` log, since a change of
+/// leader costs disk writes, and short enough to replace a leader with bad links within half a second.
+const CONSENSUS_PATIENCE: Duration = Duration::from_millis(200);
+
+/// The options of the members of a `consensus` keyspace.
+#[must_use]
+pub fn consensus_options() -> log::NodeOptions {
+    log::NodeOptions {
+        lease: Some(swami::LEASE),
+        patience: CONSENSUS_PATIENCE,
+        patience_max: Some(swami::PATIENCE_MAX),
+        releases_lease: true,
+        ..log::NodeOptions::default()
+    }
+}
 
 /// A message of any protocol. `M` is the machine that the chain or the log drives.
 #[derive(Clone, Debug)]

@@ -45,6 +45,8 @@ pub enum Setting {
     WorkflowRetention,
     /// How many requests a second each node takes. From [`TENANTS_LEVEL`] on.
     Rate,
+    /// Whether the writes of a chain wait for its distant members too. From feature level 15 on.
+    WaitForDistant,
 }
 
 /// What a value holds for.
@@ -147,7 +149,12 @@ impl Key {
     /// The feature level from which all nodes can read it.
     #[must_use]
     pub fn level(&self) -> u32 {
-        if self.setting == Setting::Rate || self.user().is_some() { TENANTS_LEVEL } else { LEVEL }
+        match self.setting {
+            Setting::WaitForDistant => quorate_protocols::mesh::LEVEL,
+            Setting::Rate => TENANTS_LEVEL,
+            _ if self.user().is_some() => TENANTS_LEVEL,
+            _ => LEVEL,
+        }
     }
 }
 
@@ -192,6 +199,7 @@ wire_enum! { Setting, "setting",
     6 => FailoverMin,
     7 => WorkflowRetention,
     8 => Rate,
+    9 => WaitForDistant,
 }
 
 // The first two tags are those of the `Option` that earlier releases have here.

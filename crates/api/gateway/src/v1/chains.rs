@@ -1,7 +1,7 @@
 //! `GET /v1/chains`: the members of each chain as the node that answers knows them, and that node's own place in it.
 
 use futures_util::future::join_all;
-use quorate_control::swami::Wanted;
+use quorate_control::swami::{Harm, Picture, Wanted};
 use quorate_model::NodeId;
 use quorate_protocols::chain::{Place, membership};
 use serde::{Deserialize, Serialize};
@@ -33,6 +33,52 @@ pub struct ChainList {
     /// The voters of the default keyspace, if it is of the kind `consensus`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<VotersRow>,
+    /// The nodes and links that are in trouble.
+    #[serde(flatten)]
+    pub picture: PictureRows,
+}
+
+/// The nodes and links that are in trouble, as the node that decides on members sees them. Earlier releases do not say.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PictureRows {
+    /// The nodes that writes do without, as far as they can.
+    pub unfit: Vec<UnfitRow>,
+    /// The pairs of nodes whose messages go through a third one.
+    pub detours: Vec<[u32; 2]>,
+}
+
+/// A node that is in trouble, or on probation.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct UnfitRow {
+    /// Its number.
+    pub node: u32,
+    /// The [name](quorate_control::swami::Trouble::name) of its worst trouble.
+    pub trouble: String,
+    /// Whether something is broken, or was lately.
+    pub is_fault: bool,
+    /// Whether no write gets past the node.
+    pub halts: bool,
+    /// What is the matter and what to do, for people.
+    pub message: String,
+}
+
+impl PictureRows {
+    fn of(picture: &Picture) -> Self {
+        let unfit = picture.by_node().into_iter().map(|(NodeId(node), unfit)| UnfitRow {
+            node,
+            trouble: unfit.trouble.name().to_owned(),
+            is_fault: unfit.is_fault(),
+            halts: unfit.harm() == Harm::Halt,
+            message: format!("Node {node} {unfit}. {}", unfit.advice()),
+        });
+        Self { unfit: unfit.collect(), detours: picture.detours.iter().map(|(one, other)| [one.0, other.0]).collect() }
+    }
+
+    /// Whether no write gets past `node`.
+    pub(super) fn halts(&self, node: u32) -> bool {
+        self.unfit.iter().any(|unfit| unfit.node == node && unfit.halts)
+    }
 }
 
 /// The voters of a default keyspace of the kind `consensus`.
@@ -78,6 +124,9 @@ pub struct ChainRow {
     pub members: Vec<MemberRow>,
     /// The node that is receiving a copy of the data before it joins.
     pub joiner: Option<u32>,
+    /// Whether the joiner has a whole copy, and follows from afar.
+    #[serde(default)]
+    pub is_followed: bool,
     /// The node whose swami decides on its members, as far as is known.
     pub swami: Option<u32>,
     /// The place of the node that answered in this chain.
@@ -190,6 +239,7 @@ impl ChainList {
             prefix_len: chain.configuration.prefix_len(),
             members: chain.configuration.members().iter().map(|node| MemberRow { node: node.0 }).collect(),
             joiner: chain.configuration.joiner().map(|node| node.0),
+            is_followed: cluster.state.follower(*keyspace).is_some(),
             swami: cluster.swami.map(|node| node.0),
             own: own(if *keyspace == 0 { cluster.own.as_ref() } else { owns.get(keyspace) }, cluster.state.level),
         });
@@ -203,6 +253,7 @@ impl ChainList {
                 nodes: voters.nodes.iter().map(|node| node.0).collect(),
                 leader: voters.leader.map(|node| node.0),
             }),
+            picture: PictureRows::of(&cluster.state.picture),
         }
     }
 }

@@ -100,7 +100,9 @@ pub use backups::{
     BackupList, PATH as BACKUPS_PATH, SCHEDULES_PATH as BACKUP_SCHEDULES_PATH, ScheduleList, ScheduleRow,
 };
 pub use bundle::{MANIFEST as BUNDLE_MANIFEST, Manifest, Missing, PATH as BUNDLE_PATH, bundle_name};
-pub use chains::{ChainList, ChainRow, MemberRow, OwnRow, PATH as CHAINS_PATH, RegisteredRow, VotersRow};
+pub use chains::{
+    ChainList, ChainRow, MemberRow, OwnRow, PATH as CHAINS_PATH, PictureRows, RegisteredRow, UnfitRow, VotersRow,
+};
 pub use commits::{BranchList, PATH as COMMITS_PATH, Resolve, Resolved, ShownBranch};
 pub(super) use error::Refused;
 pub use events::{EventList, LIMIT_MAX as EVENTS_LIMIT_MAX, PATH as EVENTS_PATH};

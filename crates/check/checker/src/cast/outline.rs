@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use quorate_model::{NodeId, Pid};
 
 use super::view::ReadSet;
-use super::{AnyMessage, HostState};
+use super::{AnyMessage, HostState, Hosting};
 use crate::linearizable::Verdict;
 use crate::trace::Labels;
 
@@ -34,6 +34,7 @@ pub struct Outline {
     pub(crate) absent: BTreeSet<Pid>,
     pub(super) answers: Option<Answers>,
     pub(crate) labels: Labels,
+    pub(crate) hosting: Option<Hosting>,
 }
 
 impl Outline {

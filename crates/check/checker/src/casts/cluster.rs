@@ -14,7 +14,7 @@ use std::time::Duration;
 use quorate_control::cluster::{Message, Record, Role, SYSTEM_KEYSPACE};
 use quorate_control::swami::{self, Command, PATIENCE_MAX, Query, Swami, System};
 use quorate_model::{LEVEL_MAX, Machine, NodeId, Pid, Process as _, Service};
-use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, Node, NodeOptions, SILENCE_MAX};
+use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, Node, NodeOptions};
 use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{self, Lease, Members, Request};
 
@@ -25,8 +25,8 @@ use super::cluster_part::Part;
 use super::requests::{chain_answers, paxos_answers};
 use super::swami::founded;
 use super::with_storage::WithStorage;
-use super::{EPOCHS_PER_DISK_MAX, Lists};
-use crate::cast::Cast;
+use super::{EPOCHS_PER_DISK_MAX, Lists, VALUE_BYTES};
+use crate::cast::{Cast, Linking, News};
 
 /// The number of the chain's keyspace.
 pub(super) const CHAIN: u32 = 0;
@@ -70,7 +70,6 @@ impl Shape {
     /// A cluster of `node_count` nodes with the settings of production, and without clients. All nodes are in the chain and in the log.
     #[must_use]
     pub fn production(node_count: u32) -> Self {
-        let (lease_term, silence_max) = (Some(swami::LEASE.term), Some(SILENCE_MAX));
         Self {
             node_count,
             system_count: node_count,
@@ -79,7 +78,11 @@ impl Shape {
             level: LEVEL_MAX,
             lease: swami::LEASE,
             patience_max: PATIENCE_MAX,
-            options: NodeOptions { lease_term, silence_max, ..NodeOptions::default() },
+            options: NodeOptions {
+                lease_term: Some(swami::LEASE.term),
+                joins_time_out: true,
+                ..NodeOptions::default()
+            },
             people: Vec::new(),
             keepers: Vec::new(),
             stores: false,
@@ -156,6 +159,23 @@ pub fn cast(shape: &Shape) -> Cast<Part> {
 #[must_use]
 pub fn lasting_cast(shape: &Shape) -> Cast<Part> {
     lasting_claims(with_disks(shape, shape.length_min()), shape)
+}
+
+/// The same cast, on nodes whose hosts tell their condition as those of production do.
+#[must_use]
+pub fn hosted(cast: Cast<Part>, links: Linking) -> Cast<Part> {
+    let tells = |pid: Pid, news: News| match (pid.service, &news) {
+        (Service::Chain, _) => Some(Message::Local(news.into())),
+        (Service::Consensus, News::Condition(_) | News::Rerouted) => {
+            Some(Message::System(LocalMessage::from(news).into()))
+        }
+        _ => None,
+    };
+    cast.hosted(links, tells, |message| match message {
+        Message::Chain(chain::PeerMessage::Propose { .. }) => VALUE_BYTES,
+        Message::Chain(chain::PeerMessage::Forward { entries, .. }) => VALUE_BYTES * entries.len(),
+        _ => 0,
+    })
 }
 
 /// The cast without claims, with disks that survive restarts or are lost: any minority of `disk_count`, at any moment.

@@ -6,8 +6,8 @@ use quorate_control::swami::placement::{PlacementCommand, Reason, Shift};
 use quorate_control::swami::{self, Command, PATIENCE_MAX, Query};
 use quorate_control::{auth, settings};
 use quorate_model::{LEVEL_MAX, NodeId};
-use quorate_protocols::chain::{NodeOptions, SILENCE_MAX, membership};
-use quorate_protocols::operation::{Ends, Local, LocalMessage};
+use quorate_protocols::chain::{NodeOptions, membership};
+use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{Lease, Request};
 
 use super::chain::drawn_wish;
@@ -61,7 +61,7 @@ pub fn drawn(draw: &mut Draw) -> Shape {
         batch_weight_max: *draw.pick(&[16, 1 << 20]),
         copied_weight_max: *draw.pick(&[0, 2, 1 << 20]),
         lease_term: Some(term),
-        silence_max: Some(SILENCE_MAX),
+        joins_time_out: true,
         ..NodeOptions::default()
     };
     let stores = draw.per_mille(500);
@@ -167,7 +167,7 @@ fn drawn_members(node_count: u32, draw: &mut Draw) -> Vec<NodeId> {
     ring(first, len, node_count)
 }
 
-/// Draws a host's messages to its member: checkpoints, and sometimes a full disk or broken links to the ends of the chain.
+/// Draws a host's messages to its member: checkpoints, and sometimes a full disk or a new route.
 pub fn drawn_host(stores: bool, draw: &mut Draw) -> Vec<Local<Lists>> {
     let checkpoints = if stores { draw.below(5) } else { 0 };
     let mut tells: Vec<_> = (0..checkpoints).map(|_| LocalMessage::Checkpoint).collect();
@@ -175,7 +175,7 @@ pub fn drawn_host(stores: bool, draw: &mut Draw) -> Vec<Local<Lists>> {
         tells.extend([LocalMessage::NoSpace, LocalMessage::SpaceAgain]);
     }
     if draw.per_mille(200) {
-        tells.insert(0, LocalMessage::Reaches(Ends::NONE));
+        tells.insert(0, LocalMessage::Rerouted);
     }
     tells
 }

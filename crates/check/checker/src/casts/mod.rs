@@ -81,3 +81,6 @@ fn at_most_one_leads<P: Castable>(view: &View<'_, P>, leads_until: impl Fn(&P) -
     let leads = |(pid, process): &(Pid, &P)| leads_until(process).is_some_and(|until| view.now(*pid) < until);
     view.processes().filter(leads).count() <= 1
 }
+
+/// The size that each value has on the links of a hosted cast.
+const VALUE_BYTES: usize = 6_000;

@@ -6,15 +6,16 @@ use quorate_model::level::LEVEL_MAX;
 use quorate_model::{NodeId, Pid, Process, Service};
 use quorate_protocols::operation;
 use quorate_protocols::paxos::log::{
-    Client, ClientBounds, Lease, LocalMessage, Members, Message, Node, NodeOptions, Record, Request, Role, Timer,
+    Client, ClientBounds, Lease, LocalMessage, Members, Message, Node, NodeOptions, PeerMessage, Record, Request, Role,
+    Timer,
 };
 
 use super::chain::HOST;
 use super::paxos_claims::{claims, members};
 use super::requests::{drawn_full, drawn_people, with_client};
 use super::with_storage::WithStorage;
-use super::{Append, EPOCHS_PER_DISK_MAX, Lists, Read, SIMULATED_DRIFT_PER_MILLION};
-use crate::cast::Cast;
+use super::{Append, EPOCHS_PER_DISK_MAX, Lists, Read, SIMULATED_DRIFT_PER_MILLION, VALUE_BYTES};
+use crate::cast::{Cast, Linking, News};
 use crate::simulate::{Bounds, Draw, Severity};
 
 /// A log's process over lists.
@@ -78,6 +79,18 @@ impl Shape {
             retry_after_max: Duration::ZERO,
             alter: |member| member,
         }
+    }
+
+    /// The members of a `consensus` keyspace, with the settings of production.
+    #[must_use]
+    pub fn production(node_count: u32, people: Vec<(u32, Vec<LogRequest>)>) -> Self {
+        let shape = Self::new(node_count, people);
+        let options = NodeOptions {
+            kept_weight_max: shape.options.kept_weight_max,
+            ..quorate_control::cluster::consensus_options()
+        };
+        let retry_after_max = ClientBounds::default().retry_after_max;
+        Self { options, is_paced: true, level: LEVEL_MAX, retry_after_max, ..shape }
     }
 
     /// The same, with every member altered.
@@ -228,6 +241,17 @@ pub fn cast(shape: &Shape) -> Cast<LogRole> {
         // The next disk is lost only when all members have recalled their votes.
         move |view, _| members(view, node_count).all(|(_, durable)| durable.remembers()),
     )
+}
+
+/// The same cast, on nodes whose hosts tell their condition as those of production do.
+#[must_use]
+pub fn hosted(cast: Cast<LogRole>, links: Linking) -> Cast<LogRole> {
+    let tells = |pid: Pid, news: News| (pid.service == Service::Consensus).then(|| Message::Local(news.into()));
+    cast.hosted(links, tells, |message| match message {
+        Message::Peer(PeerMessage::Propose { .. }) => VALUE_BYTES,
+        Message::Peer(PeerMessage::Accept { items, .. }) => VALUE_BYTES * items.len(),
+        _ => 0,
+    })
 }
 
 /// The cast of an instance whose machines have storage of their own.

@@ -6,6 +6,7 @@
 //! | processes | crashes at any point, restarts, pauses |
 //! | disks | unsynced writes lost from any point on, the last record torn, a sync that fails, slow syncs, snapshots |
 //! | clocks | rates that differ |
+//! | gray failures, if asked for | links that are cut one way, flap, lose large packets or are thin; disks that fill or hang; planned stops |
 //! | sites, if asked for | long round trips, slow disks and dead nodes that outlast the faults |
 //!
 //! After the faults everything is healed, and then all that was asked must be answered in bounded time. A run that fails
@@ -19,6 +20,7 @@
 mod clock;
 mod disk;
 mod draw;
+mod gray;
 mod hosted;
 mod network;
 mod plan;
@@ -35,8 +37,9 @@ use std::time::{Duration, Instant};
 
 pub use clock::Drift;
 pub use draw::Draw;
+pub use gray::{Ailment, Course};
 use hosted::Hosted;
-pub use network::Links;
+pub use network::{Flaw, Links};
 pub use plan::{Fault, Plan, Severity};
 use quorate_model::Wire;
 pub use site::{Geography, Site};

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{Draw, Drift, Geography, Links, Site};
+use super::{Draw, Drift, Flaw, Geography, Links, Site};
 
 /// One fault. Nodes are counted from 0, in the order of the cast.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,12 +45,37 @@ pub enum Fault {
         /// For how long.
         lasts: Duration,
     },
-    /// The link between two nodes is cut in both directions. All other links work.
-    Cut {
-        /// The two nodes.
-        between: [usize; 2],
+    /// The link from one node to another has a flaw. The way back and all other links work.
+    Link {
+        /// The sender.
+        from: usize,
+        /// The receiver.
+        to: usize,
+        /// What is wrong with it.
+        flaw: Flaw,
         /// For how long.
         lasts: Duration,
+    },
+    /// The node's host says that its disk has no room. It needs a [hosted](crate::Cast::hosted) cast.
+    FullDisk {
+        /// The node.
+        node: usize,
+        /// For how long.
+        lasts: Duration,
+    },
+    /// No sync of the node ends.
+    HangingDisk {
+        /// The node.
+        node: usize,
+        /// For how long.
+        lasts: Duration,
+    },
+    /// The node's host says that it is stopping. The node ends a moment later, and starts again.
+    Stop {
+        /// The node.
+        node: usize,
+        /// For how long it is stopping or down.
+        down: Duration,
     },
     /// The node dies, loses all that it had on disk, and starts again later. Nothing happens where the cast forbids it.
     LoseDisk {

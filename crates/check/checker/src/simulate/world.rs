@@ -8,6 +8,7 @@
 
 mod askers;
 mod faults;
+mod hosts;
 mod judge;
 
 use std::cmp::Reverse;
@@ -23,12 +24,13 @@ use quorate_model::{AlarmChange, DecodeError, NodeId, Pid, Service};
 use super::clock::Clock;
 use super::disk::Disk;
 use super::hosted::{AnyHosted, Input};
-use super::network::Network;
+use super::network::{Fate, Network};
 use super::plan::Plan;
 use super::{Bounds, Draw, Drift, FaultCounts, Links, Simulation, Site, panic_text};
 use crate::cast::{AnyMessage, Outline, Status};
 use crate::fingerprint::Fingerprinter;
 use crate::trace::{Trace, synced};
+use hosts::{Greeted, Host};
 
 /// The kind of a message's frame.
 const MESSAGE: u8 = 1;
@@ -45,6 +47,8 @@ enum ScheduledEvent {
     FaultEnds { index: usize },
     Restart { node: usize },
     Resume { node: usize, pause: u64 },
+    MeshAlarm { node: usize, setting: u64 },
+    Greeted(Box<Greeted>),
     Heal,
     End,
 }
@@ -88,6 +92,9 @@ struct Node {
     slow_factor: u32,
     site: Site,
     sync_fails_for: Option<Duration>,
+    /// Until when no sync ends.
+    hangs_until: u64,
+    host: Host,
 }
 
 #[derive(Default)]
@@ -159,6 +166,8 @@ impl<'a> World<'a> {
             slow_factor: 1,
             site: plan.sites.get(node).copied().unwrap_or_default(),
             sync_fails_for: None,
+            hangs_until: 0,
+            host: Host::default(),
         });
         let nodes = nodes.collect();
         let seats = outline.pids.iter().enumerate().map(|(index, &pid)| Seat {
@@ -295,15 +304,16 @@ impl<'a> World<'a> {
     }
 
     fn dispatch(&mut self, scheduled: ScheduledEvent) {
-        let seat = match &scheduled {
-            ScheduledEvent::Arrive { to, .. } => Some(*to),
-            ScheduledEvent::Ring { seat, .. } | ScheduledEvent::Synced { seat, .. } => Some(*seat),
+        let node = match &scheduled {
+            ScheduledEvent::Arrive { to: seat, .. }
+            | ScheduledEvent::Ring { seat, .. }
+            | ScheduledEvent::Synced { seat, .. } => Some(self.seats[*seat].node),
+            ScheduledEvent::MeshAlarm { node, .. } => Some(*node),
+            ScheduledEvent::Greeted(greeted) => Some(greeted.to),
             _ => None,
         };
-        if let Some(seat) = seat
-            && self.nodes[self.seats[seat].node].paused.is_some()
-        {
-            self.deferred.push((self.seats[seat].node, scheduled));
+        if let Some(node) = node.filter(|node| self.nodes[*node].paused.is_some()) {
+            self.deferred.push((node, scheduled));
             return;
         }
         match scheduled {
@@ -316,6 +326,9 @@ impl<'a> World<'a> {
                     self.note(pid, 2, setting, || step.expect("only a traced run asks for the step"));
                     self.step(seat, Input::Alarm { timer });
                 }
+            }
+            ScheduledEvent::Synced { seat, .. } if self.now < self.nodes[self.seats[seat].node].hangs_until => {
+                self.at(self.nodes[self.seats[seat].node].hangs_until, scheduled);
             }
             ScheduledEvent::Synced { seat, epoch, count } => {
                 if self.seats[seat].epoch == epoch {
@@ -331,6 +344,8 @@ impl<'a> World<'a> {
                     self.resume(node);
                 }
             }
+            ScheduledEvent::MeshAlarm { node, setting } => self.on_mesh_alarm(node, setting),
+            ScheduledEvent::Greeted(greeted) => self.on_greeted(*greeted),
             ScheduledEvent::Heal => self.heal(),
             ScheduledEvent::End => {}
         }
@@ -444,7 +459,8 @@ impl<'a> World<'a> {
         let (sender, receiver) = (self.seats[from].pid, self.seats[to].pid);
         let labels = self.outline.labels;
         self.note(sender, 7, checksum(&frame).into(), || labels.send(sender, receiver, id, message.shown()));
-        let fate = self.network.fate(source, target, &self.links, &mut self.draw);
+        let value_bytes = self.outline.hosting.as_ref().map_or(0, |hosting| (hosting.value_bytes)(&message));
+        let (fate, distance) = self.travel(source, target, frame.len() + value_bytes);
         if fate.walled {
             self.counts.walled += 1;
         } else if fate.first.is_none() {
@@ -458,8 +474,6 @@ impl<'a> World<'a> {
         if source == target {
             return self.after(fate.first.expect("a queue in memory loses nothing"), arrive(Parcel::Local(message)));
         }
-        // The time that a message takes because of the distance alone.
-        let distance = self.nodes[source].site.round_trip.max(self.nodes[target].site.round_trip) / 2;
         let frame = Bytes::from(frame);
         for delay in [fate.first, fate.copy].into_iter().flatten() {
             self.after(distance + delay, arrive(Parcel::Frame(frame.clone())));
@@ -470,6 +484,27 @@ impl<'a> World<'a> {
             bytes[bit / 8] ^= 1 << (bit % 8);
             self.after(delay, arrive(Parcel::Damaged(bytes.into())));
         }
+    }
+
+    /// What becomes of a message between two nodes, and the time that its route adds to each delay.
+    fn travel(&mut self, source: usize, target: usize, bytes: usize) -> (Fate, Duration) {
+        let relay = self.use_route(source, target, bytes);
+        let fate = self.network.fate(source, relay.unwrap_or(target), &self.links, &mut self.draw);
+        let passage = match relay {
+            _ if source == target => Some(Duration::ZERO),
+            None => self.passage(source, target, bytes),
+            Some(relay) if !self.relays(relay) || self.network.is_walled(relay, target) => None,
+            Some(relay) => {
+                self.passage(source, relay, bytes).and_then(|it| Some(it + self.passage(relay, target, bytes)?))
+            }
+        };
+        passage.map_or((Fate { walled: true, ..Fate::default() }, Duration::ZERO), |passage| (fate, passage))
+    }
+
+    /// The time that this many bytes take on one link because of its length and its flaw. `None` if they do not arrive.
+    fn passage(&mut self, from: usize, to: usize, bytes: usize) -> Option<Duration> {
+        let distance = self.nodes[from].site.round_trip.max(self.nodes[to].site.round_trip) / 2;
+        Some(distance + self.network.hold_up(from, to, bytes, Duration::from_nanos(self.now), &mut self.draw)?)
     }
 
     fn next_message_id(&mut self) -> u64 {

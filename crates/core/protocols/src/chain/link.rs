@@ -6,7 +6,7 @@
 
 use core::fmt;
 
-use quorate_model::{Instant, decode_count, wire_struct};
+use quorate_model::{decode_count, wire_struct};
 
 /// Which configuration and which epochs a message belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,10 +54,6 @@ pub(super) struct Successor {
     pub receiver: Receiver,
     /// The successor was last told that everything up to here is durable on the members before it.
     pub reported: u64,
-    /// Since when the successor has not answered our retries.
-    pub silent_since: Option<Instant>,
-    /// Since when we request no lease because of that silence, so that the swami removes us.
-    pub makes_way_since: Option<Instant>,
 }
 
 wire_struct!(Stamp { configuration: decode_count, epoch: decode_count, peer_epoch: decode_count });

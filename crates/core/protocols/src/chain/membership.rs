@@ -23,6 +23,12 @@
 //! |--------|---------|--------------------------------------------------------------------|
 //! | joiner | Offer   | `Configure`; only this epoch of the node may begin the join       |
 //!
+//! From feature level 15 on:
+//!
+//! | to    | message | meaning                                                             |
+//! |-------|---------|---------------------------------------------------------------------|
+//! | swami | Report  | `Renew`, with all that the node observes                            |
+//!
 //! The chain is correct only if the swami follows five rules.
 //! 1. Configurations are decided one after the other, each from the one directly before ([`Configuration::after`]).
 //! 2. The swami admits a joiner only when the tail of the newest configuration reports `caught_up` for exactly this configuration.
@@ -35,11 +41,13 @@
 //!
 //! Several nodes may run a swami, but only one swami decides at a time. A node sends to all of them, and accepts messages from any.
 
+use alloc::boxed::Box;
 use core::time::Duration;
 
 use quorate_model::{Instant, wire_enum, wire_struct};
 
 use super::configuration::Configuration;
+use crate::operation::Condition;
 
 /// The feature level from which on chains keep their least copies, follow measured times, and answer reads without a lease.
 pub const LEVEL: u32 = 5;
@@ -72,6 +80,45 @@ impl Pace {
     pub const SYNC_QUICK: Duration = Duration::from_millis(20);
 }
 
+/// A request for a lease, with all that the node observes. The swami judges from these alone whether work gets through.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Report {
+    /// When the node asks.
+    pub asked: Asked,
+    /// The length of the prefix that it acts on; 0 if it has no place in the chain, as far as it knows.
+    pub prefix_len: u64,
+    /// Its measurements.
+    pub pace: Pace,
+    /// For how long its present sync has lasted.
+    pub sync_waited: Duration,
+    /// A number that changes whenever it has received entries or a part of a copy.
+    pub progress: u64,
+    /// From the tail: whether its commits wait for the joiner.
+    pub awaits_joiner: bool,
+    /// From the tail: whether the joiner has a whole copy, and lacks only entries that the tail still holds.
+    pub is_followed: bool,
+    /// What its host has told it. Of the far nodes, it names only those in the chain.
+    pub condition: Condition,
+}
+
+impl Report {
+    /// The report of a node that tells only its pace, as nodes do below feature level 15.
+    #[must_use]
+    pub fn of_pace(asked: Asked, prefix_len: u64, pace: Pace) -> Self {
+        let (sync_waited, condition) = (Duration::ZERO, Condition::default());
+        Self {
+            asked,
+            prefix_len,
+            pace,
+            sync_waited,
+            progress: asked.at.0,
+            awaits_joiner: false,
+            is_followed: false,
+            condition,
+        }
+    }
+}
+
 /// A message.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Message {
@@ -100,7 +147,7 @@ pub enum Message {
         asked: Asked,
         /// The length of the prefix that it acts on; 0 if it has no place in the chain, as far as it knows.
         prefix_len: u64,
-        /// Whether the node received a grant recently. A node that never does may be able to send but not to receive.
+        /// Whether the node received a grant recently. Only the swamis of earlier releases read it.
         is_answered: bool,
     },
     /// From a node: `Renew`, with what the node has measured.
@@ -113,9 +160,11 @@ pub enum Message {
         is_answered: bool,
         /// Its measurements.
         pace: Pace,
-        /// Whether its successor has not answered for long. If the successor is alive, the node wants to be removed.
+        /// Only earlier releases set and read it: the node wants to be removed, since its successor does not answer.
         makes_way: bool,
     },
+    /// From a node: `Renew`, with all that the node observes.
+    Report(Box<Report>),
     /// To the tail: the joiner is wanted as a member.
     Invite {
         /// The length of the prefix under which that holds.
@@ -156,7 +205,9 @@ wire_enum! { Message, "membership message",
     8 => Invite { prefix_len },
     9 => Empty { prefix_len },
     10 => Offer { configuration, epoch },
+    11 => Report(report),
 }
 
+wire_struct!(Report { asked, prefix_len, pace, sync_waited, progress, awaits_joiner, is_followed, condition });
 wire_struct!(Pace { round_trip, sync, sync_sustained });
 wire_struct!(Asked { epoch, at });

@@ -26,10 +26,6 @@
 //! request for all waiting reads. A tail that restarts has lost its commit index, so it answers only after it has committed again all
 //! entries that it found in its log.
 //!
-//! **Why the ends need no link to each other.** A member that does not reach the head sends proposals to its predecessor, so each step
-//! leads towards the head. One that does not reach the tail lets a read wait until it has applied its whole present log. That has every
-//! acknowledged write, once the member has got `Welcome`. Such a read waits while nothing can be committed, so asking the tail is the rule.
-//!
 //! **Why members may come and go.** Each message carries the length of the sender's configuration prefix, and only a node with the same
 //! prefix accepts it. Proposals are the exception, since they claim nothing. A node that receives a longer prefix writes it to disk and
 //! then adopts it.
@@ -57,7 +53,7 @@ pub use configuration::{Change, ChangeError, Configuration};
 pub use link::Stamp;
 pub use message::{Batch, Cursor, Entry, Mark, Message, Next, OperationId, PeerMessage, Record, Request, Timer};
 pub use node::Mutant;
-pub use node::{Fault, Node, NodeOptions, NodeStatus, Place, SILENCE_MAX};
+pub use node::{Fault, Node, NodeOptions, NodeStatus, Place};
 
 use quorate_model::Service;
 

@@ -46,19 +46,20 @@ mod status;
 mod stream;
 
 pub use fault::Fault;
-pub use options::{Mutant, NodeOptions, SILENCE_MAX};
+pub use options::{Mutant, NodeOptions};
 pub use status::{NodeStatus, Place};
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use quorate_model::time::RoundTrips;
 use quorate_model::{Context, Event, Machine, NodeId, Pid, Process};
 
 use confirm::Unconfirmed;
 use copy::stored_in;
 use in_flight::InFlight;
 use lease::ReadLease;
-use pace::{RoundTrips, Syncs};
+use pace::Syncs;
 use pass::PART_WEIGHT_MAX;
 use position::Position;
 use records::RecentRecords;
@@ -70,7 +71,7 @@ use super::configuration::Configuration;
 use super::link::Stamp;
 use super::log::Log;
 use super::message::{Message, OperationId, PeerMessage, Record, Timer};
-use crate::operation::{Ends, Local, LocalMessage, Read, Sessions};
+use crate::operation::{Condition, Local, LocalMessage, Read, Sessions};
 
 /// A node of a chain.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -106,8 +107,8 @@ pub struct Node<M: Machine> {
     // Volatile.
     /// The feature level of the cluster, as far as the host has told it.
     level: u32,
-    /// The ends of the chain to which our links work, as far as the host has told it.
-    reached: Ends,
+    /// The condition of the node, as far as the host has told it.
+    condition: Condition,
     position: Position<M, M::Command, M::Query, M::Answer, M::Snapshot>,
     /// Whether we know that our log is at least as long as our successor's.
     joined: bool,
@@ -160,7 +161,7 @@ impl<M: Machine> Node<M> {
             replaced_machine: None,
             missing: None,
             level: 0,
-            reached: Ends::BOTH,
+            condition: Condition::default(),
             position: Position::Outside,
             joined: false,
             fault: None,
@@ -198,12 +199,6 @@ impl<M: Machine> Node<M> {
     pub fn breaking(mut self, mutant: Mutant) -> Self {
         self.mutant = Some(mutant);
         self
-    }
-
-    /// What the host has last told by [`LocalMessage::Reaches`].
-    #[must_use]
-    pub fn reached(&self) -> Ends {
-        self.reached
     }
 
     fn breaks(&self, mutant: Mutant) -> bool {
@@ -264,7 +259,6 @@ impl<M: Machine> Node<M> {
     }
 
     fn on_peer_message(&mut self, from: Pid, message: PeerMessage<M>, cx: &mut Context<'_, Self>) {
-        self.note_successor(from, &message, cx);
         match (&self.position, message) {
             (_, PeerMessage::Membership(message)) => self.on_membership(from, message, cx),
             (Position::Outside, _) => {} // our log may differ from the chain's, so its indexes mean nothing here
@@ -322,7 +316,8 @@ impl<M: Machine> Node<M> {
             LocalMessage::Synced { sent } => self.on_synced(sent, cx),
             LocalMessage::Keep(bytes) => self.options.kept_weight_max = bytes,
             LocalMessage::KeepForAbsent(bytes) => self.options.absent_weight_max = bytes,
-            LocalMessage::Reaches(ends) => self.reached = ends,
+            LocalMessage::Condition(condition) => self.on_condition(*condition, cx),
+            LocalMessage::Rerouted => self.on_rerouted(cx),
             LocalMessage::Sweep => self.machine.sweep(),
             LocalMessage::NoSpace => self.on_no_space(),
             LocalMessage::SpaceAgain => self.on_space_again(cx),

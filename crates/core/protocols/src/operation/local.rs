@@ -7,17 +7,18 @@
 //! | client            | member            | Order, OrderMembers, Read, Peek                            |
 //! | member            | client            | Applied, ReadDone; Refused, Moved                          |
 //! | the host, outside | member            | Observe, Checkpoint, Sweep, NoSpace, SpaceAgain, Swamis    |
-//! | the host, outside | member            | Level, Tune                                                |
+//! | the host, outside | member            | Level, Tune, Condition, Rerouted                           |
 //! | member            | itself            | Synced                                                     |
 //! | the swami         | member            | StepAside                                                  |
 //! | member            | observer, outside | Observed, Leads                                            |
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use quorate_model::{Instant, Machine, Pid};
 
 use super::members::{MembersError, NextMembers};
-use super::{Entry, OperationId};
+use super::{Condition, Entry, OperationId};
 
 /// A user's request to a log.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -30,22 +31,6 @@ pub enum Request<C, Q> {
     Peek(Q),
     /// Change the members. Only for a Paxos log: a swami decides the members of a chain.
     Members(NextMembers),
-}
-
-/// A set of the ends of a chain.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Ends {
-    /// Whether the head is among them.
-    pub head: bool,
-    /// Whether the tail is.
-    pub tail: bool,
-}
-
-impl Ends {
-    /// The head and the tail.
-    pub const BOTH: Self = Self { head: true, tail: true };
-    /// Neither of them.
-    pub const NONE: Self = Self { head: false, tail: false };
 }
 
 /// See the module. The parameters are the commands, queries and answers of a machine.
@@ -150,8 +135,10 @@ pub enum LocalMessage<C, Q, A> {
     Keep(usize),
     /// From now on a member of a chain keeps about this many bytes of entries for a node that has left.
     KeepForAbsent(usize),
-    /// Which ends of its chain a member reaches. It assumes [`Ends::BOTH`] from its start. No answer is wrong because of a wrong report.
-    Reaches(Ends),
+    /// The condition of the node from now on. A member assumes a healthy node from its start.
+    Condition(Box<Condition>),
+    /// Messages to some node take another route from now on, and those on the old one may be lost. The member repeats them at once.
+    Rerouted,
     /// From a member to itself, behind its records: they are on disk now. This is how a process times its disk.
     Synced {
         /// When the member sent this.

@@ -19,6 +19,15 @@ pub fn slow_sync_limit(usual: Duration, round_trip: Duration) -> Duration {
     SLOW_SYNC_MIN.max(usual.saturating_mul(SLOW_FACTOR).saturating_add(round_trip))
 }
 
+/// A single sync that takes less than this never hangs. It leaves time to replace its node within half a second.
+const HANGING_SYNC_MIN: Duration = Duration::from_millis(200);
+
+/// The time beyond which a single sync hangs, where those of other nodes take `usual`.
+#[must_use]
+pub fn hanging_sync_limit(usual: Duration, round_trip: Duration) -> Duration {
+    HANGING_SYNC_MIN.max(slow_sync_limit(usual, round_trip))
+}
+
 /// Says when a member sends `Synced` to itself. The message carries the time at which its sync began.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct SyncTimer {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_model::label::Labelled;
 use quorate_model::{Instant, NodeId, Pid, Process, Wire};
+use quorate_protocols::operation::Condition;
 
 use super::driver::Driver;
 use crate::net::Net;
@@ -76,10 +77,14 @@ where
         self.links.set_peers(peers);
     }
 
-    /// Whether `node` does not answer on its link; see [`crate::net::Exchange::silent_links`].
-    #[must_use]
-    pub fn is_silent(&self, node: NodeId) -> bool {
-        self.links.exchange().silent_links().borrow().contains(&node)
+    /// See [`Net::take_condition`].
+    pub fn take_condition(&mut self) -> Option<Condition> {
+        self.links.take_condition()
+    }
+
+    /// See [`Net::take_rerouted`].
+    pub fn take_rerouted(&mut self) -> bool {
+        self.links.take_rerouted()
     }
 
     /// The log, with its size and counters.

@@ -56,10 +56,16 @@ impl<M: Wire + Clone + Send + 'static> Exchange<M> {
         self.0.link_changes.subscribe()
     }
 
-    /// Follows the nodes that have left pings or a dial of this node unanswered, until their links are up again. Other nodes may still reach them.
+    /// Follows the nodes that answer this node on no route.
     #[must_use]
     pub fn silent_links(&self) -> watch::Receiver<BTreeSet<NodeId>> {
-        self.0.silent_links.subscribe()
+        self.0.routing.silent.subscribe()
+    }
+
+    /// Tells all hosts that this node is about to stop, so that their processes give up their places.
+    pub fn announce_stop(&self) {
+        self.0.routing.condition.send_modify(|condition| condition.is_stopping = true);
+        self.0.wake_hosts();
     }
 
     /// Follows the shards for which another node connects although no host of this node runs them.
@@ -71,7 +77,7 @@ impl<M: Wire + Clone + Send + 'static> Exchange<M> {
     /// The address at which this node last connected to `node`; `None` if it never did.
     #[must_use]
     pub fn last_address(&self, node: NodeId) -> Option<String> {
-        self.0.address_book.connected.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.0.address_book.connected(node)
     }
 }
 
@@ -97,6 +103,21 @@ impl<M> Common<M> {
     /// The secondary host that runs `shard`; `None` if the primary host does.
     pub(super) fn secondary_host(&self, shard: u32) -> Option<Arc<SecondaryHost<M>>> {
         self.secondary_hosts.read().unwrap_or_else(PoisonError::into_inner).get(&shard).cloned()
+    }
+
+    /// Makes each host run a batch.
+    pub(super) fn wake_hosts(&self) {
+        self.mailbox.wake();
+        let hosts = self.secondary_hosts.read().unwrap_or_else(PoisonError::into_inner);
+        hosts.values().for_each(|host| host.mailbox.wake());
+    }
+
+    /// Tells the host of `shard` that one of its links has taken another route.
+    pub(super) fn report_reroute(&self, shard: u32) {
+        match self.secondary_host(shard) {
+            Some(host) => host.mailbox.on_rerouted(),
+            None => self.mailbox.on_rerouted(),
+        }
     }
 
     /// Removes `host`, unless another one has taken over its shard.
@@ -169,6 +190,15 @@ impl AddressBook {
     /// Records the address at which a connection to the node came up.
     pub fn set_connected(&self, node: NodeId, address: String) {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner).insert(node, address);
+    }
+
+    /// The address at which a direct connection to the node last came up.
+    pub fn connected(&self, node: NodeId) -> Option<String> {
+        self.connected.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
     /// Where the node is.

@@ -6,6 +6,8 @@
 //! | `HELLO` | `WELCOME`, with a hello of its own, or `REFUSED`, with the reason |
 //! | `MESSAGE` | nothing |
 //! | `PING` | `PONG` |
+//! | `GREETING`, on the lane of the mesh | `GREETED` |
+//! | `ONWARD`, to a relay | `OPENED` |
 
 use std::time::Duration;
 
@@ -27,6 +29,10 @@ pub(super) const PONG: u8 = 5;
 pub(super) const MESSAGE: u8 = 6;
 pub(super) const QUESTION: u8 = 7;
 pub(super) const ANSWER: u8 = 8;
+pub(super) const GREETING: u8 = 9;
+pub(super) const GREETED: u8 = 10;
+pub(super) const ONWARD: u8 = 11;
+pub(super) const OPENED: u8 = 12;
 
 /// The code that follows the text of a refusal with [`HelloError::NotNew`].
 const NOT_NEW: u32 = 1;

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorate_model::NodeId;
 use quorate_model::codec::{DecodeError, FRAME_BYTES_MAX, Wire};
 use quorate_tls::{Certificate, Stream};
 use tokio::io::AsyncReadExt;
@@ -16,12 +17,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 
+use super::hello::{GREETING, QUESTION, frame_of, read_first_frame, send_frame, take_frame};
 use super::hello::{HELLO, HELLO_TIMEOUT, Hello, HelloError, MESSAGE, PING, PONG, WELCOME};
-use super::hello::{QUESTION, frame_of, read_first_frame, send_frame, take_frame};
 use super::lane::Lane;
 use super::question::on_question;
+use super::requests::move_here;
+use super::routing::GREETING_BYTES_MAX;
 use super::security::chain_of;
-use super::{Common, Inbound, LaneId, PING_EVERY, SILENCE_MAX, count_link_change, decode_message, wrong_port};
+use super::{Common, Inbound, LaneId, PING_EVERY, SILENCE_MAX, count_link_change, decode_message, relay, wrong_port};
 use crate::buffer::Trim as _;
 
 /// The most connections that may be open before their hello was accepted.
@@ -122,45 +125,70 @@ async fn serve<M: Wire + Send + 'static>(
         }
         Err(error) => Err(error),
     };
-    let (from, connection) = match accepted {
-        Ok(accepted) => accepted,
-        Err(error) => {
-            // If the reason does not arrive, the other side still sees that the connection is closed.
-            let _ = send_frame(&mut stream, &error.frame()).await;
-            return Err(error);
-        }
-    };
-    let mut stream = crate::interference::on_link(from.node, stream);
-    let welcome = common.config.hello(common.epoch, from).frame(WELCOME);
+    let (mut from, mut connection) = refuse_if_failed(accepted, &mut stream).await?;
+    // The node at the other end of the socket, which may be a relay.
+    let dialer = from.node;
+    let mut stream = crate::interference::on_link(dialer, stream);
+    let welcome_to = |to| common.config.hello(common.epoch, to).frame(WELCOME);
+    if from.lane == Lane::Relayed {
+        send_frame(&mut stream, &welcome_to(from)).await?;
+        let sender = relay::read_other_end(&mut stream, &mut buffer).await?;
+        let accepted = match read_first_frame(&mut stream, &mut buffer).await? {
+            (HELLO, payload) => on_relayed_hello(common, connections, sender, payload),
+            (other, _) => Err(DecodeError::Unknown { what: "hello", value: other.into() }.into()),
+        };
+        (from, connection) = refuse_if_failed(accepted, &mut stream).await?;
+    }
+    let welcome = welcome_to(from);
+    if from.lane == Lane::Onward {
+        send_frame(&mut stream, &welcome).await?;
+        drop((permit, buffer));
+        let mut passing = tokio::task::JoinSet::new(); // dropping it aborts the task
+        passing.spawn_on(relay::pass_on(Arc::clone(common), dialer, stream), &common.routing.runtime());
+        return tokio::select! {
+            passed = passing.join_next() => passed.and_then(Result::ok).unwrap_or(Ok(())),
+            () = common.until_distrusted(chain.as_deref(), dialer) => Ok(()),
+        };
+    }
     if from.lane == Lane::Requests {
         if !common.accepted.is_closed() && send_frame(&mut stream, &welcome).await.is_ok() && buffer.is_empty() {
-            common.accepted.put(from.node, stream);
+            common.accepted.put(dialer, stream);
         }
         return Ok(());
     }
     let is_up = AtomicBool::new(false);
     if send_frame(&mut stream, &welcome).await.is_ok() {
         drop(permit);
-        count_link_change(&common.metrics, &is_up, true);
+        count_link_change(common.metrics_of(from.lane), &is_up, true);
         // Dropping the set aborts the task.
         let mut receiving = tokio::task::JoinSet::new();
         let received = receive(Arc::clone(common), from, Arc::clone(&connection), stream, buffer);
         match common.wait_for_host(from.shard).await {
+            _ if from.lane == Lane::Mesh => receiving.spawn_on(received, &common.routing.runtime()),
             Some(host) => receiving.spawn_on(received, &host.runtime),
             None => receiving.spawn(received),
         };
         tokio::select! {
             _ = receiving.join_next() => {}
             () = connection.replaced.notified() => {}
-            () = common.until_distrusted(chain.as_deref(), from.node) => {}
+            () = common.until_distrusted(chain.as_deref(), dialer) => {}
         }
-        count_link_change(&common.metrics, &is_up, false);
+        count_link_change(common.metrics_of(from.lane), &is_up, false);
     }
     let mut connections = connections.lock().unwrap_or_else(PoisonError::into_inner);
     if connections.get(&from).is_some_and(|current| Arc::ptr_eq(current, &connection)) {
         connections.remove(&from);
     }
     Ok(())
+}
+
+/// Tells the other side why it is refused, if it is.
+async fn refuse_if_failed<T>(accepted: Result<T, HelloError>, stream: &mut Stream) -> Result<T, HelloError> {
+    if let Err(error) = &accepted {
+        // If the reason does not arrive, the other side still sees that the connection is closed.
+        let _ = send_frame(stream, &error.frame()).await;
+    }
+    accepted
 }
 
 /// Waits for the time that a connection has in a crowd, and then until most places for unidentified connections are taken.
@@ -175,7 +203,7 @@ async fn until_crowded(unidentified: &Semaphore, shakes_hands: &AtomicBool) {
     }
 }
 
-/// Decides whether to accept a connection, and registers it. It replaces an older connection of the same process for the same lane.
+/// Decides whether to accept a connection, and registers it.
 fn on_hello<M>(
     common: &Common<M>,
     connections: &Connections,
@@ -187,9 +215,38 @@ fn on_hello<M>(
     // This comes first, so that the other refusals tell a stranger nothing about the cluster.
     match chain {
         None if config.security.requires_tls() => return Err(HelloError::TlsRequired),
+        None if hello.lane == Lane::Onward && config.security.dials_tls() => return Err(HelloError::TlsRequired),
         Some([]) => return Err(HelloError::NoCertificate),
         _ => {}
     }
+    admit(common, connections, hello, |node| common.check_dialer(chain, node))
+}
+
+/// The same for the hello that a relay passes on. The relay has checked the certificate of `sender`.
+fn on_relayed_hello<M>(
+    common: &Common<M>,
+    connections: &Connections,
+    sender: NodeId,
+    payload: Bytes,
+) -> Result<(LaneId, Arc<Connection>), HelloError> {
+    let hello = Hello::read(payload)?;
+    if !matches!(hello.lane, Lane::Urgent | Lane::Bulk | Lane::Requests) {
+        return Err(DecodeError::Malformed("lane: it takes no relay").into());
+    }
+    let check_known = |node| {
+        (node == sender && common.address_book.contains(node)).then_some(()).ok_or(HelloError::UnknownPeer(node))
+    };
+    admit(common, connections, hello, check_known)
+}
+
+/// Checks a hello, and registers its connection. That replaces an older connection of the same process for the same lane.
+fn admit<M>(
+    common: &Common<M>,
+    connections: &Connections,
+    hello: Hello,
+    check_sender: impl Fn(NodeId) -> Result<(), HelloError>,
+) -> Result<(LaneId, Arc<Connection>), HelloError> {
+    let config = &common.config;
     config.check_cluster(hello.node, &hello.cluster)?;
     if hello.to != config.node {
         return Err(HelloError::OtherNode { found: config.node, wanted: hello.to });
@@ -198,7 +255,7 @@ fn on_hello<M>(
         return Err(HelloError::DuplicateNode(hello.node));
     }
     config.introduction.check_founders(&hello)?;
-    common.check_dialer(chain, hello.node)?;
+    check_sender(hello.node)?;
     common.check_levels(&hello)?;
     config.introduction.admit(&hello)?;
     if hello.founding.as_ref().is_some_and(|founding| founding.number == 0) {
@@ -207,8 +264,8 @@ fn on_hello<M>(
     let from = LaneId { node: hello.node, shard: hello.shard, lane: hello.lane };
     let connection =
         Arc::new(Connection { epoch: hello.epoch, pinged_at: Mutex::new(Instant::now()), replaced: Notify::new() });
-    if from.lane == Lane::Requests {
-        return Ok((from, connection)); // each thread of the other node has one, and nothing is decided by them
+    if matches!(from.lane, Lane::Requests | Lane::Onward | Lane::Relayed) {
+        return Ok((from, connection)); // the other node may have many, and nothing is decided by them
     }
     let mut connections = connections.lock().unwrap_or_else(PoisonError::into_inner);
     let is_duplicate = |(id, other): (&LaneId, &Arc<Connection>)| {
@@ -232,18 +289,28 @@ async fn receive<M: Wire + Send + 'static>(
     mut stream: Stream,
     mut buffer: BytesMut,
 ) {
-    let metrics = &common.metrics;
+    let (metrics, is_mesh) = (&common.metrics, lane == Lane::Mesh);
+    if is_mesh {
+        let Ok(moved) = move_here(stream) else { return };
+        stream = moved;
+    }
+    let frame_bytes_max = if is_mesh { GREETING_BYTES_MAX } else { FRAME_BYTES_MAX };
     let pong = frame_of(PONG, &());
     let mut messages: Vec<Inbound<M>> = Vec::new();
     // Whether the buffer has grown for a large frame. Its capacity does not tell that once the frame is split off.
     let mut has_grown = false;
     loop {
-        let mut is_pinged = false;
+        let (mut is_pinged, mut greeted) = (false, None);
         let decoded = loop {
-            match take_frame(&mut buffer, FRAME_BYTES_MAX) {
+            match take_frame(&mut buffer, frame_bytes_max) {
                 Ok(None) => break Ok(()),
                 Ok(Some((PING, _))) => is_pinged = true,
-                Ok(Some((MESSAGE, payload))) => match decode_message::<M>(payload) {
+                // Of a greeting and its repetitions, the newest is answered.
+                Ok(Some((GREETING, payload))) if is_mesh => match common.routing.on_greeting(node, payload) {
+                    Ok(answer) => greeted = Some(answer),
+                    Err(error) => break Err(error),
+                },
+                Ok(Some((MESSAGE, payload))) if !is_mesh => match decode_message::<M>(payload) {
                     Ok(inbound) if inbound.from.node != node => break Err(DecodeError::Malformed("sender")),
                     Ok(inbound) if inbound.to.node != common.config.node => {
                         metrics.dropped_misrouted.fetch_add(1, Ordering::Relaxed);
@@ -265,6 +332,11 @@ async fn receive<M: Wire + Send + 'static>(
             tracing::warn!(node = node.0, %error, "link closed: malformed bytes");
             return;
         }
+        if let Some(answer) = greeted
+            && send_frame(&mut stream, &answer).await.is_err()
+        {
+            return;
+        }
         if is_pinged {
             connection.on_ping();
             messages.trim();
@@ -281,7 +353,7 @@ async fn receive<M: Wire + Send + 'static>(
         }
         match timeout(SILENCE_MAX, stream.read_buf(&mut buffer)).await {
             Ok(Ok(count)) if count > 0 => {
-                metrics.received_bytes.fetch_add(count as u64, Ordering::Relaxed);
+                common.metrics_of(lane).received_bytes.fetch_add(count as u64, Ordering::Relaxed);
             }
             _ => return, // the connection is closed, broken or silent; the sender dials again
         }

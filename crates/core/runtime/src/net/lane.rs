@@ -32,6 +32,12 @@ pub enum Lane {
     Bulk,
     /// For requests and their answers. It is no lane of a link: see [`RequestConnections`](super::RequestConnections). From feature level 2 on.
     Requests,
+    /// For the greetings of the mesh. It always takes the direct route. From feature level 15 on, like the next two.
+    Mesh,
+    /// To a relay, which passes all that follows on to another node.
+    Onward,
+    /// From a relay. The hello of another node follows.
+    Relayed,
 }
 
 impl Lane {
@@ -39,4 +45,4 @@ impl Lane {
     pub const BOTH: [Self; 2] = [Self::Urgent, Self::Bulk];
 }
 
-wire_enum! { Lane, "lane", 0 => Urgent, 1 => Bulk, 2 => Requests, }
+wire_enum! { Lane, "lane", 0 => Urgent, 1 => Bulk, 2 => Requests, 3 => Mesh, 4 => Onward, 5 => Relayed, }

@@ -2,7 +2,7 @@
 //! exceed a limit are dropped and counted.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
@@ -15,6 +15,8 @@ use crate::buffer::Trim as _;
 pub(super) struct Mailbox<M> {
     /// Indexed by [`Lane`].
     queues: [Queue<M>; 2],
+    /// Whether a link of the host has changed its route since the host last looked.
+    is_rerouted: AtomicBool,
     doorbell: Arc<Notify>,
 }
 
@@ -44,7 +46,22 @@ impl<M> Mailbox<M> {
     /// An empty mailbox with the limits of `config`. Notifies `doorbell` when messages arrive.
     pub fn new(config: &NetConfig, doorbell: Arc<Notify>) -> Self {
         let urgent = Queue::new(config.mailbox_len_max, URGENT_BYTES_MAX);
-        Self { queues: [urgent, Queue::new(config.mailbox_len_max, config.mailbox_bytes_max)], doorbell }
+        let bulk = Queue::new(config.mailbox_len_max, config.mailbox_bytes_max);
+        Self { queues: [urgent, bulk], is_rerouted: AtomicBool::new(false), doorbell }
+    }
+
+    /// Makes the host run a batch.
+    pub fn wake(&self) {
+        self.doorbell.notify_one();
+    }
+
+    pub fn on_rerouted(&self) {
+        self.is_rerouted.store(true, Ordering::Relaxed);
+        self.wake();
+    }
+
+    pub fn take_rerouted(&self) -> bool {
+        self.is_rerouted.load(Ordering::Relaxed) && self.is_rerouted.swap(false, Ordering::Relaxed)
     }
 
     /// Takes all of `messages` that the limits of the lane allow, and counts the others as dropped.

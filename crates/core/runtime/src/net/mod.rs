@@ -8,8 +8,12 @@
 //! | sender | dials, sends a hello, writes its whole queue in one call, and pings; redials with growing, jittered pauses |
 //! | receiver | answers the hello, decodes messages, and puts them into a bounded mailbox, which the host empties in batches |
 //!
-//! *What a receiver can rely on*: a message that arrives was sent by the node that it names, in the same cluster, and is complete. Nothing
-//! else is promised. The model allows loss, duplicates and reordering, so this module never repeats or orders messages: a full queue drops
+//! Where the link between two nodes does not work, their connections lead through a third node: `routing` finds the routes, and `relay`
+//! passes the bytes on.
+//!
+//! *What a receiver can rely on*: a message that arrives is complete, and was sent by the node that it names, in the same cluster. On a
+//! relayed connection that rests on the word of the relay. Nothing else is promised.
+//! The model allows loss, duplicates and reordering, so this module never repeats or orders messages: a full queue drops
 //! the newest message and counts it, and a broken link loses the messages on their way. Malformed bytes close the connection that they came
 //! on and have no other effect.
 //!
@@ -31,8 +35,10 @@ mod mailbox;
 mod metrics;
 mod outgoing;
 mod question;
+mod relay;
 mod release;
 mod requests;
+mod routing;
 mod security;
 mod wrong_port;
 
@@ -44,8 +50,9 @@ use std::time::Duration;
 use quorate_model::codec::{FRAME_BYTES_MAX, Wire, put_frame};
 use quorate_model::time::{HybridClock, HybridTime};
 use quorate_model::{LEVEL_MAX, NodeId, Pid};
+use quorate_protocols::operation::Condition;
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, broadcast, watch};
+use tokio::sync::{Notify, broadcast, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::buffer::Trim as _;
@@ -66,6 +73,7 @@ pub use quorate_tls::Stream;
 pub use release::Release;
 use requests::Accepted;
 pub use requests::RequestConnections;
+use routing::Routing;
 pub use security::{ALPN, Names, Security, Tls, TlsMode, node_uri};
 
 /// Failure detector: a connection on which the other side sent nothing for so long is closed. Six times [`PING_EVERY`], so that a few late
@@ -164,8 +172,7 @@ struct Common<M> {
     metrics: Arc<NetMetrics>,
     address_book: AddressBook,
     link_changes: broadcast::Sender<LinkChange>,
-    /// See [`Exchange::silent_links`].
-    silent_links: watch::Sender<BTreeSet<NodeId>>,
+    routing: Routing,
     /// Connections for requests.
     accepted: Accepted,
     questions: question::Inbox,
@@ -189,16 +196,17 @@ impl<M> Common<M> {
         Ok(())
     }
 
-    fn report_link_change(&self, node: NodeId, queue: &SendQueue, is_up: bool) {
-        count_link_change(&self.metrics, &queue.is_up, is_up);
-        let _ = self.link_changes.send(LinkChange { node, is_up }); // fails if there is no subscriber
+    /// The counters of a lane.
+    fn metrics_of(&self, lane: Lane) -> &NetMetrics {
+        if lane == Lane::Mesh { &self.routing.metrics } else { &self.metrics }
     }
 
-    /// Only one connection to a node counts: the one that is always kept, and on which no long message delays a ping.
-    fn report_silence(&self, to: LaneId, is_silent: bool) {
-        if to.shard == 0 && to.lane == Lane::Urgent {
-            self.silent_links
-                .send_if_modified(|nodes| if is_silent { nodes.insert(to.node) } else { nodes.remove(&to.node) });
+    fn report_link_change(&self, to: LaneId, queue: &SendQueue, is_up: bool) {
+        count_link_change(self.metrics_of(to.lane), &queue.is_up, is_up);
+        if to.lane != Lane::Mesh {
+            let _ = self.link_changes.send(LinkChange { node: to.node, is_up }); // fails if there is no subscriber
+        } else if is_up {
+            self.routing.on_connected(to.node);
         }
     }
 
@@ -224,12 +232,13 @@ pub struct Net<M> {
     address_book_version: u64,
     hybrid: HybridClock,
     wall_ms: u64,
+    condition: watch::Receiver<Condition>,
 }
 
 /// The role of a host among the hosts of its node.
 enum HostRole<M> {
-    /// It listens for all hosts and always keeps its links up.
-    Primary(JoinHandle<()>),
+    /// It listens for all hosts and always keeps its links up. The mesh runs for as long as it does.
+    Primary { listening: JoinHandle<()>, _mesh: oneshot::Sender<()> },
     /// It runs the processes of this shard, has a mailbox of its own, and dials a peer when it has a message for it.
     Secondary(u32, Arc<SecondaryHost<M>>),
 }
@@ -267,28 +276,33 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
     #[must_use]
     pub fn start(config: NetConfig, listener: TcpListener, doorbell: Arc<Notify>) -> Self {
         let mailbox = Mailbox::new(&config, doorbell);
+        let epoch = rand::random();
         let common = Arc::new(Common {
+            routing: Routing::new(config.node, epoch),
             config,
-            epoch: rand::random(),
+            epoch,
             mailbox,
             secondary_hosts: RwLock::default(),
             metrics: Arc::default(),
             address_book: AddressBook::default(),
             link_changes: broadcast::Sender::new(LINK_CHANGES_LEN),
-            silent_links: watch::Sender::default(),
             accepted: Accepted::default(),
             questions: question::Inbox::default(),
             unserved_shards: broadcast::Sender::new(LINK_CHANGES_LEN),
             logged: Mutex::default(),
         });
         let listening = tokio::spawn(incoming::listen(Arc::clone(&common), listener));
-        let mut net = Self::of(common, HostRole::Primary(listening));
+        let role = HostRole::Primary { listening, _mesh: routing::start(&common) };
+        let mut net = Self::of(common, role);
         net.set_peers(&net.common.config.peers.clone());
         net
     }
 
     fn of(common: Arc<Common<M>>, role: HostRole<M>) -> Self {
-        Self { common, role, peers: Vec::new(), address_book_version: 0, hybrid: HybridClock::default(), wall_ms: 0 }
+        let mut condition = common.routing.condition.subscribe();
+        condition.mark_changed();
+        let hybrid = HybridClock::default();
+        Self { common, role, peers: Vec::new(), address_book_version: 0, hybrid, wall_ms: 0, condition }
     }
 
     /// Lets secondary hosts of this node have links, too.
@@ -299,14 +313,14 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
 
     pub(crate) fn shard(&self) -> u32 {
         match &self.role {
-            HostRole::Primary(_) => 0,
+            HostRole::Primary { .. } => 0,
             HostRole::Secondary(shard, _) => *shard,
         }
     }
 
     fn mailbox(&self) -> &Mailbox<M> {
         match &self.role {
-            HostRole::Primary(_) => &self.common.mailbox,
+            HostRole::Primary { .. } => &self.common.mailbox,
             HostRole::Secondary(_, host) => &host.mailbox,
         }
     }
@@ -337,7 +351,7 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
         for (node, address) in nodes {
             let Err(index) = self.peers.binary_search_by_key(&node, |peer| peer.node) else { continue };
             let mut peer = Peer { node, address, lanes: None };
-            if matches!(self.role, HostRole::Primary(_)) {
+            if matches!(self.role, HostRole::Primary { .. }) {
                 peer.dial(&self.common, 0);
             }
             self.peers.insert(index, peer);
@@ -432,6 +446,16 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
         more
     }
 
+    /// The condition of the node as far as its links know it, if that has changed since the last call.
+    pub fn take_condition(&mut self) -> Option<Condition> {
+        self.condition.has_changed().is_ok_and(|has| has).then(|| self.condition.borrow_and_update().clone())
+    }
+
+    /// Whether a link of this host has taken another route since the last call. The messages on its old route may be lost.
+    pub fn take_rerouted(&mut self) -> bool {
+        self.mailbox().take_rerouted()
+    }
+
     /// Whether both lanes of the link to `node` are up.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
@@ -450,14 +474,16 @@ impl Peer {
     /// The lanes of the link to this peer. Dials them on the first call.
     fn dial<M: Wire + Send + 'static>(&mut self, common: &Arc<Common<M>>, shard: u32) -> &mut [PeerLane; 2] {
         let Self { node, address, lanes } = self;
-        lanes.get_or_insert_with(|| {
-            Lane::BOTH.map(|lane| {
-                let queue = Arc::new(SendQueue::default());
-                let id = LaneId { node: *node, shard, lane };
-                let dial = outgoing::dial(Arc::clone(common), id, address.clone(), Arc::clone(&queue));
-                PeerLane { dialing: tokio::spawn(dial), encoded: Vec::new(), queue }
-            })
-        })
+        let dial = |lane| PeerLane::dial(common, LaneId { node: *node, shard, lane }, address.clone());
+        lanes.get_or_insert_with(|| Lane::BOTH.map(dial))
+    }
+}
+
+impl PeerLane {
+    fn dial<M: Wire + Send + 'static>(common: &Arc<Common<M>>, to: LaneId, address: String) -> Self {
+        let queue = Arc::new(SendQueue::default());
+        let dial = outgoing::dial(Arc::clone(common), to, address, Arc::clone(&queue));
+        Self { dialing: tokio::spawn(dial), encoded: Vec::new(), queue }
     }
 }
 
@@ -470,7 +496,7 @@ impl Drop for PeerLane {
 impl<M> Drop for Net<M> {
     fn drop(&mut self) {
         match &self.role {
-            HostRole::Primary(listening) => listening.abort(),
+            HostRole::Primary { listening, .. } => listening.abort(),
             HostRole::Secondary(shard, host) => self.common.remove_secondary(*shard, host),
         }
     }

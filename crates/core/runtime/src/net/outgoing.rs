@@ -8,15 +8,17 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_model::NodeId;
 use quorate_model::codec::{DecodeError, Wire};
+use quorate_protocols::mesh::Route;
 use quorate_timing::Backoff;
 use quorate_tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
-use super::hello::{self, HELLO, Hello, HelloError, PING, PONG, REFUSED, WELCOME, frame_of, take_frame};
+use super::hello::{self, GREETED, HELLO, Hello, HelloError, PING, PONG, REFUSED, WELCOME, frame_of, take_frame};
+use super::routing::GREETING_BYTES_MAX;
 use super::security::{ExpectedNode, Tls};
-use super::{Common, LaneId, NetConfig, NetMetrics, PING_EVERY, SILENCE_MAX, wrong_port};
+use super::{Common, Lane, LaneId, NetConfig, NetMetrics, PING_EVERY, SILENCE_MAX, relay, wrong_port};
 use crate::buffer::Trim as _;
 
 /// The pauses between two dials. With jitter, so that nodes which lost a peer at the same time do not all dial it at the same time.
@@ -69,114 +71,263 @@ impl SendQueue {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).trim();
     }
 
-    /// Moves all waiting frames into `into`, whose old buffer becomes the next queue. Their bytes count as waiting until
-    /// [`SendQueue::on_written`].
-    fn take(&self, into: &mut Vec<u8>) {
+    /// Moves all waiting frames into `into`, whose old buffer becomes the next queue. Their bytes count as waiting while the result lives.
+    fn take<'q>(&'q self, into: &'q mut Vec<u8>) -> Taken<'q> {
         into.clear();
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::swap(&mut *waiting, into);
-    }
-
-    /// Ends the accounting of bytes that [`SendQueue::take`] returned: they were written or dropped.
-    fn on_written(&self, bytes: usize) {
-        self.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        std::mem::swap(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner), into);
+        Taken { queue: self, frames: into }
     }
 }
 
-/// Keeps one lane of the link to a node up, until the task is aborted.
+/// Frames that are being written.
+struct Taken<'q> {
+    queue: &'q SendQueue,
+    frames: &'q [u8],
+}
+
+impl Drop for Taken<'_> {
+    fn drop(&mut self) {
+        self.queue.waiting_bytes.fetch_sub(self.frames.len(), Ordering::Relaxed);
+    }
+}
+
+/// Keeps one lane of the link to a node up, on the route that the mesh chooses, until the task is aborted.
 pub(super) async fn dial<M: Wire + Send + 'static>(
     common: Arc<Common<M>>,
     to: LaneId,
     address: String,
     queue: Arc<SendQueue>,
 ) {
-    let LaneId { node, shard, lane } = to;
     let mut backoff = REDIAL;
     let mut down_since = Instant::now();
     let mut tries_advertised = false;
-    let mut successor = None;
+    let mut successor: Option<Opened> = None;
+    let mut last_route = Route::Direct;
     loop {
         // The node may have moved: every other attempt goes to the address that the node gave in its own hello.
-        let advertised = common.address_book.advertised(node).filter(|other| tries_advertised && *other != address);
-        let address = advertised.as_deref().unwrap_or(&address);
-        let connecting = async {
-            let Opened { stream, settings } = match successor.take() {
-                Some(opened) => opened,
-                None => open(&common, node, address).await?,
-            };
-            Ok::<_, HelloError>((greet(&common, to, stream).await?, settings))
+        let advertised = common.address_book.advertised(to.node).filter(|other| tries_advertised && *other != address);
+        let target = Target { common: &common, to, address: advertised.as_deref().unwrap_or(&address) };
+        let route = successor.as_ref().map_or_else(|| target.route(), |opened| opened.route);
+        let connected = tokio::select! {
+            connected = target.connect(route, successor.take()) => connected,
+            _ = target.until_other(route) => continue,
         };
-        let dialed_at = Instant::now();
-        match connecting.await {
-            Ok(((stream, buffer), mut settings)) => {
+        match connected {
+            Ok((opened, buffer)) => {
                 if down_since.elapsed() > STALE_AFTER {
-                    let mut stale = Vec::new();
-                    queue.take(&mut stale);
-                    queue.on_written(stale.len());
+                    queue.take(&mut Vec::new());
                 }
-                common.address_book.set_connected(node, address.to_owned());
-                common.report_silence(to, false);
-                common.report_link_change(node, &queue, true);
-                // Other keyspaces than the default one have links only while they are used, so their links come and go all the time.
-                match shard {
-                    0 => tracing::info!(node = node.0, ?lane, "link up"),
-                    _ => tracing::debug!(node = node.0, shard, ?lane, "link up"),
+                if std::mem::replace(&mut last_route, route) != route {
+                    common.report_reroute(to.shard);
                 }
                 let began = Instant::now();
-                // The old connection carries messages during the new handshake, so they wait only for the answer to the hello.
-                let replaced = async {
-                    let _ = settings.changed().await; // `common` keeps the sender
-                    successor = open_successor(&common, node, address).await;
-                };
-                let Err(ended) = send_queued(stream, buffer, &queue, &common.metrics, replaced).await;
-                common.report_silence(to, matches!(ended, Ended::Silent | Ended::Stuck));
-                common.report_link_change(node, &queue, false);
-                match shard {
-                    0 => tracing::info!(node = node.0, ?lane, reason = %ended, "link down"),
-                    _ => tracing::debug!(node = node.0, shard, ?lane, reason = %ended, "link down"),
-                }
+                successor = target.carry(opened, buffer, &queue).await;
                 down_since = Instant::now();
                 backoff.reset_if_stable(began.elapsed());
             }
             Err(error) => {
-                // A crashed node refuses at once. It is not silent: requests must learn of the crash from their own connections.
-                if dialed_at.elapsed() >= hello::HELLO_TIMEOUT {
-                    common.report_silence(to, true);
+                if to.lane != Lane::Mesh {
+                    common.report_refusal(target.address, &error);
                 }
-                common.report_refusal(address, &error);
                 tries_advertised = !tries_advertised;
             }
         }
-        if successor.is_some() {
-            continue;
+        if successor.is_none() {
+            let _ = timeout(backoff.next_pause(), target.until_other(route)).await; // a new route is tried at once
         }
-        tokio::time::sleep(backoff.next_pause()).await;
     }
+}
+
+/// The other end of one lane.
+pub(super) struct Target<'a, M> {
+    pub common: &'a Common<M>,
+    pub to: LaneId,
+    pub address: &'a str,
+}
+
+impl<M> Target<'_, M> {
+    pub fn route(&self) -> Route {
+        if self.to.lane == Lane::Mesh { Route::Direct } else { self.common.routing.route(self.to.node) }
+    }
+
+    async fn until_other(&self, route: Route) -> Route {
+        if self.to.lane == Lane::Mesh {
+            return std::future::pending().await;
+        }
+        self.common.routing.until_other(self.to.node, route).await
+    }
+
+    async fn open(&self, route: Route) -> Result<Opened, HelloError> {
+        match route {
+            Route::Direct => open(self.common, self.to.node, self.address).await,
+            Route::Via(relay) => {
+                let opened = Box::pin(relay::open_through(self.common, relay, self.to.node)).await?;
+                Ok(Opened { route, ..opened })
+            }
+        }
+    }
+
+    /// Greets the node on the connection that is `opened` already, or on a new one. Returns it with the bytes that followed the answer.
+    pub async fn connect(&self, route: Route, opened: Option<Opened>) -> Result<(Opened, BytesMut), HelloError> {
+        let opened = match opened {
+            Some(opened) => opened,
+            None => self.open(route).await?,
+        };
+        let (stream, buffer) = greet(self.common, self.to, opened.stream).await?;
+        Ok((Opened { stream, ..opened }, buffer))
+    }
+
+    /// Writes the queue to a connection until that breaks, or until a successor is open. The old connection carries messages during the new
+    /// handshake, so they wait only for the answer to the hello.
+    async fn carry(&self, opened: Opened, received: BytesMut, queue: &SendQueue) -> Option<Opened> {
+        let Opened { stream, mut settings, route } = opened;
+        let LaneId { node, shard, lane } = self.to;
+        if route == Route::Direct {
+            self.common.address_book.set_connected(node, self.address.to_owned());
+        }
+        self.common.report_link_change(self.to, queue, true);
+        // Other keyspaces than the default one have links only while they are used, so their links come and go all the time.
+        let is_noteworthy = shard == 0 && lane != Lane::Mesh;
+        match (is_noteworthy, route) {
+            (true, Route::Direct) => tracing::info!(node = node.0, ?lane, "link up"),
+            (true, Route::Via(relay)) => tracing::info!(node = node.0, ?lane, through = relay.0, "link up"),
+            (false, _) => tracing::debug!(node = node.0, shard, ?lane, ?route, "link up"),
+        }
+        let (mut renewed, mut rerouted) = (None, None);
+        let replaced = async {
+            let _ = settings.changed().await; // `common` keeps the sender
+            renewed = self.open_with_new_settings().await;
+        };
+        // A write on a broken route never ends, so a new route does not wait for it.
+        let ended = tokio::select! {
+            Err(ended) = self.send_queued(stream, route, received, queue, replaced) => ended,
+            opened = self.open_on_other_route(route) => {
+                rerouted = Some(opened);
+                Ended::Rerouted
+            }
+        };
+        self.common.report_link_change(self.to, queue, false);
+        if is_noteworthy {
+            tracing::info!(node = node.0, ?lane, reason = %ended, "link down");
+        } else {
+            tracing::debug!(node = node.0, shard, ?lane, reason = %ended, "link down");
+        }
+        rerouted.or(renewed)
+    }
+
+    async fn open_with_new_settings(&self) -> Option<Opened> {
+        let security = &self.common.config.security;
+        let _is_outdated = security.outdated.subscribe();
+        for _ in 0..REPLACE_ATTEMPTS_MAX {
+            tokio::time::sleep(REPLACE_WITHIN.mul_f64(rand::random())).await;
+            let _turn = security.replacements.acquire().await;
+            if let Ok(opened) = self.open(self.route()).await {
+                return Some(opened);
+            }
+        }
+        None
+    }
+
+    /// Waits until the mesh has chosen another route than `present`, and a connection on that route is open.
+    async fn open_on_other_route(&self, present: Route) -> Opened {
+        let mut backoff = REDIAL;
+        loop {
+            let route = self.until_other(present).await;
+            let opening = async {
+                // The `_system` log and the default keyspace do not queue behind a thousand other keyspaces.
+                let turns = &self.common.config.security.replacements;
+                let _turn = if self.to.shard == 0 { None } else { Some(turns.acquire().await) };
+                self.open(route).await
+            };
+            tokio::select! {
+                biased;
+                _ = self.until_other(route) => {}
+                opened = opening => match opened {
+                    Ok(opened) => return opened,
+                    Err(_) => drop(timeout(backoff.next_pause(), self.until_other(route)).await),
+                },
+            }
+        }
+    }
+
+    /// Writes all messages that enter `queue` to the connection, until it breaks. `received` holds the bytes that were read and not decoded.
+    async fn send_queued(
+        &self,
+        mut stream: Stream,
+        route: Route,
+        mut received: BytesMut,
+        queue: &SendQueue,
+        replaced: impl Future<Output = ()>,
+    ) -> Result<Infallible, Ended> {
+        let metrics = self.common.metrics_of(self.to.lane);
+        let mut replaced = std::pin::pin!(replaced);
+        let mut sending = Vec::new();
+        let ping = frame_of(PING, &());
+        let mut tick = tokio::time::interval(PING_EVERY);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut answered_at, mut unanswered_count) = (Instant::now(), 0);
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut replaced => return Err(Ended::Replaced),
+                () = queue.wake.notified() => {
+                    let taken = queue.take(&mut sending);
+                    if self.to.lane != Lane::Mesh {
+                        self.common.routing.note_use(self.to.node, route, taken.frames.len());
+                    }
+                    write_all(&mut stream, taken.frames, metrics).await?;
+                }
+                count = stream.read_buf(&mut received) => {
+                    if count? == 0 {
+                        return Err(Ended::Closed);
+                    }
+                    while self.take_answer(&mut received).inspect_err(|_| count_malformed(&self.common.metrics))? {
+                        (answered_at, unanswered_count) = (Instant::now(), 0);
+                    }
+                }
+                _ = tick.tick() => {
+                    if answered_at.elapsed() > SILENCE_MAX && unanswered_count >= UNANSWERED_COUNT_MAX {
+                        return Err(Ended::Silent);
+                    }
+                    unanswered_count += 1;
+                    sending.clear();
+                    sending.trim();
+                    write_all(&mut stream, &ping, metrics).await?;
+                }
+            }
+        }
+    }
+
+    /// Takes the next answer to a ping or a greeting, which is all that a listener sends. Returns whether there was one.
+    fn take_answer(&self, received: &mut BytesMut) -> Result<bool, DecodeError> {
+        let is_mesh = self.to.lane == Lane::Mesh;
+        match take_frame(received, if is_mesh { GREETING_BYTES_MAX } else { 0 })? {
+            None => return Ok(false),
+            Some((PONG, _)) => {}
+            Some((GREETED, payload)) if is_mesh => self.common.routing.on_answer(self.to.node, payload)?,
+            Some((kind, _)) => return Err(DecodeError::Unknown { what: "frame", value: kind.into() }),
+        }
+        Ok(true)
+    }
+}
+
+fn count_malformed(metrics: &NetMetrics) {
+    metrics.malformed.fetch_add(1, Ordering::Relaxed);
 }
 
 /// A connection on which nothing was sent yet.
 pub(super) struct Opened {
     pub stream: Stream,
     /// Reports when the TLS settings with which it was opened are replaced.
-    settings: watch::Receiver<Option<Arc<Tls>>>,
+    pub settings: watch::Receiver<Option<Arc<Tls>>>,
+    pub route: Route,
 }
 
 pub(super) async fn open<M>(common: &Common<M>, node: NodeId, address: &str) -> Result<Opened, HelloError> {
     let NetConfig { cluster, security, .. } = &common.config;
     let settings = security.changes();
-    Ok(Opened { stream: security.connect(ExpectedNode { cluster, node, address }).await?, settings })
-}
-
-async fn open_successor<M>(common: &Common<M>, node: NodeId, address: &str) -> Option<Opened> {
-    let _is_outdated = common.config.security.outdated.subscribe();
-    for _ in 0..REPLACE_ATTEMPTS_MAX {
-        tokio::time::sleep(REPLACE_WITHIN.mul_f64(rand::random())).await;
-        let _turn = common.config.security.replacements.acquire().await;
-        if let Ok(opened) = open(common, node, address).await {
-            return Some(opened);
-        }
-    }
-    None
+    let stream = security.connect(ExpectedNode { cluster, node, address }).await?;
+    Ok(Opened { stream, settings, route: Route::Direct })
 }
 
 /// Sends the hello, and checks the answer. Returns the stream, and a buffer with the bytes that followed the answer.
@@ -219,64 +370,10 @@ enum Ended {
     Stuck,
     #[error("the TLS settings have changed")]
     Replaced,
+    #[error("it takes another route")]
+    Rerouted,
     #[error("{0}")]
     Malformed(#[from] DecodeError),
-}
-
-/// Writes all messages that enter `queue` to the connection, until it breaks. `received` holds the bytes that were read and not decoded.
-async fn send_queued(
-    mut stream: Stream,
-    mut received: BytesMut,
-    queue: &SendQueue,
-    metrics: &NetMetrics,
-    replaced: impl Future<Output = ()>,
-) -> Result<Infallible, Ended> {
-    let mut replaced = std::pin::pin!(replaced);
-    let mut sending = Vec::new();
-    let ping = frame_of(PING, &());
-    let mut tick = tokio::time::interval(PING_EVERY);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut answered_at, mut unanswered_count) = (Instant::now(), 0);
-    loop {
-        tokio::select! {
-            biased;
-            () = &mut replaced => return Err(Ended::Replaced),
-            () = queue.wake.notified() => {
-                queue.take(&mut sending);
-                let written = write_all(&mut stream, &sending, metrics).await;
-                queue.on_written(sending.len());
-                written?;
-            }
-            count = stream.read_buf(&mut received) => {
-                if count? == 0 {
-                    return Err(Ended::Closed);
-                }
-                while take_pong(&mut received, metrics)? {
-                    (answered_at, unanswered_count) = (Instant::now(), 0);
-                }
-            }
-            _ = tick.tick() => {
-                if answered_at.elapsed() > SILENCE_MAX && unanswered_count >= UNANSWERED_COUNT_MAX {
-                    return Err(Ended::Silent);
-                }
-                unanswered_count += 1;
-                sending.clear();
-                sending.trim();
-                write_all(&mut stream, &ping, metrics).await?;
-            }
-        }
-    }
-}
-
-/// Takes the next answer to a ping, which is all that a listener sends. Returns whether there was one.
-fn take_pong(received: &mut BytesMut, metrics: &NetMetrics) -> Result<bool, DecodeError> {
-    let error = match take_frame(received, 0) {
-        Ok(Some((kind, _))) if kind != PONG => DecodeError::Unknown { what: "frame", value: kind.into() },
-        Ok(frame) => return Ok(frame.is_some()),
-        Err(error) => error,
-    };
-    metrics.malformed.fetch_add(1, Ordering::Relaxed);
-    Err(error)
 }
 
 /// Writes all of `bytes`. Fails if the peer takes nothing for [`SILENCE_MAX`]. Other tasks of the thread run in between.

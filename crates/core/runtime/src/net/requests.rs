@@ -6,6 +6,7 @@ use std::os::fd::AsFd as _;
 use std::sync::Arc;
 
 use quorate_model::NodeId;
+use quorate_protocols::mesh::Route;
 use quorate_tls::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::TcpStream;
@@ -14,8 +15,9 @@ use tokio::sync::{Mutex, mpsc};
 use super::exchange::Exchange;
 use super::hello::HelloError;
 use super::lane::Lane;
+use super::outgoing::Target;
 use super::security::{Security, chain_of};
-use super::{LaneId, PING_EVERY, outgoing};
+use super::{LaneId, PING_EVERY};
 
 /// So many connections may wait until somebody serves them; more are closed.
 const WAITING_LEN_MAX: usize = 64;
@@ -67,7 +69,7 @@ impl RequestConnections {
 }
 
 /// Registers the socket with the runtime of this thread, so that its events do not pass through the listener's thread.
-fn move_here(mut stream: Stream) -> std::io::Result<Stream> {
+pub(super) fn move_here(mut stream: Stream) -> std::io::Result<Stream> {
     let socket = stream.socket_mut();
     *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
     Ok(stream)
@@ -108,16 +110,29 @@ impl<M> Exchange<M> {
         self.0.address_book.contains(node)
     }
 
-    /// Connects to another node, to send requests to it.
+    /// The route that a new connection to `node` takes. Call it for each request, so that the mesh watches that route closely.
+    #[must_use]
+    pub fn use_route(&self, node: NodeId) -> Route {
+        let route = self.0.routing.route(node);
+        self.0.routing.note_use(node, route, 0);
+        route
+    }
+
+    /// Waits until `route` has stopped working, and another route leads to `node`. A connection on the old one should be given up then.
+    pub async fn until_bypassed(&self, node: NodeId, route: Route) {
+        self.0.routing.until_bypassed(node, route).await;
+    }
+
+    /// Connects to another node on its present route, to send requests to it.
     ///
     /// # Errors
     /// See [`HelloError`].
     pub async fn dial(&self, node: NodeId) -> Result<impl AsyncRead + AsyncWrite + Unpin + Send + use<M>, HelloError> {
         let address = self.0.address_book.address_of(node).ok_or(HelloError::UnknownPeer(node))?;
         let to = LaneId { node, shard: 0, lane: Lane::Requests };
-        let opened = outgoing::open(&self.0, node, &address).await?;
-        let (stream, early) = outgoing::greet(&self.0, to, opened.stream).await?;
-        let (read, write) = tokio::io::split(stream);
+        let target = Target { common: &self.0, to, address: &address };
+        let (opened, early) = target.connect(target.route(), None).await?;
+        let (read, write) = tokio::io::split(opened.stream);
         Ok(tokio::io::join(Cursor::new(early).chain(read), write)) // the other side may have gone on speaking after its hello
     }
 }

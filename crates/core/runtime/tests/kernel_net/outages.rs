@@ -8,22 +8,7 @@ use quorate_runtime::net::LinkChange;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
-use super::{FROM, Links, TO, config, count, pair, receive, run, until};
-
-#[test]
-fn a_link_is_silent_from_an_unanswered_dial_until_it_is_up() {
-    run(async {
-        let (one, two, [a, b]) = pair(|_| {}).await;
-        let silent = one.exchange().silent_links();
-        drop(two);
-        until(|| count(&one.metrics().refused) >= 4).await;
-        assert!(silent.borrow().is_empty(), "a refusal is an answer");
-        let listener = TcpListener::bind(b).await.expect("the port is free again");
-        until(|| silent.borrow().contains(&NodeId(2))).await;
-        let _two = Links::start(config(2, &[a, b]), listener, Arc::new(Notify::new()));
-        until(|| silent.borrow().is_empty()).await;
-    });
-}
+use super::{FROM, Links, TO, config, pair, receive, run, until};
 
 #[test]
 fn a_link_comes_back_when_its_peer_does() {

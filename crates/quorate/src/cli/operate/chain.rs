@@ -199,6 +199,8 @@ async fn show(remote: &Remote) -> anyhow::Result<()> {
         } else if chains.is_empty() {
             lines.push(format!("node {asked} knows of no chain yet").into());
         }
+        lines.extend(gathered.picture.unfit.iter().map(|unfit| unfit.message.clone().into()));
+        lines.extend(detours(&gathered).map(Line::from));
         lines.extend(no_majority.map(Line::from));
         lines
     })
@@ -279,8 +281,21 @@ pub(super) async fn verdict(remote: &Remote, patience: Duration, lists: &[(&Stri
         format!("keyspace {}: {why}. `quorate chain show` has the members", keyspaces.join(", "))
     };
     let mut warnings: Vec<_> = waiting.into_iter().map(warning).collect();
+    let is_advised = |message: &String| of_losses.as_ref().is_some_and(|warning| warning.contains(message));
+    let faults = chains.picture.unfit.iter().filter(|unfit| unfit.is_fault && !is_advised(&unfit.message));
+    warnings.extend(faults.map(|unfit| unfit.message.clone()).chain(detours(&chains)));
     warnings.extend(of_losses);
     Verdict { warnings, can_lose: chains.can_lose }
+}
+
+/// A warning for each broken link.
+fn detours(chains: &Chains) -> impl Iterator<Item = String> {
+    chains.picture.detours.iter().map(|[one, other]| {
+        format!(
+            "The link between nodes {one} and {other} is cut or loses messages, so they talk through a third node. Check the \
+             firewalls and the MTU between them"
+        )
+    })
 }
 
 /// Whether the node that was asked was removed, or has yet to learn that it has joined.
@@ -376,7 +391,7 @@ fn why_writes_wait(chain: &ChainReport) -> Option<&'static str> {
             Some("The chain is short, and writes wait: a member has lost its data. They go on when it has joined again")
         }
         Condition::Waiting => Some(
-            "The chain is short, and writes wait, as reads may: too few members answer. Start them, add a node with `quorate node join`, or accept \
+            "The chain is short, and writes wait, as reads may: too few members answer and work. Start or repair them, add a node with `quorate node join`, or accept \
              fewer disks with `quorate chain copies`",
         ),
         _ => None,

@@ -61,7 +61,8 @@ pub async fn settings(remote: &Remote, command: SettingsCommand) -> anyhow::Resu
             (Method::PUT, key, serde_json::to_vec(&NewValue { value })?, done)
         }
         SettingsCommand::Unset(key) => {
-            let is_in_files = key.for_user.is_none() && key.name != name(Setting::Rate);
+            let is_in_files = key.for_user.is_none()
+                && ![Setting::Rate, Setting::WaitForDistant].map(name).contains(&key.name.as_str());
             (Method::DELETE, key, Vec::new(), if is_in_files { "follows the files" } else { "is not set" }.to_owned())
         }
     };

@@ -109,6 +109,8 @@ pub enum Command {
     Create(NewKeyspace),
     /// Create a keyspace, and give it these nodes only if no other would do as well. From feature level 14 on.
     CreateAvoiding(NewKeyspace, Vec<NodeId>),
+    /// The deciding swami sees these troubles. From feature level 15 on.
+    Picture(super::Picture),
     /// Delete the keyspace with this name, and all its keys.
     Delete(String),
     /// A node begins with an empty folder for a keyspace.

@@ -1,6 +1,7 @@
 //! The swami process. [`super`] has its message table and its safety argument.
 
 mod explain;
+mod picture;
 mod renewals;
 mod sleep;
 
@@ -12,7 +13,8 @@ use quorate_model::{Context, Event, Instant, NodeId, Pid, Process, Service};
 
 use super::decide::{Decision, Observed, decide, decide_keeping};
 use super::monitor::{ChainMonitor, PendingChange, Repeated};
-use super::patience::{Patience, removal_timeout};
+use super::patience::{FAST_TIMEOUT_MAX, Patience, removal_timeout};
+use super::picture::{Harm, Picture, Trouble, Unfit};
 use super::refusal::Refusal;
 use super::system::{Answer, Chain, Command, Query, State};
 use super::{Gossip, Message, Mutant, Timer};
@@ -24,7 +26,7 @@ use quorate_protocols::paxos::log::{self, Lease};
 /// The longest pause between two attempts of a request to the log, in terms of a lease.
 const REPEAT_TERMS_MAX: u32 = 16;
 
-/// How often the swami of a slow node asks its member of the log to let another one lead.
+/// How often the swami of a node in trouble asks its member of the log to let another one lead.
 const STEP_ASIDE_EVERY: Duration = Duration::from_secs(1);
 
 /// Decides which nodes are in each chain, and grants their leases. See [`super`].
@@ -66,6 +68,11 @@ struct Deciding {
     monitors: BTreeMap<u32, ChainMonitor>,
     /// The chains of sleeping keyspaces. The swami does not change them.
     asleep: BTreeSet<u32>,
+    /// The unfit nodes of each chain, as it was judged last.
+    unfit: BTreeMap<u32, BTreeMap<NodeId, Unfit>>,
+    /// The picture that was proposed and is not in the state yet, and since when; and the earliest time for the next proposal.
+    proposed: Option<(Picture, Instant)>,
+    publishes_at: Instant,
 }
 
 impl Swami {
@@ -217,7 +224,12 @@ impl Swami {
             });
         }
         let asleep = asleep(&state);
-        self.phase = Phase::Deciding(Box::new(Deciding { until, state, monitors, asleep }));
+        if let Some(patience) = &mut self.patience {
+            patience.reports.take_over(&state.picture, cx.now);
+        }
+        let (unfit, proposed, publishes_at) = (state.picture.unfit.clone(), None, cx.now);
+        let deciding = Deciding { until, state, monitors, asleep, unfit, proposed, publishes_at };
+        self.phase = Phase::Deciding(Box::new(deciding));
         self.on_look(cx);
     }
 
@@ -268,6 +280,7 @@ impl Swami {
             self.retry_change(number, cx);
             self.decide_one(number, cx);
         }
+        self.publish_picture(cx);
         self.ask(Request::Peek(Query::Since(since)), cx);
         self.schedule_look(cx);
     }
@@ -275,12 +288,9 @@ impl Swami {
     /// Schedules the next check for when the next node times out, and at most a third of a term from now.
     fn schedule_look(&self, cx: &mut Context<'_, Self>) {
         let Phase::Deciding(deciding) = &self.phase else { return };
-        let bound = |number: &u32| {
-            let joiner = deciding.state.chains.get(number).and_then(|chain| chain.configuration.joiner());
-            removal_timeout(self.lease().bound(), self.patience.as_ref(), *number, joiner)
-        };
         let awake = deciding.monitors.iter().filter(|(number, _)| !deciding.asleep.contains(number));
-        let ends = awake.filter_map(|(number, monitor)| monitor.next_timeout(bound(number), cx.now));
+        let ends = awake
+            .filter_map(|(number, monitor)| monitor.next_timeout(self.timeouts(deciding, *number, cx.now), cx.now));
         let next = ends.chain([self.lease.term / 3]).min().unwrap_or(self.lease.term / 3);
         cx.set(Timer::Look, next..next);
     }
@@ -319,22 +329,47 @@ impl Swami {
         }
     }
 
+    /// Whether the tail of a chain has said that its commits wait for the joiner.
+    fn awaits_joiner(&self, number: u32, chain: &Chain) -> bool {
+        let report = self.patience.as_ref().and_then(|patience| patience.reports.of_tail(number, &chain.configuration));
+        report.is_some_and(|report| report.awaits_joiner)
+    }
+
+    /// For how long each node of a chain may go without a lease before it counts as dead. One that still answers other nodes gets as long as a
+    /// write may wait, since its requests may be lost on the links of this swami.
+    fn timeouts<'a>(&'a self, deciding: &'a Deciding, number: u32, now: Instant) -> impl Fn(NodeId) -> Duration + 'a {
+        let chain = deciding.state.chains.get(&number).filter(|chain| !self.awaits_joiner(number, chain));
+        let (lease, unawaited) = (self.lease().bound(), chain.and_then(|chain| chain.configuration.joiner()));
+        let timeout = removal_timeout(lease, self.patience.as_ref(), number, unawaited);
+        let is_halting = move |node| {
+            deciding.unfit.get(&number).and_then(|it| it.get(&node)).is_some_and(|it| it.harm() == Harm::Halt)
+        };
+        let is_retiring = move |node| deciding.monitors.get(&number).is_some_and(|monitor| monitor.is_retiring(node));
+        let reports = self.patience.as_ref().filter(|_| !self.breaks(Mutant::HearsNoWitness)).map(|it| &it.reports);
+        move |node| match timeout(node) {
+            _ if is_retiring(node) && is_halting(node) => lease,
+            own if reports.is_some_and(|it| it.is_vouched_for(number, node, self.log.node, now)) => {
+                own.max(FAST_TIMEOUT_MAX)
+            }
+            own => own,
+        }
+    }
+
     /// What the swami has observed of one chain. `None` if there is nothing to decide: the chain sleeps, or a change is pending.
-    fn observed(&self, number: u32, now: Instant) -> Option<Observed> {
+    fn observed(&self, number: u32, unfit: BTreeMap<NodeId, Unfit>, now: Instant) -> Option<Observed> {
         let Phase::Deciding(deciding) = &self.phase else { return None };
         let monitor = deciding.monitors.get(&number).filter(|monitor| monitor.pending.is_none())?;
         let chain = deciding.state.chains.get(&number).filter(|_| !deciding.asleep.contains(&number))?;
-        let bound = removal_timeout(self.lease().bound(), self.patience.as_ref(), number, chain.configuration.joiner());
         // A live member renews once or twice in two thirds of a term. So a responsive member renewed later than an expired one.
-        let mut observed = monitor.observed(bound, self.lease.term * 2 / 3, now, &self.suspected);
-        if let Some(patience) = &self.patience {
-            observed.slow = patience.paces.slow(number, now);
-        }
+        let leases =
+            monitor.observed(self.timeouts(deciding, number, now), self.lease.term * 2 / 3, now, &self.suspected);
+        let mut observed = Observed { unfit, awaits_joiner: self.awaits_joiner(number, chain), ..leases };
         match self.mutant {
             Some(Mutant::AdmitsEarly) => observed.caught_up = true,
             Some(Mutant::TrustsTheSilent) => observed.there = observed.may_serve.clone(),
             Some(Mutant::WaitsForNobody) => observed.may_serve.clear(),
-            Some(Mutant::IgnoresSlowness) => observed.slow.clear(),
+            Some(Mutant::Ignores(trouble)) => observed.unfit.retain(|_, unfit| unfit.trouble != trouble),
+            Some(Mutant::SkipsProbation) => observed.unfit.retain(|_, unfit| !unfit.is_over),
             _ => {} // it observes as it should
         }
         Some(observed)
@@ -342,8 +377,9 @@ impl Swami {
 
     /// Decides what to do about one chain, and does it.
     fn decide_one(&mut self, number: u32, cx: &mut Context<'_, Self>) {
-        let Some(observed) = self.observed(number, cx.now) else { return };
-        if observed.slow.contains(&cx.me.node) {
+        let unfit = self.judge(number, cx.now);
+        let Some(observed) = self.observed(number, unfit, cx.now) else { return };
+        if is_worst_placed(cx.me.node, &observed) {
             self.step_aside(cx);
         }
         let Phase::Deciding(deciding) = &mut self.phase else { return };
@@ -370,9 +406,11 @@ impl Swami {
                         self.mutant.is_some() || !monitor.may_hold_lease(node, self.lease.bound(), cx.now),
                         "a swami must not remove a member whose lease may still be valid: the member could serve stale reads"
                     );
-                    if let Some(patience) = &mut self.patience {
-                        patience.mark_removed(number, node);
-                    }
+                }
+                if let (Some(node), Some(patience)) = (change.removed(), &mut self.patience)
+                    && !observed.may_serve.contains(&node)
+                {
+                    patience.reports.on_lapsed(number, node, self.lease.term * 2 / 3, cx.now);
                 }
                 self.explain(number, change, &observed, cx);
                 self.change(number, change, revision, cx);
@@ -382,6 +420,7 @@ impl Swami {
                 send(node, number, membership::Message::Retire { revision }, cx);
             }
             (Some(Decision::Invite), _) if state.level >= membership::LEVEL => {
+                monitor.invited_since.get_or_insert(cx.now);
                 let prefix_len = configuration.prefix_len();
                 send(configuration.tail(), number, membership::Message::Invite { prefix_len }, cx);
             }
@@ -389,7 +428,7 @@ impl Swami {
         }
     }
 
-    /// Asks our member of the log to let another one lead, because our own node is slow and every decision waits for its disk.
+    /// Asks our member of the log to let another one lead, because every decision waits for the disk and the links of our node.
     fn step_aside(&mut self, cx: &mut Context<'_, Self>) {
         if self.stepped_aside.is_none_or(|at| cx.now - at >= STEP_ASIDE_EVERY) {
             self.stepped_aside = Some(cx.now);
@@ -433,6 +472,17 @@ impl Deciding {
             }
         }
     }
+}
+
+/// Whether the disk or the links of `me` hold decisions up, and those of a majority of the chain do not. Distance does not count, since it
+/// differs from chain to chain.
+fn is_worst_placed(me: NodeId, observed: &Observed) -> bool {
+    let is_troubled = |node: &&NodeId| {
+        let holds_up =
+            |unfit: &Unfit| unfit.harm() == Harm::Halt || (unfit.trouble == Trouble::SlowDisk && !unfit.is_over);
+        observed.unfit.get(node).is_some_and(holds_up)
+    };
+    is_troubled(&&me) && 2 * observed.there.iter().filter(is_troubled).count() <= observed.there.len()
 }
 
 /// The chains whose keyspaces sleep.

@@ -6,8 +6,9 @@ use quorate_model::{Instant, NodeId};
 use quorate_protocols::chain::Change;
 
 use super::decide::Observed;
-use super::monitor::ChainMonitor;
-use super::paces::Paces;
+use super::picture::{Harm, Trouble, Unfit};
+use super::reports::Reports;
+use super::system::State;
 
 /// Why the swami has proposed a change. The log may still refuse it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -27,12 +28,12 @@ pub struct Explanation {
 pub enum Finding {
     /// It has said that it has no data.
     LostData,
-    /// It asks for leases, and says that it receives none.
-    Deaf,
     /// It is heard, and yet its lease has run out.
     Lapsed,
     /// It was not heard for this long, and had last reported this duration of a sync. `None` if this swami has never heard it.
     Silent(Option<(Duration, Duration)>),
+    /// It has another trouble than a slow disk, or is on probation.
+    Unfit(Unfit),
     /// Its syncs are far slower than those of the other nodes.
     Slow {
         /// How long they take.
@@ -48,8 +49,8 @@ pub enum Finding {
 pub(super) struct Evidence<'a> {
     pub chain: u32,
     pub observed: &'a Observed,
-    pub monitor: &'a ChainMonitor,
-    pub paces: Option<&'a Paces>,
+    pub state: &'a State,
+    pub reports: Option<&'a Reports>,
     /// Before this, the chain slept, which is no silence.
     pub awake_since: Option<Instant>,
     /// A node that was heard within this time is not silent.
@@ -58,23 +59,19 @@ pub(super) struct Evidence<'a> {
 
 impl Evidence<'_> {
     pub fn about(&self, node: NodeId, now: Instant) -> Finding {
-        let last = self.paces.and_then(|paces| paces.last_sync(self.chain, node));
+        let last = self.reports.and_then(|reports| reports.last_sync(self.chain, node));
         let is_dead = !self.observed.may_serve.contains(&node) && self.observed.retired != Some(node);
         let silence = |heard: Instant| now - self.awake_since.map_or(heard, |since| since.max(heard));
-        match last {
+        let unfit = self.observed.unfit.get(&node).copied();
+        match (unfit, last) {
             _ if self.observed.empty.contains(&node) => Finding::LostData,
-            Some((heard, _)) if is_dead && now - heard < self.lately => {
-                if self.monitor.misses_grants(node) {
-                    Finding::Deaf
-                } else {
-                    Finding::Lapsed
-                }
+            (Some(Unfit { trouble: Trouble::SlowDisk, is_over: false }), Some((_, sync))) if !is_dead => {
+                let usual = self.reports.and_then(|reports| reports.usual_sync(self.state, self.chain, node, now));
+                Finding::Slow { sync, usual: usual.unwrap_or_default() }
             }
+            (Some(unfit), _) if !is_dead || unfit.harm() >= Harm::Departure => Finding::Unfit(unfit),
+            (_, Some((heard, _))) if is_dead && now - heard < self.lately => Finding::Lapsed,
             _ if is_dead => Finding::Silent(last.map(|(heard, sync)| (silence(heard), sync))),
-            Some((_, sync)) if self.observed.slow.contains(&node) => {
-                let usual = self.paces.and_then(|paces| paces.usual(self.chain, node, now));
-                Finding::Slow { sync, usual: usual.map_or(Duration::ZERO, |usual| usual.sync) }
-            }
             _ => Finding::Unwanted,
         }
     }

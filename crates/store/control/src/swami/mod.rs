@@ -11,11 +11,12 @@
 //! | swami | Changed, the answer | | nodes: Configure, until they act on it |
 //! | node | Configure | acts on the configuration | every swami: ActsOn |
 //! | tail | the joiner has caught up | | every swami: ActsOn, caught up |
-//! | swami | a healthy member has to leave | | member: Retire |
+//! | swami | a live member has to leave | | member: Retire |
 //! | member | Retire | gives up its lease | swami: Retired |
+//! | swami | `judge` finds other troubles than the log knows | | own log client: Picture |
 //!
-//! Each member of the `_system` log has a swami on its node. The leader's swami decides, and the others only listen. `decide` has the
-//! rules, and `system` has the resulting state. No user data passes through a swami.
+//! Each member of the `_system` log has a swami on its node. The leader's swami decides, and the others only listen. `judge` finds the
+//! nodes that are in trouble, `decide` has the rules, and `system` has the resulting state. No user data passes through a swami.
 //!
 //! **Why a removed node serves no requests.** A node serves only while its lease is valid. It counts the lease on its own clock, from the
 //! moment of its request.
@@ -54,18 +55,20 @@ mod decide;
 mod decider;
 mod electorate;
 mod explanation;
+mod judge;
 mod keyspaces;
 mod monitor;
 mod moves;
 mod mutant;
 mod nodes;
-mod paces;
 mod patience;
+mod picture;
 pub mod placement;
 pub mod purpose;
 mod quotas;
 mod refusal;
 mod removal;
+mod reports;
 mod rest;
 mod restored;
 mod settings;
@@ -84,6 +87,7 @@ pub use keyspaces::{
 };
 pub use moves::{Move, Pass, Stage, Step};
 pub use mutant::Mutant;
+pub use picture::{Harm, Picture, Trouble, Unfit};
 pub use quotas::UserQuota;
 pub use refusal::Refusal;
 pub use removal::Objection;

@@ -10,9 +10,6 @@ use super::system::Chain;
 use quorate_protocols::chain::membership::{Message, OFFER_LEVEL};
 use quorate_protocols::chain::{Change, Configuration};
 
-/// How many renewals in a row may report that their node receives no grants. They take four seconds, longer than redialing a link.
-const UNANSWERED_COUNT_MAX: u32 = 80;
-
 /// The leases and reports of the nodes of one chain.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct ChainMonitor {
@@ -28,6 +25,8 @@ pub(super) struct ChainMonitor {
     offer: Offer,
     /// The member that was asked to retire, the chain's revision then, and whether it did.
     retiring: Option<(NodeId, u64, bool)>,
+    /// Since when the joiner has been invited, under the current configuration.
+    pub invited_since: Option<Instant>,
     /// The proposed change, until the log answers.
     pub pending: Option<PendingChange>,
 }
@@ -57,8 +56,6 @@ struct ReplicaStatus {
     asked: Option<Instant>,
     /// The greatest prefix length that the node has reported since it entered the chain.
     acts_on: u64,
-    /// How many renewals in a row reported that the node receives no grants.
-    unanswered_count: u32,
 }
 
 impl ReplicaStatus {
@@ -92,6 +89,7 @@ impl ChainMonitor {
     pub fn learn(&mut self, chain: &Chain, known: impl Fn(NodeId) -> (Option<Instant>, Option<Instant>)) {
         if self.prefix_len != chain.configuration.prefix_len() {
             self.replicas.values_mut().for_each(|replica| replica.is_empty = false);
+            self.invited_since = None;
         }
         self.prefix_len = chain.configuration.prefix_len();
         let replicas: BTreeSet<_> = chain.configuration.replicas().collect();
@@ -99,7 +97,7 @@ impl ChainMonitor {
         for node in replicas {
             self.replicas.entry(node).or_insert_with(|| {
                 let (since, asked) = known(node);
-                ReplicaStatus { since, long_lease_ends: None, is_empty: false, asked, acts_on: 0, unanswered_count: 0 }
+                ReplicaStatus { since, long_lease_ends: None, is_empty: false, asked, acts_on: 0 }
             });
         }
         self.caught_up = self.caught_up.filter(|prefix_len| *prefix_len == chain.configuration.prefix_len());
@@ -139,19 +137,6 @@ impl ChainMonitor {
         self.replicas.contains_key(&node) && prefix_len >= self.prefix_len
     }
 
-    /// Counts a renewal, and returns whether the node has missed so many grants that it gets no more and can be removed. This counts
-    /// renewals rather than time, because a node that pauses now and then receives its grants later.
-    pub fn is_deaf(&mut self, node: NodeId, is_answered: bool) -> bool {
-        let Some(replica) = self.replicas.get_mut(&node) else { return false };
-        replica.unanswered_count = if is_answered { 0 } else { replica.unanswered_count.saturating_add(1) };
-        self.misses_grants(node)
-    }
-
-    /// What [`ChainMonitor::is_deaf`] has last returned.
-    pub fn misses_grants(&self, node: NodeId) -> bool {
-        self.replicas.get(&node).is_some_and(|replica| replica.unanswered_count > UNANSWERED_COUNT_MAX)
-    }
-
     /// Records a grant to a node that knows its position. `long_lease_ends` is its end, if its term is longer than the usual one.
     pub fn grant(&mut self, node: NodeId, long_lease_ends: Option<Instant>, now: Instant) {
         if let Some(replica) = self.replicas.get_mut(&node) {
@@ -181,8 +166,12 @@ impl ChainMonitor {
 
     /// Whether the node is about to leave. It may already be removed or have given up its lease, so it gets no new lease.
     pub fn is_leaving(&self, node: NodeId) -> bool {
+        self.is_retiring(node) || self.pending.is_some_and(|pending| pending.change.removed() == Some(node))
+    }
+
+    /// Whether the node was asked to retire.
+    pub fn is_retiring(&self, node: NodeId) -> bool {
         self.retiring.is_some_and(|(retiring, ..)| retiring == node)
-            || self.pending.is_some_and(|pending| pending.change.removed() == Some(node))
     }
 
     /// Records which configuration a node acts on.
@@ -247,7 +236,7 @@ impl ChainMonitor {
             caught_up: self.caught_up.is_some(),
             retired: self.retiring.filter(|(.., retired)| *retired).map(|(node, ..)| node),
             empty: self.replicas.iter().filter(|(_, replica)| replica.is_empty).map(|(node, _)| *node).collect(),
-            slow: BTreeSet::new(),
+            ..Observed::default()
         }
     }
 

@@ -21,8 +21,6 @@ pub enum Mutant {
     TrustsItsPause,
     /// Treats every member that may hold a lease as responsive.
     TrustsTheSilent,
-    /// Keeps granting leases to a node that receives none of them.
-    GrantsToDeaf,
     /// Removes a member whose lease may still be valid.
     WaitsForNobody,
     /// Removes members although fewer than the least copies remain.
@@ -33,6 +31,10 @@ pub enum Mutant {
     VacatesWithoutHolding,
     /// Accepts only the answer to its latest attempt, however long answers take.
     AsksAnew,
-    /// Keeps slow members in the chain, and admits slow joiners.
-    IgnoresSlowness,
+    /// Treats nodes with this trouble as fit.
+    Ignores(super::Trouble),
+    /// Treats a node as fit as soon as its trouble is over.
+    SkipsProbation,
+    /// Removes a member that it does not hear as soon as ever, although other nodes hear it.
+    HearsNoWitness,
 }

@@ -2,12 +2,12 @@
 //!
 //! A lease is short, so that the swami notices a dead node soon. But a busy machine sometimes pauses for just as long, and removing its
 //! node only adds load: the node has to join again. So every swami, deciding or not, records when each node last renewed its
-//! lease and how punctual it is ([`Punctuality`]). The deciding swami removes a node only when it has been silent for much longer than at
-//! any recent time, and a swami that takes over already knows which nodes are gone. Safety does not depend on this: a node may be removed
-//! at any time after its lease has expired ([`quorate_protocols::chain::membership`], rule 4).
+//! lease and how punctual it is ([`Punctuality`]). The deciding swami removes a node only when it has been silent for much longer than any
+//! node of its chain has recently been, and a swami that takes over already knows which nodes are gone. Safety does not depend on this: a node
+//! may be removed at any time after its lease has expired ([`quorate_protocols::chain::membership`], rule 4).
 //!
-//! If a removed member soon renews again in the same epoch, it was only slow, and its copying will slow down the other members. The swami
-//! then waits longer for all nodes for some minutes. Otherwise a loaded cluster with a large store loses one member after the other.
+//! One unpunctual node must not make its chain wait for long. So a timeout exceeds [`FAST_TIMEOUT_MAX`] only if a majority of the chain's
+//! nodes has paused by its own clocks: then the cluster is busy, and removing a member would not help.
 //!
 //! The swami tracks a node separately in each chain. The node has a disk, a thread and an epoch for each, so its health in one chain says
 //! nothing about another.
@@ -19,22 +19,21 @@
 //! that it exists. And pauses of a node that has yet to join the chain do not raise the timeout that it gets as a member.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use quorate_model::time::Punctuality;
 use quorate_model::{Instant, NodeId};
+use quorate_protocols::chain::membership::Asked;
 
-use super::paces::Paces;
+use super::reports::Reports;
 use super::system::{CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, State};
 
 /// The most members whose punctuality is tracked: as many as all chains can have.
 pub(super) const MEMBER_COUNT_MAX: usize = CHAIN_COUNT_MAX * CHAIN_LENGTH_MAX as usize;
 
-/// How long all timeouts stay raised after the swami removed a member that was only slow.
-const MISTAKE_REMEMBERED_FOR: Duration = Duration::from_secs(300);
-
-/// The raised timeout, as a multiple of that member's silence.
-const MISTAKE_FACTOR: u32 = 3;
+/// The longest timeout in a chain that is not busy. It leaves time to remove the node within half a second.
+pub(super) const FAST_TIMEOUT_MAX: Duration = Duration::from_millis(400);
 
 /// The timeouts of all nodes in all chains.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -45,10 +44,8 @@ pub(super) struct Patience {
     own_min: Duration,
     /// The longest timeout.
     max: Duration,
-    /// What the nodes have measured.
-    pub paces: Paces,
-    /// After the removal of a member that was only slow: the shortest timeout, and until when it applies.
-    raised_min: Option<(Duration, Instant)>,
+    /// What the nodes say about themselves.
+    pub reports: Reports,
     /// The nodes that renewed recently, by chain and node.
     renewals: BTreeMap<(u32, NodeId), Renewals>,
     /// A longer gap between two steps means that this swami was paused.
@@ -70,13 +67,13 @@ pub(super) struct Patience {
 struct Renewals {
     /// The node's epoch in these renewals.
     epoch: u64,
+    /// The pauses between their arrivals, and between the times at which the node says that it sent them.
     punctuality: Punctuality,
+    own_punctuality: Punctuality,
     /// When the node last renewed, if it believed then that it was in the chain.
     last_in_chain: Option<Instant>,
     /// Whether the node has believed, in any of these renewals, that it was in the chain.
     was_placed: bool,
-    /// Whether the node was a member, and the swami removed it for its silence.
-    was_removed: bool,
 }
 
 impl Patience {
@@ -95,9 +92,13 @@ impl Patience {
         self.min = state.settings.failover_min().unwrap_or(self.own_min);
     }
 
+    /// The shortest time for which a node must have been silent or in trouble before it is removed.
+    pub fn min(&self) -> Duration {
+        self.min
+    }
+
     /// Records a step of the swami. Returns whether the swami was paused before it.
     pub fn step(&mut self, now: Instant) -> bool {
-        self.raised_min = self.raised_min.filter(|(_, until)| now < *until);
         let was_paused = self.last_step.is_none_or(|last_step| now - last_step > self.pause_max);
         self.last_step = Some(now);
         if was_paused {
@@ -107,17 +108,18 @@ impl Patience {
     }
 
     /// Records that a node asked for a lease. `is_placed` says whether the node believes that it is in the chain.
-    pub fn on_renew(&mut self, chain: u32, node: NodeId, epoch: u64, is_placed: bool, now: Instant) {
+    pub fn on_renew(&mut self, chain: u32, node: NodeId, asked: Asked, is_placed: bool, now: Instant) {
         let last_in_chain = is_placed.then_some(now);
         let gap_max = |known: &Renewals| if known.was_placed { self.max } else { self.pause_max.min(self.max) };
         match self.renewals.get_mut(&(chain, node)) {
-            Some(known) if known.epoch == epoch && now - known.punctuality.heard() < gap_max(known) => {
-                if core::mem::take(&mut known.was_removed) {
-                    let least = self.raised_min.map_or(Duration::ZERO, |(least, _)| least);
-                    let silence = now - known.punctuality.heard();
-                    self.raised_min = Some((least.max(silence * MISTAKE_FACTOR), now + MISTAKE_REMEMBERED_FOR));
-                }
+            Some(known) if known.epoch == asked.epoch && now - known.punctuality.heard() < gap_max(known) => {
                 known.punctuality.hear(now);
+                if asked.at > known.own_punctuality.heard() {
+                    known.own_punctuality.hear(asked.at);
+                }
+                if known.last_in_chain.is_some() && !is_placed {
+                    known.own_punctuality = Punctuality::first_heard(asked.at); // its removal has dealt with its pauses
+                }
                 known.last_in_chain = last_in_chain;
                 known.was_placed |= is_placed;
             }
@@ -126,9 +128,10 @@ impl Patience {
                 let max = self.max;
                 self.renewals.retain(|_, known| now - known.punctuality.heard() < max);
                 if self.renewals.len() < MEMBER_COUNT_MAX {
-                    let punctuality = Punctuality::first_heard(now);
-                    let first =
-                        Renewals { epoch, punctuality, last_in_chain, was_placed: is_placed, was_removed: false };
+                    let (epoch, was_placed) = (asked.epoch, is_placed);
+                    let (punctuality, own_punctuality) =
+                        (Punctuality::first_heard(now), Punctuality::first_heard(asked.at));
+                    let first = Renewals { epoch, punctuality, own_punctuality, last_in_chain, was_placed };
                     self.renewals.insert((chain, node), first);
                 }
             }
@@ -166,13 +169,6 @@ impl Patience {
         self.awake.get(&chain).copied()
     }
 
-    /// Records that the swami removes a member for its silence.
-    pub fn mark_removed(&mut self, chain: u32, node: NodeId) {
-        if let Some(known) = self.renewals.get_mut(&(chain, node)) {
-            known.was_removed = true;
-        }
-    }
-
     /// From when the silence of a node counts.
     pub fn silent_since(&self, chain: u32, node: NodeId) -> Instant {
         let heard = self.renewals.get(&(chain, node)).map(|known| known.punctuality.heard());
@@ -184,37 +180,41 @@ impl Patience {
         self.renewals.get(&(chain, node))?.last_in_chain
     }
 
-    /// How long a node may be silent. An unknown node gets the longest timeout: it may be starting, like this swami.
-    pub fn timeout(&self, chain: u32, node: NodeId) -> Duration {
-        let least = self.raised_min.map_or(Duration::ZERO, |(least, _)| least);
-        self.renewals
-            .get(&(chain, node))
-            .map_or(self.max, |known| known.punctuality.patience().max(least).max(self.min).min(self.max))
+    /// How long a known node of a chain may be silent.
+    fn timeout(&self, chain: u32) -> Duration {
+        let known = self.renewals.range((chain, NodeId(0))..=(chain, NodeId(u32::MAX))).map(|(_, known)| known);
+        let is_recent = |known: &Renewals| self.last_step.is_none_or(|now| now - known.punctuality.heard() < self.max);
+        let placed = known.filter(|known| known.last_in_chain.is_some() && is_recent(known));
+        let longest = placed.clone().map(|known| known.punctuality.patience()).max().unwrap_or_default();
+        let mut own: Vec<_> = placed.map(|known| known.own_punctuality.patience()).collect();
+        own.sort_unstable();
+        let of_majority = own.get(own.len().saturating_sub(1) / 2).copied().unwrap_or_default();
+        longest.min(of_majority.max(FAST_TIMEOUT_MAX)).max(self.min).min(self.max)
     }
 
     /// The term of a node's lease, where `usual` is that of a near node. The node counts from its request and renews every third of the
     /// usual term, so a longer round trip needs a longer term. The operator's minimum holds too: the swami waits that long anyway.
     pub fn term(&self, chain: u32, node: NodeId, usual: Duration) -> Duration {
-        let round_trip = self.paces.round_trip(chain, node).min(self.max);
+        let round_trip = self.reports.round_trip(chain, node).min(self.max);
         (usual * 2 / 3 + round_trip * 2).max(self.min).min(self.max).max(usual)
-    }
-
-    /// How long a joiner may be silent. It is busy copying, and no request waits for it.
-    pub fn joiner_timeout(&self) -> Duration {
-        self.max
     }
 }
 
 /// How long each node of a chain may be silent before the swami removes it. Never less than `lease`, the longest that a grant lasts.
+///
+/// The longest timeout is for an unknown node, which may be starting like this swami, and for an `unawaited` joiner, which is busy copying.
 pub(super) fn removal_timeout(
     lease: Duration,
     patience: Option<&Patience>,
     chain: u32,
-    joiner: Option<NodeId>,
+    unawaited: Option<NodeId>,
 ) -> impl Fn(NodeId) -> Duration {
+    let patience = patience.map(|patience| (patience, patience.timeout(chain)));
     move |node| match patience {
-        Some(patience) if joiner == Some(node) => lease.max(patience.joiner_timeout()),
-        Some(patience) => patience.term(chain, node, lease).max(patience.timeout(chain, node)),
+        Some((patience, _)) if unawaited == Some(node) || !patience.renewals.contains_key(&(chain, node)) => {
+            lease.max(patience.max)
+        }
+        Some((patience, timeout)) => patience.term(chain, node, lease).max(timeout),
         None => lease,
     }
 }
@@ -223,86 +223,61 @@ pub(super) fn removal_timeout(
 mod tests {
     use super::*;
 
+    const fn millis(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    fn renew(patience: &mut Patience, chain: u32, node: u32, is_placed: bool, at_ms: u64) {
+        let at = Instant(0) + millis(at_ms);
+        patience.on_renew(chain, NodeId(node), Asked { epoch: chain.into(), at }, is_placed, at);
+    }
+
+    fn timeout(patience: &Patience, chain: u32) -> Duration {
+        removal_timeout(millis(150), Some(patience), chain, None)(NodeId(1))
+    }
+
     #[test]
-    fn removing_a_member_that_was_only_slow_raises_all_timeouts() {
-        let millis = Duration::from_millis;
-        let (one, other) = (NodeId(1), NodeId(2));
-        let mut patience = Patience::new(millis(2_000), millis(100));
-        let mut now = Instant(0);
-        let mut hear_both = |patience: &mut Patience, epoch, pause, count| {
-            for _ in 0..count {
-                now = now + millis(50);
-                patience.step(now);
-                patience.on_renew(0, other, 1, true, now);
-                if pause == 0 {
-                    patience.on_renew(0, one, epoch, true, now);
+    fn only_pauses_of_a_majority_raise_a_timeout_beyond_half_a_second() {
+        for (pausing, timeout_ms) in [(&[][..], 150), (&[1], 400), (&[3], 400), (&[2, 3], 1_800)] {
+            let mut patience = Patience::new(millis(2_000), millis(100));
+            for at in (0..90_000).step_by(50) {
+                for node in (1..=3).filter(|node| !(pausing.contains(node) && (5_001..5_600).contains(&at))) {
+                    renew(&mut patience, 0, node, true, at);
+                }
+                if at == 10_000 {
+                    assert_eq!(timeout(&patience, 0), millis(timeout_ms), "{pausing:?}");
                 }
             }
-        };
-        hear_both(&mut patience, 1, 0, 200);
-        assert_eq!((patience.timeout(0, one), patience.timeout(0, other)), (millis(150), millis(150)));
-        hear_both(&mut patience, 1, 1, 7);
-        hear_both(&mut patience, 1, 0, 1_300);
-        assert_eq!(
-            (patience.timeout(0, one), patience.timeout(0, other)),
-            (millis(150), millis(150)),
-            "nobody let it go"
-        );
-        hear_both(&mut patience, 1, 1, 20);
-        patience.mark_removed(0, one);
-        hear_both(&mut patience, 2, 0, 200);
-        assert_eq!((patience.timeout(0, one), patience.timeout(0, other)), (millis(150), millis(150)), "it was dead");
-        hear_both(&mut patience, 2, 1, 7);
-        patience.mark_removed(0, one);
-        hear_both(&mut patience, 2, 0, 400);
-        assert_eq!(
-            (patience.timeout(0, one), patience.timeout(0, other)),
-            (millis(1_200), millis(1_200)),
-            "it was only slow"
-        );
-        hear_both(&mut patience, 2, 0, 6_000);
-        assert_eq!(
-            (patience.timeout(0, one), patience.timeout(0, other)),
-            (millis(150), millis(150)),
-            "that was long ago"
-        );
+            assert_eq!(timeout(&patience, 0), millis(150), "that was long ago");
+        }
     }
 
     #[test]
     fn only_pauses_after_a_join_raise_the_timeout() {
-        let millis = Duration::from_millis;
-        for (is_placed, timeout) in [(false, 150), (true, 2_000)] {
+        for (is_placed, timeout_ms) in [(false, 150), (true, 2_000)] {
             let mut patience = Patience::new(millis(2_000), millis(100));
             for at in (0..3_000).step_by(50) {
-                patience.on_renew(1, NodeId(1), 1, is_placed, Instant(0) + millis(at));
+                renew(&mut patience, 1, 1, is_placed, at);
             }
             for at in (4_000..6_000).step_by(50) {
-                patience.on_renew(1, NodeId(1), 1, true, Instant(0) + millis(at));
+                renew(&mut patience, 1, 1, true, at);
             }
-            assert_eq!(patience.timeout(1, NodeId(1)), millis(timeout), "placed before the pause: {is_placed}");
+            assert_eq!(timeout(&patience, 1), millis(timeout_ms), "placed before the pause: {is_placed}");
         }
     }
 
     #[test]
     fn a_renewal_in_one_chain_does_not_count_in_another() {
-        let millis = Duration::from_millis;
-        let node = NodeId(1);
         let mut patience = Patience::new(millis(2_000), millis(100));
-        let mut now = Instant(0);
-        for _ in 0..200 {
-            now = now + millis(50);
-            patience.step(now);
-            patience.on_renew(0, node, 1, true, now);
-            patience.on_renew(7, node, 2, false, now); // the node lost its folder of chain 7
+        for at in (50..=10_000).step_by(50) {
+            renew(&mut patience, 0, 1, true, at);
+            renew(&mut patience, 7, 1, false, at); // the node lost its folder of chain 7
         }
-        assert_eq!((patience.last_renewal(0, node), patience.last_renewal(7, node)), (Some(now), None));
-        assert_eq!(
-            (patience.timeout(0, node), patience.timeout(7, node)),
-            (millis(150), millis(150)),
-            "each life is known"
-        );
-        assert_eq!(patience.last_renewal(8, node), None, "it never spoke of this one");
+        let last_renewal = |chain| patience.last_renewal(chain, NodeId(1));
+        assert_eq!((last_renewal(0), last_renewal(7)), (Some(Instant(0) + millis(10_000)), None));
+        assert_eq!((timeout(&patience, 0), timeout(&patience, 7)), (millis(150), millis(150)), "each life is known");
+        assert_eq!(last_renewal(8), None, "it never spoke of this one");
         patience.set_own_min(millis(900));
-        assert_eq!(patience.timeout(0, node), millis(900), "the operator's minimum holds for a punctual node");
+        assert_eq!(timeout(&patience, 0), millis(900), "the operator's minimum holds for a punctual node");
     }
 }

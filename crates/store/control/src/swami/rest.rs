@@ -49,15 +49,15 @@ impl State {
         self.resting.get(&number).is_some_and(|resting| resting.contains(&node))
     }
 
-    /// Whether a chain has the members that it should have, as far as nodes are available.
+    /// Whether a chain has the members that it should have, as far as nodes are available. A distant follower counts as one.
     fn is_complete(&self, number: u32, configuration: &Configuration, wanted_len: u32) -> bool {
         let members = configuration.members();
         let role = self.role_of(number);
-        let is_wanted = |node: &NodeId| self.serves_as(*node, role);
+        let is_wanted = |node: NodeId| self.serves_as(node, role);
         let mut spares = self.serving_as(role).filter(|node| !members.contains(node));
-        let is_long_enough =
-            members.len() == wanted_len as usize || (members.len() < wanted_len as usize && spares.next().is_none());
-        configuration.joiner().is_none() && members.iter().all(is_wanted) && is_long_enough
+        let len = configuration.replicas().count();
+        let is_long_enough = len == wanted_len as usize || (len < wanted_len as usize && spares.next().is_none());
+        configuration.joiner() == self.follower(number) && configuration.replicas().all(is_wanted) && is_long_enough
     }
 
     pub(super) fn rest(&mut self, node: NodeId, keyspaces: &[u32]) -> Answer {
@@ -92,9 +92,10 @@ mod tests {
     use alloc::vec::Vec;
 
     use quorate_model::Machine as _;
+    use quorate_protocols::chain::Change;
 
     use super::super::system::{Addresses, Command, System};
-    use super::super::{NewKeyspace, Replication};
+    use super::super::{NewKeyspace, Picture, Replication};
     use super::*;
 
     const SPACE: u32 = 1;
@@ -118,6 +119,20 @@ mod tests {
 
     fn rest(system: &mut System, node: u32) {
         system.apply(0, &Command::Rest { node: NodeId(node), keyspaces: [SPACE, 77].into() });
+    }
+
+    #[test]
+    fn a_chain_sleeps_with_a_distant_follower_and_not_with_any_other_joiner() {
+        let mut system = system();
+        system.apply(0, &Command::Level(quorate_model::LEVEL_MAX));
+        for change in [Change::Leave(NodeId(3)), Change::Join(NodeId(3))] {
+            let expected = system.state().chains[&SPACE].revision;
+            system.apply(0, &Command::Change { chain: SPACE, change, expected });
+        }
+        (1..=3).for_each(|node| rest(&mut system, node));
+        assert!(!system.state().sleeps(SPACE));
+        system.apply(0, &Command::Picture(Picture { followers: [(SPACE, NodeId(3))].into(), ..Picture::default() }));
+        assert!(system.state().sleeps(SPACE));
     }
 
     #[test]

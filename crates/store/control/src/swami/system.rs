@@ -19,6 +19,7 @@
 //! | `TakeOver` | raises the revision of every chain, so that late changes of earlier swamis are refused | |
 //! | `Level` | raises the feature level, which never falls | |
 //! | `Rest`, `Wake` | record on which nodes a keyspace is idle: see `rest` | |
+//! | `Picture` | records which nodes and links are in trouble: see `picture` | |
 //! | `Change` | changes a chain's [`Configuration`] | the chain's revision is not the expected one; the change is invalid |
 //!
 //! `keyspaces` creates and deletes keyspaces, `moves` moves them, and `placement` spreads them. A node that is drained or removed hands over
@@ -38,6 +39,7 @@ use quorate_model::{DecodeError, Machine, NodeId, Wire};
 pub use super::command::{Answer, Command, Query};
 use super::keyspaces::{AVOIDING_LEVEL, Keyspace, Replication};
 use super::moves::Move;
+use super::picture::Picture;
 use super::placement::Placement;
 use super::purpose::Purpose;
 use super::refusal::{Refusal, check, check_len};
@@ -150,6 +152,8 @@ pub struct State {
     pub(super) purposes: BTreeMap<NodeId, Purpose>,
     /// The bytes of the keyspaces that count, or have counted, for a user's quota. Encoded from feature level 13 on.
     pub(super) sizes: BTreeMap<u32, u64>,
+    /// The nodes and links that are in trouble. Encoded from feature level 15 on.
+    pub picture: Picture,
     /// The voters of the default keyspace, if it is of the kind `consensus`. Encoded from feature level 15 on.
     pub voters: Option<Voters>,
     /// How many copies the keyspaces had that a restore has left on one node. Encoded from feature level 15 on.
@@ -334,6 +338,7 @@ impl Machine for System {
             Command::Placement(command) => state.change_placement(command),
             Command::Purpose(node, purpose) => state.set_purpose(*node, *purpose),
             Command::Sizes(sizes) => state.set_sizes(sizes),
+            Command::Picture(picture) => state.set_picture(picture),
             Command::Create(wish) => state.create(wish, &[]),
             Command::CreateAvoiding(..) if state.level < AVOIDING_LEVEL => Err(Refusal::Level(AVOIDING_LEVEL)),
             Command::CreateAvoiding(wish, down) => state.create(wish, down),
@@ -401,9 +406,10 @@ impl Machine for System {
             Command::Placement(command) => command.to_bytes().len(),
             Command::Sizes(sizes) => 16 + 16 * sizes.len(),
             Command::Create(wish) => 16 + wish.name.len() + wish.prefix.len() + 5 * wish.nodes.len(),
-            Command::CreateAvoiding(..) | Command::FoundByConsensus { .. } | Command::Voters(_) => {
-                command.to_bytes().len()
-            }
+            Command::CreateAvoiding(..)
+            | Command::FoundByConsensus { .. }
+            | Command::Voters(_)
+            | Command::Picture(_) => command.to_bytes().len(),
             Command::Delete(name) | Command::Reshard(name, _) => 16 + name.len(),
             Command::Move { name, to } => 8 + name.len() + 5 * to.len(),
             Command::Rest { keyspaces, .. } | Command::Wake(keyspaces) => 16 + 5 * keyspaces.len(),

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 
+use super::picture::Picture;
 use super::placement::{self, Placement};
 use super::purpose;
 use super::restored::RESTORED_LEVEL;
@@ -14,6 +15,7 @@ use super::trust::{self, Trust};
 use super::voters::VOTERS_LEVEL;
 use crate::{auth, settings};
 use quorate_protocols::chain::membership;
+use quorate_protocols::mesh;
 
 wire_struct!(Addresses { peer, client });
 
@@ -68,6 +70,9 @@ impl Wire for State {
         if self.level >= settings::TENANTS_LEVEL {
             self.sizes.encode(out);
         }
+        if self.level >= mesh::LEVEL {
+            self.picture.encode(out);
+        }
         if self.level >= VOTERS_LEVEL {
             self.voters.encode(out);
         }
@@ -99,6 +104,7 @@ impl Wire for State {
             placement: if level >= placement::LEVEL { Wire::decode(input)? } else { Placement::default() },
             purposes: if level >= purpose::LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
             sizes: if level >= settings::TENANTS_LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
+            picture: if level >= mesh::LEVEL { Wire::decode(input)? } else { Picture::default() },
             voters: if level >= VOTERS_LEVEL { Wire::decode(input)? } else { None },
             restored_copies: if level >= RESTORED_LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
         })
@@ -136,6 +142,7 @@ wire_enum! { Command, "system command",
     71 => Purpose(node, purpose),
     72 => Sizes(sizes),
     73 => CreateAvoiding(wish, down),
+    80 => Picture(picture),
     90 => FoundByConsensus { nodes, voters },
     91 => Voters(voters),
 }

@@ -7,7 +7,7 @@
 //! A member of the chain that serves and holds a lease has a leader. Any other member is in *doubt*: it may be cut off, but
 //! it may also be far from the swami, or have a slow disk. So it *probes*, with one linearizable read after the other, and
 //! counts as cut off when none is answered for [`DOUBT_MAX`], or for longer if recent probes were slow. A node that is not a
-//! member forwards its requests, and counts as cut off when gossip reaches no member.
+//! member forwards its requests, and counts as cut off when it reaches no member.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -107,7 +107,8 @@ impl LeaderStatus {
                 Err(refusal @ Refusal::Behind) => refusal,
                 Err(refusal) => return Err(refusal.into()),
             };
-            let hindrance = self.topology.decided().await.ok().and_then(|cluster| cluster.hindrance());
+            let hindrance =
+                self.topology.decided().await.ok().and_then(|cluster| cluster.hindrance(self.topology.me()));
             let problem = match hindrance.filter(Hindrance::is_trouble) {
                 Some(trouble) => Some(trouble.to_string()),
                 None if status.has_part => Some(refusal.to_string()),
@@ -167,6 +168,7 @@ impl LeaderStatus {
         let (directory, roster) = (self.topology.mounts.directory(), membership.roster());
         let is_there = |node: &NodeId| {
             roster.get(*node).is_some_and(|known| matches!(known.standing, Standing::Alive | Standing::Suspected))
+                && !self.topology.is_unreached(*node)
         };
         directory.borrow().state.members(0).iter().any(is_there)
     }

@@ -13,7 +13,7 @@ use quorate_model::NodeId;
 pub(crate) use leader_status::LEADERLESS_MAX;
 pub use leader_status::{Health, LeaderStatus, Leaderless};
 pub use topology::{Peer, Topology};
-pub(crate) use topology::{REROUTE_INTERVAL, REROUTE_WAIT_MAX};
+pub(crate) use topology::{REROUTE_INTERVAL, REROUTE_WAIT_MAX, SILENT_AFTER};
 
 /// The cluster as this node's configuration file describes it, and which of its members this node is.
 #[derive(Clone, Debug)]

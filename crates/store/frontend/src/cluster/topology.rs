@@ -27,8 +27,8 @@ use crate::request::typed;
 /// wait covers three writes to the `_system` log at round trips of 300 ms and syncs of 1 s.
 pub(crate) const REROUTE_WAIT_MAX: Duration = Duration::from_secs(7);
 pub(crate) const REROUTE_INTERVAL: Duration = Duration::from_millis(10);
-/// How long a node has to answer, whatever gossip or its link says of it: a suspicion may be wrong.
-const SILENT_AFTER: Duration = Duration::from_secs(1);
+/// How long a node has to answer, whatever gossip says of it: a suspicion may be wrong.
+pub(crate) const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// How long a report waits for the `_system` log: three round trips of 300 ms.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 /// From this feature level of the cluster on, all nodes accept requests on their node ports.
@@ -215,22 +215,35 @@ impl Topology {
         peers
     }
 
-    /// Whether the node has stopped answering gossip, or is suspected of that; or does not answer on its link with this node, which gossip
-    /// does not tell as long as a third node reaches both.
+    /// Whether the node has stopped answering gossip, or is suspected of that; or no work gets to it or through it.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         self.membership.as_ref().is_some_and(|membership| membership.roster().is_silent(node))
-            || self.silent_links.as_ref().is_some_and(|links| links.borrow().contains(&node))
+            || self.is_unreached(node)
+            || !self.state().works(node)
     }
 
-    /// Waits until a node falls silent in gossip or on its link. What is silent already does not count: the node may only get no datagrams,
+    /// Whether the node answers this one on no route.
+    pub(crate) fn is_unreached(&self, node: NodeId) -> bool {
+        self.silent_links.as_ref().is_some_and(|links| links.borrow().contains(&node))
+    }
+
+    /// Waits until a node falls silent, but at least for `min`. What is silent already does not count: the node may only get no datagrams,
     /// and a distant one may be slow to dial.
-    pub(crate) async fn until_silent(&self, node: NodeId) {
+    pub(crate) async fn until_silent(&self, node: NodeId, min: Duration) {
         let roster = self.membership.as_ref().map(Membership::watch).filter(|roster| !roster.borrow().is_silent(node));
         let links = self.silent_links.clone().filter(|links| !links.borrow().contains(&node));
-        tokio::time::sleep(SILENT_AFTER).await;
+        let directory = Some(self.mounts.directory()).filter(|directory| directory.borrow().state.works(node));
+        let suspected = async {
+            tokio::time::sleep(SILENT_AFTER).await;
+            roster?.wait_for(|roster| roster.is_silent(node)).await.ok().map(drop)
+        };
+        if !min.is_zero() {
+            tokio::time::sleep(min).await;
+        }
         tokio::select! {
-            Some(()) = async { roster?.wait_for(|roster| roster.is_silent(node)).await.ok().map(drop) } => {}
+            Some(()) = suspected => {}
             Some(()) = async { links?.wait_for(|links| links.contains(&node)).await.ok().map(drop) } => {}
+            Some(()) = async { directory?.wait_for(|it| !it.state.works(node)).await.ok().map(drop) } => {}
             else => pending().await,
         }
     }

@@ -7,7 +7,7 @@
 //! node on its port for nodes. And its channels do not hand back a request that they never sent.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
@@ -15,11 +15,13 @@ use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::TokioIo;
 use quorate_model::NodeId;
 use quorate_node::keyspace::Message;
+use quorate_protocols::mesh::Route;
 use quorate_runtime::net::{Exchange, Tls};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::messages::Body;
+use crate::cluster::SILENT_AFTER;
 use crate::limits::http2::client_of_nodes;
 use crate::lock;
 
@@ -31,12 +33,17 @@ pub(crate) const DIAL_MAX: Duration = Duration::from_secs(3);
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Connections(Mutex<BTreeMap<NodeId, Dial>>);
+pub(super) struct Connections {
+    dials: Mutex<BTreeMap<NodeId, Dial>>,
+    /// Each request under way that cannot be sent again holds a clone.
+    pub unrepeatable: Arc<()>,
+}
 
 /// A connection from the moment at which it is dialed.
 struct Dial {
     /// `None` if the dial failed.
     connection: Shared<BoxFuture<'static, Option<SendRequest<Body>>>>,
+    route: Route,
     wait_until: Instant,
     /// Tells whether the TLS settings have changed since the dial began.
     settings: watch::Receiver<Option<Arc<Tls>>>,
@@ -46,9 +53,9 @@ impl Connections {
     /// The connection to a node; `None` if there is none soon. Dials if need be.
     pub async fn to(&self, node: NodeId, exchange: &Exchange<Message>) -> Option<SendRequest<Body>> {
         let (connection, wait_until) = {
-            let mut dials = lock(&self.0);
-            if !dials.get(&node).is_some_and(Dial::is_usable) {
-                dials.insert(node, Dial::begin(node, exchange.clone()));
+            let (route, mut dials) = (exchange.use_route(node), lock(&self.dials));
+            if !dials.get(&node).is_some_and(|dial| dial.route == route && dial.is_usable()) {
+                dials.insert(node, Dial::begin(node, route, exchange.clone(), Arc::downgrade(&self.unrepeatable)));
             }
             (dials[&node].connection.clone(), dials[&node].wait_until)
         };
@@ -57,23 +64,38 @@ impl Connections {
 
     /// Whether the connection to a node is open, or its dial still runs.
     pub fn may_reach(&self, node: NodeId) -> bool {
-        lock(&self.0).get(&node).is_some_and(Dial::is_usable)
+        lock(&self.dials).get(&node).is_some_and(Dial::is_usable)
     }
 }
 
 impl Dial {
-    fn begin(node: NodeId, exchange: Exchange<Message>) -> Self {
+    fn begin(node: NodeId, route: Route, exchange: Exchange<Message>, unrepeatable: Weak<()>) -> Self {
         let settings = exchange.security().changes();
         let wait = if settings.borrow().is_some() { DIAL_MAX } else { WAIT_MAX };
         let dialing = async move {
-            let stream = timeout(DIAL_MAX, exchange.dial(node)).await.ok()?.ok()?;
+            let stream = tokio::select! {
+                dialed = timeout(DIAL_MAX, exchange.dial(node)) => dialed.ok()?.ok()?,
+                () = exchange.until_bypassed(node, route) => return None,
+            };
             let (connection, driver) = client_of_nodes().handshake(TokioIo::new(stream)).await.ok()?;
-            tokio::spawn(driver); // ends when the connection breaks, or is not used any more
+            tokio::spawn(async move {
+                let bypassed = async {
+                    exchange.until_bypassed(node, route).await;
+                    if unrepeatable.strong_count() > 1 {
+                        sleep(SILENT_AFTER).await; // TCP may still bring its answer
+                        exchange.until_bypassed(node, route).await;
+                    }
+                };
+                tokio::select! {
+                    _ = driver => {} // the connection has broken, or is not used any more
+                    () = bypassed => {} // its requests end, and those that can be are sent again on the new route
+                }
+            });
             Some(connection)
         };
         let connection = dialing.boxed().shared();
         tokio::spawn(connection.clone().map(drop));
-        Self { connection, wait_until: Instant::now() + wait, settings }
+        Self { connection, route, wait_until: Instant::now() + wait, settings }
     }
 
     fn is_usable(&self) -> bool {

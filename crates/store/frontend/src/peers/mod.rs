@@ -106,6 +106,7 @@ impl Peers {
     pub(crate) async fn send_to_node_port(&self, node: NodeId, call: &Call, request: &Request) -> Outcome {
         let Some(mut connection) = self.connection(node).await else { return Outcome::Unsent };
         let retry = request.retry();
+        let _unrepeatable = (retry == Retry::Never).then(|| Arc::clone(&self.connections.unrepeatable));
         let body = single_message(encode_message(&(call.clone(), request.clone())));
         let mut request = post(REQUEST, body);
         let traced = recorder::Call::send(TRACE_NAME, Some(node)).map(Box::new);

@@ -12,8 +12,8 @@
 //! | a write to a keyspace on a log | this node asks the next member: the write has an operation id, so it is applied only once |
 //! | anything else | the client gets an error that says that the outcome is unknown |
 //!
-//! A member that is paused or cut off breaks no connection, and only a chain removes it. So once gossip suspects that member, or this
-//! node's link to it is silent, requests go to the others first, and the first two rows hold for those that wait for it. The node's own
+//! A member that is paused or cut off breaks no connection, and only a chain removes it. So once that member is silent or unfit,
+//! requests go to the others first, and the first two rows hold for those that wait for it. The node's own
 //! writes end as in the third row then.
 //!
 //! The request itself may be what crashed the member. So after one connection broke, the request goes to one more
@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use super::Router;
 use super::ids::WriteId;
-use crate::cluster::{Peer, REROUTE_WAIT_MAX};
+use crate::cluster::{Peer, REROUTE_WAIT_MAX, SILENT_AFTER};
 use crate::declined::Declined;
 use crate::error::Error;
 use crate::peers::{DIAL_MAX, Outcome};
@@ -104,7 +104,7 @@ impl<'f> Forwarding<'f> {
             let outcome = tokio::select! {
                 outcome = self.send(number, &peer) => Some(outcome),
                 () = self.router.topology.until_left(number, peer.node), if self.may_resend(number) => None,
-                () = self.router.topology.until_silent(peer.node), if self.may_give_up(number) => {
+                () = self.router.topology.until_silent(peer.node, self.least_wait(number)), if self.may_give_up(number) => {
                     self.has_given_up = true;
                     None
                 }
@@ -180,6 +180,11 @@ impl<'f> Forwarding<'f> {
     /// Whether to stop waiting for a silent member. A client that cannot repeat its request is better off waiting, since the member may return.
     fn may_give_up(&self, number: u32) -> bool {
         !self.has_given_up && (self.may_resend(number) || matches!(self.request, Request::Internal(..)))
+    }
+
+    /// A request that cannot be sent again has more to lose from a wrong suspicion.
+    fn least_wait(&self, number: u32) -> Duration {
+        if self.may_resend(number) { Duration::ZERO } else { SILENT_AFTER }
     }
 
     async fn send(&self, number: u32, peer: &Peer) -> Outcome {

@@ -9,8 +9,8 @@ use quorate_timing::duration::{format_without_days, milliseconds};
 
 use super::{AutoCompaction, AutoCompactionMode, Bounds, Config, KeyspaceConfig, WorkflowsConfig};
 
-/// All settings, with the names that they have in the file. The last one is in no file, since nodes report their files from feature level 5 on.
-pub const NAMES: [(Setting, &str); 8] = [
+/// All settings, with the names that they have in the file. The last two are in no file, since nodes report their files from feature level 5 on.
+pub const NAMES: [(Setting, &str); 9] = [
     (Setting::Quota, "quota_bytes"),
     (Setting::AutoCompaction, "auto_compaction_retention"),
     (Setting::IdempotencyTtl, "idempotency_ttl_ms"),
@@ -19,6 +19,7 @@ pub const NAMES: [(Setting, &str); 8] = [
     (Setting::FailoverMin, "failover_min_ms"),
     (Setting::WorkflowRetention, "workflows.retention_ms"),
     (Setting::Rate, "requests_per_second"),
+    (Setting::WaitForDistant, "wait_for_distant"),
 ];
 
 /// The longest time that the `_system` log can hold.
@@ -61,6 +62,7 @@ fn value_in(bounds: &Bounds, workflows: &WorkflowsConfig, rule: AutoCompaction, 
         Setting::FailoverMin => time(bounds.failover_min_ms),
         Setting::WorkflowRetention => time(workflows.retention_ms),
         Setting::Rate => Value::PerSecond(0),
+        Setting::WaitForDistant => Value::Switch(false),
     }
 }
 
@@ -127,7 +129,9 @@ pub fn parse_value(setting: Setting, text: &str) -> Result<Value, String> {
             let advice = "write a whole number like 500, or 0 for no limit";
             Value::PerSecond(text.parse().map_err(|_| format!("`{text}` is no number of requests: {advice}"))?)
         }
-        Setting::ReadRounds => Value::Switch(text.parse().map_err(|_| format!("`{text}` is neither true nor false"))?),
+        Setting::ReadRounds | Setting::WaitForDistant => {
+            Value::Switch(text.parse().map_err(|_| format!("`{text}` is neither true nor false"))?)
+        }
         Setting::AutoCompaction => {
             let count = text.strip_suffix("revisions").map(str::trim_end);
             let rule = KeyspaceConfig {

@@ -1,9 +1,8 @@
-//! Why a node does not serve the default keyspace from its own data, as far as the node itself can tell.
-//!
-//! Only the swami knows whether it keeps a joiner waiting. The joiner knows how long its own syncs take, and says what follows from that.
+//! Why a node does not serve the default keyspace from its own data, by its own measurements and by the swami's picture.
 
 use std::time::Duration;
 
+use quorate_control::swami::{Trouble, Unfit};
 use quorate_model::NodeId;
 use quorate_protocols::chain::Place;
 
@@ -33,6 +32,9 @@ pub enum Hindrance {
         .0.as_millis()
     )]
     SlowDisk(Duration),
+    /// The swami finds that work does not get through it, or not quickly.
+    #[error("this node {}, so the others do without it as far as they can. {}", .0, .0.advice())]
+    Unfit(Unfit),
     /// It is the joiner.
     #[error(
         "this node is catching up as the joiner. If its disk was slow, it becomes a member when the disk has stayed quick"
@@ -50,7 +52,11 @@ impl Hindrance {
     /// Whether an operator should know of it. A healthy cluster has joiners and spares.
     #[must_use]
     pub fn is_trouble(&self) -> bool {
-        !matches!(self, Self::Joining | Self::Outside | Self::Spare)
+        match self {
+            Self::Joining | Self::Outside | Self::Spare => false,
+            Self::Unfit(unfit) => unfit.is_fault() && !unfit.is_over,
+            Self::Unagreed(_) | Self::Unfounded(_) | Self::SlowDisk(_) => true,
+        }
     }
 
     fn of_place(place: Place, slow_sync: Option<Duration>) -> Option<Self> {
@@ -64,13 +70,18 @@ impl Hindrance {
 }
 
 impl Cluster {
-    /// Why this node does not serve, if it does not. `None` for a member of a founded cluster, which has only to catch up.
+    /// Why this node, which is `me`, does not serve, if it does not. `None` for a member of a founded cluster, which has only to catch up.
     #[must_use]
-    pub fn hindrance(&self) -> Option<Hindrance> {
+    pub fn hindrance(&self, me: NodeId) -> Option<Hindrance> {
+        let is_hindered = !self.state.works(me) || !self.state.members(0).contains(&me);
+        let unfit =
+            self.state.picture.by_node().remove(&me).filter(|it| is_hindered && it.trouble != Trouble::SlowDisk);
         if self.awaits_founders {
             Some(Hindrance::Unagreed(self.founders.clone()))
         } else if self.state.revision == 0 {
             Some(Hindrance::Unfounded(self.founders.clone()))
+        } else if let Some(unfit) = unfit {
+            Some(Hindrance::Unfit(unfit))
         } else if self.is_spare {
             Some(Hindrance::Spare)
         } else {

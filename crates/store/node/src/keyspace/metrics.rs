@@ -94,21 +94,35 @@ pub(super) fn put_wal_metrics(wal: &Wal, page: &mut Page) {
 impl Directory {
     /// Adds how many copies each keyspace has and lacks. A dead node may stay a member, so members for which `is_dead` holds do not count.
     pub fn put_metrics(&self, is_dead: impl Fn(NodeId) -> bool, page: &mut Page) {
+        let is_dead = |node| is_dead(node) || !self.state.works(node);
         page.headings(|page| put_chain(0, 0, 0, page));
         for (number, chain) in &self.state.chains {
             let name = self.state.keyspaces.get(number).map_or(DEFAULT, |keyspace| keyspace.name.as_str());
             let members = chain.configuration.members().iter().filter(|node| !is_dead(**node)).count() as u32;
+            let follower = self.state.follower(*number).filter(|node| !is_dead(*node));
+            let wanted_len = chain.wanted_len.saturating_sub(follower.is_some().into());
             let least_copies = self.state.least_copies(*number);
-            page.labelled(&[("keyspace", name)], |page| put_chain(members, chain.wanted_len, least_copies, page));
+            page.labelled(&[("keyspace", name)], |page| put_chain(members, wanted_len, least_copies, page));
         }
+        page.headings(put_unfit);
+        for (node, unfit) in self.state.picture.by_node() {
+            page.labelled(&[("node", &node.0.to_string()), ("trouble", unfit.trouble.name())], put_unfit);
+        }
+        let help = "How many pairs of nodes send their messages through a third node.";
+        page.gauge("quorate_links_detoured", help, self.state.picture.detours.len() as u64);
         page.headings(|page| put_copies(0, 0, page));
         for number in self.state.numbers().filter(|_| self.state.revision > 0) {
             let has_copy = |node: &&NodeId| !is_dead(**node) && !self.state.lacks(number, **node);
-            let copies = self.state.members(number).iter().filter(has_copy).count() as u32;
+            let follower = self.state.follower(number);
+            let copies = self.state.members(number).iter().chain(&follower).filter(has_copy).count() as u32;
             let wanted = self.state.wanted_copies(number);
             page.labelled(&[("keyspace", self.state.name_of(number))], |page| put_copies(copies, wanted, page));
         }
     }
+}
+
+fn put_unfit(page: &mut Page) {
+    page.gauge("quorate_node_unfit", "1 for each node that is in trouble, or on probation.", true);
 }
 
 fn put_copies(copies: u32, wanted: u32, page: &mut Page) {
@@ -139,7 +153,8 @@ mod tests {
         Directory::default().put_metrics(|_| false, &mut page);
         let text = page.into_text();
         assert!(text.contains("# TYPE quorate_chain_members gauge\n"), "{text}");
-        assert_eq!(text.lines().map(|line| &line[..6]).collect::<Vec<_>>(), ["# HELP", "# TYPE"].repeat(5));
+        let values: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
+        assert_eq!((text.matches("# TYPE").count(), values), (7, vec!["quorate_links_detoured 0"]));
     }
 
     #[test]

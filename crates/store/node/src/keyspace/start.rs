@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_control::cluster::SYSTEM_KEYSPACE;
+use quorate_control::cluster::{SYSTEM_KEYSPACE, consensus_options};
 use quorate_control::swami::{self, Swami, System};
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::abd;
-use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, NodeOptions, SILENCE_MAX};
+use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, NodeOptions};
 use quorate_protocols::paxos::log;
 use quorate_runtime::host::HostConfig;
 use quorate_runtime::net::NetConfig;
@@ -48,7 +48,7 @@ pub fn chain_processes(
     kv: Kv,
 ) -> Processes {
     let configuration = Configuration::new(CONFIGURATION_PREFIX_LEN, members.to_vec());
-    let options = NodeOptions { lease_term, silence_max: Some(SILENCE_MAX), ..NodeOptions::default() };
+    let options = NodeOptions { lease_term, joins_time_out: true, ..NodeOptions::default() };
     let member = chain::Node::new(me, configuration, options, kv).observed_by(Pid::outside(me.0, keyspace));
     let client = Client::new(ClientBounds::default()).measuring();
     vec![
@@ -70,11 +70,9 @@ pub fn consensus_processes(
 ) -> anyhow::Result<Processes> {
     let me = config.node_id();
     let options = log::NodeOptions {
-        lease: Some(swami::LEASE),
-        patience_max: Some(swami::PATIENCE_MAX),
         patience_min: config.bounds.failover_min(),
         read_rounds: config.bounds.read_rounds,
-        ..log::NodeOptions::default()
+        ..consensus_options()
     };
     let outside = Pid::outside(me.0, keyspace);
     let member = log::Node::new(me, log::Members::first(voters)?, options, kv).observed_by(outside).shown_to(outside);

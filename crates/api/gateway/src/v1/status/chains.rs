@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::CanLose;
-use crate::v1::chains::{ChainList, ChainRow, OwnRow, VotersRow};
+use crate::v1::chains::{ChainList, ChainRow, OwnRow, PictureRows, VotersRow};
 
 /// All chains, with how far each member is.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -26,6 +26,9 @@ pub struct Chains {
     /// The voters of the default keyspace, if it is of the kind `consensus`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<VotersRow>,
+    /// The nodes and links that are in trouble.
+    #[serde(flatten)]
+    pub picture: PictureRows,
 }
 
 /// A chain.
@@ -39,6 +42,9 @@ pub struct ChainReport {
     pub least_copies: u32,
     /// Whether writes wait because a member has lost its data.
     pub held: bool,
+    /// Whether the joiner has a whole copy, and follows from afar.
+    #[serde(default)]
+    pub is_followed: bool,
     /// How many joins and leaves led to its present members.
     pub prefix_len: u64,
     /// The node that decides on its members, as far as is known.
@@ -53,7 +59,7 @@ pub struct ChainReport {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
-    /// It has the wanted members.
+    /// It has the wanted members, of which one may follow from afar.
     Whole,
     /// It lacks members, and can lose another one.
     Short,
@@ -61,7 +67,7 @@ pub enum Condition {
     NoSpareCopy,
     /// It has never had its least copies, and writes are on fewer disks.
     Growing,
-    /// Writes wait, because too few members are there.
+    /// Writes wait, because too few members are there and work.
     Waiting,
     /// Writes wait, because a member has lost its data.
     Held,
@@ -121,6 +127,7 @@ impl Chains {
             can_lose: None,
             chains,
             voters: list.voters.clone(),
+            picture: list.picture.clone(),
         }
     }
 
@@ -144,7 +151,7 @@ impl Chains {
         let is_there = |node: &&u32| self.system_answered.contains(node) || presumed.contains(node);
         self.has_majority = 2 * self.system.iter().filter(is_there).count() > self.system.len();
         for chain in &mut self.chains {
-            chain.judge(presumed);
+            chain.judge(presumed, &self.picture);
         }
     }
 
@@ -170,12 +177,13 @@ impl ChainReport {
             let wanted = registered.map(|registered| registered.wanted.clone()).unwrap_or_default();
             MemberReport { node, place: place.to_owned(), client, wanted, own: None, lag: None }
         };
-        let ChainRow { keyspace, wanted, least_copies, held, prefix_len, swami, .. } = *row;
+        let ChainRow { keyspace, wanted, least_copies, held, is_followed, prefix_len, swami, .. } = *row;
         Self {
             keyspace,
             wanted,
             least_copies: least_copies.max(1),
             held,
+            is_followed,
             prefix_len,
             swami,
             condition: Condition::Whole,
@@ -188,19 +196,22 @@ impl ChainReport {
         self.members.iter().filter(|member| member.place != "joiner")
     }
 
-    fn judge(&mut self, presumed: &BTreeSet<u32>) {
+    fn judge(&mut self, presumed: &BTreeSet<u32>, picture: &PictureRows) {
         let count = self.admitted().count() as u32;
         let is_there = |member: &&MemberReport| member.own.is_some() || presumed.contains(&member.node);
         let there_count = self.admitted().filter(is_there).count() as u32;
+        let working_count =
+            self.admitted().filter(is_there).filter(|member| !picture.halts(member.node)).count() as u32;
+        let followers = u32::from(self.is_followed && self.members.last().as_ref().is_some_and(is_there));
         self.condition = if self.held {
             Condition::Held
-        } else if there_count < count && there_count < self.least_copies {
+        } else if working_count < count && working_count < self.least_copies {
             Condition::Waiting
         } else if count < self.least_copies {
             Condition::Growing
-        } else if count >= self.wanted {
+        } else if count + followers >= self.wanted {
             Condition::Whole
-        } else if count == self.least_copies {
+        } else if count + followers == self.least_copies {
             Condition::NoSpareCopy
         } else {
             Condition::Short
@@ -250,6 +261,26 @@ mod tests {
             let chains = judged(members, committed, presumed);
             assert_eq!((chains.chains[0].condition, chains.has_majority), (condition, has_majority), "{members:?}");
         }
+    }
+
+    #[test]
+    fn a_member_that_answers_and_halts_writes_is_no_copy_to_spare_and_a_follower_is_one() {
+        let condition = |alter: fn(&mut Chains)| {
+            let mut chains = judged(&[1, 2], &[(1, 9), (2, 9)], &[]);
+            alter(&mut chains);
+            chains.judge(&[3].into());
+            chains.chains[0].condition
+        };
+        let full = |chains: &mut Chains| {
+            let unfit = json!({ "node": 2, "trouble": "full_disk", "is_fault": true, "halts": true, "message": "" });
+            chains.picture.unfit.push(serde_json::from_value(unfit).expect("a row"));
+        };
+        let followed = |chains: &mut Chains| {
+            let chain = &mut chains.chains[0];
+            chain.members.push(MemberReport { node: 3, place: "joiner".into(), ..chain.members[0].clone() });
+            chain.is_followed = true;
+        };
+        assert_eq!((condition(full), condition(followed)), (Condition::Waiting, Condition::Whole));
     }
 
     #[test]

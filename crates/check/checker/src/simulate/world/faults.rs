@@ -5,12 +5,15 @@ use std::time::Duration;
 use quorate_diagram::{Kind, Step};
 use quorate_model::DecodeError;
 
-use super::{ScheduledEvent, Seat, World};
+use super::{ScheduledEvent, Seat, World, nanos};
 use crate::cast::Status;
 use crate::simulate::disk::Disk;
 use crate::simulate::hosted::Input;
 use crate::simulate::{Draw, Fault, Links};
 use crate::trace::crashed;
+
+/// How long a node works on after it was told to stop.
+const STOPS_WITHIN: Duration = Duration::from_millis(100);
 
 impl World<'_> {
     pub(super) fn fault(&mut self, index: usize) {
@@ -35,10 +38,22 @@ impl World<'_> {
                 self.network.wall(side, *out, *back, true);
                 self.after(*lasts, ScheduledEvent::FaultEnds { index });
             }
-            Fault::Cut { between, lasts } => {
+            Fault::Link { from, to, flaw, lasts } => {
                 self.counts.partitions += 1;
-                self.network.cut(*between, true);
+                self.network.set_flaw(*from, *to, Some(*flaw));
                 self.after(*lasts, ScheduledEvent::FaultEnds { index });
+            }
+            Fault::FullDisk { node, lasts } => {
+                self.fill_disk(*node, true);
+                self.after(*lasts, ScheduledEvent::FaultEnds { index });
+            }
+            Fault::HangingDisk { node, lasts } => {
+                self.counts.slow_disks += 1;
+                self.nodes[*node].hangs_until = nanos(self.plan.heals_at).min(self.now + nanos(*lasts));
+            }
+            Fault::Stop { node, .. } => {
+                self.change_condition(*node, |condition| condition.is_stopping = true);
+                self.after(STOPS_WITHIN, ScheduledEvent::FaultEnds { index });
             }
             Fault::SlowDisk { node, factor, lasts } => {
                 self.counts.slow_disks += 1;
@@ -50,12 +65,20 @@ impl World<'_> {
 
     pub(super) fn fault_ends(&mut self, index: usize) {
         match &self.plan.faults[index].1 {
+            Fault::Stop { node, down } => {
+                self.crash(*node, down.saturating_sub(STOPS_WITHIN) * u32::from(!self.healed), false)
+            }
             _ if self.healed => {} // all partitions are over already
             Fault::Partition { side, out, back, .. } => self.network.wall(side, *out, *back, false),
-            Fault::Cut { between, .. } => self.network.cut(*between, false),
+            Fault::Link { from, to, .. } => self.network.set_flaw(*from, *to, None),
+            Fault::FullDisk { node, .. } => self.fill_disk(*node, false),
             Fault::SlowDisk { node, .. } => self.nodes[*node].slow_factor = 1,
             // These faults end with events of their own.
-            Fault::Crash { .. } | Fault::SyncFails { .. } | Fault::Pause { .. } | Fault::LoseDisk { .. } => {}
+            Fault::Crash { .. }
+            | Fault::SyncFails { .. }
+            | Fault::Pause { .. }
+            | Fault::LoseDisk { .. }
+            | Fault::HangingDisk { .. } => {}
         }
     }
 
@@ -74,6 +97,7 @@ impl World<'_> {
     pub(super) fn crash(&mut self, node: usize, down: Duration, tears: bool) {
         self.nodes[node].paused = None;
         self.deferred.retain(|(other, _)| *other != node);
+        self.end_host(node);
         for seat in 0..self.seats.len() {
             if self.seats[seat].node != node || !self.seats[seat].is_up() {
                 continue;
@@ -103,6 +127,7 @@ impl World<'_> {
         if self.is_gone(node) {
             return;
         }
+        let was_down = self.seats.iter().any(|seat| seat.node == node && !seat.is_up());
         for seat in 0..self.seats.len() {
             if self.seats[seat].node != node || self.seats[seat].is_up() {
                 continue;
@@ -113,6 +138,9 @@ impl World<'_> {
             let pid = self.seats[seat].pid;
             self.note(pid, 12, 0, || Step::new(pid, Kind::Start, ""));
             self.step(seat, Input::Start);
+        }
+        if was_down {
+            self.start_host(node);
         }
     }
 
@@ -133,6 +161,9 @@ impl World<'_> {
             self.nodes[node].sync_fails_for = None;
             if self.nodes[node].paused.is_some() {
                 self.resume(node);
+            }
+            if self.nodes[node].host.condition.is_disk_full {
+                self.fill_disk(node, false);
             }
             if self.is_gone(node) {
                 self.crash(node, Duration::ZERO, false);

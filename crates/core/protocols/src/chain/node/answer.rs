@@ -59,14 +59,9 @@ impl<M: Machine> Node<M> {
         cx.send_without(self.records_beyond(self.applied), cx.own_client(), message.into());
     }
 
-    /// Asks the tail for its commit index on behalf of all waiting reads, unless an earlier request is still open. Without a link to the
-    /// tail, they wait for all entries that we have.
+    /// Asks the tail for its commit index on behalf of all waiting reads, unless an earlier request is still open.
     fn ask_tail(&mut self, cx: &mut Context<'_, Self>) {
-        let last = if self.breaks(Mutant::AwaitsOneCommit) { self.applied + 1 } else { self.log.last() };
         let Some(Member { reads, nonce, .. }) = self.position.member_mut() else { return };
-        if !self.reached.tail && self.joined {
-            return reads.wait_for_all(last);
-        }
         let next = *nonce + 1;
         if reads.next_request(|_| next).is_some() {
             *nonce = next;

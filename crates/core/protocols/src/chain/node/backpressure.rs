@@ -8,7 +8,7 @@
 //! | head      | Propose    | drops it if too much is uncommitted, and then drops all proposals until the next commit   |
 //!
 //! The protocol treats a dropped message like a lost one: the client proposes again, or the predecessor sends again. So a full member keeps
-//! running, but stalls the chain's writes. The entries that the head orders meanwhile are bounded by count and by weight. Its gateway
+//! running, but stalls the chain's writes until it has room or the swami has replaced it. The entries that the head orders meanwhile are bounded by count and by weight. Its gateway
 //! refuses further requests at once, and the clients on other nodes do when they reach their own bounds.
 //!
 //! Reads continue. A tail that restarts answers them only when it has committed up to its read barrier, so even a full tail accepts entries

@@ -113,7 +113,7 @@ impl<M: Machine> Node<M> {
     /// chooses a spare that has adopted its configuration, so a disk that knows only the founding one was not chosen, unless the join is the
     /// first change.
     fn may_be_for_lost_disk(&self, next: &Configuration) -> bool {
-        let swami_replaces_us = self.wanted_term().is_some() && self.options.silence_max.is_some();
+        let swami_replaces_us = self.wanted_term().is_some() && self.options.joins_time_out;
         let is_new = matches!(self.position, Position::Outside) && self.configuration.prefix_len() == 1;
         let is_later_join = next.joiner() == Some(self.me) && next.prefix_len() > 2;
         swami_replaces_us && is_new && is_later_join && !self.breaks(Mutant::TakesAnyJoin)

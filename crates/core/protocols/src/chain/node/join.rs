@@ -57,8 +57,7 @@ impl<M: Machine> Node<M> {
             return; // we know this epoch already
         }
         if let Some(successor) = self.position.successor_mut() {
-            // A nudge does not prove that the successor receives our messages, so `silent_since` stays.
-            (successor.receiver, successor.reported) = (Receiver::default(), 0);
+            *successor = Successor::default();
         }
         self.forget_progress();
         self.retry.pause = self.options.retry_after;
@@ -101,10 +100,9 @@ impl<M: Machine> Node<M> {
             self.end_copy();
         }
         self.welcome(cx);
-        // The predecessor dropped our `Committed` if it had not moved yet. And if we cannot send `Welcome` yet, the predecessor needs to
-        // know that we are alive.
-        let is_news = is_member && committed < self.committed && !self.swamis.is_empty();
-        if is_news || (is_member && !self.joined && self.options.silence_max.is_some()) {
+        // The predecessor dropped our `Committed` if it had not moved yet.
+        let is_news = committed < self.committed && !self.swamis.is_empty();
+        if is_member && (is_news || (!self.joined && self.may_be_timed())) {
             self.repeat_commit(cx);
         }
         self.answer_waiting(cx);
@@ -229,7 +227,7 @@ impl<M: Machine> Node<M> {
         let receiver = Receiver { epoch: Some(epoch), sent: last.min(self.log.last()) };
         let catches_up_at = self.committed.max(self.read_barrier);
         match self.position.member_mut().map(|member| &mut member.downstream) {
-            Some(Downstream::Successor(successor)) => *successor = Successor { receiver, ..Successor::default() },
+            Some(Downstream::Successor(successor)) => *successor = Successor { receiver, reported: 0 },
             Some(Downstream::Tail(tail)) => {
                 if let Some(joiner) = &mut tail.joiner {
                     // The joiner's `Welcome` left only after its whole log was on disk.

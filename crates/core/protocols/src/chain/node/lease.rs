@@ -2,7 +2,7 @@
 //!
 //! | at | event | does | sends |
 //! |----|-------|------|-------|
-//! | node | start, alarm, a new configuration | nothing | each swami: Renew, with a reading of its own clock |
+//! | node | start, alarm, a new configuration, condition or route | nothing | each swami: Renew, with a reading of its own clock |
 //! | node | Granted | may read for the term, counted from when it asked | |
 //! | node | a read, and has no lease | asks the other nodes (`confirm`); below feature level 5 it drops the read, and its client asks again | |
 //! | node | Retire | gives up its lease, and all grants that may still be in flight | that swami: Retired |
@@ -17,6 +17,7 @@
 //!
 //! Source: Gray and Cheriton, "Leases", SOSP 1989.
 
+use alloc::boxed::Box;
 use core::time::Duration;
 
 use quorate_model::time::Staleness;
@@ -26,7 +27,8 @@ use super::super::membership::{self, Asked};
 use super::super::message::{PeerMessage, Timer};
 use super::position::Position;
 use super::{Fault, Mutant, Node};
-use crate::operation::Read;
+use crate::mesh;
+use crate::operation::{Condition, Read};
 
 /// How often per term a node renews its lease. Two requests may be lost.
 const RENEWALS_PER_TERM: u32 = 3;
@@ -74,8 +76,18 @@ impl<M: Machine> Node<M> {
         cx.set(Timer::Renew, term / RENEWALS_PER_TERM..term / RENEWALS_PER_TERM);
     }
 
-    /// What to send to the swamis. A member that blocks the chain asks for no lease: the swami then removes it, and it may join again.
-    fn lease_request(&mut self, now: Instant) -> Option<membership::Message> {
+    /// The host tells the condition of the node, and the swamis hear of it at once.
+    pub(super) fn on_condition(&mut self, condition: Condition, cx: &mut Context<'_, Self>) {
+        // Overdue answers come and go on a busy machine, and the next request tells of them soon enough.
+        self.condition.reach.overdue.clone_from(&condition.reach.overdue);
+        if self.condition != condition {
+            self.condition = condition;
+            self.renew_lease(cx);
+        }
+    }
+
+    /// What to send to the swamis. A member that has lost its data asks for no lease: the swami then removes it, and it may join again.
+    fn lease_request(&self, now: Instant) -> Option<membership::Message> {
         let has_level = self.level >= membership::LEVEL;
         // A node outside the chain asks too, so that the swami knows that it is available. Its disk may have been lost, so it claims no
         // configuration.
@@ -84,67 +96,18 @@ impl<M: Machine> Node<M> {
         if self.is_member() && matches!(self.fault, Some(Fault::LostOwn { .. } | Fault::CannotCopy)) {
             return has_level.then_some(membership::Message::Empty { prefix_len });
         }
-        if self.syncs.hangs(now) {
-            return None;
+        if self.level < mesh::LEVEL && self.syncs.hangs(now) {
+            return None; // the swami may be of the previous release, which removes only a silent member
         }
         let asked = Asked { epoch: self.epoch, at: now };
         let is_answered = self.read_lease.is_answered(now);
-        match self.makes_way(now) {
-            makes_way if has_level => {
-                Some(membership::Message::RenewAt { asked, prefix_len, is_answered, pace: self.pace(now), makes_way })
-            }
-            true => None,
-            false => Some(membership::Message::Renew { asked, prefix_len, is_answered }),
-        }
-    }
-
-    /// Whether we should let the swami remove us, because the link to our successor is broken and that blocks the chain. A dead successor stays
-    /// where the chain has no copy to spare, so the swami heeds us only while it hears the successor.
-    ///
-    /// 1. Silence counts only while a swami answers us. Without a working swami, a dead successor would not have been removed.
-    /// 2. The member nearer to the tail makes way first. If the middle one of three members is cut off from both others, only one has to
-    ///    go.
-    /// 3. A member makes way for a limited time. Then it requests leases again, since some member has to come back.
-    fn makes_way(&mut self, now: Instant) -> bool {
-        let (is_answered, silence_max) = (self.read_lease.is_answered(now), self.options.silence_max);
-        let members_behind = self.configuration.members().iter().rev().take_while(|node| **node != self.me).count();
-        let is_stuck = !self.joined || self.log.last() > self.committed;
-        let Some(successor) = self.position.successor_mut() else { return false };
-        let waits = is_stuck || successor.receiver.epoch.is_none();
-        let (Some(since), Some(silence_max), true) = (successor.silent_since, silence_max, waits) else {
-            (successor.silent_since, successor.makes_way_since) = (None, None);
-            return false;
-        };
-        if let Some(began) = successor.makes_way_since {
-            let goes_on = now - began < silence_max;
-            if !goes_on {
-                (successor.silent_since, successor.makes_way_since) = (None, None);
-            }
-            return goes_on;
-        }
-        if !is_answered {
-            successor.silent_since = Some(now);
-            return false;
-        }
-        let turn = Duration::from_secs(members_behind.saturating_sub(1) as u64);
-        let is_time = now - since >= silence_max + turn;
-        successor.makes_way_since = is_time.then_some(now);
-        is_time
-    }
-
-    /// Ends the successor's silence if the message proves that it received one from this epoch of ours. Other messages, such as proposals,
-    /// only prove that it can send.
-    pub(super) fn note_successor(&mut self, from: Pid, message: &PeerMessage<M>, cx: &Context<'_, Self>) {
-        let is_answer = match message {
-            PeerMessage::Welcome { stamp, .. }
-            | PeerMessage::Committed { stamp, .. }
-            | PeerMessage::Fetch { stamp, .. }
-            | PeerMessage::Holds { stamp, .. } => stamp.peer_epoch == self.epoch,
-            _ => false,
-        };
-        if is_answer && self.receiver(cx) == Some(from) {
-            self.position.successor_mut().into_iter().for_each(|successor| successor.silent_since = None);
-        }
+        Some(if self.level >= mesh::LEVEL {
+            membership::Message::Report(Box::new(self.report(asked, prefix_len)))
+        } else if has_level {
+            membership::Message::RenewAt { asked, prefix_len, is_answered, pace: self.pace(now), makes_way: false }
+        } else {
+            membership::Message::Renew { asked, prefix_len, is_answered }
+        })
     }
 
     /// A lease that we asked for was granted.

@@ -29,13 +29,9 @@ pub struct NodeOptions {
     /// The term of a read lease. The node renews it three times per term. With `None` reads need no lease, which suits a chain with fixed
     /// members. With zero the node asks for none, and has each read confirmed.
     pub lease_term: Option<Duration>,
-    /// How long a member keeps renewing its lease while its successor does not answer. `None` means for ever.
-    pub silence_max: Option<Duration>,
+    /// Whether the swami gives up a join that its node does not begin, and offers another one.
+    pub joins_time_out: bool,
 }
-
-/// A good [`NodeOptions::silence_max`]. In this time even a patient swami has usually removed a successor that is dead or receives nothing,
-/// and a broken link has been dialed again. It also spans more than one retry at the longest pause, so one lost message does not reach it.
-pub const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 impl Default for NodeOptions {
     fn default() -> Self {
@@ -51,7 +47,7 @@ impl Default for NodeOptions {
             absent_weight_max: 256 << 20,
             window_weight_max: 16 << 20,
             lease_term: None,
-            silence_max: None,
+            joins_time_out: false,
         }
     }
 }
@@ -159,6 +155,4 @@ pub enum Mutant {
     CommitsWhileHeld,
     /// Reports that the joiner has caught up when it has only the entries that the tail knows to be committed.
     AdmitsBelowBarrier,
-    /// Without a link to the tail, lets a read wait only for the next commit.
-    AwaitsOneCommit,
 }

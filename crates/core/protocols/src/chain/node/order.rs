@@ -60,10 +60,9 @@ impl<M: Machine> Node<M> {
             return; // it will be proposed again
         }
         if !self.is_head() {
-            let detour = self.predecessor(cx).filter(|_| !self.reached.head);
-            let next = detour.unwrap_or(cx.peer(self.configuration.head()));
+            let head = cx.peer(self.configuration.head());
             let configuration = self.configuration.prefix_len();
-            return cx.send(next, PeerMessage::Propose { configuration, entry, needs_answer }.into());
+            return cx.send(head, PeerMessage::Propose { configuration, entry, needs_answer }.into());
         }
         if !self.joined {
             if !self.swamis.is_empty() {

@@ -1,19 +1,18 @@
-//! The pace of a node: how far away the swami is, and how long its own disk takes. The node reports both with each request for a lease.
+//! The pace of a node: how far away the swami is, and how long its own disk takes. The node reports both with each request for a lease,
+//! together with its progress and its condition.
 //!
 //! Only liveness depends on these measurements.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
+use quorate_model::codec::checksum;
 use quorate_model::{Context, Instant, Machine};
 
-use super::super::membership::{self, Pace};
+use super::super::membership::{self, Asked, Pace, Report};
 use super::super::message::Record;
 use super::Node;
 use crate::operation::{LocalMessage, SyncTimer};
-
-/// The round trip is the shortest one in the last one to two such windows: a longer one says that a node was busy, not that it is far.
-const ROUND_TRIP_WINDOW: Duration = Duration::from_secs(1);
 
 /// A disk is slow *for long* when slow syncs in a row have taken this long together, and there were two at least.
 const SUSTAINED_FOR: Duration = Duration::from_millis(1_500);
@@ -23,33 +22,6 @@ const SUSTAINED_REMEMBERED_FOR: Duration = Duration::from_secs(5);
 
 /// How often a node with a slow disk that is not a member writes a record, only to see whether the disk has recovered.
 const TIMED_EVERY: Duration = Duration::from_millis(500);
-
-/// A disk hangs when a sync takes this long, and this many times as long as the ones before.
-const HANGS_AFTER: Duration = Duration::from_secs(2);
-const HANGS_FACTOR: u32 = 4;
-
-/// The round trips to the deciding swami.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct RoundTrips {
-    /// The shortest one in the previous window, and in the present one.
-    shortest: [Option<Duration>; 2],
-    window_ends: Instant,
-}
-
-impl RoundTrips {
-    /// Notes a round trip that has just ended.
-    pub fn add(&mut self, took: Duration, now: Instant) {
-        if now >= self.window_ends {
-            self.shortest = [self.shortest[1], None];
-            self.window_ends = now + ROUND_TRIP_WINDOW;
-        }
-        self.shortest[1] = Some(self.shortest[1].map_or(took, |shortest| shortest.min(took)));
-    }
-
-    pub fn shortest(&self) -> Duration {
-        self.shortest.into_iter().flatten().min().unwrap_or_default()
-    }
-}
 
 /// The recent syncs of this epoch.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -100,9 +72,9 @@ impl Syncs {
         self.slow.iter().min().copied().filter(|_| self.are_slow() && is_known)
     }
 
-    /// Whether the disk hangs. Its node then asks for no lease, so that the swami removes it.
+    /// Whether the disk hangs, by the measure of the previous release.
     pub fn hangs(&self, now: Instant) -> bool {
-        self.waited(now) >= HANGS_AFTER.max(self.recent() * HANGS_FACTOR)
+        self.waited(now) >= Duration::from_secs(2).max(self.recent() * 4)
     }
 
     /// How many records a message need not wait for, if it depends only on the record of the epoch.
@@ -147,10 +119,27 @@ impl<M: Machine> Node<M> {
         }
     }
 
+    /// All that this node observes.
+    pub(super) fn report(&self, asked: Asked, prefix_len: u64) -> Report {
+        let now = asked.at;
+        let mut condition = self.condition.clone();
+        condition.reach.far.retain(|node, _| self.configuration.replicas().any(|replica| replica == *node));
+        let progress = match self.snapshot_in() {
+            Some(snapshot) if snapshot.is_whole() || snapshot.machine().is_busy() => now.0, // our storage is at work on it
+            Some(snapshot) => checksum(snapshot.at()).into(),
+            None => self.log.last(),
+        };
+        let awaits_joiner = self.own_joiner().is_some() && self.commits_wait_for_joiner();
+        let has_copy = self.position.newcomer().is_some_and(|joiner| joiner.progress.has >= self.log.base());
+        let is_followed = has_copy && self.streams_log();
+        let (pace, sync_waited) = (self.pace(now), self.syncs.waited(now));
+        Report { asked, prefix_len, pace, sync_waited, progress, awaits_joiner, is_followed, condition }
+    }
+
     /// What this node has measured.
     pub(super) fn pace(&self, now: Instant) -> Pace {
         Pace {
-            round_trip: self.round_trips.shortest(),
+            round_trip: self.round_trips.shortest().unwrap_or_default(),
             sync: self.syncs.recent().max(self.syncs.waited(now)),
             sync_sustained: self.syncs.sustained(now),
         }

@@ -99,12 +99,10 @@ impl<M: Machine> Node<M> {
         let known = usize::try_from(next.saturating_sub(first)).unwrap_or(usize::MAX);
         let fitting = self.fitting_len(first, entries.len());
         if known < entries.len() && known >= fitting {
-            // We are full, so asking for the entries now is useless; they will be resent. But a predecessor that times our silence needs a
-            // reply.
-            if self.options.silence_max.is_some() {
+            if self.may_be_timed() {
                 self.repeat_commit(cx);
             }
-            return;
+            return; // we are full, so asking for the entries now is useless; they will be resent
         }
         let entries = if fitting < entries.len() { &entries[..fitting].into() } else { entries };
         if first > next {
@@ -131,9 +129,14 @@ impl<M: Machine> Node<M> {
 
     /// Tells the predecessor again how far the tail has committed.
     pub(super) fn repeat_commit(&self, cx: &mut Context<'_, Self>) {
-        if self.committed > 0 || self.options.silence_max.is_some() {
+        if self.committed > 0 || self.may_be_timed() {
             self.send_committed(cx);
         }
+    }
+
+    /// Whether the predecessor may be of the previous release, which gives up its place if we do not answer.
+    pub(super) fn may_be_timed(&self) -> bool {
+        self.options.joins_time_out && self.level < crate::mesh::LEVEL
     }
 
     fn send_committed(&self, cx: &mut Context<'_, Self>) {

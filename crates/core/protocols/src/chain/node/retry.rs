@@ -7,6 +7,7 @@ use quorate_model::{Context, Machine};
 use super::super::message::Timer;
 use super::Node;
 use super::position::Position;
+use crate::operation::LocalMessage;
 
 /// When to repeat unanswered messages.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -41,6 +42,17 @@ impl<M: Machine> Node<M> {
         awaits_more || self.unconfirmed.waits() || !self.is_linked() || !self.joined || self.log.last() > self.committed
     }
 
+    /// Repeats at once what may have been lost on an old route.
+    pub(super) fn on_rerouted(&mut self, cx: &mut Context<'_, Self>) {
+        self.renew_lease(cx);
+        self.retry = Retry { pause: self.options.retry_after / 2, committed: self.committed, ..self.retry };
+        self.on_retry(cx);
+        if self.is_member() {
+            self.repeat_commit(cx);
+        }
+        cx.send_without(self.recent_records.len(), cx.own_client(), LocalMessage::Moved.into());
+    }
+
     /// Repeats unanswered messages.
     pub(super) fn on_retry(&mut self, cx: &mut Context<'_, Self>) {
         self.retry.set_with = None;
@@ -60,12 +72,6 @@ impl<M: Machine> Node<M> {
             self.ask_what_is_durable(cx);
             // Back off, so that retries do not burden a chain that is stuck, for example behind a full disk.
             self.retry.pause = (self.retry.pause * 2).min(self.options.retry_after_max);
-        }
-        if self.options.silence_max.is_some()
-            && (greets || is_stuck)
-            && let Some(successor) = self.position.successor_mut()
-        {
-            successor.silent_since.get_or_insert(cx.now);
         }
         self.remind_joiner(cx);
         self.ask_tail_again(cx);

@@ -75,7 +75,7 @@ impl<M: Machine> Node<M> {
             committed: self.committed,
             full_at: self.full_at,
             backpressure: matches!(upstream, Some(Upstream::Head { backpressure: true })),
-            round_trip: self.round_trips.shortest(),
+            round_trip: self.round_trips.shortest().unwrap_or_default(),
             sync: self.syncs.recent(),
             has_slow_disk: self.syncs.are_slow(),
         }

@@ -7,7 +7,7 @@ use core::fmt;
 use core::time::Duration;
 
 use bytes::Bytes;
-use quorate_model::Machine;
+use quorate_model::{Machine, NodeId};
 
 use super::super::ballot::Ballot;
 use super::members::Members;
@@ -288,6 +288,13 @@ pub enum PeerMessage<M: Machine> {
     Nudge {
         /// I know what was chosen up to here.
         applied: u64,
+    },
+    /// From a leader that has stopped leading and has given up its lease: your grant is the heir's now. From feature level 15 on.
+    HandOver {
+        /// The ballot in which it led.
+        ballot: Ballot,
+        /// The member that should lead next.
+        heir: NodeId,
     },
     /// From one user of the log to another: bytes that the protocol carries and does not read. May be lost.
     Relay(Bytes),

@@ -35,7 +35,7 @@
 //! Each of these files has its own argument: **reads** in `node/answer`, **leases** in `lease`, **changes of members** in `members`,
 //! **elections** in `node/campaign`, **observers** of the lead in `node/observe`, **snapshots** for lagging nodes in `node/copy`,
 //! **restarts** in `node/resume`, **full disks** in `node/backpressure`, **slow links and disks** in `node/pace`, the **term** of leases in
-//! `node/term`, and **slow leaders** in `node/handover`.
+//! `node/term`, and **leaders in trouble** in `node/handover`.
 //!
 //! Rejected: reading by writing a no-op, since a round without disk writes is cheaper; heartbeats in a log without an observer, since an
 //! idle log should be silent; different leaders for different slots (Mencius, EPaxos), since the swami writes little and needs one place to

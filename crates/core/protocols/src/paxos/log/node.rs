@@ -1,7 +1,7 @@
 //! A member of the log. The table at the top of [`super`] says what it does. This file has its state, and passes each event to its handler:
 //! `vote` (acceptor), `campaign` (candidate), `lead` (leader), `apply` (chosen slots), `answer` (reads), `observe` (the observer of the
 //! lead), `recall` (a lost disk), `backpressure` (a full disk), `copy` (snapshots), `resume` (a restart), `pace` (measurements), `term`
-//! (the length of leases) and `handover` (a slow leader).
+//! (the length of leases) and `handover` (a leader in trouble).
 
 mod answer;
 mod apply;
@@ -35,7 +35,7 @@ use super::lease::Grant;
 use super::members::Members;
 use super::message::{Base, Item, Message, Order, Outcome, PeerMessage, Record, Timer};
 use super::replica::Replica;
-use crate::operation::{AnswerCache, Entry, Local, LocalMessage, OperationId, Read, Reads, Sessions};
+use crate::operation::{AnswerCache, Condition, Entry, Local, LocalMessage, OperationId, Read, Reads, Sessions};
 use copy::{Copying, SnapshotOut};
 pub use mutant::Mutant;
 use observe::Observer;
@@ -94,6 +94,9 @@ pub struct Node<M: Machine> {
     reads: Reads<M::Query, OperationId>,
     grant: Option<Grant>,
     terms: Terms,
+    /// The feature level of the cluster and the condition of the node, as far as the host has told them.
+    level: u32,
+    condition: Condition,
     /// `None` if all times are fixed.
     pace: Option<Box<Pace>>,
     recall: Recall<M::Command>,
@@ -147,6 +150,8 @@ impl<M: Machine> Node<M> {
             reads: Reads::new(),
             grant: None,
             terms: Terms::default(),
+            level: 0,
+            condition: Condition::default(),
             pace: None,
             recall: Recall::new(),
             observer: None,
@@ -344,9 +349,25 @@ impl<M: Machine> Node<M> {
         }
     }
 
+    /// Repeats at once what may have been lost on an old route.
+    fn on_rerouted(&mut self, cx: &mut Context<'_, Self>) {
+        if matches!(self.phase, Phase::Leading(_)) {
+            self.confirm_lead(cx);
+            self.probe(cx);
+        }
+        cx.send_without(self.newer_than(0), cx.own_client(), LocalMessage::Moved.into());
+    }
+
     /// Handles a message from another member, or from this one.
     fn on_peer_message(&mut self, from: Pid, message: PeerMessage<M>, cx: &mut Context<'_, Self>) {
         match message {
+            PeerMessage::Prepare { .. }
+            | PeerMessage::Accept { .. }
+            | PeerMessage::Chosen { .. }
+            | PeerMessage::Confirm { .. }
+            | PeerMessage::Renew { .. }
+                if self.shuns(from.node) => {} // it would keep the members that reach each other from electing a leader
+            PeerMessage::HandOver { ballot, heir } => self.on_hand_over(from.node, ballot, heir, cx),
             PeerMessage::Propose { entry } => self.on_propose(from, entry, cx),
             PeerMessage::Prepare { ballot, applied } => self.on_prepare(from, ballot, applied, cx),
             PeerMessage::Promise { ballot, applied, votes } => self.on_promise(from.node, ballot, applied, votes, cx),
@@ -392,6 +413,8 @@ impl<M: Machine> Node<M> {
                 (self.options.read_rounds, self.options.patience_min) = (read_rounds, patience_min);
             }
             LocalMessage::Synced { sent } => self.on_synced(sent, cx),
+            LocalMessage::Condition(condition) => self.on_condition(*condition, cx),
+            LocalMessage::Rerouted => self.on_rerouted(cx),
             LocalMessage::StepAside => self.step_aside(cx),
             LocalMessage::Observe(query) => {
                 if let Some((_, wanted)) = &mut self.onlooker {

@@ -57,11 +57,19 @@ impl<M: Machine<Command: Wire>> Wire for PeerMessage<M> {
         20 => Relay(bytes),
         21 => Renew { ballot, round: decode_count, term },
         22 => Renewed { ballot, round: decode_count, term },
+        23 => HandOver { ballot, heir },
     }
 
     /// The messages that renew a leader's lease must not queue behind entries.
     fn is_urgent(&self) -> bool {
-        matches!(self, Self::Confirm { .. } | Self::Confirmed { .. } | Self::Renew { .. } | Self::Renewed { .. })
+        matches!(
+            self,
+            Self::Confirm { .. }
+                | Self::Confirmed { .. }
+                | Self::Renew { .. }
+                | Self::Renewed { .. }
+                | Self::HandOver { .. }
+        )
     }
 }
 

@@ -19,12 +19,11 @@ impl Swami {
     pub(super) fn explain(&self, chain: u32, change: Change, observed: &Observed, cx: &mut Context<'_, Self>) {
         let (Some(observer), Phase::Deciding(deciding)) = (self.observer, &self.phase) else { return };
         let (Change::Leave(node) | Change::Vacate(node) | Change::Lead(node)) = change else { return };
-        let (Some(decided), Some(monitor)) = (deciding.state.chains.get(&chain), deciding.monitors.get(&chain)) else {
-            return;
-        };
-        let paces = self.patience.as_ref().map(|patience| &patience.paces);
+        let state = &deciding.state;
+        let Some(decided) = state.chains.get(&chain) else { return };
+        let reports = self.patience.as_ref().map(|patience| &patience.reports);
         let awake_since = self.patience.as_ref().and_then(|patience| patience.awake_since(chain));
-        let finding = Evidence { chain, observed, monitor, paces, awake_since, lately: self.lease.term * 2 / 3 }
+        let finding = Evidence { chain, observed, state, reports, awake_since, lately: self.lease.term * 2 / 3 }
             .about(node, cx.now);
         cx.send(observer, Message::Explained(Explanation { chain, revision: decided.revision, change, finding }));
     }

@@ -5,51 +5,41 @@ use core::time::Duration;
 use quorate_model::{Context, Instant, NodeId, Pid};
 
 use super::super::Mutant;
-use super::super::patience::removal_timeout;
 use super::{Phase, Swami, send};
-use quorate_protocols::chain::membership::{self, Asked};
+use quorate_protocols::chain::membership::{self, Asked, Report};
 use quorate_protocols::paxos::log::Lease;
-
-/// A request for a lease, of any feature level.
-#[derive(Clone, Copy)]
-struct Renewal {
-    asked: Asked,
-    prefix_len: u64,
-    is_answered: bool,
-    makes_way: bool,
-}
 
 impl Swami {
     /// Handles a message from a node of a chain.
     pub(super) fn on_membership(&mut self, from: Pid, message: &membership::Message, cx: &mut Context<'_, Self>) {
         let (number, node) = (from.shard, from.node);
         match *message {
-            membership::Message::Renew { asked, prefix_len, is_answered } => {
-                self.on_renew(number, node, Renewal { asked, prefix_len, is_answered, makes_way: false }, cx);
+            membership::Message::Renew { asked, prefix_len, .. } => self.on_renew(number, node, asked, prefix_len, cx),
+            membership::Message::RenewAt { asked, prefix_len, pace, .. } => {
+                self.on_observations(number, node, Report::of_pace(asked, prefix_len, pace), cx);
             }
-            membership::Message::RenewAt { asked, prefix_len, is_answered, pace, makes_way } => {
-                if let Some(patience) = &mut self.patience {
-                    patience.paces.on_pace(number, node, pace, prefix_len > 0, cx.now);
-                }
-                self.on_renew(number, node, Renewal { asked, prefix_len, is_answered, makes_way }, cx);
-            }
-            _ => self.on_report(number, node, message, cx),
+            membership::Message::Report(ref report) => self.on_observations(number, node, Report::clone(report), cx),
+            _ => self.on_news(number, node, message, cx),
         }
     }
 
-    fn on_renew(&mut self, number: u32, node: NodeId, renewal: Renewal, cx: &mut Context<'_, Self>) {
-        let Renewal { asked, prefix_len, is_answered, makes_way } = renewal;
-        if makes_way && self.hears_successor(number, node, cx.now) {
-            return; // the link between the two is broken, and the node lets its lease run out
+    fn on_observations(&mut self, number: u32, node: NodeId, report: Report, cx: &mut Context<'_, Self>) {
+        let (asked, prefix_len) = (report.asked, report.prefix_len);
+        let is_alarming = self.patience.as_mut().is_some_and(|it| it.reports.on_report(number, node, report, cx.now));
+        self.on_renew(number, node, asked, prefix_len, cx);
+        if is_alarming {
+            self.decide_one(number, cx);
         }
+    }
+
+    fn on_renew(&mut self, number: u32, node: NodeId, asked: Asked, prefix_len: u64, cx: &mut Context<'_, Self>) {
         if let Some(patience) = &mut self.patience {
-            patience.on_renew(number, node, asked.epoch, prefix_len > 0, cx.now);
+            patience.on_renew(number, node, asked, prefix_len > 0, cx.now);
         }
         self.peek_at_sleep(number, cx);
         let grants_to_leaving = self.breaks(Mutant::GrantsToLeaving);
         let claimed_len = if self.breaks(Mutant::GrantsToOld) { u64::MAX } else { prefix_len };
         let is_patient = self.patience.is_some();
-        let detects_deaf = is_patient && !self.breaks(Mutant::GrantsToDeaf);
         let term = self.term(number, node, cx.now);
         let lease_ends = cx.now + Lease { term, ..self.lease }.bound();
         let Phase::Deciding(deciding) = &mut self.phase else { return }; // the deciding swami gets it too
@@ -61,17 +51,13 @@ impl Swami {
         if is_joiner {
             monitor.offer_to(asked.epoch);
         }
-        let is_deaf = detects_deaf && prefix_len > 0 && monitor.is_deaf(node, is_answered);
         if !monitor.knows_its_position(node, claimed_len) {
             // A distant node hears of a change a round trip later, and is not silent meanwhile. A joiner has time enough, and one
             // that may not begin its join has to time out.
-            if is_patient && prefix_len > 0 && !is_joiner && !is_deaf && !monitor.is_leaving(node) {
+            if is_patient && prefix_len > 0 && !is_joiner && !monitor.is_leaving(node) {
                 monitor.wait_for(node, cx.now);
             }
             send(node, number, monitor.news_for(node, &chain.configuration, deciding.state.level), cx);
-        } else if is_deaf {
-            // An empty lease. If the node receives it, its next renewal says so.
-            send(node, number, membership::Message::Granted { asked, term: Duration::ZERO }, cx);
         } else if !monitor.is_leaving(node) || grants_to_leaving {
             assert!(
                 self.mutant.is_some() || lease_ends <= deciding.until,
@@ -93,16 +79,7 @@ impl Swami {
         }
     }
 
-    /// Whether this swami decides, and the successor of `node` is alive.
-    fn hears_successor(&self, number: u32, node: NodeId, now: Instant) -> bool {
-        let Phase::Deciding(deciding) = &self.phase else { return false };
-        let successor = deciding.state.chains.get(&number).and_then(|chain| chain.configuration.successor(node));
-        let (Some(successor), Some(monitor)) = (successor, deciding.monitors.get(&number)) else { return false };
-        let timeout = removal_timeout(self.lease().bound(), self.patience.as_ref(), number, None);
-        monitor.may_hold_lease(successor, timeout(successor), now)
-    }
-
-    fn on_report(&mut self, number: u32, node: NodeId, report: &membership::Message, cx: &mut Context<'_, Self>) {
+    fn on_news(&mut self, number: u32, node: NodeId, report: &membership::Message, cx: &mut Context<'_, Self>) {
         let Phase::Deciding(deciding) = &mut self.phase else { return }; // the deciding swami gets it too
         let (Some(chain), Some(monitor)) = (deciding.state.chains.get(&number), deciding.monitors.get_mut(&number))
         else {

@@ -2,6 +2,7 @@
 //!
 //! | the part | cause |
 //! |----------|-------|
+//! | does without a node that runs, or waits for it, and no fit node copies it | `Unfit` |
 //! | gets a new copy | `Copying` |
 //! | has a member that is down, keeps such members, and another node could take the place | `Replaceable` |
 //! | has a member that is down, or is a short chain while a node is down | `Down` |
@@ -16,6 +17,7 @@ use core::fmt;
 use quorate_model::NodeId;
 
 use super::super::keyspaces::Replication;
+use super::super::picture::{Trouble, Unfit};
 use super::super::purpose::Roles;
 use super::super::system::State;
 use super::Part;
@@ -23,6 +25,8 @@ use super::Part;
 /// See the module. Its text is the advice, which names no keyspace, since that needs another right.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cause {
+    /// This node runs, and is in trouble.
+    Unfit(NodeId, Unfit),
     /// This node is about to have a copy.
     Copying(NodeId),
     /// This member is down, and keeps its place although another node could take it.
@@ -47,6 +51,9 @@ impl State {
             Part::System => (voters, Roles::STORE),
             Part::Keyspace(number) => (self.members(number), self.role_of(number)),
         };
+        if let Some((node, unfit)) = self.troubled(part, members, up) {
+            return Cause::Unfit(node, unfit);
+        }
         let outsiders = self.serving_as(role).filter(|node| !members.contains(node));
         let (spares, down_outsiders): (Vec<_>, Vec<_>) = outsiders.partition(|node| up.contains(node));
         let down: Vec<_> = members.iter().copied().filter(|node| !up.contains(node)).collect();
@@ -80,6 +87,22 @@ impl State {
         }
     }
 
+    /// The node whose trouble costs `part` a copy, with that trouble.
+    fn troubled(&self, part: Part, members: &[NodeId], up: &BTreeSet<NodeId>) -> Option<(NodeId, Unfit)> {
+        let mut unfit = self.picture.by_node();
+        unfit.retain(|node, unfit| up.contains(node) && unfit.trouble != Trouble::Distance);
+        let is_left_out = match part {
+            Part::Keyspace(number) if self.chains.contains_key(&number) => {
+                let is_copied =
+                    self.copier(number).is_some_and(|node| up.contains(&node) && !unfit.contains_key(&node));
+                !is_copied && members.len() < self.wanted_copies(number) as usize
+            }
+            _ => false,
+        };
+        let costs_copy = |node: &NodeId| if members.contains(node) { !self.works(*node) } else { is_left_out };
+        unfit.into_iter().filter(|(node, _)| costs_copy(node)).max_by_key(|(_, unfit)| unfit.harm())
+    }
+
     /// The node that copies the keyspace at present.
     fn copier(&self, number: u32) -> Option<NodeId> {
         let joiner = self.chains.get(&number).and_then(|chain| chain.configuration.joiner());
@@ -93,6 +116,7 @@ impl Cause {
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
+            Self::Unfit(_, unfit) => unfit.trouble.name(),
             Self::Copying(_) => "copying",
             Self::Replaceable(_) => "replaceable",
             Self::Down(_) => "down",
@@ -107,6 +131,7 @@ impl Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Unfit(NodeId(node), unfit) => write!(f, "Node {node} {unfit}. {}", unfit.advice()),
             Self::Copying(NodeId(node)) => write!(f, "Wait until node {node} has copied it"),
             Self::Replaceable(NodeId(node)) => write!(
                 f,

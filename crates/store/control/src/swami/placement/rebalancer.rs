@@ -123,7 +123,7 @@ impl Rebalancer {
 
     /// A sleeping chain that could replace a member which has long been down, and that member.
     fn sleeping_in_need(&self, state: &State, now: Instant) -> Option<(u32, NodeId)> {
-        let joining = state.chains.values().filter(|chain| chain.configuration.joiner().is_some());
+        let joining = state.chains.iter().filter(|(number, it)| it.configuration.joiner() != state.follower(**number));
         if self.down_since.is_empty() || !state.rebalances() || joining.count() >= REPAIRS_MAX {
             return None;
         }

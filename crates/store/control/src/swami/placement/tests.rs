@@ -12,6 +12,7 @@ use quorate_protocols::chain::Change;
 
 use super::super::decide::{Decision, Observed, decide};
 use super::super::keyspaces::{AVOIDING_LEVEL, NewKeyspace, Replication};
+use super::super::picture::{Trouble, Unfit};
 use super::super::purpose::{self, Purpose, Roles};
 use super::super::refusal::Refusal;
 use super::super::system::{Addresses, Answer, Command, Founded, State, System};
@@ -92,8 +93,10 @@ impl Scene {
 
     /// Lets the swami change the chain until it has nothing to do.
     fn repair(&mut self, number: u32) {
-        let (may_serve, there, heard, slow) = (self.up.clone(), self.up.clone(), self.up.clone(), self.slow.clone());
-        let mut observed = Observed { may_serve, there, heard, slow, caught_up: true, ..Observed::default() };
+        let (may_serve, there, heard) = (self.up.clone(), self.up.clone(), self.up.clone());
+        let unfit =
+            self.slow.iter().map(|node| (*node, Unfit { trouble: Trouble::SlowDisk, is_over: false })).collect();
+        let mut observed = Observed { may_serve, there, heard, unfit, caught_up: true, ..Observed::default() };
         while let Some(decision) = decide(self.state(), number, &observed) {
             observed.retired = None;
             match decision {

@@ -16,6 +16,7 @@ mod backpressure;
 mod catch_up;
 mod checkpoint;
 mod comparison;
+mod condition;
 mod configuration;
 mod drains;
 mod full_disk;
@@ -48,7 +49,7 @@ use quorate_control::swami;
 use quorate_kv::{Command, Query, Reply, Revision};
 use quorate_model::{Instant, NodeId, Pid, Wire};
 use quorate_protocols::chain::{self, Configuration, Fault, Request, membership};
-use quorate_protocols::operation::{Ends, Local, LocalMessage};
+use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log;
 use quorate_runtime::clock;
 use quorate_runtime::host::{AdapterContext, Busy, HostAdapter};
@@ -143,6 +144,7 @@ pub struct LogAdapter {
     /// Whether the member of the log was last told that there is no space.
     is_full: bool,
     full_disk: Option<full_disk::FullDisk>,
+    conditions: condition::Conditions,
     /// While the head refuses new work because too much is uncommitted: the last applied index, and since when it has not changed.
     backpressure_since: Option<(u64, Instant)>,
     /// Whether the last report was that the head refuses writes because some member is behind.
@@ -214,6 +216,7 @@ impl LogAdapter {
             fault: None,
             is_full: false,
             full_disk: None,
+            conditions: condition::Conditions::default(),
             backpressure_since: None,
             reported_stall: false,
             reported_configuration: None,
@@ -262,15 +265,6 @@ impl LogAdapter {
         chain.or_else(|| role.consensus().map(Member::Consensus)).expect("it is a member of a log")
     }
 
-    fn tell_reached_ends(&self, cx: &mut AdapterContext<'_, Role>) {
-        let Member::Chain(member) = self.member(cx) else { return };
-        let chain = member.configuration();
-        let reached = Ends { head: !cx.is_silent(chain.head()), tail: !cx.is_silent(chain.tail()) };
-        if reached != member.reached() {
-            let _ = self.send_to_member(LocalMessage::Reaches(reached), cx); // else the next tick tries again
-        }
-    }
-
     /// Tells the member of the log whether to send a view after each change.
     fn update_observation(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let wanted = self.signals.is_observed();
@@ -293,6 +287,8 @@ impl HostAdapter<Role> for LogAdapter {
             KeyspaceRequest::Read(_, sender) if self.is_lost() => drop(sender.send(Err(Refusal::Behind))),
             KeyspaceRequest::Peek(sender) if self.is_lost() => drop(sender.send(Err(Refusal::Behind))),
             KeyspaceRequest::Peek(sender) if !self.catch_up.is_done() => drop(sender.send(Err(Refusal::Behind))),
+            KeyspaceRequest::Propose(_, sender) if self.passes_on(cx) => drop(sender.send(Err(Refusal::NotMember))),
+            KeyspaceRequest::Read(_, sender) if self.passes_on(cx) => drop(sender.send(Err(Refusal::NotMember))),
             KeyspaceRequest::Propose(command, sender) => {
                 // Under load the adapter still accepts compaction, which shrinks the store, and the lowering of an alarm, which is small
                 // and rare. A full log needs neither, because it frees itself.
@@ -341,7 +337,7 @@ impl HostAdapter<Role> for LogAdapter {
                     system.tick(cx);
                 }
                 self.tell_swamis(cx);
-                self.tell_reached_ends(cx);
+                self.report_as_voter(cx);
                 self.advance_move(cx);
                 self.advance_voting(cx);
                 self.follow_settings(cx);
@@ -426,6 +422,7 @@ impl HostAdapter<Role> for LogAdapter {
         self.request_catch_up(standing, cx);
         self.track_backpressure(standing, cx.now);
         self.report_log_space(cx);
+        self.tell_condition(cx);
         self.report_stall(cx);
         self.forget_operation_ids(cx);
         self.order_compaction(cx);

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_control::swami::{Chain, Explanation, Finding, LEASE, PATIENCE_MAX, State, Wanted};
+use quorate_control::swami::{Chain, Explanation, Finding, LEASE, PATIENCE_MAX, State, Trouble, Unfit, Wanted};
 use quorate_events::{Kind, Notice};
 use quorate_model::NodeId;
 use quorate_protocols::chain::{Change, Configuration};
@@ -39,6 +39,7 @@ impl Narrator {
         let mut notices = Vec::new();
         if leads {
             notices.extend(of_nodes(before, now));
+            notices.extend(of_picture(before, now));
             notices.extend(of_placement(before, now));
             notices.extend(of_keyspaces(before, now));
             notices.extend(of_quotas(before, now));
@@ -85,6 +86,37 @@ pub(super) fn of_voters(before: &[NodeId], now: &[NodeId]) -> Notice {
     let message = format!("nodes {} keep the `_system` log, instead of {}", listed(now, ", "), listed(before, ", "));
     let reason = "it is kept by nodes in service, and by as many as survive the most failures of nodes and zones";
     Notice::new(Kind::ClusterVoters, message).because(reason)
+}
+
+/// A stop and a distance are no faults, and the chains tell of them.
+fn of_picture(before: &State, now: &State) -> Vec<Notice> {
+    let faults = |state: &State| {
+        let mut unfit = state.picture.by_node();
+        unfit.retain(|_, unfit| unfit.is_fault());
+        unfit
+    };
+    let (was_unfit, is_unfit, mut notices) = (faults(before), faults(now), Vec::new());
+    for (node, unfit) in &is_unfit {
+        // A fault that comes and goes is told once, since its probation goes on in between.
+        if was_unfit.get(node).is_none_or(|earlier| earlier.trouble != unfit.trouble && !unfit.is_over) {
+            let message = format!("node {} {unfit}. {}", node.0, unfit.advice());
+            notices.push(Notice::new(Kind::NodeUnfit, message).node(node.0));
+        }
+    }
+    for node in was_unfit.keys().filter(|node| !is_unfit.contains_key(node)) {
+        let message = format!("node {} reports no trouble any more", node.0);
+        notices.push(Notice::new(Kind::NodeFit, message).node(node.0));
+    }
+    let (detoured, detours) = (&before.picture.detours, &now.picture.detours);
+    for (NodeId(one), NodeId(other)) in detours.iter().filter(|pair| !detoured.contains(pair)) {
+        let message = format!("messages between nodes {one} and {other} go through a third node");
+        notices.push(Notice::new(Kind::NetworkDetour, message).because("their own link loses messages, or is cut"));
+    }
+    for (NodeId(one), NodeId(other)) in detoured.iter().filter(|pair| !detours.contains(pair)) {
+        let message = format!("messages between nodes {one} and {other} go through no third node any more");
+        notices.push(Notice::new(Kind::NetworkDirect, message));
+    }
+    notices
 }
 
 fn of_placement(before: &State, now: &State) -> Vec<Notice> {
@@ -206,7 +238,13 @@ impl Story<'_> {
                 vec![about(Kind::MemberJoined, node, "joined").because(reason)]
             }
             Change::Leave(node) | Change::Vacate(node) => {
-                let kind = if finding == Some(Finding::Unwanted) { Kind::MemberRetired } else { Kind::MemberLeft };
+                let kind = match finding {
+                    Some(
+                        Finding::Unwanted
+                        | Finding::Unfit(Unfit { trouble: Trouble::Stopping | Trouble::Distance, .. }),
+                    ) => Kind::MemberRetired,
+                    _ => Kind::MemberLeft,
+                };
                 let what = if before.is_member(node) { "left" } else { "no longer joins" };
                 let mut reason = self.reason(node, finding);
                 if before.is_member(node) && has_waited_longest(finding) {
@@ -254,11 +292,8 @@ impl Story<'_> {
         match finding {
             None => "an earlier leader decided that".to_owned(),
             Some(Finding::LostData) => "it has lost its data".to_owned(),
-            Some(Finding::Deaf) => "it asks for leases and receives none, so messages do not reach it".to_owned(),
-            Some(Finding::Lapsed) => {
-                "it runs, and let its lease run out, as a node does that cannot reach its neighbour in the chain"
-                    .to_owned()
-            }
+            Some(Finding::Unfit(unfit)) => format!("it {unfit}"),
+            Some(Finding::Lapsed) => "it runs, and let its lease run out".to_owned(),
             Some(Finding::Silent(None)) => "the node that decides has not heard it since its own start".to_owned(),
             Some(Finding::Silent(Some((silence, sync)))) => {
                 format!("silent for {} ms, and its last sync took {} ms", millis(silence), millis(sync))
@@ -284,7 +319,7 @@ impl Story<'_> {
     }
 }
 
-const WAITED_LONGEST: &str = "; the cluster waits this long if nodes were late in the last minutes, as on a busy machine, \
+const WAITED_LONGEST: &str = "; the cluster waits this long if most nodes were late in the last minute, as on a busy machine, \
                               or if failover_min_ms says so";
 
 /// Whether the swami's longest timeout has ended the silence. A longer one has another cause, such as a time without a leader.
@@ -300,7 +335,7 @@ fn listed(nodes: &[NodeId], separator: &str) -> String {
 #[cfg(test)]
 mod tests {
     use quorate_control::swami::placement::{self, PlacementCommand};
-    use quorate_control::swami::{Addresses, Command, Founded, System};
+    use quorate_control::swami::{Addresses, Command, Founded, Picture, System};
     use quorate_model::Machine as _;
 
     use super::*;
@@ -367,6 +402,26 @@ mod tests {
     }
 
     #[test]
+    fn a_fault_that_comes_and_goes_is_told_once_and_a_stop_is_no_fault() {
+        let mut system = founded();
+        system.apply(0, &Command::Level(quorate_model::LEVEL_MAX));
+        let mut tell = |unfit: &[(u32, Trouble, bool)], detours: &[(u32, u32)]| {
+            let unfit = unfit.iter().map(|&(node, trouble, is_over)| (NodeId(node), Unfit { trouble, is_over }));
+            let detours = detours.iter().map(|(one, other)| (NodeId(*one), NodeId(*other))).collect();
+            let picture = Picture { unfit: [(0, unfit.collect())].into(), detours, ..Picture::default() };
+            let before = system.state().clone();
+            system.apply(0, &Command::Picture(picture));
+            told(&mut Narrator::default(), &before, &system, true)
+        };
+        let full = "node 3 has a full disk. Free some space on its disk, or enlarge the disk";
+        assert_eq!(tell(&[(3, Trouble::FullDisk, false)], &[]), [full]);
+        assert_eq!(tell(&[(3, Trouble::FullDisk, true)], &[]), [""; 0]);
+        assert_eq!(tell(&[(2, Trouble::Stopping, false), (3, Trouble::FullDisk, false)], &[]), [""; 0]);
+        let detour = "messages between nodes 1 and 2 go through a third node: their own link loses messages, or is cut";
+        assert_eq!(tell(&[], &[(1, 2)]), ["node 3 reports no trouble any more", detour]);
+    }
+
+    #[test]
     fn the_longest_wait_for_a_member_is_explained() {
         let (mut system, mut narrator) = (founded(), Narrator::default());
         let before = system.state().clone();
@@ -380,7 +435,7 @@ mod tests {
     fn a_proposal_that_was_refused_explains_no_later_change() {
         let (mut system, mut narrator) = (founded(), Narrator::default());
         let change = Change::Leave(NodeId(3));
-        narrator.on_explanation(Explanation { chain: 0, revision: 1, change, finding: Finding::Deaf });
+        narrator.on_explanation(Explanation { chain: 0, revision: 1, change, finding: Finding::Lapsed });
         system.apply(0, &Command::Lead { chain: 0, node: NodeId(2) });
         let before = system.state().clone();
         propose(&mut system, &mut narrator, change, None);

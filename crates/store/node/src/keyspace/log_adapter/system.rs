@@ -365,7 +365,7 @@ impl SystemAdapter {
     fn raise_feature_level(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let Some(log) = log_of(self.me, cx) else { return };
         let state = log.machine().state();
-        self.levels.set_cluster(state.level);
+        self.levels.set_cluster(self.level(cx));
         let is_overdue = state.level == 0 && self.founded_at.is_some_and(|at| cx.now - at >= FOUNDERS_AWAITED_FOR);
         let is_our_turn = log.status().leads || is_overdue;
         if state.revision == 0 || !is_our_turn || self.own_token.is_some() || cx.now < self.own_request_due {

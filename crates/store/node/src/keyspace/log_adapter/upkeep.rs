@@ -2,7 +2,6 @@
 //! The adapter also tells its member that level, and where the swamis are.
 
 use quorate_control::cluster::SYSTEM_KEYSPACE;
-use quorate_control::swami;
 use quorate_kv::{Alarm, AlarmKind, Command};
 use quorate_model::Pid;
 use quorate_protocols::chain::LocalMessage;
@@ -64,10 +63,7 @@ impl LogAdapter {
     }
 
     fn tell_level(&self, level: u32, cx: &mut AdapterContext<'_, Role>) -> Result<(), Busy> {
-        if self.system.is_some() {
-            let member = Pid::consensus(self.options.me.0, SYSTEM_KEYSPACE);
-            cx.push(self.outside(), member, swami::Message::from(LocalMessage::Level(level)))?;
-        }
+        self.send_to_system(LocalMessage::Level(level), cx)?;
         self.send_to_member(LocalMessage::Level(level), cx)
     }
 }

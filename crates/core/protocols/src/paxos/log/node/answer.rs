@@ -156,12 +156,12 @@ impl<M: Machine> Node<M> {
         // Step 1 of `term`.
         let term = if counts_on_wanted { round.term } else { granted().fold(round.term, Duration::min) };
         round.is_open = false;
-        let took = cx.now - round.asked;
+        let (asked, took) = (round.asked, cx.now - round.asked);
         let until = if counts_from_grant { cx.now + term } else { round.asked + term };
         leading.leased_until = leading.leased_until.max(Some(until));
-        if let Some(pace) = &mut self.pace {
+        let was_hindered = self.was_hindered(asked);
+        if let Some(pace) = self.pace.as_mut().filter(|_| !was_hindered) {
             pace.rounds.note(took);
-            pace.given_up_count = 0;
         }
         self.tell_leads(until, cx);
         let is_next_due = self.pace.is_some() && took > self.fixed_term() / 3;

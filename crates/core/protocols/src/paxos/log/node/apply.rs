@@ -67,7 +67,7 @@ impl<M: Machine> Node<M> {
             }
             let weight = Self::weight(item);
             self.kept_weight += weight;
-            if self.terms.are_known {
+            if self.knows_terms() {
                 self.unmarked_weight += weight;
             }
             if let (Phase::Leading(leading), Some(operation)) = (&mut self.phase, operation) {
@@ -125,10 +125,10 @@ impl<M: Machine> Node<M> {
     /// Followers cannot do the same, because they do not know who lags.
     fn keeps_for_absent(&mut self) -> bool {
         let (base, applied, bytes) = (self.acceptor.base(), self.replica.applied, self.kept_bytes());
-        let Phase::Leading(leading) = &mut self.phase else { return false };
-        if !self.terms.are_known {
+        if !self.knows_terms() {
             return false;
         }
+        let Phase::Leading(leading) = &mut self.phase else { return false };
         let mut keeps = false;
         for (node, peer) in &mut leading.peers {
             if self.replica.members.contains(*node) && peer.applied < base.midpoint(applied) {

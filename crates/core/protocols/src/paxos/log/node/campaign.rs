@@ -86,10 +86,8 @@ impl<M: Machine> Node<M> {
             return;
         }
         self.attempts = self.attempts.saturating_add(1);
-        if let Some(pace) = &mut self.pace
-            && pace.candidate.take().is_some()
-        {
-            pace.given_up_count = pace.given_up_count.saturating_add(1);
+        if let Some(pace) = &mut self.pace {
+            pace.candidate = None;
         }
         (self.asked, self.behind) = (false, false); // clients retry their open requests
         let ballot = self.highest().next_of(self.me);

@@ -331,6 +331,8 @@ impl<M: Machine> Node<M> {
                 // Only its report is missing. New slots do not wait for that.
                 let message = PeerMessage::Chosen { ballot: leading.ballot, index: applied };
                 cx.send_without(without, cx.peer(node), message.into());
+            } else {
+                self.send_missing(node, cx); // it lagged when it promised, and nothing was ordered since
             }
         }
         self.probe_unknown(cx);

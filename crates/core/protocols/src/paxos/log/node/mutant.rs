@@ -33,6 +33,12 @@ pub enum Mutant {
     KeepsFixedTerm,
     /// Goes on leading although its disk is far slower than the others'.
     LeadsThoughSlow,
+    /// Goes on leading although its node is stopping.
+    LeadsThoughStopping,
+    /// Goes on leading after it has told the others that its lease is over.
+    LeadsAfterHandOver,
+    /// Supports a leader from which only small messages arrive.
+    FollowsUnreached,
     /// Says that it leads although a change of members is in flight, which may be chosen.
     LeadsDuringChange,
     /// Says that it leads as soon as new members have confirmed it, whatever the former ones granted.

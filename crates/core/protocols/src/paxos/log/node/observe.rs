@@ -10,7 +10,8 @@
 //! This needs no disk writes: a round only checks the members' promises.
 //!
 //! **What the observer may rely on.** `Leads` carries a time on this node's clock. No other member leads before that time, even if `Leads`
-//! arrives late and this member has stopped leading:
+//! arrives late and this member has stopped leading. (Where a leader may release its lease, the observer must also see that this member
+//! still leads: `handover`.)
 //! 1. A quorum has granted the lease. Each member counts from the arrival of the request, and adds the possible clock drift. The leader
 //!    counts from before it sent the request ([`super::super::lease`]).
 //! 2. A change of members voids the grants, because the old members no longer decide. So the next leader sends `Leads` only when a whole
@@ -110,7 +111,7 @@ impl<M: Machine> Node<M> {
     /// Notes a message from the leader of `ballot`.
     pub(super) fn note_leader(&mut self, ballot: Ballot, now: Instant) {
         let (Some(observer), Some(pace)) = (&mut self.observer, &mut self.pace) else { return };
-        (pace.candidate, pace.given_up_count) = (None, 0);
+        pace.candidate = None;
         match &mut observer.leader {
             Some((known, punctuality)) if *known == ballot => punctuality.hear(now),
             leader => *leader = Some((ballot, Punctuality::first_heard(now))),
@@ -169,6 +170,10 @@ impl<M: Machine> Node<M> {
                 patience.max(granted) + self.options.patience_max.unwrap_or_default()
             }
             Wait::Patient if doublings > 0 => return patience..patience * 2,
+            Wait::Patient if self.shuns_leader() => {
+                let silence = observer.leader.map_or(Duration::ZERO, |(_, leader)| now - leader.heard());
+                patience.saturating_sub(silence).max(granted)
+            }
             Wait::Patient => patience.max(granted),
         };
         least..least + patience / CHANCE
@@ -181,10 +186,11 @@ impl<M: Machine> Node<M> {
         least..least * 2
     }
 
-    /// How long to wait for a leader.
+    /// How long to wait for a leader. The pauses of one that we do not reach well were the fault of its links, and earn it no time.
     fn patience(&self) -> Duration {
         let leader = self.observer.as_ref().and_then(|observer| observer.leader);
         match (leader, self.options.patience_max) {
+            (Some(_), Some(_)) if self.shuns_leader() => self.options.patience.max(self.options.patience_min),
             (Some((_, leader)), Some(max)) => {
                 self.options.patience.max(leader.patience().min(max)).max(self.options.patience_min)
             }
@@ -230,16 +236,21 @@ impl<M: Machine> Node<M> {
     fn ask_round(&mut self, cx: &mut Context<'_, Self>) {
         let (Phase::Leading(leading), Some(lease)) = (&self.phase, self.options.lease) else { return };
         let round = &leading.round;
-        let (age, deaf_after) = (cx.now - round.asked, self.deaf_after());
-        match &mut self.pace {
+        let age = cx.now - round.asked;
+        match &self.pace {
             _ if !round.is_open => self.open_round(cx),
             None if age >= lease.term => self.open_round(cx), // a round that is older than the lease would prove nothing
-            Some(pace) if age >= deaf_after => {
-                pace.given_up_count = pace.given_up_count.saturating_add(1);
-                self.stand_aside(cx.now);
-            }
+            Some(_) if age >= self.term_max() && !self.is_sure_of_quorum() => self.stand_aside(cx.now), // the others have gone on
             // A round that outlasts its lease still answers reads, and measures the round trip.
             _ => self.confirm_again(cx),
+        }
+    }
+
+    /// Tells the observer that we have given up our lease.
+    pub(super) fn tell_lead_is_over(&mut self, cx: &mut Context<'_, Self>) {
+        self.terms.told_until = self.terms.told_until.min(cx.now);
+        if let Some(observer) = self.observer {
+            cx.send_without(self.newer_than(0), observer.pid, LocalMessage::Leads { until: cx.now }.into());
         }
     }
 

@@ -47,6 +47,8 @@ pub struct NodeOptions {
     pub lease: Option<Lease>,
     /// Whether each read costs that round even with a lease: then no read relies on clocks.
     pub read_rounds: bool,
+    /// Whether a leader that hands over may give up its lease. It may not if its observer makes promises that last as long as the lease.
+    pub releases_lease: bool,
 }
 
 impl Default for NodeOptions {
@@ -69,6 +71,7 @@ impl Default for NodeOptions {
             term_max: Duration::from_secs(3),
             lease: None,
             read_rounds: false,
+            releases_lease: false,
         }
     }
 }

@@ -16,9 +16,6 @@
 //!
 //! **An election takes as long as it needs.** A candidate repeats `Prepare` to all members, and a member that hears it does not campaign.
 //! So nobody has to guess how long two syncs and a round trip take. The member repeats its `Promise`, which may be large, ever more seldom.
-//!
-//! **A node that sends and does not receive** would keep the others from electing a leader for ever. So a leader gives up a round, and a
-//! follower a candidate, after the longest term. That limit doubles each time, so that slower links still get through.
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -28,8 +25,8 @@ use quorate_model::{Context, Instant, Machine, NodeId};
 
 use super::super::super::ballot::Ballot;
 use super::super::leader::Phase;
+use super::Node;
 use super::handover::Handover;
-use super::{DOUBLINGS_MAX, Node};
 use crate::operation::{LocalMessage, SyncTimer};
 
 /// The longest pause before a member repeats its `Promise`.
@@ -51,8 +48,9 @@ pub(super) struct Pace {
     pub page_asked: Option<Instant>,
     /// The nodes that we send slots to, while we lead.
     pub followers: BTreeMap<NodeId, Follower>,
-    /// Our own syncs.
+    /// Our own syncs, and how long the last one took.
     pub sync: SyncTimer,
+    last_sync: Duration,
     /// The term that is on disk when the sync ends that is being timed.
     pub syncing_term: Duration,
     /// How many of our newest records change neither the promise nor the members.
@@ -60,8 +58,6 @@ pub(super) struct Pace {
     pub handover: Handover,
     /// The candidate that we promised last, until a leader is heard.
     pub candidate: Option<Candidate>,
-    /// How many rounds and candidates we gave up since a round succeeded or a leader was heard.
-    pub given_up_count: u32,
     /// The ballot of the last leader that our client was told of.
     announced: Ballot,
 }
@@ -69,7 +65,7 @@ pub(super) struct Pace {
 /// How quick another node is, as the leader sees it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Follower {
-    /// From ordering a slot until the node holds it.
+    /// From sending a slot until the node holds it.
     votes: Latency,
     /// The longer of the two newest samples of `votes`.
     newest_votes: Duration,
@@ -118,8 +114,9 @@ impl<M: Machine> Node<M> {
                     follower.newest_votes = follower.votes.last().max(cx.now - since);
                     follower.votes.note(cx.now - since);
                 }
-                if peer.held < leading.last {
-                    follower.timed.get_or_insert((leading.last, cx.now));
+                // A slot that we have not sent says nothing about the node: our probe of it may be waiting for our own disk.
+                if let Some(sent) = peer.sent.filter(|sent| peer.held < *sent) {
+                    follower.timed.get_or_insert((sent, cx.now));
                 }
             }
         } else {
@@ -134,11 +131,19 @@ impl<M: Machine> Node<M> {
     /// The records that we had appended at `since` are on disk.
     pub(super) fn on_synced(&mut self, since: Instant, cx: &mut Context<'_, Self>) {
         if let Some(pace) = &mut self.pace
-            && pace.sync.end(since, cx.now).is_some()
+            && let Some(took) = pace.sync.end(since, cx.now)
         {
+            pace.last_sync = took;
             self.terms.synced = pace.syncing_term;
             self.judge_finished_sync(since, cx);
         }
+    }
+
+    /// How long its last sync took, and for how long the present one has lasted.
+    #[must_use]
+    pub fn sync_times(&self, now: Instant) -> (Duration, Duration) {
+        let waited = |pace: &Pace| pace.sync.waiting_since().map_or(Duration::ZERO, |since| now - since);
+        self.pace.as_ref().map(|pace| (pace.last_sync, waited(pace))).unwrap_or_default()
     }
 
     /// We have sent `node` a backlog of this weight: slots that it did not get when they were ordered.
@@ -169,14 +174,8 @@ impl<M: Machine> Node<M> {
         latency.overdue_after().min(self.term_max()).max(self.options.retry_after)
     }
 
-    /// How long a round or a campaign may last before we suspect that its node receives nothing.
-    pub(super) fn deaf_after(&self) -> Duration {
-        self.term_max() * (1 << self.pace.as_ref().map_or(0, |pace| pace.given_up_count.min(DOUBLINGS_MAX)))
-    }
-
     /// We have promised `ballot`, whose candidate asks for the first time or again. Waits for it, and returns whether to answer.
     pub(super) fn note_candidate(&mut self, ballot: Ballot, now: Instant) -> bool {
-        let deaf_after = self.deaf_after();
         let Some(pace) = &mut self.pace else {
             self.restart_wait();
             return true;
@@ -188,9 +187,7 @@ impl<M: Machine> Node<M> {
         if answers {
             candidate.answer_at = now + waited.min(PROMISE_PAUSE_MAX);
         }
-        if waited < deaf_after {
-            self.restart_wait();
-        }
+        self.restart_wait();
         answers
     }
 }

@@ -57,8 +57,6 @@ pub(super) struct Terms {
     needed_at: Instant,
     /// When the last lease ends that our observer was told of, in any ballot of this epoch.
     pub told_until: Instant,
-    /// Whether the cluster has reached [`TERM_LEVEL`].
-    pub are_known: bool,
 }
 
 impl<M: Machine> Node<M> {
@@ -76,7 +74,12 @@ impl<M: Machine> Node<M> {
     }
 
     pub(super) fn on_level(&mut self, level: u32) {
-        self.terms.are_known |= level >= TERM_LEVEL;
+        self.level = self.level.max(level);
+    }
+
+    /// Whether the cluster has reached [`TERM_LEVEL`].
+    pub(super) fn knows_terms(&self) -> bool {
+        self.level >= TERM_LEVEL
     }
 
     /// The term that `Confirm` stands for; zero in a log without leases.
@@ -116,11 +119,11 @@ impl<M: Machine> Node<M> {
         if self.is_grant_within(self.terms.recorded.max(self.fixed_term()), cx.now) {
             return true;
         }
-        if self.terms.are_known {
+        if self.knows_terms() {
             self.terms.needed_at = cx.now;
             self.record_term(self.term_max(), cx);
         }
-        self.terms.are_known
+        self.knows_terms()
     }
 
     fn is_grant_within(&self, term: Duration, now: Instant) -> bool {
@@ -131,7 +134,7 @@ impl<M: Machine> Node<M> {
     pub(super) fn wanted_term(&self) -> Duration {
         let (Some(pace), Phase::Leading(leading)) = (&self.pace, &self.phase) else { return self.fixed_term() };
         let is_changing = leading.proposals.is_change_next() || self.pending_change(leading).is_some();
-        if !self.terms.are_known || is_changing || self.breaks(Mutant::KeepsFixedTerm) {
+        if !self.knows_terms() || is_changing || self.breaks(Mutant::KeepsFixedTerm) {
             return self.fixed_term();
         }
         (pace.rounds.usual() * ROUND_TRIPS_PER_TERM).clamp(self.fixed_term(), self.term_max())

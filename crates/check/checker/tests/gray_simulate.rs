@@ -1,0 +1,303 @@
+//! No single machine stops the cluster: while a majority is healthy and its nodes reach each other, each of them answers every write and read,
+//! and whatever the other nodes and links do costs a pause of at most half a second. Feature level 14, the previous release, refutes that.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use quorate_checker::cast::Linking;
+use quorate_checker::casts::Lists;
+use quorate_checker::casts::chain::{ListRequest, Seat as _};
+use quorate_checker::casts::cluster::{self, Alter};
+use quorate_checker::casts::paxos_log::{self, LogRequest};
+use quorate_checker::simulate::{self, Ailment, Bounds, Course, Draw, Flaw, Plan, Simulation, Site, simulate};
+use quorate_control::swami::{self, Swami, Trouble};
+use quorate_model::{LEVEL_MAX, NodeId, Pid};
+use quorate_protocols::mesh;
+use quorate_protocols::paxos::log::{self, LocalMessage};
+
+use crate::support::simulated::{MUTANT_SEEDS_MAX, first, found, holds, seeds};
+
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The longest pause for a node that is told to stop.
+const STOP_PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// Each healthy node is asked this often, from the first second until everything is healed.
+const ASKED_EVERY: Duration = Duration::from_millis(50);
+const ASK_COUNT: u32 = 260;
+const HEALS_AT: Duration = Duration::from_secs(14);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    Chain,
+    Consensus,
+}
+
+/// The code that a run tests.
+#[derive(Clone, Copy)]
+struct Code {
+    level: u32,
+    mesh: Option<mesh::Mutant>,
+    swami: fn(Swami) -> Swami,
+    log: fn(log::Node<Lists>) -> log::Node<Lists>,
+}
+
+const TODAY: Code = Code { level: LEVEL_MAX, mesh: None, swami: |it| it, log: |it| it };
+
+/// What the healthy nodes saw of a run.
+#[derive(Debug)]
+struct Seen {
+    longest_wait: Duration,
+    /// How many changes the chain had when everything was healed, and whether a healthy node was ever out of it.
+    change_count: u64,
+    lost_healthy: bool,
+}
+
+fn bounds() -> Bounds {
+    let settles_for = Duration::from_secs(2);
+    Bounds { settles_for, check_every: 256, events_max: 5_000_000, ..Bounds::default() }
+}
+
+/// Runs `plan`, with a client at each healthy node. Nodes are counted from 1 here.
+fn run(kind: Kind, node_count: u32, healthy: &[u32], mut plan: Plan, code: Code, seed: u64) -> Seen {
+    let asks_at: Vec<_> = (0..ASK_COUNT).map(|at| Duration::from_secs(1) + ASKED_EVERY * at).collect();
+    plan.asks_at = vec![asks_at; healthy.len()];
+    let links = if code.level >= mesh::LEVEL { Linking::Mesh(code.mesh) } else { Linking::Direct };
+    // Each list has a few items, so that judging the history stays cheap.
+    let wishes = |node: u32| (0..ASK_COUNT).map(move |at| (at / 8, (at % 4 < 3).then_some(at * 8 + node)));
+    let (changes, outs) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let simulation: Simulation = match kind {
+        Kind::Chain => {
+            let wish = |(key, item): (u32, Option<u32>)| {
+                item.map_or(ListRequest::Read(key), |it| ListRequest::Append(key, it))
+            };
+            let people = healthy.iter().map(|node| (*node, wishes(*node).map(wish).collect())).collect();
+            let alter = Alter { swami: code.swami, ..Alter::default() };
+            let shape = cluster::Shape { people, alter, level: code.level, ..cluster::Shape::production(node_count) };
+            let (changes, outs, healthy) = (Arc::clone(&changes), Arc::clone(&outs), healthy.to_vec());
+            let cast = cluster::hosted(cluster::lasting_cast(&shape), links).always("it is noted", move |view| {
+                if let Some(member) = view.process(Pid::chain(healthy[0], 0)).and_then(|part| part.member())
+                    && !view.all_answered()
+                {
+                    let configuration = member.configuration();
+                    changes.store(configuration.prefix_len() - 1, Ordering::Relaxed);
+                    let out = healthy.iter().filter(|node| !configuration.is_member(NodeId(**node)));
+                    outs.fetch_add(out.count() as u64, Ordering::Relaxed);
+                }
+                true
+            });
+            simulate::run(&cast, &plan, &bounds(), seed, false)
+        }
+        Kind::Consensus => {
+            let wish =
+                |(key, item): (u32, Option<u32>)| item.map_or(LogRequest::Read(key), |it| LogRequest::Append(key, it));
+            let people = healthy.iter().map(|node| (*node, wishes(*node).map(wish).collect())).collect();
+            let shape = paxos_log::Shape { level: code.level, ..paxos_log::Shape::production(node_count, people) };
+            let cast = paxos_log::hosted(paxos_log::cast(&shape.altered(code.log)), links);
+            simulate::run(&cast, &plan, &Bounds { settles_for: Duration::from_secs(8), ..bounds() }, seed, false)
+        }
+    };
+    assert_eq!(simulation.failure, None, "{kind:?}, seed {seed}: {plan:?}");
+    let (change_count, lost_healthy) = (changes.load(Ordering::Relaxed), outs.load(Ordering::Relaxed) > 0);
+    Seen { longest_wait: simulation.longest_wait, change_count, lost_healthy }
+}
+
+/// A minority of the nodes is ill. The first has `ailment`, and a second one any.
+fn run_ill(kind: Kind, node_count: u32, ailment: Ailment, course: Option<Course>, code: Code, seed: u64) -> Seen {
+    let mut draw = Draw::seeded(seed, 0);
+    let drawn_course = |draw: &mut Draw| course.unwrap_or(*draw.pick(&[Course::Lasting, Course::Flapping]));
+    let count = node_count as usize;
+    let first = seed as usize % count;
+    let mut ailing = vec![(first, ailment, drawn_course(&mut draw))];
+    if node_count == 5 && draw.per_mille(700) {
+        let second = (first + 1 + draw.below(4) as usize) % count;
+        ailing.push((second, *draw.pick(&Ailment::ALL), drawn_course(&mut draw)));
+    }
+    let is_healthy = |node: &u32| ailing.iter().all(|(other, ..)| *other + 1 != *node as usize);
+    let healthy: Vec<_> = (1..=node_count).filter(is_healthy).collect();
+    let seen = run(kind, node_count, &healthy, Plan::gray(count, &ailing, HEALS_AT, &mut draw), code, seed);
+    if seen.longest_wait > PAUSE_MAX || seen.lost_healthy {
+        println!("{kind:?} of {node_count}, seed {seed}, {ailing:?}: {seen:?}");
+    }
+    seen
+}
+
+/// The first seed with which the claim does not hold.
+fn refuting_seed(
+    kind: Kind,
+    node_count: u32,
+    ailment: Ailment,
+    code: Code,
+    range: std::ops::Range<u64>,
+) -> Option<u64> {
+    seeds(range).first_failing(&|seed| {
+        let seen = run_ill(kind, node_count, ailment, None, code, seed);
+        seen.longest_wait > PAUSE_MAX || seen.lost_healthy
+    })
+}
+
+fn assert_claim(kind: Kind) {
+    let cases = [3, 5].into_iter().flat_map(|node_count| Ailment::ALL.map(|ailment| (node_count, ailment)));
+    let refuted = |(node_count, ailment)| {
+        Some((node_count, ailment, refuting_seed(kind, node_count, ailment, TODAY, first(150))?))
+    };
+    assert_eq!(cases.filter_map(refuted).collect::<Vec<_>>(), []);
+}
+
+#[test]
+fn the_healthy_nodes_of_a_chain_stay_members_and_pause_for_half_a_second_at_most() {
+    assert_claim(Kind::Chain);
+}
+
+#[test]
+fn the_healthy_nodes_of_a_log_by_consensus_pause_for_half_a_second_at_most() {
+    assert_claim(Kind::Consensus);
+}
+
+const LOSES_LARGE: Ailment = Ailment::AllLinks(Flaw::LosesLarge);
+const LOSSY: Ailment = Ailment::AllLinks(Flaw::Lossy { per_mille: 250 });
+
+#[test]
+fn the_previous_release_refutes_the_claim() {
+    let previous = Code { level: mesh::LEVEL - 1, ..TODAY };
+    for (kind, ailment) in [
+        (Kind::Chain, Ailment::SomeLinks),
+        (Kind::Chain, LOSES_LARGE),
+        (Kind::Chain, Ailment::FullDisk),
+        (Kind::Consensus, Ailment::SomeLinks),
+        (Kind::Consensus, LOSES_LARGE),
+    ] {
+        assert!(refuting_seed(kind, 3, ailment, previous, 0..30).is_some(), "{kind:?}, {ailment:?}");
+    }
+}
+
+#[test]
+fn a_rule_without_which_healthy_nodes_wait_is_found() {
+    let meshing = |mutant| Code { mesh: Some(mutant), ..TODAY };
+    let deciding = |swami| Code { swami, ..TODAY };
+    let voting = |log| Code { log, ..TODAY };
+    for (name, kind, ailment, code) in [
+        ("NeverRelays", Kind::Chain, Ailment::SomeLinks, meshing(mesh::Mutant::NeverRelays)),
+        ("GreetsSmall", Kind::Chain, LOSES_LARGE, meshing(mesh::Mutant::GreetsSmall)),
+        ("Links", Kind::Chain, LOSES_LARGE, deciding(|it| it.breaking(swami::Mutant::Ignores(Trouble::Links)))),
+        (
+            "FullDisk",
+            Kind::Chain,
+            Ailment::FullDisk,
+            deciding(|it| it.breaking(swami::Mutant::Ignores(Trouble::FullDisk))),
+        ),
+        (
+            "HangingDisk",
+            Kind::Chain,
+            Ailment::HangingDisk,
+            deciding(|it| it.breaking(swami::Mutant::Ignores(Trouble::HangingDisk))),
+        ),
+        ("HearsNoWitness", Kind::Chain, LOSSY, deciding(|it| it.breaking(swami::Mutant::HearsNoWitness))),
+        ("FollowsUnreached", Kind::Consensus, LOSES_LARGE, voting(|it| it.breaking(log::Mutant::FollowsUnreached))),
+        (
+            "LeadsThoughSlow",
+            Kind::Consensus,
+            Ailment::HangingDisk,
+            voting(|it| it.breaking(log::Mutant::LeadsThoughSlow)),
+        ),
+    ] {
+        assert!(refuting_seed(kind, 3, ailment, code, 0..30).is_some(), "{name}");
+    }
+}
+
+#[test]
+fn cut_links_change_no_membership() {
+    for seed in first(300) {
+        assert_eq!(run_ill(Kind::Chain, 3, Ailment::SomeLinks, None, TODAY, seed).change_count, 0, "seed {seed}");
+    }
+}
+
+/// The node may join and leave again as a follower, for which no write waits.
+#[test]
+fn a_node_whose_fault_comes_and_goes_leaves_the_members_once() {
+    let returns = |ailment, code, seed| {
+        let mut draw = Draw::seeded(seed, 0);
+        let plan = Plan::gray(3, &[(2, ailment, Course::Flapping)], HEALS_AT, &mut draw);
+        let admitted = Arc::new(AtomicU64::new(0));
+        let (noted, Code { swami, .. }) = (Arc::clone(&admitted), code);
+        let people = vec![(1, (0..ASK_COUNT).map(|item| ListRequest::Append(item / 8, item)).collect())];
+        let shape =
+            cluster::Shape { people, alter: Alter { swami, ..Alter::default() }, ..cluster::Shape::production(3) };
+        let cast =
+            cluster::hosted(cluster::lasting_cast(&shape), Linking::Mesh(None)).always("it is noted", move |view| {
+                let member = view.process(Pid::chain(1, 0)).and_then(|part| part.member());
+                let is_back =
+                    |it: &quorate_protocols::chain::Configuration| it.prefix_len() > 1 && it.is_member(NodeId(3));
+                let is_back = member.is_some_and(|member| is_back(member.configuration())) && !view.all_answered();
+                noted.fetch_add(is_back.into(), Ordering::Relaxed);
+                true
+            });
+        let asks_at = vec![(0..ASK_COUNT).map(|at| ASKED_EVERY * at).collect()];
+        assert_eq!(simulate::run(&cast, &Plan { asks_at, ..plan }, &bounds(), seed, false).failure, None);
+        admitted.load(Ordering::Relaxed) > 0
+    };
+    let hasty = Code { swami: |it| it.breaking(swami::Mutant::SkipsProbation), ..TODAY };
+    for ailment in [Ailment::FullDisk, Ailment::HangingDisk, Ailment::Pause] {
+        assert_eq!(first(100).find(|seed| returns(ailment, TODAY, *seed)), None, "{ailment:?}");
+        assert!((0..10).any(|seed| returns(ailment, hasty, seed)), "{ailment:?}: SkipsProbation is found");
+    }
+}
+
+#[test]
+fn a_planned_stop_costs_a_few_messages_and_syncs() {
+    let longest_wait = |kind, code, range: std::ops::Range<u64>| {
+        range.map(|seed| run_ill(kind, 3, Ailment::Stop, Some(Course::Lasting), code, seed).longest_wait).max()
+    };
+    let deaf_swami = Code { swami: |it| it.breaking(swami::Mutant::Ignores(Trouble::Stopping)), ..TODAY };
+    let deaf_leader = Code { log: |it| it.breaking(log::Mutant::LeadsThoughStopping), ..TODAY };
+    for (kind, mutant) in [(Kind::Chain, deaf_swami), (Kind::Consensus, deaf_leader)] {
+        let wait = longest_wait(kind, TODAY, first(300));
+        assert!(wait <= Some(STOP_PAUSE_MAX), "{kind:?}: {wait:?}");
+        assert!(longest_wait(kind, mutant, 0..9) > Some(STOP_PAUSE_MAX), "{kind:?}: the mutant is found");
+    }
+}
+
+#[test]
+fn two_near_nodes_write_at_their_own_speed_while_a_distant_one_follows() {
+    let keeping = Code { swami: |it| it.breaking(swami::Mutant::Ignores(Trouble::Distance)), ..TODAY };
+    for (distant, seed) in (0..3).flat_map(|distant| first(30).map(move |seed| (distant, seed))) {
+        let mut plan = Plan { heals_at: HEALS_AT, ..Plan::calm(3) };
+        plan.sites[distant] = Site { round_trip: Duration::from_millis(150), ..Site::default() };
+        let near: Vec<_> = (1..=3).filter(|node| *node != distant as u32 + 1).collect();
+        let seen = run(Kind::Chain, 3, &near, plan.clone(), TODAY, seed);
+        assert!(seen.change_count == 2 && !seen.lost_healthy, "node {distant}, seed {seed}: {seen:?}");
+        assert!(seed > 0 || run(Kind::Chain, 3, &near, plan, keeping, seed).change_count == 0);
+    }
+}
+
+/// The claims about safety, with relays and with all the faults that the other simulations have.
+#[test]
+fn a_cluster_with_a_mesh_holds_under_every_fault() {
+    let make = |draw: &mut Draw| {
+        let shape = cluster::Shape { level: LEVEL_MAX, ..cluster::drawn(draw) };
+        cluster::hosted(cluster::cast(&shape), Linking::Mesh(None))
+    };
+    let bounds = Bounds { settles_for: Duration::from_secs(30), ..cluster::bounds() };
+    holds(&simulate(make, &seeds(first(1_000)).severity(cluster::severity()).bounds(bounds)));
+}
+
+/// Each member is told to step aside at any moment, and releases its lease.
+#[test]
+fn a_lease_that_is_handed_over_answers_no_stale_read() {
+    let handing_over = |alter: fn(log::Node<Lists>) -> log::Node<Lists>, range| {
+        let make = move |draw: &mut Draw| {
+            let wishes = |node| {
+                (0..20).map(move |at| if node == 1 + at % 3 { LogRequest::Append(0, at) } else { LogRequest::Read(0) })
+            };
+            let shape = paxos_log::Shape::production(3, (1..=3).map(|node| (node, wishes(node).collect())).collect());
+            let tells = vec![LocalMessage::StepAside.into(); 1 + draw.below(4) as usize];
+            let cast = paxos_log::hosted(paxos_log::cast(&shape.altered(alter)), Linking::Mesh(None));
+            (1..=3).fold(cast, |cast, node| cast.tells(Pid::outside(node, 77), Pid::consensus(node, 0), tells.clone()))
+        };
+        let drift_max = simulate::Drift(quorate_model::time::DRIFT_PER_MILLION.cast_signed() * 2 / 5);
+        let severity = simulate::Severity { faulty_max: Duration::from_secs(2), drift_max, ..cluster::severity() };
+        simulate(make, &seeds(range).severity(severity).bounds(cluster::bounds()))
+    };
+    holds(&handing_over(|it| it, first(2_000)));
+    found("LeadsAfterHandOver", handing_over(|it| it.breaking(log::Mutant::LeadsAfterHandOver), 0..MUTANT_SEEDS_MAX));
+}
