@@ -78,14 +78,16 @@ def test_a_slow_disk(dev):
     assert_tells(dev[0], "slow")
 
 
-def test_a_cut_in_one_direction(dev):
-    assert dev[2].quorate("fault", "cut", 1, "--peer", 2, "--only", "outgoing") == "nothing from node 1 reaches node 2"
-    told(dev[2], "node 1 cannot reach node 2: its datagrams arrive")
-    told(dev[2], "node 2 cannot reach node 1: nothing arrives")
-    assert_tells(dev[2], "one way")
-    assert not [line for line in sentences(dev[2]) if re.search("node 3 cannot|cannot reach node 3|reach node 2: nothing arrives", line)]
-    dev[2].quorate("fault", "heal")
-    told(dev[2], "node 1 reaches node 2 again")
+def test_a_cut_in_one_direction(binary, folder):
+    """With a third node, messages would go around the cut."""
+    dev = settled(Dev(binary, folder, 2).up())
+    assert dev[1].quorate("fault", "cut", 1, "--peer", 2, "--only", "outgoing") == "nothing from node 1 reaches node 2"
+    told(dev[0], "node 1 cannot reach node 2: its datagrams arrive")
+    told(dev[1], "node 2 cannot reach node 1: nothing arrives")
+    assert_tells(dev[0], "one way")
+    assert not [line for line in sentences(dev[0]) if "reach node 2: nothing arrives" in line]
+    dev[1].quorate("fault", "heal")
+    told(dev[0], "node 1 reaches node 2 again")
 
 
 def test_a_slow_network_is_told_and_so_is_its_end(binary, folder):

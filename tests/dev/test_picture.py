@@ -4,7 +4,7 @@ import json
 import time
 
 import pytest
-from events.test_events import members, settled, told
+from events.test_events import members, sentences, settled, told
 from rig import Cluster, Dev, until
 from rig.disks import MemoryDisk
 
@@ -33,7 +33,7 @@ def seconds_of_a_put(node):
 def test_a_node_with_a_full_disk_is_named_and_passes_writes_on(binary, folder, kind):
     cluster = Cluster(binary, folder, settings=f"default_keyspace = {json.dumps(kind)}")
     with MemoryDisk(cluster[2].data) as disk:
-        settled(cluster.up())
+        cluster.up()
         with disk.full():
 
             def is_named():
@@ -61,6 +61,7 @@ def test_a_cut_link_is_named_and_both_of_its_nodes_serve(binary, folder):
     until("both are members", lambda: len(members(dev[1])) == 3)
     for node in dev:
         node.do("PUT /v1/kv/a", "1")
+    assert not [line for line in sentences(dev[1]) if "cannot reach" in line]
     assert "The link between nodes 1 and 3 is cut" in said_by_status(dev[1])
     assert "quorate_links_detoured 1" in dev[1].do("GET /metrics").text
     told(dev[1], "between nodes 1 and 3 go through a third node", "--kind", "network.detour")

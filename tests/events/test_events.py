@@ -103,13 +103,14 @@ def test_a_slow_disk(binary, folder):
 
 @pytest.mark.root
 def test_a_cut_in_one_direction(binary, folder):
+    """With a third node, messages would go around the cut."""
     with Network() as network:
-        cluster = settled(Cluster(binary, folder, network=network).up())
+        cluster = settled(Cluster(binary, folder, 2, network=network).up())
         network.cut_one_way(0, 1)
-        told(cluster[2], "node 1 cannot reach node 2: its datagrams arrive")
-        told(cluster[2], "node 2 cannot reach node 1: nothing arrives")
-        assert_tells(cluster[2], "one way")
-        assert not [line for line in sentences(cluster[2]) if "node 1 cannot reach node 2: nothing arrives" in line]
+        told(cluster[0], "node 1 cannot reach node 2: its datagrams arrive")
+        told(cluster[1], "node 2 cannot reach node 1: nothing arrives")
+        assert_tells(cluster[0], "one way")
+        assert not [line for line in sentences(cluster[0]) if "node 1 cannot reach node 2: nothing arrives" in line]
         cluster.kill()
 
 

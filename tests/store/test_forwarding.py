@@ -124,4 +124,4 @@ def test_a_watch_goes_on_at_a_node_that_has_left_the_chain(binary, folder):
         revision = node.do("PUT /v1/kv/a", "after").json()["revision"]
         read_until(watch, "before")
         read_until(watch, "after")
-    assert node.call("lease/keepalive", ID=lease)["result"]["header"]["revision"] == str(revision)
+    until("a member renews", lambda: node.call("lease/keepalive", ID=lease)["result"]["header"]["revision"] == str(revision))

@@ -99,7 +99,7 @@ fn a_member_that_repeats_after_a_change_of_route_holds() {
     let shape = Shape::new(3, vec![(2, vec![Append(0, 1), Read(0)])]);
     let told = [Message::Local(LocalMessage::Rerouted)];
     let cast = cast(&shape).tells(Pid::outside(2, HOST), Pid::chain(2, 0), told).can_always_answer();
-    explored::holds(&cast, faults(), expect![""]);
+    explored::holds(&cast, faults(), expect!["holds: 284117 states, 1557522 transitions, depth 36"]);
 }
 
 /// Two clients append, the head takes one command at a time, and one disk is full for a while.

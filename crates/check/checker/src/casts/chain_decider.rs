@@ -95,6 +95,14 @@ impl Decider {
         Some((node, left)).filter(|_| left > Duration::ZERO)
     }
 
+    /// A node that reports its pace needs an invitation for its joiner.
+    fn on_report(&mut self, from: Pid, asked: Asked, prefix_len: u64, cx: &mut Context<'_, Self>) {
+        self.on_renew(from, asked, prefix_len, cx);
+        if self.newest.joiner().is_some() && from.node == self.newest.tail() {
+            self.tell_one(from.node, membership::Message::Invite { prefix_len: self.newest.prefix_len() }, cx);
+        }
+    }
+
     /// Grants a read lease, unless the node is about to leave or acts on an old configuration.
     fn on_renew(&mut self, from: Pid, asked: Asked, prefix_len: u64, cx: &mut Context<'_, Self>) {
         let leaves = self.due > 0 && self.next() == Some(Change::Leave(from.node));
@@ -153,12 +161,8 @@ impl Decider {
                 }
             }
             membership::Message::Renew { asked, prefix_len, .. } => self.on_renew(from, asked, prefix_len, cx),
-            membership::Message::RenewAt { asked, prefix_len, .. } => {
-                self.on_renew(from, asked, prefix_len, cx);
-                if self.newest.joiner().is_some() && from.node == self.newest.tail() {
-                    self.tell_one(from.node, membership::Message::Invite { prefix_len: self.newest.prefix_len() }, cx);
-                }
-            }
+            membership::Message::RenewAt { asked, prefix_len, .. } => self.on_report(from, asked, prefix_len, cx),
+            membership::Message::Report(ref report) => self.on_report(from, report.asked, report.prefix_len, cx),
             membership::Message::Retired { revision } => self.on_retired(from.node, revision, cx),
             _ => {} // meant for a node
         }

@@ -104,7 +104,7 @@ impl<'a> Case<'a> {
     }
 
     /// The nodes that a majority does not reach. The worst goes first, and then its word about the others no longer counts. None, if too few
-    /// others would be left: then the network is at fault.
+    /// others would be left that reach each other: then the network is at fault.
     fn cut_off(&self) -> Vec<NodeId> {
         let unreached = |node: &NodeId| &self.seen[node].report.condition.reach.unreached;
         let witnesses_min = (self.wanted_len / 2 + 1).max(2);
@@ -116,8 +116,11 @@ impl<'a> Case<'a> {
             let counted = suspects().map(|node| (witness_count(node), unreached(node).len(), is_spare(node), *node));
             match counted.max().filter(|(count, ..)| *count >= witnesses_min) {
                 Some((.., worst)) => cut_off.push(worst),
-                None if self.seen.len() - cut_off.len() >= self.least_copies.max(2) => return cut_off,
-                None => return Vec::new(),
+                None => {
+                    let misses_rest = |node: &&NodeId| witness_count(node) > 0;
+                    let well_count = self.seen.len() - cut_off.len() - suspects().filter(misses_rest).count() / 2;
+                    return if well_count >= self.least_copies.max(2) { cut_off } else { Vec::new() };
+                }
             }
         }
     }

@@ -104,9 +104,14 @@ impl Directory {
             let least_copies = self.state.least_copies(*number);
             page.labelled(&[("keyspace", name)], |page| put_chain(members, wanted_len, least_copies, page));
         }
-        page.headings(put_unfit);
-        for (node, unfit) in self.state.picture.by_node() {
-            page.labelled(&[("node", &node.0.to_string()), ("trouble", unfit.trouble.name())], put_unfit);
+        let unfit = self.state.picture.by_node();
+        if unfit.is_empty() {
+            put_unfit(false, page);
+        }
+        for (node, unfit) in unfit {
+            let node = node.0.to_string();
+            let labels = [("node", node.as_str()), ("trouble", unfit.trouble.name())];
+            page.labelled(&labels, |page| put_unfit(true, page));
         }
         let help = "How many pairs of nodes send their messages through a third node.";
         page.gauge("quorate_links_detoured", help, self.state.picture.detours.len() as u64);
@@ -121,8 +126,8 @@ impl Directory {
     }
 }
 
-fn put_unfit(page: &mut Page) {
-    page.gauge("quorate_node_unfit", "1 for each node that is in trouble, or on probation.", true);
+fn put_unfit(is_unfit: bool, page: &mut Page) {
+    page.gauge("quorate_node_unfit", "1 for each node that is in trouble, or on probation.", is_unfit);
 }
 
 fn put_copies(copies: u32, wanted: u32, page: &mut Page) {
@@ -154,7 +159,10 @@ mod tests {
         let text = page.into_text();
         assert!(text.contains("# TYPE quorate_chain_members gauge\n"), "{text}");
         let values: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
-        assert_eq!((text.matches("# TYPE").count(), values), (7, vec!["quorate_links_detoured 0"]));
+        assert_eq!(
+            (text.matches("# TYPE").count(), values),
+            (7, vec!["quorate_node_unfit 0", "quorate_links_detoured 0"])
+        );
     }
 
     #[test]
