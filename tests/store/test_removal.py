@@ -129,7 +129,7 @@ def test_a_removal_is_taken_back_until_it_is_complete(binary, folder):
 def test_the_advice_for_a_node_that_was_replaced_is_to_remove_it(binary, folder):
     first, _, last, new = settled(Cluster(binary, folder, 4, founders=3))
     last.kill()
-    assert advice(first, "down").startswith("Node 3 is down. Start")
+    assert advice(first, "down").startswith("Node 3 is down or cut off. Start")
     add(new)
     assert "`quorate node remove 3 --lost`" in advice(first, "replaceable")
     first.quorate("node", "remove", 3, "--lost")

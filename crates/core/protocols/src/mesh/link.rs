@@ -26,6 +26,9 @@ const FIRST_OVERDUE_AFTER: Duration = Duration::from_millis(300);
 /// An answer is far too late after this, two round trips and twice the longest stall. TCP repeats a lost packet after 200 ms.
 const LATE_AFTER: Duration = Duration::from_millis(150);
 
+/// A link that has answered nothing for this long was out.
+const OUTAGE_MIN: Duration = Duration::from_secs(4);
+
 /// A greeting without an answer is repeated after this, since it may have been lost with its connection.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
 
@@ -142,16 +145,16 @@ impl Link {
         open.is_overdue
     }
 
-    /// Notes an answer. Returns whether it is far too late, although the two nodes stood still for no more than `stall`.
-    pub fn on_answer(&mut self, answer: &Greeting, stall: Duration, now: Instant) -> bool {
-        let Some(open) = self.open.take_if(|open| (open.first_sent..=now).contains(&answer.sent)) else { return false };
+    /// Notes an answer. Returns how long it took if it is far too late, although the two nodes stood still for no more than `stall`.
+    pub fn on_answer(&mut self, answer: &Greeting, stall: Duration, now: Instant) -> Option<Duration> {
+        let open = self.open.take_if(|open| (open.first_sent..=now).contains(&answer.sent))?;
         let heard = |age: &Duration| Instant((answer.sent - Instant(0)).saturating_sub(*age).as_nanos() as u64);
         self.vouched = answer.vouched.iter().map(|(node, age)| (*node, heard(age))).collect();
         if self.answered.replace((answer.epoch, now)).is_none_or(|(epoch, _)| epoch != answer.epoch) {
             // The greeting has waited for a process to start and for a connection, which says nothing about the link.
             (self.late_at, self.probation) = (None, Probation::default());
             self.urge(0);
-            return false;
+            return None;
         }
         let limit = (LATE_AFTER + self.round_trip() * 2).saturating_add(stall.saturating_mul(2));
         let is_late = self.is_measured() && now - open.since >= limit;
@@ -160,11 +163,14 @@ impl Link {
         if self.far.is_none_or(|far| far.abs_diff(round_trip) > far / 4) {
             self.far = Some(round_trip).filter(|round_trip| *round_trip >= FAR_MIN);
         }
-        is_late
+        is_late.then(|| now - open.since)
     }
 
-    pub fn note_lateness(&mut self, now: Instant) {
-        self.late_at = Some(now);
+    /// An answer was far too late. After an outage, that does not show that the link still loses messages.
+    pub fn note_lateness(&mut self, late_by: Duration, now: Instant) {
+        if late_by < OUTAGE_MIN {
+            self.late_at = Some(now);
+        }
         self.probation.restart(now);
     }
 

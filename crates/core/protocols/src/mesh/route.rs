@@ -4,7 +4,7 @@
 //! |-----------------|-----|-------|-------------|
 //! | is good | | direct | reached |
 //! | is doubted | a relay has two links that are not lossy | that relay | reached |
-//! | is lossy or on probation | such a relay | that relay if it is near, and else direct | reached |
+//! | is lossy or on probation | a relay has two better links | that relay if it is near, and else direct | reached |
 //! | is on probation | | direct | reached |
 //! | is lossy | | direct | unreached |
 //! | has been doubted for a second | a relay has a lossy link | that relay | unreached |
@@ -142,7 +142,7 @@ impl Mesh {
         }
         let is_given_up = link.doubted_since().is_some_and(|since| now - since >= GIVEN_UP_AFTER);
         match (quality, self.best_relay(node, link, now)) {
-            (_, Some((relay, Quality::Good | Quality::Avoided))) => {
+            (_, Some((relay, through @ (Quality::Good | Quality::Avoided)))) if through < quality => {
                 let is_worth_it = quality == Quality::Doubted || self.links[&relay].round_trip() < NEAR_MAX;
                 (if is_worth_it { Route::Via(relay) } else { Route::Direct }, Verdict::Reached)
             }

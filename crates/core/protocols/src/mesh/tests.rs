@@ -114,3 +114,11 @@ fn an_idle_link_carries_one_large_greeting_in_five_seconds() {
     scene.run(50_000, None, |_, _, _| true);
     assert!(scene.sent_bytes <= 6 * 10 * PADDING_BYTES_MAX, "{}", scene.sent_bytes);
 }
+
+#[test]
+fn a_node_that_was_cut_off_for_long_is_reached_directly_as_soon_as_it_answers() {
+    let mut scene = Scene::new(None, Some(100));
+    scene.run(5_000, None, |one, other, _| one != 2 && other != 2);
+    scene.run(500, None, |_, _, _| true);
+    assert_eq!([0, 1, 2].map(|at| scene.outlook(at)), [healthy(), healthy(), healthy()]);
+}

@@ -11,7 +11,6 @@ use quorate_gateway::v1::{
     CHAINS_PATH, CanLose, ChainList, ChainReport, Chains, Condition, Copies, Head, KEYSPACES_PATH, KeyspaceList,
     Length, MemberReport, OwnRows, STATUS_PATH,
 };
-use quorate_protocols::chain::membership::Pace;
 use serde::Serialize;
 
 use super::status::can_lose;
@@ -327,7 +326,7 @@ fn chain_lines(name: &str, chain: &ChainReport) -> Vec<Line> {
     let lacking = (chain.wanted as usize).saturating_sub(chain.members.len());
     if lacking > 0 {
         let advice = format!(
-            "{lacking} more will join when there are nodes for it: start those that `quorate node list` shows as dead, add one with \
+            "{lacking} more will join when there are nodes for it: start those that `quorate node list` shows as dead or left, add one with \
              `quorate node join`, or do without by `quorate chain resize`"
         );
         lines.push(advice.into());
@@ -369,11 +368,6 @@ fn member_table(members: &[MemberReport]) -> Vec<Line> {
 fn remarks(member: &MemberReport) -> Vec<&str> {
     let Some(own) = &member.own else { return Vec::new() };
     let mut remarks = Vec::new();
-    if member.place == "joiner" && Duration::from_millis(own.sync_ms) >= Pace::SYNC_QUICK {
-        remarks.push(
-            "while its disk is far slower than those of the members, it only follows them, and no write waits for it",
-        );
-    }
     remarks.extend(own.trouble.as_deref());
     if member.wanted == "draining" {
         remarks.push(

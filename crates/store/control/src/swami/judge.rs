@@ -191,7 +191,7 @@ impl<'a> Case<'a> {
         if near.len() >= needed && self.keeps_zones(&near, &distant) { distant } else { Vec::new() }
     }
 
-    fn waits_for_all(&self) -> bool {
+    pub fn waits_for_all(&self) -> bool {
         self.state.setting(self.number, Setting::WaitForDistant) == Some(Value::Switch(true))
     }
 

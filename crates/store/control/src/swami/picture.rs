@@ -115,7 +115,7 @@ impl fmt::Display for Unfit {
         let (now, earlier) = match self.trouble {
             Trouble::Stopping => ("is stopping", "was stopping"),
             Trouble::FullDisk => ("has a full disk", "had a full disk"),
-            Trouble::HangingDisk => ("has a disk that does not answer", "had a disk that did not answer"),
+            Trouble::HangingDisk => ("has a disk that hangs or is very slow", "had a disk that hung"),
             Trouble::SlowDisk => ("has a slow disk", "had a slow disk"),
             Trouble::Links => ("loses messages on every route to the others", "lost messages"),
             Trouble::Silence => ("is silent", "was paused or cut off"),

@@ -53,12 +53,24 @@ struct Record {
     trouble: Option<Trouble>,
     judged: Instant,
     probation: Probation,
+    /// Whether it was removed as silent, and has not been heard since. It may be dead, so it is not judged.
+    has_lapsed: bool,
 }
 
 impl Record {
     fn new(report: Report, now: Instant) -> Self {
         let (syncs, probation) = (Peak::assuming(FIRST_SYNC, now), Probation::default());
-        Self { report, heard: now, syncs, progressed: now, troubled_since: None, trouble: None, judged: now, probation }
+        Self {
+            report,
+            heard: now,
+            syncs,
+            progressed: now,
+            troubled_since: None,
+            trouble: None,
+            judged: now,
+            probation,
+            has_lapsed: false,
+        }
     }
 
     fn begin_probation(&mut self, trouble: Trouble, now: Instant) {
@@ -103,7 +115,7 @@ impl Reports {
                 }
                 let is_waiting = known.trouble.is_none() && report.sync_waited >= Pace::SYNC_QUICK;
                 is_alarming = is_waiting || known.report.condition != report.condition;
-                (known.report, known.heard) = (report, now);
+                (known.report, known.heard, known.has_lapsed) = (report, now, false);
             }
             Some((core::cmp::Ordering::Equal, _)) => {} // it was overtaken
             _ => {
@@ -120,6 +132,7 @@ impl Reports {
     pub fn on_lapsed(&mut self, chain: u32, node: NodeId, lately: Duration, now: Instant) {
         if let Some(record) = self.records.get_mut(&(chain, node)).filter(|record| now - record.heard > lately) {
             record.begin_probation(record.trouble.unwrap_or(Trouble::Silence), now);
+            record.has_lapsed = true;
         }
     }
 
@@ -153,8 +166,10 @@ impl Reports {
             seen.was_unfit && case.sync_limit(node, seen).is_some_and(|limit| seen.report.pace.sync > limit)
         };
         let judged: Vec<_> = case.seen.iter().map(|(node, seen)| (*node, is_doubtful(*node, seen))).collect();
+        let waits_for_all = case.waits_for_all();
         let unfit = |(node, is_doubtful)| {
             let record = self.records.get_mut(&(number, node))?;
+            record.trouble.take_if(|trouble| waits_for_all && *trouble == Trouble::Distance);
             Some((node, record.adopt(troubles.get(&node).copied(), lasting, is_doubtful)?))
         };
         judged.into_iter().filter_map(unfit).collect()
@@ -170,7 +185,7 @@ impl Reports {
         let records = self.records.range((number, NodeId(0))..=(number, NodeId(u32::MAX)));
         // A joiner on probation that falls silent must stay unfit until it is removed.
         let counts_for = |record: &Record| if record.trouble.is_some() { Probation::FIRST } else { REPORT_COUNTS_FOR };
-        let counts = |record: &Record| now - record.heard < counts_for(record);
+        let counts = |record: &Record| !record.has_lapsed && now - record.heard < counts_for(record);
         let seen = records.filter(|(_, record)| counts(record)).map(|((_, node), record)| {
             let invited_since = invited.filter(|(joiner, _)| joiner == node).map(|(_, since)| since);
             let stuck_for = invited_since.map_or(Duration::ZERO, |since| now - since.max(record.progressed));

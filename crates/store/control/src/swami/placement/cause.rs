@@ -140,7 +140,7 @@ impl fmt::Display for Cause {
             ),
             Self::Down(nodes) => {
                 for NodeId(node) in nodes {
-                    write!(f, "Node {node} is down. ")?;
+                    write!(f, "Node {node} is down or cut off. ")?;
                 }
                 f.write_str("Start what is down, or add a node with `quorate node join` and remove the old one")
             }

@@ -199,3 +199,21 @@ fn an_invited_joiner_without_progress_is_unfit() {
     assert_eq!(scene.unfit_after(9_000, |_, report| report.progress = 7), []);
     assert_eq!(scene.unfit_after(2_000, |_, report| report.progress = 7), [(3, Trouble::NoProgress)]);
 }
+
+#[test]
+fn a_distant_node_has_no_probation_when_the_operator_wants_writes_to_wait_for_it() {
+    let mut scene = Scene::new(3);
+    assert_eq!(scene.nodes_after(50, placed(&[1, 1, 2])), [3]);
+    let wait = Change::Set(Key::of_cluster(Setting::WaitForDistant), Some(Value::Switch(true)));
+    scene.system.apply(0, &Command::Settings(wait));
+    assert_eq!(scene.nodes_after(50, placed(&[1, 1, 2])), []);
+}
+
+#[test]
+fn a_silent_node_is_on_probation_only_when_it_is_heard_again() {
+    let mut scene = Scene::new(3);
+    scene.now = scene.now + millis(200);
+    scene.reports.on_lapsed(0, NodeId(3), millis(100), scene.now);
+    assert!(scene.reports.judge(scene.system.state(), 0, None, Duration::ZERO, scene.now).is_empty(), "it may be dead");
+    assert_eq!(scene.unfit_after(50, |_, _| {}), [(3, Trouble::Silence)]);
+}
