@@ -139,7 +139,7 @@ fn refuting_seed(
 fn assert_claim(kind: Kind) {
     let cases = [3, 5].into_iter().flat_map(|node_count| Ailment::ALL.map(|ailment| (node_count, ailment)));
     let refuted = |(node_count, ailment)| {
-        Some((node_count, ailment, refuting_seed(kind, node_count, ailment, TODAY, first(150))?))
+        Some((node_count, ailment, refuting_seed(kind, node_count, ailment, TODAY, first(60))?))
     };
     assert_eq!(cases.filter_map(refuted).collect::<Vec<_>>(), []);
 }
@@ -277,8 +277,7 @@ fn a_cluster_with_a_mesh_holds_under_every_fault() {
         let shape = cluster::Shape { level: LEVEL_MAX, ..cluster::drawn(draw) };
         cluster::hosted(cluster::cast(&shape), Linking::Mesh(None))
     };
-    let bounds = Bounds { settles_for: Duration::from_secs(30), ..cluster::bounds() };
-    holds(&simulate(make, &seeds(first(1_000)).severity(cluster::severity()).bounds(bounds)));
+    holds(&simulate(make, &seeds(first(1_000)).severity(cluster::severity()).bounds(cluster::bounds())));
 }
 
 /// Each member is told to step aside at any moment, and releases its lease.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_control::swami::placement::{PlacementCommand, Reason, Shift};
 use quorate_control::swami::{self, Command, PATIENCE_MAX, Query};
 use quorate_control::{auth, settings};
+use quorate_model::time::Probation;
 use quorate_model::{LEVEL_MAX, NodeId};
 use quorate_protocols::chain::{NodeOptions, membership};
 use quorate_protocols::operation::{Local, LocalMessage};
@@ -42,7 +43,7 @@ pub fn severity() -> Severity {
 /// The limits of simulated runs. A slow sync that began before the faults ended still has to finish.
 #[must_use]
 pub fn bounds() -> Bounds {
-    Bounds { settles_for: Duration::from_secs(20), ..Bounds::default() }
+    Bounds { settles_for: Duration::from_secs(20), probation_max: Probation::LONGEST, ..Bounds::default() }
 }
 
 /// A random instance.

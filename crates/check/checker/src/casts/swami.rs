@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_control::swami::{self, Addresses, Chain, Command, Founded, Query, State, Swami, System, Wanted};
+use quorate_model::time::Probation;
 use quorate_model::{Machine, NodeId, Pid, Process as _};
 use quorate_protocols::chain::{Change, Configuration};
 use quorate_protocols::operation::LocalMessage;
@@ -116,7 +117,12 @@ pub fn severity() -> Severity {
 /// The limits of simulated runs.
 #[must_use]
 pub fn bounds() -> Bounds {
-    Bounds { settles_for: Duration::from_secs(20), check_every: 4, ..Bounds::default() }
+    Bounds {
+        settles_for: Duration::from_secs(20),
+        probation_max: Probation::LONGEST,
+        check_every: 4,
+        ..Bounds::default()
+    }
 }
 
 /// The cast of an instance.

@@ -103,6 +103,8 @@ pub struct Bounds {
     pub answers_within: Duration,
     /// How long after the last answer everything has come to rest.
     pub settles_for: Duration,
+    /// The longest probation of the protocol. A run that has not come to rest by then goes on for this long, once.
+    pub probation_max: Duration,
     /// Claims about every state are checked each so many events.
     pub check_every: u64,
     /// The run stops after so many events, and only the claims about each state and about its history are judged.
@@ -116,6 +118,7 @@ impl Default for Bounds {
         Self {
             answers_within: Duration::from_secs(60),
             settles_for: Duration::from_secs(5),
+            probation_max: Duration::ZERO,
             check_every: 16,
             stops_after: u64::MAX,
             events_max: 1_000_000,

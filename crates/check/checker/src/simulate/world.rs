@@ -249,6 +249,7 @@ impl<'a> World<'a> {
         }
         self.at(nanos(self.plan.heals_at), ScheduledEvent::Heal);
         let patience_ends = nanos(self.plan.heals_at + self.bounds.answers_within);
+        let mut probation = self.bounds.probation_max;
         while self.failure.is_none() && self.events < self.bounds.stops_after {
             let Some(Reverse((at, _, slot))) = self.queue.pop() else { break };
             self.now = at;
@@ -256,7 +257,10 @@ impl<'a> World<'a> {
             self.free.push(slot);
             self.events += 1;
             if matches!(scheduled, ScheduledEvent::End) {
-                break;
+                if probation.is_zero() || self.is_at_rest() {
+                    break;
+                }
+                self.after(std::mem::take(&mut probation), ScheduledEvent::End);
             }
             if at > patience_ends && !self.settling {
                 let within = self.bounds.answers_within;

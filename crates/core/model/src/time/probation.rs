@@ -7,9 +7,6 @@ use core::time::Duration;
 
 use super::Instant;
 
-/// The longest probation.
-const LENGTH_MAX: Duration = Duration::from_secs(48);
-
 /// Trouble that comes this long after a probation counts as the first.
 const REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
@@ -23,12 +20,14 @@ pub struct Probation {
 impl Probation {
     /// The first probation.
     pub const FIRST: Duration = Duration::from_secs(3);
+    /// The longest one.
+    pub const LONGEST: Duration = Duration::from_secs(48);
 
     /// There is trouble now, so the probation begins anew.
     pub fn restart(&mut self, now: Instant) {
         let length = match self.latest {
             Some((ends, length)) if now < ends => length,
-            Some((ended, length)) if now - ended < REMEMBERED_FOR => LENGTH_MAX.min(length * 2),
+            Some((ended, length)) if now - ended < REMEMBERED_FOR => Self::LONGEST.min(length * 2),
             _ => Self::FIRST,
         };
         self.latest = Some((now + length, length));

@@ -111,7 +111,9 @@ impl LeaderStatus {
                 self.topology.decided().await.ok().and_then(|cluster| cluster.hindrance(self.topology.me()));
             let problem = match hindrance.filter(Hindrance::is_trouble) {
                 Some(trouble) => Some(trouble.to_string()),
-                None if status.has_part => Some(refusal.to_string()),
+                None if status.has_part || !self.detector.has_had_leader.load(Ordering::Relaxed) => {
+                    Some(refusal.to_string())
+                }
                 None => None, // a node that is not a member has nothing to catch up with, and is healthy
             };
             Ok(Health { status, view: None, problem })

@@ -30,6 +30,11 @@ impl World<'_> {
         }
     }
 
+    /// Whether all claims about the end of a run hold already.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.outline.properties.iter().filter(|it| it.claim == Claim::Finally).all(|property| property.holds(self))
+    }
+
     pub(super) fn check_end(&mut self) {
         let is_faithful = self.seats.iter().all(|seat| seat.process.is_faithful());
         let is_at_rest = self.events < self.bounds.stops_after;

@@ -32,6 +32,9 @@ use crate::operation::{LocalMessage, SyncTimer};
 /// The longest pause before a member repeats its `Promise`.
 const PROMISE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// The time of a sync that takes less is of no interest.
+const SYNC_QUICK: Duration = Duration::from_millis(10);
+
 /// A member is expected to take at least this many bytes of a backlog in a millisecond.
 const BACKLOG_BYTES_PER_MILLI: u64 = 4 << 10;
 
@@ -48,7 +51,7 @@ pub(super) struct Pace {
     pub page_asked: Option<Instant>,
     /// The nodes that we send slots to, while we lead.
     pub followers: BTreeMap<NodeId, Follower>,
-    /// Our own syncs, and how long the last one took.
+    /// Our own syncs, and how long the last one took unless it was quick.
     pub sync: SyncTimer,
     last_sync: Duration,
     /// The term that is on disk when the sync ends that is being timed.
@@ -133,7 +136,7 @@ impl<M: Machine> Node<M> {
         if let Some(pace) = &mut self.pace
             && let Some(took) = pace.sync.end(since, cx.now)
         {
-            pace.last_sync = took;
+            pace.last_sync = if took < SYNC_QUICK { Duration::ZERO } else { took };
             self.terms.synced = pace.syncing_term;
             self.judge_finished_sync(since, cx);
         }
