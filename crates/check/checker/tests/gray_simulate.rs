@@ -48,6 +48,7 @@ const TODAY: Code = Code { level: LEVEL_MAX, mesh: None, swami: |it| it, log: |i
 #[derive(Debug)]
 struct Seen {
     longest_wait: Duration,
+    pause_max: Duration,
     /// How many changes the chain had when everything was healed, and whether a healthy node was ever out of it.
     change_count: u64,
     lost_healthy: bool,
@@ -99,7 +100,7 @@ fn run(kind: Kind, node_count: u32, healthy: &[u32], mut plan: Plan, code: Code,
     };
     assert_eq!(simulation.failure, None, "{kind:?}, seed {seed}: {plan:?}");
     let (change_count, lost_healthy) = (changes.load(Ordering::Relaxed), outs.load(Ordering::Relaxed) > 0);
-    Seen { longest_wait: simulation.longest_wait, change_count, lost_healthy }
+    Seen { longest_wait: simulation.longest_wait, pause_max: PAUSE_MAX, change_count, lost_healthy }
 }
 
 /// A minority of the nodes is ill. The first has `ailment`, and a second one any.
@@ -116,7 +117,10 @@ fn run_ill(kind: Kind, node_count: u32, ailment: Ailment, course: Option<Course>
     let is_healthy = |node: &u32| ailing.iter().all(|(other, ..)| *other + 1 != *node as usize);
     let healthy: Vec<_> = (1..=node_count).filter(is_healthy).collect();
     let seen = run(kind, node_count, &healthy, Plan::gray(count, &ailing, HEALS_AT, &mut draw), code, seed);
-    if seen.longest_wait > PAUSE_MAX || seen.lost_healthy {
+    // A disk cannot be known to hang before its sync has begun, which may be when the pause for the other node ends.
+    let is_twofold = ailing.len() > 1 && ailing.iter().any(|(_, ailment, _)| *ailment == Ailment::HangingDisk);
+    let seen = Seen { pause_max: if is_twofold { PAUSE_MAX * 2 } else { PAUSE_MAX }, ..seen };
+    if seen.longest_wait > seen.pause_max || seen.lost_healthy {
         println!("{kind:?} of {node_count}, seed {seed}, {ailing:?}: {seen:?}");
     }
     seen
@@ -132,7 +136,7 @@ fn refuting_seed(
 ) -> Option<u64> {
     seeds(range).first_failing(&|seed| {
         let seen = run_ill(kind, node_count, ailment, None, code, seed);
-        seen.longest_wait > PAUSE_MAX || seen.lost_healthy
+        seen.longest_wait > seen.pause_max || seen.lost_healthy
     })
 }
 
