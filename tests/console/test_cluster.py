@@ -82,7 +82,7 @@ def test_the_overview_folds_the_events_of_many_chains_and_explains_a_slow_disk(d
     def stays_out():
         with ThreadPoolExecutor() as pool:  # only events that are close in time are folded
             list(pool.map(lambda prefix: dev[0].insist("put", f"{prefix}a", 1), ("", "orders/", "prices/")))
-        return "it stays out of the chain" in health.inner_text() and "likewise" in tab.card("Recent events").inner_text()
+        return "Node 3 has a slow disk" in health.inner_text() and "likewise" in tab.card("Recent events").inner_text()
 
     until("the slow node has left its chains", stays_out)
     expect(health).to_contain_text("Node 3 follows the members")

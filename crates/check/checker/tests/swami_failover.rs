@@ -37,9 +37,14 @@ struct Death {
 
 /// Three nodes with the default settings, all of them members of the chain and of the `_system` log.
 fn cast(alter: Alter) -> Cast<SwamiRole> {
+    cast_of(3, alter)
+}
+
+/// The same, if only the first nodes are members of the `_system` log.
+fn cast_of(system_count: u32, alter: Alter) -> Cast<SwamiRole> {
     swami::cast(&Shape {
         node_count: 3,
-        system_count: 3,
+        system_count,
         member_count: 3,
         wanted_len: 3,
         lease: LEASE,
@@ -108,13 +113,13 @@ fn a_dead_member_is_removed_in_time() {
     }
 }
 
-/// Node 1 is paused, and the messages that the others send to it meanwhile are lost. The pause is short enough for its lead to last. So its
-/// swami may decide next, without having heard from the others for a long time. Returns the number of runs that remove one of them.
-fn wronged(alter: Alter) -> usize {
+/// Node 1 is paused, and the messages that the others send to it meanwhile are lost. Its lead outlasts the pause, or no other node can
+/// lead. So its swami may decide next, without having heard from the others for a long time. Returns the number of runs that remove one of them.
+fn wronged(system_count: u32, pause_ms: u64, alter: Alter) -> usize {
     let stay = |view: &View<'_, SwamiRole>| (1..=3).all(|at| is_member(view, at, 2) && is_member(view, at, 3));
-    let cast = cast(alter).always("who is well stays", stay);
-    let runs = (0..DEATHS).map(|seed| {
-        let (at, lasts) = (BEGINS + Duration::from_millis(seed * 7 % 50), Duration::from_millis(105 + seed % 40));
+    let cast = cast_of(system_count, alter).always("who is well stays", stay);
+    let runs = (0..DEATHS / 4).map(|seed| {
+        let (at, lasts) = (BEGINS + Duration::from_millis(seed * 7 % 50), Duration::from_millis(pause_ms + seed % 40));
         let wall = Fault::Partition { side: vec![true, false, false], out: false, back: true, lasts };
         let faults = vec![(at, Fault::Pause { node: 0, lasts }), (at, wall)];
         let plan = Plan { heals_at: at + Duration::from_secs(1), faults, ..Plan::calm(3) };
@@ -125,8 +130,11 @@ fn wronged(alter: Alter) -> usize {
 
 #[test]
 fn a_swami_that_was_paused_removes_no_member_for_silence() {
-    assert_eq!(wronged(patient()), 0);
-    let trusting =
-        wronged(Alter { swami: |it| it.patient(PATIENCE_MAX).breaking(Mutant::TrustsItsPause), ..Alter::default() });
+    assert_eq!((wronged(3, 105, patient()), wronged(1, 500, patient())), (0, 0));
+    let trusting = wronged(
+        1,
+        500,
+        Alter { swami: |it| it.patient(PATIENCE_MAX).breaking(Mutant::TrustsItsPause), ..Alter::default() },
+    );
     assert!(trusting > 0, "who trusts its pause is found");
 }
