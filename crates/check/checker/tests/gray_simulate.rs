@@ -95,7 +95,9 @@ fn run(kind: Kind, node_count: u32, healthy: &[u32], mut plan: Plan, code: Code,
             let people = healthy.iter().map(|node| (*node, wishes(*node).map(wish).collect())).collect();
             let shape = paxos_log::Shape { level: code.level, ..paxos_log::Shape::production(node_count, people) };
             let cast = paxos_log::hosted(paxos_log::cast(&shape.altered(code.log)), links);
-            simulate::run(&cast, &plan, &Bounds { settles_for: Duration::from_secs(8), ..bounds() }, seed, false)
+            // Each check goes through the whole log.
+            let bounds = Bounds { settles_for: Duration::from_secs(8), check_every: 16_384, ..bounds() };
+            simulate::run(&cast, &plan, &bounds, seed, false)
         }
     };
     assert_eq!(simulation.failure, None, "{kind:?}, seed {seed}: {plan:?}");
@@ -140,22 +142,22 @@ fn refuting_seed(
     })
 }
 
-fn assert_claim(kind: Kind) {
+fn assert_claim(kind: Kind, seed_count: u64) {
     let cases = [3, 5].into_iter().flat_map(|node_count| Ailment::ALL.map(|ailment| (node_count, ailment)));
     let refuted = |(node_count, ailment)| {
-        Some((node_count, ailment, refuting_seed(kind, node_count, ailment, TODAY, first(60))?))
+        Some((node_count, ailment, refuting_seed(kind, node_count, ailment, TODAY, first(seed_count))?))
     };
     assert_eq!(cases.filter_map(refuted).collect::<Vec<_>>(), []);
 }
 
 #[test]
 fn the_healthy_nodes_of_a_chain_stay_members_and_pause_for_half_a_second_at_most() {
-    assert_claim(Kind::Chain);
+    assert_claim(Kind::Chain, 60);
 }
 
 #[test]
 fn the_healthy_nodes_of_a_log_by_consensus_pause_for_half_a_second_at_most() {
-    assert_claim(Kind::Consensus);
+    assert_claim(Kind::Consensus, 100);
 }
 
 const LOSES_LARGE: Ailment = Ailment::AllLinks(Flaw::LosesLarge);

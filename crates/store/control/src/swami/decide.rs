@@ -215,7 +215,9 @@ impl Case<'_> {
         let harm = self.harm(member);
         let stays = |node: NodeId| harm >= Harm::Departure || self.is_wanted(node);
         let is_better = |node: &NodeId| self.harm(*node) < harm && self.observed.there.contains(node) && stays(*node);
-        self.members().filter(is_better).count() >= self.least
+        // A member that works at present is worth more than the pause that it may cost, if it has the only other copy.
+        let needed = if harm == Harm::Risk { self.least.max(2) } else { self.least };
+        self.members().filter(is_better).count() >= needed
     }
 
     fn members(&self) -> impl Iterator<Item = NodeId> {
