@@ -37,12 +37,12 @@ enum Kind {
 #[derive(Clone, Copy)]
 struct Code {
     level: u32,
-    mesh: Option<mesh::Mutant>,
+    mesh: fn(mesh::Mesh) -> mesh::Mesh,
     swami: fn(Swami) -> Swami,
     log: fn(log::Node<Lists>) -> log::Node<Lists>,
 }
 
-const TODAY: Code = Code { level: LEVEL_MAX, mesh: None, swami: |it| it, log: |it| it };
+const TODAY: Code = Code { level: LEVEL_MAX, mesh: |it| it, swami: |it| it, log: |it| it };
 
 /// What the healthy nodes saw of a run.
 #[derive(Debug)]
@@ -179,12 +179,12 @@ fn the_previous_release_refutes_the_claim() {
 
 #[test]
 fn a_rule_without_which_healthy_nodes_wait_is_found() {
-    let meshing = |mutant| Code { mesh: Some(mutant), ..TODAY };
+    let meshing = |mesh| Code { mesh, ..TODAY };
     let deciding = |swami| Code { swami, ..TODAY };
     let voting = |log| Code { log, ..TODAY };
     for (name, kind, ailment, code) in [
-        ("NeverRelays", Kind::Chain, Ailment::SomeLinks, meshing(mesh::Mutant::NeverRelays)),
-        ("GreetsSmall", Kind::Chain, LOSES_LARGE, meshing(mesh::Mutant::GreetsSmall)),
+        ("NeverRelays", Kind::Chain, Ailment::SomeLinks, meshing(|it| it.breaking(mesh::Mutant::NeverRelays))),
+        ("GreetsSmall", Kind::Chain, LOSES_LARGE, meshing(|it| it.breaking(mesh::Mutant::GreetsSmall))),
         ("Links", Kind::Chain, LOSES_LARGE, deciding(|it| it.breaking(swami::Mutant::Ignores(Trouble::Links)))),
         (
             "FullDisk",
@@ -229,15 +229,17 @@ fn a_node_whose_fault_comes_and_goes_leaves_the_members_once() {
         let people = vec![(1, (0..ASK_COUNT).map(|item| ListRequest::Append(item / 8, item)).collect())];
         let shape =
             cluster::Shape { people, alter: Alter { swami, ..Alter::default() }, ..cluster::Shape::production(3) };
-        let cast =
-            cluster::hosted(cluster::lasting_cast(&shape), Linking::Mesh(None)).always("it is noted", move |view| {
+        let cast = cluster::hosted(cluster::lasting_cast(&shape), Linking::Mesh(TODAY.mesh)).always(
+            "it is noted",
+            move |view| {
                 let member = view.process(Pid::chain(1, 0)).and_then(|part| part.member());
                 let is_back =
                     |it: &quorate_protocols::chain::Configuration| it.prefix_len() > 1 && it.is_member(NodeId(3));
                 let is_back = member.is_some_and(|member| is_back(member.configuration())) && !view.all_answered();
                 noted.fetch_add(is_back.into(), Ordering::Relaxed);
                 true
-            });
+            },
+        );
         let asks_at = vec![(0..ASK_COUNT).map(|at| ASKED_EVERY * at).collect()];
         assert_eq!(simulate::run(&cast, &Plan { asks_at, ..plan }, &bounds(), seed, false).failure, None);
         admitted.load(Ordering::Relaxed) > 0
@@ -281,7 +283,7 @@ fn two_near_nodes_write_at_their_own_speed_while_a_distant_one_follows() {
 fn a_cluster_with_a_mesh_holds_under_every_fault() {
     let make = |draw: &mut Draw| {
         let shape = cluster::Shape { level: LEVEL_MAX, ..cluster::drawn(draw) };
-        cluster::hosted(cluster::cast(&shape), Linking::Mesh(None))
+        cluster::hosted(cluster::cast(&shape), Linking::Mesh(TODAY.mesh))
     };
     holds(&simulate(make, &seeds(first(1_000)).severity(cluster::severity()).bounds(cluster::bounds())));
 }
@@ -296,7 +298,7 @@ fn a_lease_that_is_handed_over_answers_no_stale_read() {
             };
             let shape = paxos_log::Shape::production(3, (1..=3).map(|node| (node, wishes(node).collect())).collect());
             let tells = vec![LocalMessage::StepAside.into(); 1 + draw.below(4) as usize];
-            let cast = paxos_log::hosted(paxos_log::cast(&shape.altered(alter)), Linking::Mesh(None));
+            let cast = paxos_log::hosted(paxos_log::cast(&shape.altered(alter)), Linking::Mesh(TODAY.mesh));
             (1..=3).fold(cast, |cast, node| cast.tells(Pid::outside(node, 77), Pid::consensus(node, 0), tells.clone()))
         };
         let drift_max = simulate::Drift(quorate_model::time::DRIFT_PER_MILLION.cast_signed() * 2 / 5);

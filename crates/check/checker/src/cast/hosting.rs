@@ -40,12 +40,12 @@ pub(crate) struct Hosting {
 }
 
 /// How the nodes of a cast reach each other.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub enum Linking {
     /// Only directly, as below the feature level of the mesh.
     Direct,
-    /// By a mesh, which may break a rule.
-    Mesh(Option<mesh::Mutant>),
+    /// By a mesh, which a test may alter.
+    Mesh(fn(mesh::Mesh) -> mesh::Mesh),
 }
 
 impl<P: Castable> Cast<P> {

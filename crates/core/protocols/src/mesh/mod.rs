@@ -89,8 +89,8 @@ impl Mesh {
 
     /// Breaks one rule.
     #[must_use]
-    pub fn breaking(self, mutant: Option<Mutant>) -> Self {
-        Self { mutant, ..self }
+    pub fn breaking(self, mutant: Mutant) -> Self {
+        Self { mutant: Some(mutant), ..self }
     }
 
     fn breaks(&self, mutant: Mutant) -> bool {

@@ -17,7 +17,7 @@ struct Scene {
 
 impl Scene {
     fn new(mutant: Option<Mutant>, work_bytes: Option<usize>) -> Self {
-        let mut meshes: Vec<_> = NODES.iter().map(|node| Mesh::new(*node, 1).breaking(mutant)).collect();
+        let mut meshes: Vec<_> = NODES.iter().map(|node| Mesh { mutant, ..Mesh::new(*node, 1) }).collect();
         meshes.iter_mut().for_each(|mesh| mesh.set_peers(&NODES));
         let mut scene = Self { meshes, now: Instant(0), waiting: Vec::new(), work_bytes, sent_bytes: 0 };
         scene.run(1_000, None, |_, _, _| true);

@@ -36,8 +36,8 @@ impl World<'_> {
         let Some(hosting) = &self.outline.hosting else { return };
         let is_disk_full = self.nodes[node].host.condition.is_disk_full;
         self.nodes[node].host = Host::default();
-        if let Linking::Mesh(mutant) = hosting.links {
-            let mut mesh = Mesh::new(self.nodes[node].id, self.sequence).breaking(mutant);
+        if let Linking::Mesh(alter) = hosting.links {
+            let mut mesh = alter(Mesh::new(self.nodes[node].id, self.sequence));
             mesh.set_peers(&self.outline.nodes());
             self.nodes[node].host.mesh = Some(mesh);
             self.poll_mesh(node);
