@@ -20,7 +20,9 @@ use quorate_protocols::paxos::log::{self, Lease, Members, Request};
 
 use super::chain::{HOST, ListRequest, ask};
 use super::cluster_claims::{always, claims, lasting_claims, may_lose_disk};
-pub use super::cluster_drawn::{bounds, drawn, drawn_host, drawn_moving, drawn_shifting, severity, with_users};
+pub use super::cluster_drawn::{
+    bounds, drawn, drawn_host, drawn_moving, drawn_shifting, severity, with_some_meshes, with_users,
+};
 use super::cluster_part::Part;
 use super::requests::{chain_answers, paxos_answers};
 use super::swami::founded;

@@ -8,16 +8,17 @@ use quorate_control::{auth, settings};
 use quorate_model::time::Probation;
 use quorate_model::{LEVEL_MAX, NodeId};
 use quorate_protocols::chain::{NodeOptions, membership};
+use quorate_protocols::mesh;
 use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{Lease, Request};
 
 use super::chain::drawn_wish;
-use super::cluster::{Alter, CHAIN, Shape, cast};
+use super::cluster::{Alter, CHAIN, Shape, cast, hosted};
 use super::cluster_claims::keeps_users;
 use super::cluster_part::Part;
 use super::requests::drawn_people;
 use super::{Lists, ring};
-use crate::cast::Cast;
+use crate::cast::{Cast, Linking};
 use crate::simulate::{Bounds, Draw, Drift, Severity};
 
 /// The greatest error of a clock. The fastest clock runs 1.5 times as fast as the slowest.
@@ -115,6 +116,14 @@ pub fn drawn_shifting(draw: &mut Draw) -> Shape {
         shape.keepers.push((node, commands.map(|command| Request::Command(Command::Placement(command))).collect()));
     }
     shape
+}
+
+/// A drawn cluster. If it has three nodes that keep their disks, they also run the mesh, which makes a run take several times as long.
+#[must_use]
+pub fn with_some_meshes(draw: &mut Draw) -> Cast<Part> {
+    let shape = drawn(draw);
+    let has_mesh = shape.level >= mesh::LEVEL && shape.node_count == 3 && !shape.loses;
+    if has_mesh { hosted(cast(&shape), Linking::Mesh(|mesh| mesh)) } else { cast(&shape) }
 }
 
 /// A drawn cluster with one more operator at every node, which raises the feature level and then adds users.

@@ -230,7 +230,7 @@ pub static PROTOCOLS: &[Protocol] = &[
     Protocol {
         name: "cluster",
         about: "Whole clusters: on three to five nodes everything that a node runs, as it ships",
-        modules: &["cluster", "part", "auth", "settings"],
+        modules: &["cluster", "mesh", "part", "auth", "settings"],
         exploration: SmallInstance {
             settings: &[
                 Setting::number("nodes", 1..=3, 2, "How many nodes."),
@@ -248,7 +248,7 @@ pub static PROTOCOLS: &[Protocol] = &[
             examples: &[("", ""), ("--nodes 1 --crashes 1", "")],
         },
         simulations: &[
-            Simulation::of("lists", |draw| labelled(cluster::cast(&cluster::drawn(draw))))
+            Simulation::of("lists", |draw| labelled(cluster::with_some_meshes(draw)))
                 .with(cluster::severity, cluster::bounds),
             Simulation::of("lists and users", |draw| labelled(cluster::with_users(draw)))
                 .with(cluster::severity, cluster::bounds),
