@@ -172,7 +172,8 @@ impl LeaderStatus {
             roster.get(*node).is_some_and(|known| matches!(known.standing, Standing::Alive | Standing::Suspected))
                 && !self.topology.is_unreached(*node)
         };
-        directory.borrow().state.members(0).iter().any(is_there)
+        // A node that has just left the chain may still find itself among the members.
+        directory.borrow().state.members(0).iter().filter(|node| **node != self.topology.me()).any(is_there)
     }
 
     /// Completes when there has been no leader for `LEADERLESS_MAX`.
