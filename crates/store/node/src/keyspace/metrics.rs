@@ -161,7 +161,7 @@ mod tests {
         let values: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
         assert_eq!(
             (text.matches("# TYPE").count(), values),
-            (7, vec!["quorate_node_unfit 0", "quorate_links_detoured 0"])
+            (7, vec!["quorate_links_detoured 0", "quorate_node_unfit 0"])
         );
     }
 
