@@ -103,7 +103,7 @@ impl<'a> Case<'a> {
         self.seen.iter().filter_map(|(node, seen)| Some((*node, trouble(*node, seen)?))).collect()
     }
 
-    /// The nodes that a majority does not reach. The worst goes first, and then its word about the others no longer counts. None, if too few
+    /// The nodes that a majority does not reach. The worst goes first, and a node that has gone is no witness. None, if too few
     /// others would be left that reach each other: then the network is at fault.
     fn cut_off(&self) -> Vec<NodeId> {
         let unreached = |node: &NodeId| &self.seen[node].report.condition.reach.unreached;

@@ -94,7 +94,7 @@ impl<M: Machine> Node<M> {
         self.replica.members.nodes().iter().filter(is_well).count() < self.quorum()
     }
 
-    /// Whether our links may have delayed a round that began at `since`. Such a round earns no longer lease, for which the others would have to
+    /// Whether our links may have delayed a round that began at `since`. Such a round does not lengthen the lease, for which the others would have to
     /// wait before they can do without us.
     pub(super) fn was_hindered(&self, since: Instant) -> bool {
         self.is_hindered() || self.pace.as_ref().is_some_and(|pace| pace.handover.hindered_at >= Some(since))
