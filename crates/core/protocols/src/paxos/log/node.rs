@@ -1,7 +1,7 @@
 //! A member of the log. The table at the top of [`super`] says what it does. This file has its state, and passes each event to its handler:
 //! `vote` (acceptor), `campaign` (candidate), `lead` (leader), `apply` (chosen slots), `answer` (reads), `observe` (the observer of the
-//! lead), `recall` (a lost disk), `backpressure` (a full disk), `copy` (snapshots), `resume` (a restart), `pace` (measurements), `term`
-//! (the length of leases) and `handover` (a leader in trouble).
+//! lead), `recall` (a lost disk), `backpressure` (a full disk), `copy` (snapshots), `resume` (a restart), `retry` (the alarm), `pace`
+//! (measurements), `term` (the length of leases) and `handover` (a leader in trouble).
 
 mod answer;
 mod apply;
@@ -17,6 +17,7 @@ mod options;
 mod pace;
 mod recall;
 mod resume;
+mod retry;
 mod salvage;
 mod status;
 mod term;
@@ -300,62 +301,6 @@ impl<M: Machine> Node<M> {
             Some(_) => self.nudge(cx),
             None => self.campaign(cx), // we led last
         }
-    }
-
-    /// Keeps the alarm set exactly while something is unanswered, so that an idle log is silent.
-    fn update_alarm(&mut self, cx: &mut Context<'_, Self>) {
-        let waiting = match &self.phase {
-            Phase::Following if self.asked || self.behind || self.reads.wait_for_log() => Some(Waiting::Leader),
-            Phase::Following if self.observer.is_some() && self.is_member() => Some(Waiting::Leader),
-            Phase::Following if self.is_amnesic() => Some(Waiting::Leader),
-            Phase::Following => None,
-            Phase::Preparing(_) => Some(Waiting::Promises),
-            Phase::Leading(leading) => {
-                let applied = self.replica.applied;
-                let lags = leading.peers.values().any(|peer| peer.applied < applied || peer.held < leading.last);
-                (lags || applied < leading.last || leading.round.is_open).then_some(Waiting::Members)
-            }
-        };
-        if waiting == self.waiting {
-            return;
-        }
-        // A node that is not a member never campaigns, so it need not back off.
-        let doublings = if self.is_member() { self.attempts.min(DOUBLINGS_MAX) } else { 0 };
-        match waiting {
-            None => cx.stop(Timer::Retry),
-            Some(Waiting::Leader) => self.await_leader(doublings, cx),
-            Some(Waiting::Promises) => cx.set(Timer::Retry, self.wait_for_promises()),
-            Some(Waiting::Members) => cx.set(Timer::Retry, self.options.retry_after..self.options.retry_after * 2),
-        }
-        self.waiting = waiting;
-    }
-
-    fn on_retry(&mut self, cx: &mut Context<'_, Self>) {
-        let has_stood_still = self.end_wait(cx.now);
-        match &self.phase {
-            Phase::Following if has_stood_still => {} // the leader's messages may be waiting for us
-            Phase::Following if self.is_copied_to() => {} // the copy makes progress, so we need no leader yet
-            Phase::Following if self.is_member() => self.campaign(cx),
-            Phase::Following => {
-                if self.is_amnesic() {
-                    self.ask_to_recall(cx);
-                }
-                self.attempts = (self.attempts + 1) % (self.replica.members.nodes().len() as u32 + 1); // the next guide
-                self.asked = false;
-                self.nudge(cx);
-            }
-            Phase::Preparing(_) => self.ask_for_promises(cx),
-            Phase::Leading(_) => self.probe(cx),
-        }
-    }
-
-    /// Repeats at once what may have been lost on an old route.
-    fn on_rerouted(&mut self, cx: &mut Context<'_, Self>) {
-        if matches!(self.phase, Phase::Leading(_)) {
-            self.confirm_lead(cx);
-            self.probe(cx);
-        }
-        cx.send_without(self.newer_than(0), cx.own_client(), LocalMessage::Moved.into());
     }
 
     /// Handles a message from another member, or from this one.
