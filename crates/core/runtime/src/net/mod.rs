@@ -34,6 +34,7 @@ mod levels;
 mod mailbox;
 mod metrics;
 mod outgoing;
+mod peer;
 mod question;
 mod relay;
 mod release;
@@ -68,6 +69,7 @@ use mailbox::Mailbox;
 pub use metrics::NetMetrics;
 use metrics::count_link_change;
 use outgoing::SendQueue;
+use peer::{Peer, PeerLane};
 pub use question::{AskError, Asker, Question, ask};
 pub use quorate_tls::Stream;
 pub use release::Release;
@@ -251,21 +253,6 @@ struct LaneId {
     /// The shard of the sending host.
     shard: u32,
     lane: Lane,
-}
-
-struct Peer {
-    node: NodeId,
-    address: String,
-    /// Indexed by [`Lane`]; `None` before the first dial.
-    lanes: Option<[PeerLane; 2]>,
-}
-
-/// One lane of the link to a peer.
-struct PeerLane {
-    dialing: JoinHandle<()>,
-    /// Encoded messages that [`Net::flush`] will hand to `queue`.
-    encoded: Vec<u8>,
-    queue: Arc<SendQueue>,
 }
 
 impl<M: Wire + Clone + Send + 'static> Net<M> {
@@ -467,29 +454,6 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
     #[must_use]
     pub fn metrics(&self) -> Arc<NetMetrics> {
         Arc::clone(&self.common.metrics)
-    }
-}
-
-impl Peer {
-    /// The lanes of the link to this peer. Dials them on the first call.
-    fn dial<M: Wire + Send + 'static>(&mut self, common: &Arc<Common<M>>, shard: u32) -> &mut [PeerLane; 2] {
-        let Self { node, address, lanes } = self;
-        let dial = |lane| PeerLane::dial(common, LaneId { node: *node, shard, lane }, address.clone());
-        lanes.get_or_insert_with(|| Lane::BOTH.map(dial))
-    }
-}
-
-impl PeerLane {
-    fn dial<M: Wire + Send + 'static>(common: &Arc<Common<M>>, to: LaneId, address: String) -> Self {
-        let queue = Arc::new(SendQueue::default());
-        let dial = outgoing::dial(Arc::clone(common), to, address, Arc::clone(&queue));
-        Self { dialing: tokio::spawn(dial), encoded: Vec::new(), queue }
-    }
-}
-
-impl Drop for PeerLane {
-    fn drop(&mut self) {
-        self.dialing.abort();
     }
 }
 
