@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 from .client import Client
 from .network import Network
 from .pki import Authority
-from .ports import HOST, free_port
+from .ports import HOST, free_port, is_listening
 from .process import Process, RefusedError, output, run
 from .waiting import until
 
@@ -270,5 +270,7 @@ class Dev(Cluster):
         return self
 
     def kill(self) -> None:
-        """The nodes die with `dev`."""
+        """The nodes die with `dev`, but a moment later. Afterwards their ports are free."""
+        ports = [node.port + side for node in self for side in (0, 1)] if self.process.pid else []
         self.process.kill()
+        until("the nodes of `dev` have ended", lambda: not any(map(is_listening, ports)))
