@@ -100,7 +100,7 @@ def test_figures_and_sizes_are_those_of_all_nodes_and_wake_no_keyspace(cluster):
         far = keyspace(first, "far")
         # The keyspace's rate of writes may come from the second node, before the third has sampled one of its own.
         [own] = get(third, "figures/own")["nodes"]
-        return far["reads_per_s"] and far["writes_per_s"] and any("write_ms" in sample for sample in own["samples"])
+        return far["reads_per_s"] and far["writes_per_s"] and {"read_ms", "write_ms", "sync_ms"} <= {name for sample in own["samples"] for name in sample}
 
     until("it has rates", rates)
     figures = get(first, f"figures?{FRESH}")

@@ -92,7 +92,7 @@ impl Reading {
     fn sample_since(&self, before: &Self) -> Sample {
         let time = self.at - before.at;
         let syncs = self.loops.iter().filter_map(|(number, now)| {
-            let before = before.loops.get(number)?.sync_time.as_ref()?;
+            let before = before.loops.get(number).and_then(|before| before.sync_time.as_ref());
             Some((now.sync_time.as_ref()?, before))
         });
         Sample {
@@ -100,8 +100,8 @@ impl Reading {
             reads_per_s: rate(self.reads, before.reads, time),
             writes_per_s: rate(self.writes, before.writes, time),
             refusals_per_s: rate(self.refusals, before.refusals, time),
-            read_ms: percentiles_ms([(&self.read_time, &before.read_time)]),
-            write_ms: percentiles_ms([(&self.write_time, &before.write_time)]),
+            read_ms: percentiles_ms([(&self.read_time, Some(&before.read_time))]),
+            write_ms: percentiles_ms([(&self.write_time, Some(&before.write_time))]),
             sync_ms: percentiles_ms(syncs),
             cpu_cores: rounded(self.cpu_time.saturating_sub(before.cpu_time).div_duration_f64(time)),
             memory_bytes: resident_bytes().unwrap_or(0),
@@ -123,15 +123,16 @@ fn rate(now: u64, before: u64, time: Duration) -> f64 {
     rounded(now.checked_sub(before).unwrap_or(now) as f64 / time.as_secs_f64())
 }
 
-/// The percentiles of all values that some histograms have got, each given as it is and as it was. All have the same buckets.
+/// The percentiles of all values that some histograms have got, each given as it is and as it was, unless it is new. All have the same buckets.
 fn percentiles_ms<'a>(
-    histograms: impl IntoIterator<Item = (&'a Distribution, &'a Distribution)>,
+    histograms: impl IntoIterator<Item = (&'a Distribution, Option<&'a Distribution>)>,
 ) -> Option<Percentiles> {
     let mut up_to: Vec<(f64, u64)> = Vec::new();
-    for (now, before) in histograms.into_iter().filter(|(now, before)| now.count > before.count) {
+    for (now, before) in histograms.into_iter().filter(|(now, before)| now.count > before.map_or(0, |it| it.count)) {
         up_to.resize(now.up_to.len(), (0.0, 0));
-        for (sum, (&(bound, count), (_, earlier))) in up_to.iter_mut().zip(now.up_to.iter().zip(&before.up_to)) {
-            *sum = (bound, sum.1 + count.saturating_sub(*earlier));
+        for (at, (sum, &(bound, count))) in up_to.iter_mut().zip(&now.up_to).enumerate() {
+            let earlier = before.and_then(|before| before.up_to.get(at)).map_or(0, |(_, count)| *count);
+            *sum = (bound, sum.1 + count.saturating_sub(earlier));
         }
     }
     let p50 = quantile(&up_to, 0.5)?;
@@ -174,9 +175,11 @@ mod tests {
         let (quick, slow) = (Histogram::default(), Histogram::default());
         let before = [with(&quick, 1_000, 900_000), with(&slow, 1_000, 1)];
         let now = [with(&quick, 95, 100), with(&slow, 5, 20_000)];
-        let Percentiles { p50, p99 } = percentiles_ms(now.iter().zip(&before)).expect("there are values");
+        let Percentiles { p50, p99 } =
+            percentiles_ms(now.iter().zip(before.iter().map(Some))).expect("there are values");
         assert!((0.064..0.128).contains(&p50) && (16.384..32.768).contains(&p99), "{p50} {p99}");
-        assert_eq!(percentiles_ms(now.iter().zip(&now)), None);
-        assert_eq!(percentiles_ms(before.iter().zip(&now)), None, "their loops have started again");
+        assert_eq!(percentiles_ms(now.iter().zip(now.iter().map(Some))), None);
+        assert!(percentiles_ms([(&now[0], None)]).is_some(), "its loop has begun since");
+        assert_eq!(percentiles_ms(before.iter().zip(now.iter().map(Some))), None, "their loops have started again");
     }
 }
