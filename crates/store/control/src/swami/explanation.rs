@@ -17,10 +17,10 @@ pub struct Explanation {
     pub chain: u32,
     /// The revision of the chain on which the swami has decided.
     pub revision: u64,
-    /// The change, which removes a node or moves a dead tail to the front.
+    /// The change.
     pub change: Change,
-    /// What is the matter with that node.
-    pub finding: Finding,
+    /// What is the matter with its node, if it removes one or moves a dead tail to the front.
+    pub finding: Option<Finding>,
 }
 
 /// What is the matter with a node of a chain.

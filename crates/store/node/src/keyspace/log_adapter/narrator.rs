@@ -17,12 +17,18 @@ pub(super) struct Narrator {
     /// What this node's swami has last proposed for each chain. It proposes one change at a time, but may do so before the one before
     /// was told.
     explanations: BTreeMap<u32, Vec<Explanation>>,
+    /// Whether the node has learned nothing since its start. Its disk may have older chains and an older picture than its log.
+    is_outdated: bool,
 }
 
 /// How many proposals are remembered for a chain.
-const EXPLANATIONS_LEN_MAX: usize = 4;
+const EXPLANATIONS_LEN_MAX: usize = 8;
 
 impl Narrator {
+    pub fn at_start() -> Self {
+        Self { is_outdated: true, ..Self::default() }
+    }
+
     pub fn on_explanation(&mut self, explanation: Explanation) {
         let of_chain = self.explanations.entry(explanation.chain).or_default();
         if of_chain.len() == EXPLANATIONS_LEN_MAX {
@@ -33,13 +39,14 @@ impl Narrator {
 
     /// What this node has to record of the decisions between two states.
     pub fn notices(&mut self, before: &State, now: &State, leads: bool) -> Vec<Notice> {
+        let is_news = now.revision > before.revision && !std::mem::take(&mut self.is_outdated);
         if before.revision == 0 || now.revision <= before.revision {
             return Vec::new(); // the first state is no change
         }
         let mut notices = Vec::new();
         if leads {
             notices.extend(of_nodes(before, now));
-            notices.extend(of_picture(before, now));
+            notices.extend(of_picture(before, now).into_iter().filter(|_| is_news));
             notices.extend(of_placement(before, now));
             notices.extend(of_keyspaces(before, now));
             notices.extend(of_quotas(before, now));
@@ -48,7 +55,7 @@ impl Narrator {
             if let Some(old) = before.chains.get(number).filter(|old| old.revision != chain.revision) {
                 let story = Story { before, now, number: *number, name: now.name_of(*number), chain };
                 let explanations = self.explanations.get(number).map_or(&[][..], Vec::as_slice);
-                notices.extend(story.since(old, explanations, leads));
+                notices.extend(story.since(old, explanations, leads && is_news));
             }
         }
         self.explanations.retain(|number, _| now.chains.contains_key(number));
@@ -203,8 +210,9 @@ impl Story<'_> {
             // The chain remembers only its last changes, so a node that was away may not know all steps.
             let Ok(next) = configuration.after(change) else { break };
             let fits = |it: &&Explanation| it.change == change && (decided_after..revision).contains(&it.revision);
-            let finding = explanations.iter().rfind(fits).map(|explanation| explanation.finding);
-            if (leads && !self.is_reordering(revision, change)) || finding.is_some() {
+            let own = explanations.iter().rfind(fits);
+            if (leads && !self.is_reordering(revision, change)) || own.is_some() {
+                let finding = own.and_then(|explanation| explanation.finding);
                 notices.extend(self.of_change(change, finding, &configuration, &next));
             }
             (configuration, decided_after) = (next, revision);
@@ -352,9 +360,7 @@ mod tests {
     /// Applies a change as a swami would that has this finding.
     fn propose(system: &mut System, narrator: &mut Narrator, change: Change, finding: Option<Finding>) {
         let revision = system.state().chains[&0].revision;
-        if let Some(finding) = finding {
-            narrator.on_explanation(Explanation { chain: 0, revision, change, finding });
-        }
+        narrator.on_explanation(Explanation { chain: 0, revision, change, finding });
         system.apply(0, &Command::Change { chain: 0, change, expected: revision });
     }
 
@@ -381,7 +387,13 @@ mod tests {
             "node 1 left the chain of default: the node is being drained",
         ];
         assert_eq!(told(&mut narrator, &before, &system, true), expected);
+        assert_eq!(told(&mut narrator, &before, &system, false), expected[1..], "it has just lost the lead");
         assert!(told(&mut Narrator::default(), &before, &system, false).is_empty(), "a follower says nothing");
+        assert_eq!(
+            told(&mut Narrator::at_start(), &before, &system, true),
+            expected[..1],
+            "they were told before a restart"
+        );
     }
 
     #[test]
@@ -435,7 +447,7 @@ mod tests {
     fn a_proposal_that_was_refused_explains_no_later_change() {
         let (mut system, mut narrator) = (founded(), Narrator::default());
         let change = Change::Leave(NodeId(3));
-        narrator.on_explanation(Explanation { chain: 0, revision: 1, change, finding: Finding::Lapsed });
+        narrator.on_explanation(Explanation { chain: 0, revision: 1, change, finding: Some(Finding::Lapsed) });
         system.apply(0, &Command::Lead { chain: 0, node: NodeId(2) });
         let before = system.state().clone();
         propose(&mut system, &mut narrator, change, None);

@@ -130,7 +130,7 @@ impl SystemAdapter {
             token_next: clock::wall_ms() << 20,
             directory,
             levels,
-            narrator: Narrator::default(),
+            narrator: Narrator::at_start(),
             leader: None,
         }
     }
