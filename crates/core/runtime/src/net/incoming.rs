@@ -275,7 +275,8 @@ fn admit<M>(
         return Err(HelloError::DuplicateNode(hello.node));
     }
     common.address_book.set_advertised(hello.node, hello.address);
-    if let Some(older) = connections.insert(from, Arc::clone(&connection)) {
+    // Greetings need no order, so their old connection serves until its dialer closes it.
+    if let Some(older) = connections.insert(from, Arc::clone(&connection)).filter(|_| from.lane != Lane::Mesh) {
         older.replaced.notify_one();
     }
     Ok((from, connection))

@@ -169,10 +169,13 @@ impl<M> Target<'_, M> {
 
     /// Greets the node on the connection that is `opened` already, or on a new one. Returns it with the bytes that followed the answer.
     pub async fn connect(&self, route: Route, opened: Option<Opened>) -> Result<(Opened, BytesMut), HelloError> {
-        let opened = match opened {
+        let mut opened = match opened {
             Some(opened) => opened,
             None => self.open(route).await?,
         };
+        if let Some(buffer) = opened.welcomed.take() {
+            return Ok((opened, buffer));
+        }
         let (stream, buffer) = greet(self.common, self.to, opened.stream).await?;
         Ok((Opened { stream, ..opened }, buffer))
     }
@@ -180,7 +183,7 @@ impl<M> Target<'_, M> {
     /// Writes the queue to a connection until that breaks, or until a successor is open. The old connection carries messages during the new
     /// handshake, so they wait only for the answer to the hello.
     async fn carry(&self, opened: Opened, received: BytesMut, queue: &SendQueue) -> Option<Opened> {
-        let Opened { stream, mut settings, route } = opened;
+        let Opened { stream, mut settings, route, .. } = opened;
         let LaneId { node, shard, lane } = self.to;
         if route == Route::Direct {
             self.common.address_book.set_connected(node, self.address.to_owned());
@@ -221,11 +224,21 @@ impl<M> Target<'_, M> {
         for _ in 0..REPLACE_ATTEMPTS_MAX {
             tokio::time::sleep(REPLACE_WITHIN.mul_f64(rand::random())).await;
             let _turn = security.replacements.acquire().await;
-            if let Ok(opened) = self.open(self.route()).await {
+            if let Ok(opened) = self.open_successor().await {
                 return Some(opened);
             }
         }
         None
+    }
+
+    /// A hello waits for the peer's busiest thread, and the mesh would blame the link for that. So its old connection serves until the
+    /// new one is welcome. On the other lanes, the hello ends the old connection.
+    async fn open_successor(&self) -> Result<Opened, HelloError> {
+        if self.to.lane != Lane::Mesh {
+            return self.open(self.route()).await;
+        }
+        let (opened, buffer) = self.connect(Route::Direct, None).await?;
+        Ok(Opened { welcomed: Some(buffer), ..opened })
     }
 
     /// Waits until the mesh has chosen another route than `present`, and a connection on that route is open.
@@ -315,19 +328,21 @@ fn count_malformed(metrics: &NetMetrics) {
     metrics.malformed.fetch_add(1, Ordering::Relaxed);
 }
 
-/// A connection on which nothing was sent yet.
+/// A connection on which no message was sent yet.
 pub(super) struct Opened {
     pub stream: Stream,
     /// Reports when the TLS settings with which it was opened are replaced.
     pub settings: watch::Receiver<Option<Arc<Tls>>>,
     pub route: Route,
+    /// The bytes that followed the answer to the hello, if that was sent ahead.
+    pub welcomed: Option<BytesMut>,
 }
 
 pub(super) async fn open<M>(common: &Common<M>, node: NodeId, address: &str) -> Result<Opened, HelloError> {
     let NetConfig { cluster, security, .. } = &common.config;
     let settings = security.changes();
     let stream = security.connect(ExpectedNode { cluster, node, address }).await?;
-    Ok(Opened { stream, settings, route: Route::Direct })
+    Ok(Opened { stream, settings, route: Route::Direct, welcomed: None })
 }
 
 /// Sends the hello, and checks the answer. Returns the stream, and a buffer with the bytes that followed the answer.

@@ -1,7 +1,8 @@
 //! Links that go around a broken path.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_model::{LEVEL_MAX, NodeId};
@@ -55,5 +56,37 @@ fn a_node_is_silent_and_unreached_when_its_relay_is_gone() {
         drop(three);
         until(|| one.exchange().silent_links().borrow().contains(&NodeId(2))).await;
         until(|| one.take_condition().is_some_and(|it| it.reach.unreached == [NodeId(2), NodeId(3)])).await;
+    });
+}
+
+#[test]
+fn a_busy_node_stays_reached_while_new_settings_replace_the_connections_to_it() {
+    run(async {
+        let ((first, a), (second, b)) = (listen().await, listen().await);
+        let configs = [1, 2].map(|node| config(node, &[a, b]));
+        configs.iter().for_each(|config| config.levels.set_cluster(LEVEL_MAX));
+        let ([of_one, of_two], second) = (configs, second.into_std().expect("it is open"));
+        let security = of_one.security.clone();
+        let ((begin, begun), (end, ended)) = (tokio::sync::oneshot::channel(), mpsc::channel::<()>());
+        let busy = std::thread::spawn(move || {
+            run(async {
+                let listener = tokio::net::TcpListener::from_std(second).expect("it does not block");
+                let _two = Links::start(of_two, listener, Arc::new(Notify::new()));
+                begun.await.expect("the test runs");
+                ended.recv().expect_err("this thread stands still until the sender is dropped");
+            });
+        });
+        let one = Links::start(of_one, first, Arc::new(Notify::new()));
+        let is_reached = || one.exchange().silent_links().borrow().is_empty();
+        tokio::time::sleep(Duration::from_secs(4)).await; // a node that was never heard is silent by now
+        until(is_reached).await;
+
+        begin.send(()).expect("node 2 runs");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        security.set(None);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        until(is_reached).await;
+        drop(end);
+        busy.join().expect("node 2 has ended well");
     });
 }
