@@ -26,9 +26,6 @@ const FIRST_OVERDUE_AFTER: Duration = Duration::from_millis(300);
 /// An answer is far too late after this, two round trips and twice the longest stall. TCP repeats a lost packet after 200 ms.
 const LATE_AFTER: Duration = Duration::from_millis(150);
 
-/// A link that has answered nothing for this long was out.
-const OUTAGE_MIN: Duration = Duration::from_secs(4);
-
 /// A greeting without an answer is repeated after this, since it may have been lost with its connection.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
 
@@ -51,7 +48,7 @@ pub(super) struct Link {
     round_trips: RoundTrips,
     /// The round trip that is reported. It follows only large changes.
     pub far: Option<Duration>,
-    /// When an answer was last far too late.
+    /// When the last greeting was sent whose answer was far too late.
     late_at: Option<Instant>,
     probation: Probation,
     /// The peer's longest stall, and its links that are not good.
@@ -145,8 +142,8 @@ impl Link {
         open.is_overdue
     }
 
-    /// Notes an answer. Returns how long it took if it is far too late, although the two nodes stood still for no more than `stall`.
-    pub fn on_answer(&mut self, answer: &Greeting, stall: Duration, now: Instant) -> Option<Duration> {
+    /// Notes an answer. Returns when its greeting was sent if it is far too late, although the two nodes stood still for no more than `stall`.
+    pub fn on_answer(&mut self, answer: &Greeting, stall: Duration, now: Instant) -> Option<Instant> {
         let open = self.open.take_if(|open| (open.first_sent..=now).contains(&answer.sent))?;
         let heard = |age: &Duration| Instant((answer.sent - Instant(0)).saturating_sub(*age).as_nanos() as u64);
         self.vouched = answer.vouched.iter().map(|(node, age)| (*node, heard(age))).collect();
@@ -163,14 +160,12 @@ impl Link {
         if self.far.is_none_or(|far| far.abs_diff(round_trip) > far / 4) {
             self.far = Some(round_trip).filter(|round_trip| *round_trip >= FAR_MIN);
         }
-        is_late.then(|| now - open.since)
+        is_late.then_some(open.since)
     }
 
-    /// An answer was far too late. After an outage, that does not show that the link still loses messages.
-    pub fn note_lateness(&mut self, late_by: Duration, now: Instant) {
-        if late_by < OUTAGE_MIN {
-            self.late_at = Some(now);
-        }
+    /// An answer was far too late. That shows how the link was when the greeting was `sent`, which is long ago after an outage.
+    pub fn note_lateness(&mut self, sent: Instant, now: Instant) {
+        self.late_at = Some(sent);
         self.probation.restart(now);
     }
 

@@ -32,7 +32,7 @@ pub(super) enum Quality {
     Good,
     /// It has worked for some seconds, and is still on probation.
     Avoided,
-    /// An answer was far too late in the last seconds.
+    /// A greeting of the last seconds was answered far too late.
     Lossy,
     /// An answer is overdue.
     Doubted,

@@ -158,10 +158,10 @@ impl Mesh {
         let stall = if self.breaks(Mutant::BlamesPauses) { Duration::ZERO } else { self.stall().max(answer.stall) };
         let remembers = !self.breaks(Mutant::ForgetsLateness);
         if let Some(link) = self.links.get_mut(&from)
-            && let Some(late_by) = link.on_answer(answer, stall, now)
+            && let Some(sent) = link.on_answer(answer, stall, now)
             && remembers
         {
-            link.note_lateness(late_by, now);
+            link.note_lateness(sent, now);
         }
         self.learn(from, answer);
     }
