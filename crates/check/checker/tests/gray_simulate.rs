@@ -162,6 +162,7 @@ fn the_healthy_nodes_of_a_log_by_consensus_pause_for_half_a_second_at_most() {
 
 const LOSES_LARGE: Ailment = Ailment::AllLinks(Flaw::LosesLarge);
 const LOSSY: Ailment = Ailment::AllLinks(Flaw::Lossy { per_mille: 250 });
+const THIN: Ailment = Ailment::AllLinks(Flaw::Thin { bytes_per_second: 125_000 });
 
 #[test]
 fn the_previous_release_refutes_the_claim() {
@@ -199,6 +200,9 @@ fn a_rule_without_which_healthy_nodes_wait_is_found() {
             deciding(|it| it.breaking(swami::Mutant::Ignores(Trouble::HangingDisk))),
         ),
         ("HearsNoWitness", Kind::Chain, LOSSY, deciding(|it| it.breaking(swami::Mutant::HearsNoWitness))),
+        ("BelievesOneWitness", Kind::Chain, LOSSY, deciding(|it| it.breaking(swami::Mutant::BelievesOneWitness))),
+        ("HearsTheUnreached", Kind::Chain, THIN, deciding(|it| it.breaking(swami::Mutant::HearsTheUnreached))),
+        ("CountsHinderedRounds", Kind::Consensus, THIN, voting(|it| it.breaking(log::Mutant::CountsHinderedRounds))),
         ("FollowsUnreached", Kind::Consensus, LOSES_LARGE, voting(|it| it.breaking(log::Mutant::FollowsUnreached))),
         (
             "LeadsThoughSlow",

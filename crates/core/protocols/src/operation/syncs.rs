@@ -10,7 +10,7 @@ use quorate_model::Instant;
 
 /// A sync is far slower when it takes this many times as long as usual, and at least [`SLOW_SYNC_MIN`].
 const SLOW_FACTOR: u32 = 4;
-const SLOW_SYNC_MIN: Duration = Duration::from_millis(50);
+const SLOW_SYNC_MIN: Duration = Duration::from_millis(30);
 
 /// The time beyond which a sync is far slower than the `usual` ones of other nodes. It includes a round trip, since a sync that is shorter
 /// than the round trips of a write hardly delays that write.

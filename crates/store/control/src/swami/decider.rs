@@ -115,6 +115,9 @@ impl Swami {
     #[must_use]
     pub fn breaking(mut self, mutant: Mutant) -> Self {
         self.mutant = Some(mutant);
+        if let Some(patience) = &mut self.patience {
+            patience.reports.mutant = Some(mutant);
+        }
         self
     }
 

@@ -28,6 +28,7 @@ use quorate_protocols::chain::Configuration;
 use quorate_protocols::chain::membership::{Pace, Report};
 use quorate_protocols::operation::{hanging_sync_limit, slow_sync_limit};
 
+use super::Mutant;
 use super::picture::Trouble;
 use super::system::State;
 use crate::settings::{Setting, Value};
@@ -65,6 +66,7 @@ pub(super) struct Case<'a> {
     pub wanted_len: usize,
     pub least_copies: usize,
     pub seen: BTreeMap<NodeId, Seen<'a>>,
+    pub mutant: Option<Mutant>,
 }
 
 /// The syncs and the round trip that are usual among some nodes.
@@ -84,7 +86,7 @@ impl<'a> Case<'a> {
             let voters = &state.voters.as_ref().filter(|_| number == 0)?.nodes;
             (Cow::Owned(Configuration::new(1, voters.clone())), voters.len(), voters.len() / 2 + 1)
         };
-        Some(Self { state, number, configuration, wanted_len, least_copies, seen })
+        Some(Self { state, number, configuration, wanted_len, least_copies, seen, mutant: None })
     }
 
     /// The trouble of each node that has one; see the table of this module.
@@ -107,7 +109,8 @@ impl<'a> Case<'a> {
     /// others would be left that reach each other: then the network is at fault.
     fn cut_off(&self) -> Vec<NodeId> {
         let unreached = |node: &NodeId| &self.seen[node].report.condition.reach.unreached;
-        let witnesses_min = (self.wanted_len / 2 + 1).max(2);
+        let majority = (self.wanted_len / 2 + 1).max(2);
+        let witnesses_min = if self.mutant == Some(Mutant::BelievesOneWitness) { 1 } else { majority };
         let mut cut_off = Vec::new();
         loop {
             let suspects = || self.seen.keys().filter(|node| !cut_off.contains(*node) && !unreached(node).is_empty());

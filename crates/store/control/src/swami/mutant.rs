@@ -37,4 +37,8 @@ pub enum Mutant {
     SkipsProbation,
     /// Removes a member that it does not hear as soon as ever, although other nodes hear it.
     HearsNoWitness,
+    /// Blames the links of a node that only one other node misses.
+    BelievesOneWitness,
+    /// Counts the small requests of a node that a majority does not reach.
+    HearsTheUnreached,
 }

@@ -13,6 +13,7 @@ use quorate_protocols::chain::Configuration;
 use quorate_protocols::chain::membership::{Pace, Report};
 use quorate_protocols::operation::hanging_sync_limit;
 
+use super::Mutant;
 use super::judge::{Case, Seen};
 use super::patience::{FAST_TIMEOUT_MAX, MEMBER_COUNT_MAX};
 use super::picture::{Picture, Trouble, Unfit};
@@ -37,6 +38,7 @@ const FIRST_SYNC: Duration = Duration::from_millis(500);
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Reports {
     records: BTreeMap<(u32, NodeId), Record>,
+    pub mutant: Option<Mutant>,
 }
 
 /// The newest report of one epoch of a node, and what its reports have shown.
@@ -163,7 +165,9 @@ impl Reports {
         let Some(case) = self.case(state, number, invited, now) else { return BTreeMap::new() };
         let troubles = case.troubles();
         let is_doubtful = |node: NodeId, seen: &Seen<'_>| {
-            seen.was_unfit && case.sync_limit(node, seen).is_some_and(|limit| seen.report.pace.sync > limit)
+            let blames_disk =
+                matches!(self.records[&(number, node)].trouble, Some(Trouble::SlowDisk | Trouble::HangingDisk));
+            blames_disk && case.sync_limit(node, seen).is_some_and(|limit| seen.report.pace.sync > limit)
         };
         let judged: Vec<_> = case.seen.iter().map(|(node, seen)| (*node, is_doubtful(*node, seen))).collect();
         let waits_for_all = case.waits_for_all();
@@ -192,7 +196,7 @@ impl Reports {
             let (report, longest_sync) = (&record.report, record.syncs.longest());
             (*node, Seen { report, longest_sync, stuck_for, was_unfit: record.trouble.is_some() })
         });
-        Case::of(state, number, seen.collect())
+        Some(Case { mutant: self.mutant, ..Case::of(state, number, seen.collect())? })
     }
 
     /// The pairs of nodes of which one sends to the other through a third, in order.
@@ -216,6 +220,17 @@ impl Reports {
         });
         let mut said = witnesses.filter_map(|(_, record)| record.report.condition.reach.overdue.as_ref()).peekable();
         said.peek().is_some() && said.all(|overdue| !overdue.contains(&node))
+    }
+
+    /// Whether a majority of the nodes has just said that it reaches a majority, and `node` on no route. Small requests may still come from
+    /// that node, but they prove nothing.
+    pub fn is_unreached(&self, chain: u32, node: NodeId, now: Instant) -> bool {
+        let records = self.records.range((chain, NodeId(0))..=(chain, NodeId(u32::MAX))).map(|(_, record)| record);
+        let half = records.clone().filter(|record| now - record.heard < REPORT_COUNTS_FOR).count() / 2;
+        let recent = records.filter(|record| now - record.heard < VOUCHES_FOR);
+        let said = recent.map(|record| &record.report.condition.reach.unreached);
+        said.filter(|unreached| unreached.contains(&node) && unreached.len() <= half).count() > half
+            && self.mutant != Some(Mutant::HearsTheUnreached)
     }
 
     /// What the tail of a chain has said under this configuration.

@@ -26,7 +26,10 @@ impl Swami {
     fn on_observations(&mut self, number: u32, node: NodeId, report: Report, cx: &mut Context<'_, Self>) {
         let (asked, prefix_len) = (report.asked, report.prefix_len);
         let is_alarming = self.patience.as_mut().is_some_and(|it| it.reports.on_report(number, node, report, cx.now));
-        self.on_renew(number, node, asked, prefix_len, cx);
+        // So the lease of such a node has run out by the time that its own report, which takes the same bad links, confirms the trouble.
+        if !self.patience.as_ref().is_some_and(|it| it.reports.is_unreached(number, node, cx.now)) {
+            self.on_renew(number, node, asked, prefix_len, cx);
+        }
         if is_alarming {
             self.decide_one(number, cx);
         }

@@ -63,6 +63,11 @@ fn syncing(syncs_ms: &[u64]) -> impl Fn(u32, &mut Report) {
     }
 }
 
+/// Each node misses these others.
+fn missing(unreached: &[&[u32]]) -> impl Fn(u32, &mut Report) {
+    |node, report| report.condition.reach.unreached = unreached[node as usize - 1].iter().copied().map(NodeId).collect()
+}
+
 /// The nodes are in these regions, which are 150 ms apart.
 fn placed(regions: &[u32]) -> impl Fn(u32, &mut Report) {
     move |node, report| {
@@ -75,7 +80,9 @@ fn placed(regions: &[u32]) -> impl Fn(u32, &mut Report) {
 fn only_a_minority_that_is_far_slower_than_the_others_is_slow() {
     for (syncs, slow) in [
         (&[1, 1, 1_000][..], &[3][..]),
-        (&[1, 1, 40], &[]),
+        (&[1, 1, 40], &[3]),
+        (&[1, 1, 25], &[]),
+        (&[10, 10, 40], &[]),
         (&[100, 100, 300], &[]),
         (&[1_000, 1_000, 1_000], &[]),
         (&[1, 1_000, 1_000], &[]),
@@ -101,7 +108,7 @@ fn a_slow_node_is_quick_again_after_a_probation_that_doubles() {
     let mut scene = Scene::new(3);
     let mut slow = |third, seconds: u64| !scene.nodes_after(seconds * 1_000, syncing(&[1, 1, third])).is_empty();
     assert!(slow(1_000, 1));
-    assert!(slow(40, 60), "it is still slower than half of the limit");
+    assert!(slow(20, 60), "it is still slower than half of the limit");
     assert!(slow(1, 2));
     assert!(!slow(1, 2));
     assert!(slow(1_000, 1));
@@ -149,11 +156,33 @@ fn the_node_that_misses_the_others_is_blamed_and_never_its_neighbours() {
         (&[&[2, 4], &[1, 3, 4, 5], &[2, 4], &[1, 2, 3, 5], &[2, 4]], &[2, 4]),
         (&[&[], &[], &[], &[5], &[4]], &[]),
     ] {
-        let missing = |node: u32, report: &mut Report| {
-            report.condition.reach.unreached = unreached[node as usize - 1].iter().copied().map(NodeId).collect();
-        };
-        assert_eq!(Scene::new(unreached.len() as u32).nodes_after(50, missing), blamed, "{unreached:?}");
+        assert_eq!(Scene::new(unreached.len() as u32).nodes_after(50, missing(unreached)), blamed, "{unreached:?}");
     }
+}
+
+#[test]
+fn the_requests_of_a_node_count_for_nothing_while_a_majority_that_reaches_a_majority_misses_it() {
+    for (unreached, unheard) in [
+        (&[&[3][..], &[3], &[]][..], &[3][..]),
+        (&[&[3], &[], &[1]], &[]),
+        (&[&[2, 3], &[1, 3], &[1, 2]], &[]),
+        (&[&[2], &[1]], &[]),
+        (&[&[4, 5], &[4, 5], &[4, 5], &[], &[]], &[4, 5]),
+    ] {
+        let mut scene = Scene::new(unreached.len() as u32);
+        scene.unfit_after(50, missing(unreached));
+        let nodes = (1..=unreached.len() as u32).filter(|node| scene.reports.is_unreached(0, NodeId(*node), scene.now));
+        assert_eq!(nodes.collect::<Vec<_>>(), unheard, "{unreached:?}");
+    }
+}
+
+/// Idle members have no recent sync, so on a busy machine any other node looks slower than they are.
+#[test]
+fn slow_syncs_lengthen_only_the_probation_of_a_disk() {
+    let mut scene = Scene::new(3);
+    assert_eq!(scene.nodes_after(50, missing(&[&[3], &[3], &[1, 2]])), [3]);
+    let busy = |node, report: &mut Report| report.pace.sync = millis(if node == 3 { 100 } else { 1 });
+    assert_eq!(scene.nodes_after(3_500, busy), []);
 }
 
 #[test]

@@ -159,7 +159,7 @@ impl<M: Machine> Node<M> {
         let (asked, took) = (round.asked, cx.now - round.asked);
         let until = if counts_from_grant { cx.now + term } else { round.asked + term };
         leading.leased_until = leading.leased_until.max(Some(until));
-        let was_hindered = self.was_hindered(asked);
+        let was_hindered = self.was_hindered(asked) && !self.breaks(Mutant::CountsHinderedRounds);
         if let Some(pace) = self.pace.as_mut().filter(|_| !was_hindered) {
             pace.rounds.note(took);
         }

@@ -33,6 +33,8 @@ pub enum Mutant {
     KeepsFixedTerm,
     /// Goes on leading although its disk is far slower than the others'.
     LeadsThoughSlow,
+    /// Asks for a longer lease because of rounds that its own links have delayed.
+    CountsHinderedRounds,
     /// Goes on leading although its node is stopping.
     LeadsThoughStopping,
     /// Goes on leading after it has told the others that its lease is over.
