@@ -206,7 +206,7 @@ impl Check {
                     .iter()
                     .any(|alarm| alarm.kind == AlarmKind::Corrupt)
                     .then(|| "alarm activated: CORRUPT".to_owned()),
-                Err(Refusal::Behind) => Some(why_behind(frontend).await),
+                Err(Refusal::Behind) => None, // `non_learner` says why
                 Err(refusal) => Some(refusal.to_string()),
             },
             Self::SerializableRead => match frontend.keyspace.peek().await {

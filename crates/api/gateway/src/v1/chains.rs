@@ -216,7 +216,12 @@ impl ChainList {
                     nodes.iter().map(|node| (*node, if *leader == Some(*node) { "leader" } else { "follower" })),
                 );
             }
-            None => places.extend(self.chains.iter().take(1).flat_map(ChainRow::places)),
+            None => {
+                let chain = self.chains.first();
+                places.extend(chain.into_iter().flat_map(ChainRow::places));
+                let follower = chain.filter(|chain| chain.is_followed).and_then(|chain| chain.joiner);
+                places.extend(follower.map(|node| (node, "follower")));
+            }
         }
         places
     }
