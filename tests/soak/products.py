@@ -19,7 +19,7 @@ from workflows.databases import ACCOUNTS, book, by_commit, by_compensation
 from workflows.states import ARN, ROLE
 
 from .caller import Caller, Forewarned
-from .judges import require
+from .judges import HEALTHY_STALL_S_MAX, require
 from .record import Record
 from .stage import ROOT, Stage
 
@@ -32,6 +32,11 @@ END_WITHIN_S = 300
 def operation(caller: Caller, name: str, /, **request: Any) -> tuple[int, Any]:
     answer = caller.ask("POST /", request, x_amz_target=f"AWSStepFunctions.{name}")
     return answer.status, answer.json() if 0 < answer.status < 500 else {}
+
+
+def report(caller: Caller, name: str, /, **request: Any) -> None:
+    """A worker repeats a result that got no answer, as the clients of AWS and ours do."""
+    until(f"{name} is answered", lambda: 0 < operation(caller, name, **request)[0] < 500, END_WITHIN_S, pause_s=0.1)
 
 
 class Money:
@@ -70,7 +75,10 @@ class Money:
             ended = until(f"{execution} ends", functools.partial(self.ending, execution), END_WITHIN_S, pause_s=0.2)
             require(ended["status"] == ("SUCCEEDED" if moves else "FAILED"), f"a transfer has ended as it must not: {ended}")
             self.moved += moves
+            is_late = time.time() - self.progressed > HEALTHY_STALL_S_MAX
             self.progress(began)
+            if is_late:
+                self.tell_longest_step(execution)
         databases = (self.stage.source, self.stage.target)
         until("no branch is in doubt", lambda: not any(it.prepared() for it in databases), END_WITHIN_S, pause_s=0.1)
         changes = [it.change() for it in databases]
@@ -80,6 +88,14 @@ class Money:
         """An execution of the batch has started or ended, which was owed since the one before did."""
         self.record.success("transfers", began)
         self.record.call("transfers", self.progressed)
+        self.progressed = time.time()
+
+    def tell_longest_step(self, execution: str) -> None:
+        """Histories are kept for five minutes, so afterwards nobody could see what a transfer has waited for."""
+        events = self.insist("GetExecutionHistory", executionArn=execution)["events"]
+        before, after = max(zip(events, events[1:]), key=lambda pair: pair[1]["timestamp"] - pair[0]["timestamp"])
+        took_s = after["timestamp"] - before["timestamp"]
+        self.record.say(f"    transfer {execution.rpartition(':')[2]} took {took_s:.1f} s from {before['type']} to {after['type']}")
         self.progressed = time.time()
 
     def ending(self, execution: str) -> Any:
@@ -98,9 +114,9 @@ class Money:
                 token, entry = task["taskToken"], json.loads(task["input"])
                 try:
                     book(connections[entry["database"]], entry)
-                    operation(caller, "SendTaskSuccess", taskToken=token, output="{}")
+                    report(caller, "SendTaskSuccess", taskToken=token, output="{}")
                 except LookupError:
-                    operation(caller, "SendTaskFailure", taskToken=token, error="NoAccount")
+                    report(caller, "SendTaskFailure", taskToken=token, error="NoAccount")
 
     def finish(self) -> None:
         self.is_finished = True
