@@ -132,6 +132,7 @@ impl Frontend {
             cluster: cluster.clone(),
             membership: membership.clone(),
             silent_links: exchange.as_ref().map(Exchange::silent_links),
+            delays: exchange.as_ref().map(Exchange::delays),
             has_caught_up: false.into(),
         });
         let leader = Arc::new(LeaderStatus::new(topology.clone(), metrics.clone()));

@@ -51,8 +51,9 @@ pub(super) struct Link {
     /// When the last greeting was sent whose answer was far too late.
     late_at: Option<Instant>,
     probation: Probation,
-    /// The peer's longest stall, and its links that are not good.
+    /// The peer's longest stall, how long its syncs take, and its links that are not good.
     stall: Duration,
+    pub sync: Duration,
     troubled: BTreeMap<NodeId, Quality>,
     /// When each node that the peer vouches for last answered it, on our clock.
     vouched: BTreeMap<NodeId, Instant>,
@@ -173,7 +174,7 @@ impl Link {
     pub fn learn(&mut self, news: &Greeting) -> Vec<NodeId> {
         let doubted = news.troubled.iter().filter(|(_, quality)| **quality == Quality::Doubted);
         let new = doubted.map(|(node, _)| *node).filter(|node| self.quality_to(*node) != Quality::Doubted).collect();
-        (self.stall, self.troubled) = (news.stall, news.troubled.clone());
+        (self.stall, self.sync, self.troubled) = (news.stall, news.sync, news.troubled.clone());
         new
     }
 

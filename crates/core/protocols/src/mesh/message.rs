@@ -19,6 +19,8 @@ pub struct Greeting {
     pub(super) epoch: u64,
     /// The longest time for which it has lately stood still.
     pub(super) stall: Duration,
+    /// How long its syncs take.
+    pub(super) sync: Duration,
     /// Its links that are not good.
     pub(super) troubled: BTreeMap<NodeId, Quality>,
     /// In an answer: which of the greeter's troubled peers answer the speaker, and how long ago each last did.
@@ -56,7 +58,7 @@ pub(super) fn padding(bytes: usize) -> Bytes {
     Bytes::from_static(&ZEROS[..bytes.min(PADDING_BYTES_MAX)])
 }
 
-wire_struct!(Greeting { sent, epoch, stall, troubled, vouched, padding });
+wire_struct!(Greeting { sent, epoch, stall, sync, troubled, vouched, padding });
 wire_struct!(Reach { overdue, unreached, detoured, far });
 
 wire_enum! { Quality, "quality of a link",

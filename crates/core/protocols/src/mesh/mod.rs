@@ -13,7 +13,7 @@
 //! node also measures how long its own thread stood still, says so, and is given that much more time.
 //!
 //! The result is a [`Route`] for each peer, which the links follow for all protocols, and a [`Reach`], from which the swami and the members
-//! of Paxos logs learn whom no route reaches. Only liveness depends on either.
+//! of Paxos logs learn whom no route reaches. [`Delays`] say which peer answers soonest. Only liveness depends on any of them.
 //!
 //! The mesh is no [`Process`](quorate_model::Process), since it lies below the messages of processes. But it is as pure, so the simulator
 //! runs the same code as a node.
@@ -24,6 +24,7 @@
 //! Source: Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial Network Partitioning", OSDI 2020; Dadgar, Phillips and
 //! Currey, "Lifeguard", DSN 2018 (a node's own slowness).
 
+mod delays;
 mod link;
 mod message;
 mod route;
@@ -37,6 +38,7 @@ use core::time::Duration;
 use quorate_model::time::Peak;
 use quorate_model::{Instant, NodeId};
 
+pub use delays::{Delays, distant_limit};
 use link::Link;
 use message::Quality;
 pub use message::{Greeting, PADDING_BYTES_MAX, Reach};
@@ -77,6 +79,8 @@ pub struct Mesh {
     due: Option<Instant>,
     /// By how much this node has lately missed `due`.
     stalls: Peak,
+    /// How long this node's syncs take.
+    sync: Duration,
     mutant: Option<Mutant>,
 }
 
@@ -84,7 +88,15 @@ impl Mesh {
     /// The mesh of a process without peers.
     #[must_use]
     pub fn new(me: NodeId, epoch: u64) -> Self {
-        Self { me, epoch, links: BTreeMap::new(), due: None, stalls: Peak::default(), mutant: None }
+        Self {
+            me,
+            epoch,
+            links: BTreeMap::new(),
+            due: None,
+            stalls: Peak::default(),
+            sync: Duration::ZERO,
+            mutant: None,
+        }
     }
 
     /// Breaks one rule.
@@ -110,6 +122,11 @@ impl Mesh {
         if let Some(link) = self.links.get_mut(&node) {
             link.note_use(bytes);
         }
+    }
+
+    /// Notes how long this node's syncs take now, which its peers learn with each greeting.
+    pub fn note_sync(&mut self, sync: Duration) {
+        self.sync = sync;
     }
 
     /// The greetings for `node` have a new connection, so the open one is repeated at once.
@@ -204,6 +221,14 @@ impl Mesh {
         let qualities = self.links.iter().map(|(node, link)| (*node, link.quality(now)));
         let troubled = qualities.filter(|(_, quality)| *quality != Quality::Good).collect();
         let padding = message::padding(if self.breaks(Mutant::GreetsSmall) { 0 } else { padding_bytes });
-        Greeting { sent, epoch: self.epoch, stall: self.stall(), troubled, vouched: BTreeMap::new(), padding }
+        Greeting {
+            sent,
+            epoch: self.epoch,
+            stall: self.stall(),
+            sync: self.sync,
+            troubled,
+            vouched: BTreeMap::new(),
+            padding,
+        }
     }
 }

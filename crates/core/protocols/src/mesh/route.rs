@@ -19,7 +19,7 @@ use quorate_model::{Instant, NodeId};
 
 use super::link::Link;
 use super::message::{Quality, Reach};
-use super::{Mesh, Mutant};
+use super::{Delays, Mesh, Mutant};
 
 /// For how long a peer must have had no route before processes hear of it. In this time other nodes are asked to relay.
 const UNREACHED_AFTER: Duration = Duration::from_millis(60);
@@ -52,6 +52,8 @@ pub struct Outlook {
     pub silent: BTreeSet<NodeId>,
     /// What processes are told.
     pub reach: Reach,
+    /// What a node goes by that passes requests on.
+    pub delays: Delays,
 }
 
 /// The route to one peer, and since when it has been as it is.
@@ -115,9 +117,11 @@ impl Mesh {
             if has_lasted(link.way.silent_since, grace) {
                 outlook.silent.insert(node);
             }
-            if has_lasted(link.way.unreached_since, grace) {
+            let is_reached = !has_lasted(link.way.unreached_since, grace);
+            if !is_reached {
                 outlook.reach.unreached.push(node);
             }
+            outlook.delays.note(node, is_reached.then(|| link.round_trip().saturating_add(link.sync)));
             if has_lasted(link.way.relayed_since, DETOURED_AFTER) {
                 outlook.reach.detoured.push(node);
             }

@@ -122,3 +122,20 @@ fn a_node_that_was_cut_off_for_long_is_reached_directly_as_soon_as_it_answers() 
     scene.run(500, None, |_, _, _| true);
     assert_eq!([0, 1, 2].map(|at| scene.outlook(at)), [healthy(), healthy(), healthy()]);
 }
+
+#[test]
+fn a_peer_is_outdone_only_by_one_that_is_far_quicker() {
+    let outdone = |syncs_ms: [u32; 2], paused, least_ms| {
+        let mut scene = Scene::new(None, Some(100));
+        for (mesh, sync_ms) in scene.meshes[1..].iter_mut().zip(syncs_ms) {
+            mesh.note_sync(MILLI * sync_ms);
+        }
+        scene.run(200, paused, |_, _, _| true);
+        [1, 2].map(|at| scene.outlook(0).delays.is_outdone(NODES[at], &NODES[1..], MILLI * least_ms))
+    };
+    assert_eq!(outdone([500, 1], None, 200), [true, false]);
+    assert_eq!(outdone([40, 1], None, 0), [true, false]);
+    assert_eq!(outdone([40, 1], None, 200), [false; 2]);
+    assert_eq!(outdone([500, 300], None, 0), [false; 2]);
+    assert_eq!(outdone([500, 1], Some(2), 200), [false, true]);
+}

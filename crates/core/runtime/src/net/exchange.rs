@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_model::{NodeId, Wire};
+use quorate_protocols::mesh::Delays;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::Instant;
@@ -60,6 +61,12 @@ impl<M: Wire + Clone + Send + 'static> Exchange<M> {
     #[must_use]
     pub fn silent_links(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.0.routing.silent.subscribe()
+    }
+
+    /// Follows how long requests take at the other nodes.
+    #[must_use]
+    pub fn delays(&self) -> watch::Receiver<Delays> {
+        self.0.routing.delays.subscribe()
     }
 
     /// Tells all hosts that this node is about to stop, so that their processes give up their places.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_model::{DecodeError, NodeId, Wire};
-use quorate_protocols::mesh::{self, Greeting, Mesh, Outlook, PADDING_BYTES_MAX, Route};
+use quorate_protocols::mesh::{self, Delays, Greeting, Mesh, Outlook, PADDING_BYTES_MAX, Route};
 use quorate_protocols::operation::Condition;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot, watch};
@@ -37,6 +37,7 @@ pub(super) struct Routing {
     runtime: OnceLock<Handle>,
     relays: watch::Sender<BTreeMap<NodeId, NodeId>>,
     pub silent: watch::Sender<BTreeSet<NodeId>>,
+    pub delays: watch::Sender<Delays>,
     pub condition: watch::Sender<Condition>,
     /// The counters of the mesh's lane, apart from those of the work.
     pub metrics: NetMetrics,
@@ -51,6 +52,7 @@ impl Routing {
             runtime: OnceLock::new(),
             relays: watch::Sender::default(),
             silent: watch::Sender::default(),
+            delays: watch::Sender::default(),
             condition: watch::Sender::default(),
             metrics: NetMetrics::default(),
         }
@@ -188,17 +190,19 @@ fn poll(routing: &Routing) -> (Vec<(NodeId, Greeting)>, Outlook, quorate_model::
     for (node, bytes) in uses {
         mesh.note_use(node, bytes);
     }
+    mesh.note_sync(crate::wal::pace::sync_time());
     let now = clock::now();
     (mesh.poll(now), mesh.outlook(now), mesh.due())
 }
 
-fn publish<M>(common: &Common<M>, Outlook { relays, silent, reach }: Outlook) {
+fn publish<M>(common: &Common<M>, Outlook { relays, silent, reach, delays }: Outlook) {
     fn replace<T: PartialEq>(known: &mut T, new: T) -> bool {
         std::mem::replace(known, new) != *known
     }
     let routing = &common.routing;
     routing.relays.send_if_modified(|known| replace(known, relays));
     routing.silent.send_if_modified(|known| replace(known, silent));
+    routing.delays.send_if_modified(|known| replace(known, delays));
     if routing.condition.send_if_modified(|known| replace(&mut known.reach, reach)) {
         common.wake_hosts();
     }

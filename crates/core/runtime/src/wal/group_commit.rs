@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_metrics::{Distribution, Histogram};
@@ -290,9 +290,9 @@ fn write_until_closed(shared: &Shared, log: &mut Log) -> Result<(), WalError> {
         let (base, is_closing) = wait_for_work(shared, log, &mut taken, &mut is_marked)?;
         if taken.count > 0 {
             let (count, bytes) = (taken.count, taken.bytes.len() as u64);
-            let began = Instant::now();
-            log.write(&mut taken)?;
-            shared.sync_time.observe(began.elapsed());
+            let (written, took) = super::pace::timed(|| log.write(&mut taken));
+            written?;
+            shared.sync_time.observe(took);
             shared.backlog_bytes.fetch_sub(bytes, Ordering::Relaxed);
             is_marked = false;
             // Release: a thread that reads the new number also sees everything that the log did before.

@@ -26,6 +26,7 @@ use core::time::Duration;
 use quorate_model::NodeId;
 use quorate_protocols::chain::Configuration;
 use quorate_protocols::chain::membership::{Pace, Report};
+use quorate_protocols::mesh::distant_limit;
 use quorate_protocols::operation::{hanging_sync_limit, slow_sync_limit};
 
 use super::Mutant;
@@ -41,10 +42,6 @@ const OWN_SYNC_FACTOR: u32 = 4;
 
 /// For how long an invited joiner may receive nothing. Its tail repeats what was lost within a few seconds.
 const NO_PROGRESS_AFTER: Duration = Duration::from_secs(10);
-
-/// A node is distant if its round trip to a majority takes this long, and this many times as long as the quickest write without it.
-const DISTANT_MIN: Duration = Duration::from_millis(30);
-const DISTANT_FACTOR: u32 = 4;
 
 /// What is known of a node that has reported lately.
 #[derive(Clone, Copy, Debug)]
@@ -185,7 +182,7 @@ impl<'a> Case<'a> {
         let round_trip = |node: &NodeId| self.round_trip_to(needed - 1, *node);
         let write_time = |node: &NodeId| Some(round_trip(node)?.saturating_add(self.seen[node].report.pace.sync));
         let Some(quickest) = members.iter().filter_map(write_time).min() else { return Vec::new() };
-        let limit = DISTANT_MIN.max(quickest.saturating_mul(DISTANT_FACTOR));
+        let limit = distant_limit(quickest);
         let is_distant = |(node, seen): &(&NodeId, &Seen<'_>)| {
             round_trip(node).is_some_and(|time| time >= if seen.was_unfit { limit * 3 / 4 } else { limit })
         };

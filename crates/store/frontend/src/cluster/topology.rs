@@ -14,6 +14,8 @@ use quorate_model::NodeId;
 use quorate_node::keyspace::{Cluster as Decided, Keyspace, Refusal, is_counted_by, is_of_replica};
 use quorate_node::membership::Membership;
 use quorate_node::mounts::{LocalBackend, Mount, Mounts};
+use quorate_protocols::mesh::Delays;
+use quorate_protocols::operation::hanging_sync_limit;
 use quorate_protocols::paxos::log::{Outcome, Request as LogRequest};
 use quorate_runtime::clock;
 use tokio::sync::watch;
@@ -42,6 +44,7 @@ pub struct Topology {
     pub(crate) cluster: Cluster,
     pub(crate) membership: Option<Membership>,
     pub(crate) silent_links: Option<watch::Receiver<BTreeSet<NodeId>>>,
+    pub(crate) delays: Option<watch::Receiver<Delays>>,
     pub(crate) has_caught_up: AtomicBool,
 }
 
@@ -203,16 +206,33 @@ impl Topology {
         if !gossips || is_counted_by(self.me(), revision) { Ok(()) } else { Err(Error::Compacted) }
     }
 
-    /// The other members of a keyspace, as far as this node knows. The one that orders the writes comes first, and those that
-    /// are silent come last.
+    /// The other members of a keyspace, as far as this node knows. The one that orders the writes comes first, unless another is far
+    /// quicker. Those that are silent come last.
     pub(crate) fn others_with(&self, number: u32) -> Vec<Peer> {
         let state = self.state();
-        let others = state.members(number).iter().filter(|node| **node != self.me());
+        let others = self.other_members(number);
         let reached =
             |node: &NodeId| Some(Peer { node: *node, client: state.nodes.get(node)?.addresses.client.clone() });
-        let mut peers: Vec<_> = others.filter_map(reached).collect();
-        peers.sort_by_key(|peer| self.is_silent(peer.node));
+        let mut peers: Vec<_> = others.iter().filter_map(reached).collect();
+        let is_outdone =
+            |node| self.delays.as_ref().is_some_and(|it| it.borrow().is_outdone(node, &others, Duration::ZERO));
+        peers.sort_by_cached_key(|peer| (self.is_silent(peer.node), is_outdone(peer.node)));
         peers
+    }
+
+    fn other_members(&self, number: u32) -> Vec<NodeId> {
+        self.state().members(number).iter().copied().filter(|node| *node != self.me()).collect()
+    }
+
+    /// Waits until `node` begins to take as long as a disk that hangs, and another member of the keyspace is far quicker.
+    pub(crate) async fn until_outdone(&self, number: u32, node: NodeId) {
+        let least = hanging_sync_limit(Duration::ZERO, Duration::ZERO);
+        let is_outdone = |delays: &Delays| delays.is_outdone(node, &self.other_members(number), least);
+        let Some(mut delays) = self.delays.clone() else { return pending().await };
+        let was_quick = delays.wait_for(|delays| !is_outdone(delays)).await.is_ok();
+        if !was_quick || delays.wait_for(is_outdone).await.is_err() {
+            pending().await // this node is shutting down
+        }
     }
 
     /// Whether the node has stopped answering gossip, or is suspected of that; or no work gets to it or through it.

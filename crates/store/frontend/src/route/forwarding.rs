@@ -14,7 +14,7 @@
 //!
 //! A member that is paused or cut off breaks no connection, and only a chain removes it. So once that member is silent or unfit,
 //! requests go to the others first, and the first two rows hold for those that wait for it. The node's own
-//! writes end as in the third row then.
+//! writes end as in the third row then. The same rows hold for a member whose disk or way has become far slower than another one's.
 //!
 //! The request itself may be what crashed the member. So after one connection broke, the request goes to one more
 //! member at most: it must not crash one node after the other.
@@ -46,7 +46,7 @@ pub(super) struct Forwarding<'f> {
     unknown: Option<u32>,
     /// Whether a connection broke while a member had the request.
     has_lost_connection: bool,
-    /// Whether this node has stopped waiting for a silent member. It does that once, since the request may be what has frozen the member.
+    /// Whether this node has stopped waiting for a silent or slow member. It does that once, since the request may be what has frozen the member.
     has_given_up: bool,
     /// When the request arrived, or when this node last gave up waiting for a member's answer.
     since: Instant,
@@ -104,6 +104,10 @@ impl<'f> Forwarding<'f> {
             let outcome = tokio::select! {
                 outcome = self.send(number, &peer) => Some(outcome),
                 () = self.router.topology.until_left(number, peer.node), if self.may_resend(number) => None,
+                () = self.router.topology.until_outdone(number, peer.node), if self.may_resend(number) && !self.has_given_up => {
+                    self.has_given_up = true;
+                    None
+                }
                 () = self.router.topology.until_silent(peer.node, self.least_wait(number)), if self.may_give_up(number) => {
                     self.has_given_up = true;
                     None

@@ -311,9 +311,15 @@ impl Relay {
     ) -> Result<bool, Error> {
         let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
         let mut has_answers = false;
-        // A member that is paused or cut off does not end its stream.
+        // A member that is paused, cut off or slow does not end its stream. On a log, any other member has the same revisions.
         let (topology, number) = (Arc::clone(&self.watches.topology), self.number);
-        let mut left = pin!(OptionFuture::from(upstream.node.map(|node| topology.until_left(number, node))));
+        let until_gone = async |node| {
+            tokio::select! {
+                () = topology.until_left(number, node) => {}
+                () = topology.until_outdone(number, node), if topology.mounts.is_on_log(number) => {}
+            }
+        };
+        let mut left = pin!(OptionFuture::from(upstream.node.map(until_gone)));
         loop {
             tokio::select! {
                 answer = upstream.answers.next() => {

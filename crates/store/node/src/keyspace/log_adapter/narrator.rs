@@ -105,7 +105,9 @@ fn of_picture(before: &State, now: &State) -> Vec<Notice> {
     let (was_unfit, is_unfit, mut notices) = (faults(before), faults(now), Vec::new());
     for (node, unfit) in &is_unfit {
         // A fault that comes and goes is told once, since its probation goes on in between.
-        if was_unfit.get(node).is_none_or(|earlier| earlier.trouble != unfit.trouble && !unfit.is_over) {
+        let is_of_pace = |it: &Unfit| matches!(it.trouble, Trouble::SlowDisk | Trouble::HangingDisk);
+        let is_alike = |earlier: &Unfit| earlier.trouble == unfit.trouble || (is_of_pace(earlier) && is_of_pace(unfit));
+        if was_unfit.get(node).is_none_or(|earlier| !is_alike(earlier) && !unfit.is_over) {
             let message = format!("node {} {unfit}. {}", node.0, unfit.advice());
             notices.push(Notice::new(Kind::NodeUnfit, message).node(node.0));
         }
