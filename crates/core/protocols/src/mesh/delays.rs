@@ -17,23 +17,24 @@ pub fn distant_limit(quickest: Duration) -> Duration {
     DISTANT_MIN.max(quickest.saturating_mul(DISTANT_FACTOR))
 }
 
-/// The peers whose delay matters. Each is rounded up to a power of two of milliseconds, so that it seldom changes.
+/// The peers whose delay matters. Each is rounded down to a power of two of milliseconds, so that it seldom changes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Delays(BTreeMap<NodeId, Duration>);
 
 impl Delays {
     /// `delay` is `None` for a node that no route reaches well.
     pub(super) fn note(&mut self, node: NodeId, delay: Option<Duration>) {
-        if delay.is_none_or(|delay| delay >= DISTANT_MIN) {
-            let millis = delay.and_then(|delay| u64::try_from(delay.as_millis()).ok()?.checked_next_power_of_two());
+        if delay.is_none_or(|delay| delay >= DISTANT_MIN / DISTANT_FACTOR) {
+            let millis = delay.and_then(|delay| 1_u64.checked_shl(delay.as_millis().ilog2()));
             self.0.insert(node, millis.map_or(Duration::MAX, Duration::from_millis));
         }
     }
 
     /// Whether the delay of `node` is at least `least`, and one of `others` is far quicker.
     #[must_use]
-    pub fn is_outdone(&self, node: NodeId, others: &[NodeId], least: Duration) -> bool {
+    pub fn is_outdone(&self, node: NodeId, others: impl Iterator<Item = NodeId>, least: Duration) -> bool {
         let Some(&own) = self.0.get(&node).filter(|own| **own >= least) else { return false };
-        others.iter().any(|other| self.0.get(other).is_none_or(|its| *its < own && distant_limit(*its) <= own))
+        let delays = others.map(|other| self.0.get(&other).copied().unwrap_or_default());
+        delays.min().is_some_and(|quickest| quickest < own && distant_limit(quickest) <= own)
     }
 }

@@ -131,11 +131,12 @@ fn a_peer_is_outdone_only_by_one_that_is_far_quicker() {
             mesh.note_sync(MILLI * sync_ms);
         }
         scene.run(200, paused, |_, _, _| true);
-        [1, 2].map(|at| scene.outlook(0).delays.is_outdone(NODES[at], &NODES[1..], MILLI * least_ms))
+        [1, 2].map(|at| scene.outlook(0).delays.is_outdone(NODES[at], NODES.into_iter().skip(1), MILLI * least_ms))
     };
     assert_eq!(outdone([500, 1], None, 200), [true, false]);
     assert_eq!(outdone([40, 1], None, 0), [true, false]);
     assert_eq!(outdone([40, 1], None, 200), [false; 2]);
+    assert_eq!(outdone([33, 29], None, 0), [false; 2]);
     assert_eq!(outdone([500, 300], None, 0), [false; 2]);
     assert_eq!(outdone([500, 1], Some(2), 200), [false, true]);
 }

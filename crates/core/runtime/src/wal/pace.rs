@@ -3,12 +3,16 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-static SYNCS: Mutex<Syncs> = Mutex::new(Syncs { began: Vec::new(), last: Duration::ZERO });
+/// An older sync says nothing about the next one.
+const RECENT_FOR: Duration = Duration::from_secs(2);
+
+static SYNCS: Mutex<Syncs> = Mutex::new(Syncs { began: Vec::new(), last: None });
 
 struct Syncs {
     /// When each sync began that has not ended.
     began: Vec<Instant>,
-    last: Duration,
+    /// When the last one ended, and how long it took.
+    last: Option<(Instant, Duration)>,
 }
 
 fn syncs() -> MutexGuard<'static, Syncs> {
@@ -24,12 +28,13 @@ pub(super) fn timed<T>(sync: impl FnOnce() -> T) -> (T, Duration) {
     if let Some(at) = syncs.began.iter().position(|other| *other == began) {
         syncs.began.swap_remove(at);
     }
-    syncs.last = took;
+    syncs.last = Some((began + took, took));
     (result, took)
 }
 
 /// How long the last sync took, or for how long one has lasted by now if that is longer.
 pub(crate) fn sync_time() -> Duration {
     let syncs = syncs();
-    syncs.began.iter().min().map_or(Duration::ZERO, Instant::elapsed).max(syncs.last)
+    let last = syncs.last.filter(|(ended, _)| ended.elapsed() < RECENT_FOR).map(|(_, took)| took);
+    syncs.began.iter().min().map(Instant::elapsed).max(last).unwrap_or_default()
 }

@@ -307,7 +307,7 @@ fn no_majority(chains @ Chains { system, system_answered, has_majority, .. }: &C
     (chains.is_founded() && !has_majority).then(|| {
         format!(
             "Only {} of the {} nodes that decide on members answer with their data, and nothing is decided without a majority. \
-             Start the others. If they run, these are cut off from them: check the network, and ask one of the others. Only if their \
+             Start the others. If they run, check the network between the nodes, and ask one of the others. Only if their \
              folders are lost, `quorate recover` begins a new cluster with the data of one node.",
             system_answered.len(),
             system.len()

@@ -70,7 +70,14 @@ impl Evidence<'_> {
                 Finding::Slow { sync, usual: usual.unwrap_or_default() }
             }
             (Some(unfit), _) if !is_dead || unfit.harm() >= Harm::Departure => Finding::Unfit(unfit),
-            (_, Some((heard, _))) if is_dead && now - heard < self.lately => Finding::Lapsed,
+            (_, Some((heard, _))) if is_dead && now - heard < self.lately => {
+                let is_unreached = self.reports.is_some_and(|reports| reports.is_unreached(self.chain, node, now));
+                if is_unreached {
+                    Finding::Unfit(Unfit { trouble: Trouble::Links, is_over: false })
+                } else {
+                    Finding::Lapsed
+                }
+            }
             _ if is_dead => Finding::Silent(last.map(|(heard, sync)| (silence(heard), sync))),
             _ => Finding::Unwanted,
         }

@@ -159,7 +159,8 @@ impl<'a> Case<'a> {
     /// The time of a sync from which on `node` is slow. `None` if there is no other node to compare it with.
     pub fn sync_limit(&self, node: NodeId, seen: &Seen<'_>) -> Option<Duration> {
         let limit = self.usual_without(node).map(|usual| slow_sync_limit(usual.sync, usual.round_trip))?;
-        Some(if seen.was_unfit { limit / 2 } else { limit })
+        // A node whose syncs are quick no longer times its disk, so it could not get below a lower limit.
+        Some(if seen.was_unfit { Pace::SYNC_QUICK.max(limit / 2) } else { limit })
     }
 
     /// A spare that is about as slow as a slow node counts too: it is compared with other nodes than the joiner is, and the two would

@@ -132,9 +132,13 @@ impl Reports {
 
     /// The swami removes a node whose lease has run out. If the node is silent, it gets a probation when the same process returns.
     pub fn on_lapsed(&mut self, chain: u32, node: NodeId, lately: Duration, now: Instant) {
-        if let Some(record) = self.records.get_mut(&(chain, node)).filter(|record| now - record.heard > lately) {
+        let is_unreached = self.is_unreached(chain, node, now);
+        let Some(record) = self.records.get_mut(&(chain, node)) else { return };
+        if now - record.heard > lately {
             record.begin_probation(record.trouble.unwrap_or(Trouble::Silence), now);
             record.has_lapsed = true;
+        } else if is_unreached {
+            record.begin_probation(Trouble::Links, now);
         }
     }
 
@@ -223,13 +227,18 @@ impl Reports {
     }
 
     /// Whether a majority of the nodes has just said that it reaches a majority, and `node` on no route. Small requests may still come from
-    /// that node, but they prove nothing.
+    /// that node, but they prove nothing. Two of the witnesses must be in the chain, so that one is a member with which it can go on.
     pub fn is_unreached(&self, chain: u32, node: NodeId, now: Instant) -> bool {
-        let records = self.records.range((chain, NodeId(0))..=(chain, NodeId(u32::MAX))).map(|(_, record)| record);
-        let half = records.clone().filter(|record| now - record.heard < REPORT_COUNTS_FOR).count() / 2;
-        let recent = records.filter(|record| now - record.heard < VOUCHES_FOR);
-        let said = recent.map(|record| &record.report.condition.reach.unreached);
-        said.filter(|unreached| unreached.contains(&node) && unreached.len() <= half).count() > half
+        let records = self.records.range((chain, NodeId(0))..=(chain, NodeId(u32::MAX)));
+        let heard = records.filter(|(_, record)| now - record.heard < REPORT_COUNTS_FOR);
+        let half = heard.clone().count() / 2;
+        let witnesses = heard.clone().map(|(_, record)| record).filter(|record| {
+            let unreached = &record.report.condition.reach.unreached;
+            let missed = heard.clone().filter(|((_, other), _)| unreached.contains(other));
+            unreached.contains(&node) && now - record.heard < VOUCHES_FOR && missed.count() <= half
+        });
+        witnesses.clone().count() > half
+            && witnesses.filter(|record| record.report.prefix_len > 0).count() >= 2
             && self.mutant != Some(Mutant::HearsTheUnreached)
     }
 

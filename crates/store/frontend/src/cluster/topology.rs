@@ -36,6 +36,11 @@ const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 /// From this feature level of the cluster on, all nodes accept requests on their node ports.
 const NODE_PORTS_LEVEL: u32 = 2;
 
+/// A shorter delay is not worth moving what is under way.
+fn hanging_delay() -> Duration {
+    hanging_sync_limit(Duration::ZERO, Duration::ZERO)
+}
+
 /// Where the keys and the keyspaces are; see the module.
 pub struct Topology {
     /// The node's first loop, which has the default keyspace with all leases, and a client of the `_system` log.
@@ -210,29 +215,40 @@ impl Topology {
     /// quicker. Those that are silent come last.
     pub(crate) fn others_with(&self, number: u32) -> Vec<Peer> {
         let state = self.state();
-        let others = self.other_members(number);
+        let others = state.members(number).iter().filter(|node| **node != self.me());
         let reached =
             |node: &NodeId| Some(Peer { node: *node, client: state.nodes.get(node)?.addresses.client.clone() });
-        let mut peers: Vec<_> = others.iter().filter_map(reached).collect();
-        let is_outdone =
-            |node| self.delays.as_ref().is_some_and(|it| it.borrow().is_outdone(node, &others, Duration::ZERO));
-        peers.sort_by_cached_key(|peer| (self.is_silent(peer.node), is_outdone(peer.node)));
+        let mut peers: Vec<_> = others.filter_map(reached).collect();
+        // Gossiping replicas differ, so a client keeps its own for as long as that works.
+        let gossips = state.keyspaces.get(&number).is_some_and(|it| it.replication == Replication::Gossip);
+        let least = if gossips { hanging_delay() } else { Duration::ZERO };
+        peers.sort_by_cached_key(|peer| (self.is_silent(peer.node), self.is_outdone(number, peer.node, least)));
         peers
     }
 
-    fn other_members(&self, number: u32) -> Vec<NodeId> {
-        self.state().members(number).iter().copied().filter(|node| *node != self.me()).collect()
+    /// Whether `node` takes as long as a disk that hangs, and another member of the keyspace is far quicker.
+    pub(crate) fn hangs(&self, number: u32, node: NodeId) -> bool {
+        self.is_outdone(number, node, hanging_delay())
     }
 
-    /// Waits until `node` begins to take as long as a disk that hangs, and another member of the keyspace is far quicker.
-    pub(crate) async fn until_outdone(&self, number: u32, node: NodeId) {
-        let least = hanging_sync_limit(Duration::ZERO, Duration::ZERO);
-        let is_outdone = |delays: &Delays| delays.is_outdone(node, &self.other_members(number), least);
+    /// Never in a chain, whose writes wait for every member.
+    fn is_outdone(&self, number: u32, node: NodeId, least: Duration) -> bool {
+        let state = self.state();
+        let Some(delays) = self.delays.as_ref().filter(|_| !state.chains.contains_key(&number)) else { return false };
+        let others = state.members(number).iter().copied().filter(|other| *other != self.me());
+        delays.borrow().is_outdone(node, others, least)
+    }
+
+    /// Waits until `node` begins to hang.
+    pub(crate) async fn until_hanging(&self, number: u32, node: NodeId) {
         let Some(mut delays) = self.delays.clone() else { return pending().await };
-        let was_quick = delays.wait_for(|delays| !is_outdone(delays)).await.is_ok();
-        if !was_quick || delays.wait_for(is_outdone).await.is_err() {
-            pending().await // this node is shutting down
+        let mut hangs = self.hangs(number, node);
+        while delays.changed().await.is_ok() {
+            if !std::mem::replace(&mut hangs, self.hangs(number, node)) && hangs {
+                return;
+            }
         }
+        pending().await // this node is shutting down
     }
 
     /// Whether the node has stopped answering gossip, or is suspected of that; or no work gets to it or through it.

@@ -14,7 +14,7 @@
 //!
 //! A member that is paused or cut off breaks no connection, and only a chain removes it. So once that member is silent or unfit,
 //! requests go to the others first, and the first two rows hold for those that wait for it. The node's own
-//! writes end as in the third row then. The same rows hold for a member whose disk or way has become far slower than another one's.
+//! writes end as in the third row then. The same rows hold for a member whose disk hangs, by the measure of the mesh.
 //!
 //! The request itself may be what crashed the member. So after one connection broke, the request goes to one more
 //! member at most: it must not crash one node after the other.
@@ -104,7 +104,7 @@ impl<'f> Forwarding<'f> {
             let outcome = tokio::select! {
                 outcome = self.send(number, &peer) => Some(outcome),
                 () = self.router.topology.until_left(number, peer.node), if self.may_resend(number) => None,
-                () = self.router.topology.until_outdone(number, peer.node), if self.may_resend(number) && !self.has_given_up => {
+                () = self.router.topology.until_hanging(number, peer.node), if self.may_resend(number) && !self.has_given_up => {
                     self.has_given_up = true;
                     None
                 }

@@ -277,7 +277,7 @@ impl Relay {
             return Some(Upstream { node: None, requests, answers: Box::pin(answers) });
         }
         let mut others = self.watches.topology.others_with(self.number);
-        let is_heard = |node| !self.watches.topology.is_silent(node);
+        let is_heard = |node| !self.watches.topology.is_silent(node) && !self.watches.topology.hangs(self.number, node);
         if others.iter().any(|peer| is_heard(peer.node)) {
             others.retain(|peer| is_heard(peer.node));
         }
@@ -316,7 +316,7 @@ impl Relay {
         let until_gone = async |node| {
             tokio::select! {
                 () = topology.until_left(number, node) => {}
-                () = topology.until_outdone(number, node), if topology.mounts.is_on_log(number) => {}
+                () = topology.until_hanging(number, node), if topology.mounts.is_on_log(number) => {}
             }
         };
         let mut left = pin!(OptionFuture::from(upstream.node.map(until_gone)));

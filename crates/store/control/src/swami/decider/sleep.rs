@@ -91,7 +91,7 @@ mod tests {
                         };
                         self.step(Event::Message { from, message: LocalMessage::Answered { token, answer }.into() });
                     }
-                    Message::Explained(explanation) => self.findings.push(explanation.finding),
+                    Message::Explained(explanation) => self.findings.extend(explanation.finding),
                     _ => {} // for the nodes, which only renew
                 }
             }

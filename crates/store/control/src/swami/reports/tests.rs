@@ -108,7 +108,7 @@ fn a_slow_node_is_quick_again_after_a_probation_that_doubles() {
     let mut scene = Scene::new(3);
     let mut slow = |third, seconds: u64| !scene.nodes_after(seconds * 1_000, syncing(&[1, 1, third])).is_empty();
     assert!(slow(1_000, 1));
-    assert!(slow(20, 60), "it is still slower than half of the limit");
+    assert!(slow(25, 60), "it is still slower than half of the limit");
     assert!(slow(1, 2));
     assert!(!slow(1, 2));
     assert!(slow(1_000, 1));
@@ -174,6 +174,14 @@ fn the_requests_of_a_node_count_for_nothing_while_a_majority_that_reaches_a_majo
         let nodes = (1..=unreached.len() as u32).filter(|node| scene.reports.is_unreached(0, NodeId(*node), scene.now));
         assert_eq!(nodes.collect::<Vec<_>>(), unheard, "{unreached:?}");
     }
+    let mut scene = Scene::new(3);
+    scene.unfit_after(50, missing(&[&[3, 9], &[3, 9], &[9]]));
+    assert!(scene.reports.is_unreached(0, NodeId(3), scene.now), "node 9 has nothing to do with the chain");
+    scene.unfit_after(50, |node, report| {
+        missing(&[&[3], &[3], &[]])(node, report);
+        report.prefix_len = u64::from(node > 1);
+    });
+    assert!(!scene.reports.is_unreached(0, NodeId(3), scene.now), "node 2 may be the joiner of the only member");
 }
 
 /// Idle members have no recent sync, so on a busy machine any other node looks slower than they are.
