@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use quorate_model::time::{Probation, RoundTrips};
+use quorate_model::time::{Peak, Probation, RoundTrips};
 use quorate_model::{Instant, NodeId};
 
 use super::ROUND;
@@ -29,6 +29,9 @@ const LATE_AFTER: Duration = Duration::from_millis(150);
 /// A greeting without an answer is repeated after this, since it may have been lost with its connection.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
 
+/// For how long a slow answer counts for the delay of a peer: one to two such windows.
+const DELAY_WINDOW: Duration = Duration::from_secs(2);
+
 /// A shorter round trip is not reported.
 const FAR_MIN: Duration = Duration::from_millis(5);
 
@@ -46,6 +49,8 @@ pub(super) struct Link {
     /// The process that answered last, and when.
     answered: Option<(u64, Instant)>,
     round_trips: RoundTrips,
+    /// The longest wait for an answer of late.
+    waits: Peak,
     /// The round trip that is reported. It follows only large changes.
     pub far: Option<Duration>,
     /// When the last greeting was sent whose answer was far too late.
@@ -53,7 +58,7 @@ pub(super) struct Link {
     probation: Probation,
     /// The peer's longest stall, how long its syncs take, and its links that are not good.
     stall: Duration,
-    pub sync: Duration,
+    sync: Duration,
     troubled: BTreeMap<NodeId, Quality>,
     /// When each node that the peer vouches for last answered it, on our clock.
     vouched: BTreeMap<NodeId, Instant>,
@@ -157,6 +162,7 @@ impl Link {
         let limit = (LATE_AFTER + self.round_trip() * 2).saturating_add(stall.saturating_mul(2));
         let is_late = self.is_measured() && now - open.since >= limit;
         self.round_trips.add(now - answer.sent, now);
+        self.waits.note(now - open.since, DELAY_WINDOW, now);
         let round_trip = self.round_trip();
         if self.far.is_none_or(|far| far.abs_diff(round_trip) > far / 4) {
             self.far = Some(round_trip).filter(|round_trip| *round_trip >= FAR_MIN);
@@ -217,6 +223,12 @@ impl Link {
     /// How long ago the peer answered, unless it is doubted.
     pub fn last_answer_age(&self, now: Instant) -> Option<Duration> {
         self.answered.filter(|_| !self.is_doubted()).map(|(_, at)| now - at)
+    }
+
+    /// How long a request may take at the peer: its slowest recent answer, the one that is due included, and one of its syncs.
+    pub fn delay(&self, now: Instant) -> Duration {
+        let waited = self.open.map_or(Duration::ZERO, |open| now - open.since);
+        self.waits.longest().max(waited).saturating_add(self.sync)
     }
 
     pub fn is_measured(&self) -> bool {

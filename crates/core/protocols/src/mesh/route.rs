@@ -121,7 +121,7 @@ impl Mesh {
             if !is_reached {
                 outlook.reach.unreached.push(node);
             }
-            outlook.delays.note(node, is_reached.then(|| link.round_trip().saturating_add(link.sync)));
+            outlook.delays.note(node, is_reached.then(|| link.delay(now)));
             if has_lasted(link.way.relayed_since, DETOURED_AFTER) {
                 outlook.reach.detoured.push(node);
             }

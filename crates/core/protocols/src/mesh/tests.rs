@@ -43,8 +43,15 @@ impl Scene {
         }
     }
 
+    /// Without the delays, which have tests of their own.
     fn outlook(&self, at: usize) -> Outlook {
-        self.meshes[at].outlook(self.now)
+        Outlook { delays: Delays::default(), ..self.meshes[at].outlook(self.now) }
+    }
+
+    /// Whether node 1 would rather ask the other one, for each of its two peers.
+    fn outdone(&self, least_ms: u32) -> [bool; 2] {
+        let delays = self.meshes[0].outlook(self.now).delays;
+        [1, 2].map(|at| delays.is_outdone(NODES[at], NODES.into_iter().skip(1), MILLI * least_ms))
     }
 }
 
@@ -131,7 +138,7 @@ fn a_peer_is_outdone_only_by_one_that_is_far_quicker() {
             mesh.note_sync(MILLI * sync_ms);
         }
         scene.run(200, paused, |_, _, _| true);
-        [1, 2].map(|at| scene.outlook(0).delays.is_outdone(NODES[at], NODES.into_iter().skip(1), MILLI * least_ms))
+        scene.outdone(least_ms)
     };
     assert_eq!(outdone([500, 1], None, 200), [true, false]);
     assert_eq!(outdone([40, 1], None, 0), [true, false]);
@@ -139,4 +146,15 @@ fn a_peer_is_outdone_only_by_one_that_is_far_quicker() {
     assert_eq!(outdone([33, 29], None, 0), [false; 2]);
     assert_eq!(outdone([500, 300], None, 0), [false; 2]);
     assert_eq!(outdone([500, 1], Some(2), 200), [false, true]);
+}
+
+#[test]
+fn a_peer_whose_link_has_lost_a_greeting_is_outdone_for_some_seconds() {
+    let mut scene = Scene::new(None, Some(100));
+    scene.run(100, None, |one, other, _| (one, other) != (0, 1));
+    assert_eq!(scene.outdone(0), [true, false]);
+    scene.run(1_500, None, |_, _, _| true);
+    assert_eq!(scene.outdone(0), [true, false]);
+    scene.run(3_500, None, |_, _, _| true);
+    assert_eq!(scene.outdone(0), [false; 2]);
 }
