@@ -216,14 +216,16 @@ impl Reports {
         pairs
     }
 
-    /// Whether the fit nodes other than `me` have just said that `node` answers them. There must be one at least.
+    /// Whether a mesh runs, and no fit node other than `me` has just said that it misses `node`. If no such node is heard at all, the links
+    /// of `me` are the likelier fault.
     pub fn is_vouched_for(&self, chain: u32, node: NodeId, me: NodeId, now: Instant) -> bool {
         let records = self.records.range((chain, NodeId(0))..=(chain, NodeId(u32::MAX)));
+        let has_mesh = records.clone().any(|(_, record)| record.report.condition.reach.overdue.is_some());
         let witnesses = records.filter(|((_, other), record)| {
             ![node, me].contains(other) && record.trouble.is_none() && now - record.heard < VOUCHES_FOR
         });
-        let mut said = witnesses.filter_map(|(_, record)| record.report.condition.reach.overdue.as_ref()).peekable();
-        said.peek().is_some() && said.all(|overdue| !overdue.contains(&node))
+        let mut said = witnesses.filter_map(|(_, record)| record.report.condition.reach.overdue.as_ref());
+        has_mesh && said.all(|overdue| !overdue.contains(&node))
     }
 
     /// Whether a majority of the nodes has just said that it reaches a majority, and `node` on no route. Small requests may still come from
