@@ -12,6 +12,7 @@ use quorate_checker::casts::cluster::{self, Alter};
 use quorate_checker::casts::paxos_log::{self, LogRequest};
 use quorate_checker::simulate::{self, Ailment, Bounds, Course, Draw, Flaw, Plan, Simulation, Site, simulate};
 use quorate_control::swami::{self, Swami, Trouble};
+use quorate_model::time::Probation;
 use quorate_model::{LEVEL_MAX, NodeId, Pid};
 use quorate_protocols::mesh;
 use quorate_protocols::paxos::log::{self, LocalMessage};
@@ -56,7 +57,13 @@ struct Seen {
 
 fn bounds() -> Bounds {
     let settles_for = Duration::from_secs(2);
-    Bounds { settles_for, check_every: 256, events_max: 5_000_000, ..Bounds::default() }
+    Bounds {
+        settles_for,
+        probation_max: Probation::LONGEST,
+        check_every: 256,
+        events_max: 5_000_000,
+        ..Bounds::default()
+    }
 }
 
 /// Runs `plan`, with a client at each healthy node. Nodes are counted from 1 here.
@@ -118,7 +125,12 @@ fn run_ill(kind: Kind, node_count: u32, ailment: Ailment, course: Option<Course>
     }
     let is_healthy = |node: &u32| ailing.iter().all(|(other, ..)| *other + 1 != *node as usize);
     let healthy: Vec<_> = (1..=node_count).filter(is_healthy).collect();
-    let seen = run(kind, node_count, &healthy, Plan::gray(count, &ailing, HEALS_AT, &mut draw), code, seed);
+    let mut plan = Plan::gray(count, &ailing, HEALS_AT, &mut draw);
+    if ailment == Ailment::Stop {
+        // TCP keeps the order. A chain needs 100 ms to get over two swapped messages, which is more than a stop may cost.
+        plan.links.delay_mean = Duration::ZERO;
+    }
+    let seen = run(kind, node_count, &healthy, plan, code, seed);
     // A disk cannot be known to hang before its sync has begun, which may be when the pause for the other node ends.
     let is_twofold = ailing.len() > 1 && ailing.iter().any(|(_, ailment, _)| *ailment == Ailment::HangingDisk);
     let seen = Seen { pause_max: if is_twofold { PAUSE_MAX * 2 } else { PAUSE_MAX }, ..seen };
@@ -201,8 +213,7 @@ fn a_rule_without_which_healthy_nodes_wait_is_found() {
         ),
         ("HearsNoWitness", Kind::Chain, LOSSY, deciding(|it| it.breaking(swami::Mutant::HearsNoWitness))),
         ("BelievesOneWitness", Kind::Chain, LOSSY, deciding(|it| it.breaking(swami::Mutant::BelievesOneWitness))),
-        ("HearsTheUnreached", Kind::Chain, THIN, deciding(|it| it.breaking(swami::Mutant::HearsTheUnreached))),
-        ("CountsHinderedRounds", Kind::Consensus, THIN, voting(|it| it.breaking(log::Mutant::CountsHinderedRounds))),
+        ("LeadsThoughStrained", Kind::Consensus, LOSSY, voting(|it| it.breaking(log::Mutant::LeadsThoughStrained))),
         ("FollowsUnreached", Kind::Consensus, LOSES_LARGE, voting(|it| it.breaking(log::Mutant::FollowsUnreached))),
         (
             "LeadsThoughSlow",
@@ -212,6 +223,18 @@ fn a_rule_without_which_healthy_nodes_wait_is_found() {
         ),
     ] {
         assert!(refuting_seed(kind, 3, ailment, code, 0..30).is_some(), "{name}");
+    }
+}
+
+/// The claim holds here without these rules too, but with less to spare.
+#[test]
+fn a_rule_that_shortens_the_pause_for_a_thin_link_is_found() {
+    let hearing = Code { swami: |it| it.breaking(swami::Mutant::HearsTheUnreached), ..TODAY };
+    let counting = Code { log: |it| it.breaking(log::Mutant::CountsHinderedRounds), ..TODAY };
+    for (kind, mutant) in [(Kind::Chain, hearing), (Kind::Consensus, counting)] {
+        let wait = |code, seed| run_ill(kind, 3, THIN, Some(Course::Lasting), code, seed).longest_wait;
+        let [today, broken] = [TODAY, mutant].map(|code| (0..30).map(|seed| wait(code, seed)).sum::<Duration>());
+        assert!(today < broken, "{kind:?}: {today:?}, and {broken:?} without the rule");
     }
 }
 

@@ -47,6 +47,8 @@ pub struct Reach {
     pub overdue: Option<Vec<NodeId>>,
     /// The nodes to which no route has worked well for long enough to act on it.
     pub unreached: Vec<NodeId>,
+    /// The nodes that run, and to which the direct link has just lost or delayed messages.
+    pub strained: Vec<NodeId>,
     /// The nodes to which messages have gone through a relay for some seconds.
     pub detoured: Vec<NodeId>,
     /// The round trips to the nodes that are some milliseconds away or more.
@@ -59,7 +61,7 @@ pub(super) fn padding(bytes: usize) -> Bytes {
 }
 
 wire_struct!(Greeting { sent, epoch, stall, sync, troubled, vouched, padding });
-wire_struct!(Reach { overdue, unreached, detoured, far });
+wire_struct!(Reach { overdue, unreached, strained, detoured, far });
 
 wire_enum! { Quality, "quality of a link",
     0 => Good,

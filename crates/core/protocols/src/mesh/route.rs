@@ -122,6 +122,9 @@ impl Mesh {
                 outlook.reach.unreached.push(node);
             }
             outlook.delays.note(node, is_reached.then(|| link.delay(now)));
+            if self.is_strained(link, now) {
+                outlook.reach.strained.push(node);
+            }
             if has_lasted(link.way.relayed_since, DETOURED_AFTER) {
                 outlook.reach.detoured.push(node);
             }
@@ -154,6 +157,15 @@ impl Mesh {
             (Quality::Lossy, _) => (Route::Direct, Verdict::Lossy),
             (Quality::Doubted, Some((relay, _))) if is_given_up => (Route::Via(relay), Verdict::Lossy),
             (Quality::Doubted, _) => (link.way.route, Verdict::Silent),
+        }
+    }
+
+    /// A peer that only stands still is doubted too. But no relay has heard it, and it finds no fault with the link.
+    fn is_strained(&self, link: &Link, now: Instant) -> bool {
+        match self.quality_of(link, now) {
+            Quality::Good | Quality::Avoided => false,
+            Quality::Lossy => true,
+            Quality::Doubted => !link.way.is_lost() || link.quality_to(self.me) >= Quality::Lossy,
         }
     }
 

@@ -67,7 +67,10 @@ fn a_cut_link_is_bypassed_before_a_lease_runs_out_and_used_again_after_a_probati
         scene.run(80, None, |one, other, _| (one, other) != (0, 1));
         assert_eq!(scene.meshes[0].route(NODES[1]), Route::Via(NODES[2]), "phase {phase}");
         scene.run(2_500, None, |one, other, _| (one, other) != (0, 1));
-        assert_eq!(scene.outlook(1).reach, Reach { detoured: [NODES[0]].into(), ..healthy().reach });
+        assert_eq!(
+            scene.outlook(1).reach,
+            Reach { strained: [NODES[0]].into(), detoured: [NODES[0]].into(), ..healthy().reach }
+        );
         scene.run(2_500, None, |_, _, _| true);
         assert_eq!(scene.meshes[0].route(NODES[1]), Route::Via(NODES[2]));
         scene.run(1_000, None, |_, _, _| true);
@@ -92,6 +95,7 @@ fn a_node_that_stood_still_is_silent_meanwhile_and_leaves_no_trace() {
         let mut scene = Scene::new(mutant, Some(100));
         scene.run(700, Some(2), |_, _, _| true);
         assert_eq!((scene.outlook(0).silent, scene.outlook(0).relays), ([NODES[2]].into(), BTreeMap::new()));
+        assert_eq!(scene.outlook(0).reach.strained, [], "the link is not at fault");
         scene.run(100, None, |_, _, _| true);
         [0, 1, 2].iter().all(|at| scene.outlook(*at) == healthy())
     };

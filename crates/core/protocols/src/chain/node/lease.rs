@@ -80,6 +80,7 @@ impl<M: Machine> Node<M> {
     pub(super) fn on_condition(&mut self, condition: Condition, cx: &mut Context<'_, Self>) {
         // Overdue answers come and go on a busy machine, and the next request tells of them soon enough.
         self.condition.reach.overdue.clone_from(&condition.reach.overdue);
+        self.condition.reach.strained.clone_from(&condition.reach.strained);
         if self.condition != condition {
             self.condition = condition;
             self.renew_lease(cx);

@@ -312,6 +312,7 @@ impl<M: Machine> Node<M> {
             | PeerMessage::Confirm { .. }
             | PeerMessage::Renew { .. }
                 if self.shuns(from.node) => {} // it would keep the members that reach each other from electing a leader
+            PeerMessage::Confirm { ballot, .. } | PeerMessage::Renew { ballot, .. } if self.is_given_up(ballot) => {}
             PeerMessage::HandOver { ballot, heir } => self.on_hand_over(from.node, ballot, heir, cx),
             PeerMessage::Propose { entry } => self.on_propose(from, entry, cx),
             PeerMessage::Prepare { ballot, applied } => self.on_prepare(from, ballot, applied, cx),

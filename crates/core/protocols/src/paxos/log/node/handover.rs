@@ -3,6 +3,7 @@
 //! | at | event | does | sends |
 //! |----|-------|------|-------|
 //! | leader | a sync hangs, or its syncs were far slower for two seconds | stops leading, and stands aside | members: HandOver, or the heir: Nudge |
+//! | leader | its links to a majority begin to lose messages | the same | the same |
 //! | leader | its node is stopping, or says StepAside | the same | the same |
 //! | member | HandOver | its grant is the heir's; the heir campaigns | members: Prepare |
 //! | heir | Nudge, from the leader | campaigns as soon as its grant has ended | members: Prepare |
@@ -50,6 +51,8 @@ pub(super) struct Handover {
     aside_until: Instant,
     /// When the links to a majority were last known to be in trouble.
     hindered_at: Option<Instant>,
+    /// The last ballot whose leader has given up its lease.
+    given_up: Option<Ballot>,
 }
 
 impl<M: Machine> Node<M> {
@@ -62,12 +65,15 @@ impl<M: Machine> Node<M> {
     /// released waits for `StepAside`.
     pub(super) fn on_condition(&mut self, condition: Condition, cx: &mut Context<'_, Self>) {
         let (begins_to_stop, shunned) = (condition.is_stopping && !self.condition.is_stopping, self.shuns_leader());
-        let was_hindered = self.is_hindered();
+        let (was_hindered, was_strained) = (self.is_hindered(), self.is_strained());
         self.condition = condition;
         if let Some(pace) = self.pace.as_mut().filter(|_| was_hindered) {
             pace.handover.hindered_at = Some(cx.now);
         }
         if begins_to_stop && self.options.releases_lease && !self.breaks(Mutant::LeadsThoughStopping) {
+            self.step_aside(cx);
+        }
+        if self.is_strained() && !was_strained && matches!(self.phase, Phase::Leading(_)) {
             self.step_aside(cx);
         }
         if self.shuns_leader() != shunned {
@@ -92,6 +98,12 @@ impl<M: Machine> Node<M> {
         let is_well =
             |node: &&NodeId| !reach.unreached.iter().chain(reach.overdue.iter().flatten()).any(|it| it == *node);
         self.replica.members.nodes().iter().filter(is_well).count() < self.quorum()
+    }
+
+    /// Whether our own links to a majority lose messages. The others need longer to find that out, since each first tries the links of all.
+    fn is_strained(&self) -> bool {
+        let sound = self.replica.members.nodes().iter().filter(|node| !self.condition.reach.strained.contains(node));
+        sound.count() < self.quorum() && !self.breaks(Mutant::LeadsThoughStrained)
     }
 
     /// Whether our links may have delayed a round that began at `since`. Such a round does not lengthen the lease, for which the others would have to
@@ -194,12 +206,20 @@ impl<M: Machine> Node<M> {
         if ballot != self.acceptor.promised() || ballot.node != from {
             return; // step 2
         }
+        if let Some(pace) = &mut self.pace {
+            pace.handover.given_up = Some(ballot);
+        }
         if let Some(grant) = self.grant.as_mut().filter(|grant| grant.holder == Some(from)) {
             grant.holder = Some(heir);
         }
         if heir == self.me && self.is_member() && matches!(self.phase, Phase::Following) {
             self.campaign(cx); // even if we stand aside: nobody else may lead now
         }
+    }
+
+    /// Whether the leader of `ballot` has given up its lease. A request that `HandOver` has overtaken must not take the grant back from the heir.
+    pub(super) fn is_given_up(&self, ballot: Ballot) -> bool {
+        self.pace.as_ref().is_some_and(|pace| pace.handover.given_up == Some(ballot))
     }
 
     /// Stops leading, and leaves the next election to the others.

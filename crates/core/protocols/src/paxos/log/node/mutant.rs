@@ -33,6 +33,8 @@ pub enum Mutant {
     KeepsFixedTerm,
     /// Goes on leading although its disk is far slower than the others'.
     LeadsThoughSlow,
+    /// Goes on leading although its links to a majority lose messages.
+    LeadsThoughStrained,
     /// Asks for a longer lease because of rounds that its own links have delayed.
     CountsHinderedRounds,
     /// Goes on leading although its node is stopping.
