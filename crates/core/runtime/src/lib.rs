@@ -10,6 +10,7 @@
 //! net background        # messages between nodes, over TCP and around broken links; threads of low priority
 //! interference          # where `quorate dev` stands between a node and its network and disk
 //! recorder              # the steps of this node, for a live trace
+//! syncs                 # how long the syncs of all logs take
 //! clock flight buffer   # the chip clock and the wall clock; the most recent events; trimming after a burst
 //! ```
 
@@ -23,4 +24,5 @@ pub mod host;
 pub mod interference;
 pub mod net;
 pub mod recorder;
+mod syncs;
 pub mod wal;

@@ -190,7 +190,7 @@ fn poll(routing: &Routing) -> (Vec<(NodeId, Greeting)>, Outlook, quorate_model::
     for (node, bytes) in uses {
         mesh.note_use(node, bytes);
     }
-    mesh.note_sync(crate::wal::pace::sync_time());
+    mesh.note_sync(crate::syncs::sync_time());
     let now = clock::now();
     (mesh.poll(now), mesh.outlook(now), mesh.due())
 }

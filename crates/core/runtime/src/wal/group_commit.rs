@@ -290,7 +290,7 @@ fn write_until_closed(shared: &Shared, log: &mut Log) -> Result<(), WalError> {
         let (base, is_closing) = wait_for_work(shared, log, &mut taken, &mut is_marked)?;
         if taken.count > 0 {
             let (count, bytes) = (taken.count, taken.bytes.len() as u64);
-            let (written, took) = super::pace::timed(|| log.write(&mut taken));
+            let (written, took) = crate::syncs::timed(|| log.write(&mut taken));
             written?;
             shared.sync_time.observe(took);
             shared.backlog_bytes.fetch_sub(bytes, Ordering::Relaxed);

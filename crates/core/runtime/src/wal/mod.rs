@@ -15,7 +15,6 @@
 //! | `write_buffer` | records that wait to be written |
 //! | `next_segment` | prepares the next segment ahead of time |
 //! | `obsolete` | removes segments that a compaction replaced |
-//! | `pace` | how long the syncs of all logs take |
 //! | `format` | the bytes of a segment |
 //! | `recover` | reads a log back, and tells a torn end from damage |
 //! | `migration` | logs of earlier releases |
@@ -38,7 +37,6 @@ pub mod memory;
 pub mod migration;
 mod next_segment;
 mod obsolete;
-pub(crate) mod pace;
 mod recover;
 mod write_buffer;
 

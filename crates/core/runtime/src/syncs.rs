@@ -20,7 +20,7 @@ fn syncs() -> MutexGuard<'static, Syncs> {
 }
 
 /// Runs a sync, and returns its result with the time that it took.
-pub(super) fn timed<T>(sync: impl FnOnce() -> T) -> (T, Duration) {
+pub(crate) fn timed<T>(sync: impl FnOnce() -> T) -> (T, Duration) {
     let began = Instant::now();
     syncs().began.push(began);
     let result = sync();
