@@ -197,6 +197,8 @@ class Saboteur:
         self.token, self.is_one_paused = "", False
         #: Each time that the CA is told to check: whether every proxy that lives had the answer.
         self.were_ready: list[bool] = []
+        #: The orders that need a check. Pebble reuses an authorization for one order in a hundred, even if it is told to reuse none.
+        self.pending_count = 0
 
     def alive(self) -> list[Machine]:
         return [machine for machine in self.machines if machine.proxy.pid]
@@ -215,6 +217,8 @@ class Saboteur:
             if not self.killed:
                 return self.kill()
         response = self.pebble.forward(request)
+        if request.path == ORDER:
+            self.pending_count += json.loads(response.body)["status"] == "pending"
         if request.path.startswith(AUTHORIZATION):
             if not self.token:
                 self.pause(self.bystander())
@@ -271,7 +275,7 @@ def test_three_proxies_get_and_renew_one_certificate_while_the_ordering_one_is_k
         second = until("the survivors have the next certificate", lambda: common_serial(first), despite=(ConnectionError,))
         assert (len(saboteur.killed), pebble.count(ACCOUNT), pebble.count(ORDER), pebble.count(FINALIZE)) == (2, 1, 2, 2)
         assert saboteur.times[ORDER][1] - saboteur.times[FINALIZE][0] > life_s * 2 / 3 - 2, "the renewal waits for two thirds"
-        assert len(saboteur.were_ready) >= 3 and all(saboteur.were_ready)
+        assert len(saboteur.were_ready) > saboteur.pending_count > 0 and all(saboteur.were_ready)
         for machine in saboteur.alive():
             clients[machine].request("GET", "/")
             assert clients[machine].getresponse().read() == b"origin", "its connection has stayed"
