@@ -25,6 +25,8 @@ pub(super) struct ChainMonitor {
     offer: Offer,
     /// The member that was asked to retire, the chain's revision then, and whether it did.
     retiring: Option<(NodeId, u64, bool)>,
+    /// The members that were asked before it at that revision. They may have got leases since, which a late answer does not cover.
+    reprieved: BTreeSet<NodeId>,
     /// Since when the joiner has been invited, under the current configuration.
     pub invited_since: Option<Instant>,
     /// The proposed change, until the log answers.
@@ -102,6 +104,9 @@ impl ChainMonitor {
         }
         self.caught_up = self.caught_up.filter(|prefix_len| *prefix_len == chain.configuration.prefix_len());
         self.retiring = self.retiring.filter(|(_, revision, _)| *revision == chain.revision);
+        if self.retiring.is_none() {
+            self.reprieved.clear();
+        }
     }
 
     /// Records that a join has appeared in this lead.
@@ -200,14 +205,16 @@ impl ChainMonitor {
     /// Records that the swami asks the member to retire.
     pub fn retire(&mut self, node: NodeId, revision: u64) {
         if self.retiring.is_none_or(|(retiring, at, _)| (retiring, at) != (node, revision)) {
-            self.retiring = Some((node, revision, false));
+            let earlier = self.retiring.replace((node, revision, false));
+            self.reprieved.extend(earlier.map(|(earlier, ..)| earlier));
         }
     }
 
-    /// Records that a member has retired. Ignores an answer for another revision.
+    /// Records that a member has retired. Ignores an answer for another revision, and one that may be for an earlier request.
     pub fn on_retired(&mut self, node: NodeId, revision: u64) {
         if let Some((retiring, at, retired)) = &mut self.retiring
             && (*retiring, *at) == (node, revision)
+            && !self.reprieved.contains(&node)
         {
             *retired = true;
         }
@@ -244,5 +251,22 @@ impl ChainMonitor {
     pub fn next_timeout(&self, bound: impl Fn(NodeId) -> Duration, now: Instant) -> Option<Duration> {
         let ends = self.replicas.iter().filter_map(|(node, replica)| replica.ends(bound(*node)));
         ends.filter(|end| now < *end).min().map(|end| end - now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_is_asked_to_retire_a_second_time_is_not_believed() {
+        let retired_after = |asked: &[u32]| {
+            let mut monitor = ChainMonitor::default();
+            asked.iter().for_each(|node| monitor.retire(NodeId(*node), 13));
+            monitor.on_retired(NodeId(3), 13);
+            monitor.observed(|_| Duration::ZERO, Duration::ZERO, Instant(0), &BTreeSet::new()).retired
+        };
+        assert_eq!(retired_after(&[2, 3, 3]), Some(NodeId(3)));
+        assert_eq!(retired_after(&[3, 2, 3]), None);
     }
 }
