@@ -159,7 +159,7 @@ impl<'a> Case<'a> {
     /// The time of a sync from which on `node` is slow. `None` if there is no other node to compare it with.
     pub fn sync_limit(&self, node: NodeId, seen: &Seen<'_>) -> Option<Duration> {
         let limit = self.usual_without(node).map(|usual| slow_sync_limit(usual.sync, usual.round_trip))?;
-        // A node whose syncs are quick no longer times its disk, so it could not get below a lower limit.
+        // A node times its disk only while its syncs are not quick, so it could never get below a lower limit.
         Some(if seen.was_unfit { Pace::SYNC_QUICK.max(limit / 2) } else { limit })
     }
 
