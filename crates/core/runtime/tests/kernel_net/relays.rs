@@ -62,12 +62,15 @@ fn a_node_is_silent_and_unreached_when_its_relay_is_gone() {
 #[test]
 fn a_busy_node_stays_reached_while_new_settings_replace_the_connections_to_it() {
     run(async {
-        let ((first, a), (second, b)) = (listen().await, listen().await);
+        let (first, a) = listen().await;
+        let (second, b) = listen().await;
         let configs = [1, 2].map(|node| config(node, &[a, b]));
         configs.iter().for_each(|config| config.levels.set_cluster(LEVEL_MAX));
-        let ([of_one, of_two], second) = (configs, second.into_std().expect("it is open"));
+        let [of_one, of_two] = configs;
+        let second = second.into_std().expect("it is open");
         let security = of_one.security.clone();
-        let ((begin, begun), (end, ended)) = (tokio::sync::oneshot::channel(), mpsc::channel::<()>());
+        let (begin, begun) = tokio::sync::oneshot::channel();
+        let (end, ended) = mpsc::channel::<()>();
         let busy = std::thread::spawn(move || {
             run(async {
                 let listener = tokio::net::TcpListener::from_std(second).expect("it does not block");
