@@ -311,6 +311,7 @@ impl<M: Machine> Node<M> {
             | PeerMessage::Chosen { .. }
             | PeerMessage::Confirm { .. }
             | PeerMessage::Renew { .. }
+            | PeerMessage::Refused { .. }
                 if self.shuns(from.node) => {} // it would keep the members that reach each other from electing a leader
             PeerMessage::Confirm { ballot, .. } | PeerMessage::Renew { ballot, .. } if self.is_given_up(ballot) => {}
             PeerMessage::HandOver { ballot, heir } => self.on_hand_over(from.node, ballot, heir, cx),

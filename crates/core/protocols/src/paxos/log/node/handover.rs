@@ -7,7 +7,7 @@
 //! | leader | its node is stopping, or says StepAside | the same | the same |
 //! | member | HandOver | its grant is the heir's; the heir campaigns | members: Prepare |
 //! | heir | Nudge, from the leader | campaigns as soon as its grant has ended | members: Prepare |
-//! | member | a claim to lead, from a node that it does not reach well | ignores it, if it reaches a majority without that node | |
+//! | member | a claim to lead or a refusal, from a node that it does not reach well | ignores it, if it reaches a majority without that node | |
 //!
 //! A leader compares its syncs with the time in which the others vote. It stays unless a majority without it is far quicker, so nothing
 //! moves when all disks are slow or when the majority needs the leader's disk anyway. A member that stands aside campaigns only when
@@ -152,7 +152,7 @@ impl<M: Machine> Node<M> {
         let Some(pace) = &self.pace else { return false };
         let round_trip = pace.rounds.usual();
         let is_quick = |(_, follower): &(NodeId, &Follower)| {
-            took > limit(follower.vote_time(now).saturating_sub(round_trip), round_trip)
+            follower.is_measured() && took > limit(follower.vote_time(now).saturating_sub(round_trip), round_trip)
         };
         self.responsive(now).filter(is_quick).count() >= self.quorum()
     }

@@ -108,12 +108,18 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Notes a message from the leader of `ballot`.
+    /// Notes a message from the leader of `ballot`, and restarts the wait. If that leader has called us to lead, its call has overtaken
+    /// the message, and still holds.
     pub(super) fn note_leader(&mut self, ballot: Ballot, now: Instant) {
+        let is_called = self.observer.is_some_and(|observer| observer.wait == Wait::Called);
+        self.restart_wait();
         let (Some(observer), Some(pace)) = (&mut self.observer, &mut self.pace) else { return };
         pace.candidate = None;
         match &mut observer.leader {
-            Some((known, punctuality)) if *known == ballot => punctuality.hear(now),
+            Some((known, punctuality)) if *known == ballot => {
+                punctuality.hear(now);
+                observer.wait = if is_called { Wait::Called } else { Wait::Patient };
+            }
             leader => *leader = Some((ballot, Punctuality::first_heard(now))),
         }
     }
@@ -170,7 +176,7 @@ impl<M: Machine> Node<M> {
                 patience.max(granted) + self.options.patience_max.unwrap_or_default()
             }
             Wait::Patient if doublings > 0 => return patience..patience * 2,
-            Wait::Patient if self.shuns_leader() => {
+            Wait::Patient if self.shuns_leader() && self.pace.as_ref().is_some_and(|it| it.candidate.is_none()) => {
                 let silence = observer.leader.map_or(Duration::ZERO, |(_, leader)| now - leader.heard());
                 patience.saturating_sub(silence).max(granted)
             }

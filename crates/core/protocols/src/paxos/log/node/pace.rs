@@ -90,6 +90,11 @@ pub(super) struct Candidate {
 }
 
 impl Follower {
+    /// Whether a vote of it has been timed in this lead. Until then, its disk may be as slow as any.
+    pub fn is_measured(&self) -> bool {
+        !self.newest_votes.is_zero()
+    }
+
     /// How long its votes take now. Older samples do not count: under a slow leader, it would take long to push them out.
     pub fn vote_time(&self, now: Instant) -> Duration {
         let waited = self.timed.map_or(Duration::ZERO, |(_, since)| now - since);

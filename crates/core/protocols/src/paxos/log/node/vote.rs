@@ -66,7 +66,6 @@ impl<M: Machine> Node<M> {
         // Requests should go to the node that leads. A higher ballot that we saw has failed, or its leader will contact us.
         self.seen = ballot;
         self.attempts = 0;
-        self.restart_wait();
         if self.phase.ballot().is_some_and(|ours| ours < ballot) {
             self.phase = Phase::Following;
         }
