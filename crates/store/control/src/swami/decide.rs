@@ -17,6 +17,7 @@
 //! | 13 | anything else | | none |
 //!
 //! A member that *retires* is asked to give up its lease, and leaves when it has done so. The chain then need not wait for the lease to expire.
+//! An unfit member of two leaves only when its lease has expired (2): by then it shows if the other one has lost its disk a moment before.
 //!
 //! A node is *wanted* if it is in service, has the role that the keyspace needs and, during a move, is one of the move's targets. So a member is replaced before it leaves, and
 //! the chain has at most one complete copy more than its wanted length. While writes wait, a node that is not wanted may join too,
@@ -137,7 +138,7 @@ impl Case<'_> {
     /// Row 4.
     fn on_unfit_member(&self) -> Option<Decision> {
         let worst = self.members().max_by_key(|node| self.harm(*node))?;
-        self.can_do_without(worst).then(|| self.retire(worst))
+        self.can_do_without(worst).then(|| if self.len() > 2 { self.retire(worst) } else { Decision::Retire(worst) })
     }
 
     /// Row 5.

@@ -210,14 +210,14 @@ impl ChainMonitor {
         }
     }
 
-    /// Records that a member has retired. Ignores an answer for another revision, and one that may be for an earlier request.
-    pub fn on_retired(&mut self, node: NodeId, revision: u64) {
-        if let Some((retiring, at, retired)) = &mut self.retiring
-            && (*retiring, *at) == (node, revision)
-            && !self.reprieved.contains(&node)
-        {
-            *retired = true;
+    /// Records that a member has retired, and returns whether that is news. Ignores an answer for another revision, and one that may be for an
+    /// earlier request.
+    pub fn on_retired(&mut self, node: NodeId, revision: u64) -> bool {
+        let is_news = self.retiring == Some((node, revision, false)) && !self.reprieved.contains(&node);
+        if is_news {
+            self.retiring = Some((node, revision, true));
         }
+        is_news
     }
 
     /// The input of `decide` at `now`. `bound` gives each node's timeout. A node is responsive if it renewed within `lately`.

@@ -168,6 +168,7 @@ fn a_slow_member_leaves_and_follows_until_it_is_quick_or_needed() {
     for (row, state, observed, expected) in [
         ("4", chain(&[1, 2, 3], None, 3), three(&[1]), Some(Decision::Retire(NodeId(1)))),
         ("4: retired", chain(&[1, 2, 3], None, 3), slow(&[1], retired(&[1, 2, 3], 1)), change(Change::Leave, 1)),
+        ("4: one of two", chain(&[1, 2], None, 2), slow(&[1], retired(&[1, 2], 1)), Some(Decision::Retire(NodeId(1)))),
         ("13: no copy to spare", chain(&[1, 2], None, 3), three(&[1]), None),
         ("11", chain(&[1, 2], None, 3), hearing(&[3], three(&[3])), change(Change::Join, 3)),
         ("11: a quick one first", chain(&[1, 2], None, 3), hearing(&[3, 4], three(&[3])), change(Change::Join, 4)),

@@ -99,8 +99,7 @@ impl Swami {
                     self.decide_one(number, cx);
                 }
             }
-            membership::Message::Retired { revision } => {
-                monitor.on_retired(node, revision);
+            membership::Message::Retired { revision } if monitor.on_retired(node, revision) => {
                 self.decide_one(number, cx);
             }
             membership::Message::Empty { prefix_len } => {
@@ -109,7 +108,7 @@ impl Swami {
                     send(node, number, monitor.news_for(node, configuration, level), cx);
                 }
             }
-            _ => {} // meant for a node
+            _ => {} // no news, or meant for a node
         }
     }
 }
