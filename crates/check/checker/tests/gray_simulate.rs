@@ -10,7 +10,7 @@ use quorate_checker::casts::Lists;
 use quorate_checker::casts::chain::{ListRequest, Seat as _};
 use quorate_checker::casts::cluster::{self, Alter};
 use quorate_checker::casts::paxos_log::{self, LogRequest};
-use quorate_checker::simulate::{self, Ailment, Bounds, Course, Draw, Flaw, Plan, Simulation, Site, simulate};
+use quorate_checker::simulate::{self, Ailment, Bounds, Course, Draw, Fault, Flaw, Plan, Simulation, Site, simulate};
 use quorate_control::swami::{self, Swami, Trouble};
 use quorate_model::time::Probation;
 use quorate_model::{LEVEL_MAX, NodeId, Pid};
@@ -245,6 +245,24 @@ fn cut_links_change_no_membership() {
     }
 }
 
+#[test]
+fn one_of_two_ill_members_without_a_common_relay_leaves() {
+    let keeping = Code { swami: |it| it.breaking(swami::Mutant::KeepsBothEnds), ..TODAY };
+    let seen = |code, seed: u64| {
+        let node = |at: usize| (seed as usize + at) % 5;
+        let cuts = [(0, 1), (0, 2), (0, 3), (1, 4)].into_iter().flat_map(|(one, other)| [(one, other), (other, one)]);
+        let cut = |(from, to)| Fault::Link { from: node(from), to: node(to), flaw: Flaw::Cut, lasts: HEALS_AT };
+        let faults = cuts.map(|link| (Duration::from_secs(3), cut(link))).collect();
+        let healthy = [2, 3, 4].map(|at| node(at) as u32 + 1);
+        run(Kind::Chain, 5, &healthy, Plan { heals_at: HEALS_AT, faults, ..Plan::calm(5) }, code, seed)
+    };
+    for seed in first(100) {
+        let seen = seen(TODAY, seed);
+        assert!(seen.longest_wait <= PAUSE_MAX && !seen.lost_healthy, "seed {seed}: {seen:?}");
+    }
+    assert!(seen(keeping, 0).longest_wait > PAUSE_MAX, "KeepsBothEnds is found");
+}
+
 /// The node may join and leave again as a follower, for which no write waits.
 #[test]
 fn a_node_whose_fault_comes_and_goes_leaves_the_members_once() {
@@ -276,6 +294,40 @@ fn a_node_whose_fault_comes_and_goes_leaves_the_members_once() {
         assert_eq!(first(100).find(|seed| returns(ailment, TODAY, *seed)), None, "{ailment:?}");
         assert!((0..10).any(|seed| returns(ailment, hasty, seed)), "{ailment:?}: SkipsProbation is found");
     }
+}
+
+/// The greetings are small here, so nothing but the progress of the copy shows the fault.
+#[test]
+fn a_joiner_that_receives_nothing_gives_its_place_to_another_spare() {
+    const LASTS: Duration = Duration::from_secs(25);
+    let admits_other = |ill: usize, swami, seed| {
+        let link = |from| (Duration::ZERO, Fault::Link { from, to: ill, flaw: Flaw::LosesLarge, lasts: LASTS });
+        let faults = vec![link(0), link(1), (Duration::from_secs(3), Fault::Pause { node: 2, lasts: LASTS })];
+        let asks_at = vec![(0..ASK_COUNT).map(|at| LASTS / ASK_COUNT * at).collect()];
+        let shape = cluster::Shape {
+            system_count: 3,
+            founders: [1, 2, 3].map(NodeId).into(),
+            wanted_len: 3,
+            people: vec![(1, (0..ASK_COUNT).map(|item| ListRequest::Append(item / 8, item)).collect())],
+            alter: Alter { swami, ..Alter::default() },
+            ..cluster::Shape::production(5)
+        };
+        let (other, admitted) = (NodeId(if ill == 3 { 5 } else { 4 }), Arc::new(AtomicU64::new(0)));
+        let noted = Arc::clone(&admitted);
+        let blind = Linking::Mesh(|it| it.breaking(mesh::Mutant::GreetsSmall));
+        let cast = cluster::hosted(cluster::lasting_cast(&shape), blind).always("it is noted", move |view| {
+            let member = view.process(Pid::chain(1, 0)).and_then(|part| part.member());
+            noted.fetch_add(member.is_some_and(|it| it.configuration().is_member(other)).into(), Ordering::Relaxed);
+            true
+        });
+        let plan = Plan { heals_at: LASTS, faults, asks_at, ..Plan::calm(5) };
+        assert_eq!(simulate::run(&cast, &plan, &bounds(), seed, false).failure, None);
+        admitted.load(Ordering::Relaxed) > 0
+    };
+    let holds_for_both = |swami, seed| [3, 4].into_iter().all(|ill| admits_other(ill, swami, seed));
+    assert_eq!(first(30).find(|seed| !holds_for_both(TODAY.swami, *seed)), None);
+    let waiting = |it: Swami| it.breaking(swami::Mutant::Ignores(Trouble::NoProgress));
+    assert!(!holds_for_both(waiting, 0), "the mutant is found");
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! | says that it is stopping | `Stopping` |
 //! | says that its disk is full | `FullDisk` |
 //! | is not reached by a majority, and misses some node itself | `Links` |
+//! | has no route to a node of the chain, and no sound link to most of them | `Links` |
 //! | has waited 200 ms for one sync, and far longer than the others need | `HangingDisk` |
 //! | has needed far longer for its syncs than the others, for a second and a half | `SlowDisk` |
 //! | is invited as the joiner, and has received nothing for ten seconds | `NoProgress` |
@@ -16,7 +17,9 @@
 //!
 //! **Why the node at fault goes, and not its neighbours.** Messages go around a broken link. So a node that reaches one node of a healthy
 //! majority reaches them all, and a node that misses one misses them all. So a majority bears witness against it, and only a minority
-//! against a healthy node. The two ends of one broken route prove nothing against each other.
+//! against a healthy node. The two ends of one broken route prove nothing against each other. But two ill nodes may each reach the majority
+//! and have no relay in common. Then every other node has a broken link to one of them, so one of the two has broken links to a majority,
+//! which no healthy node has.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
@@ -102,7 +105,7 @@ impl<'a> Case<'a> {
         self.seen.iter().filter_map(|(node, seen)| Some((*node, trouble(*node, seen)?))).collect()
     }
 
-    /// The nodes that a majority does not reach. The worst goes first, and a node that has gone is no witness. None, if too few
+    /// The nodes whose links are at fault. The worst goes first, and a node that has gone is no witness. None, if too few
     /// others would be left that reach each other: then the network is at fault.
     fn cut_off(&self) -> Vec<NodeId> {
         let unreached = |node: &NodeId| &self.seen[node].report.condition.reach.unreached;
@@ -114,8 +117,9 @@ impl<'a> Case<'a> {
             let witness_count = |node: &NodeId| suspects().filter(|other| unreached(other).contains(node)).count();
             let is_spare = |node: &NodeId| !self.configuration.is_member(*node);
             let counted = suspects().map(|node| (witness_count(node), unreached(node).len(), is_spare(node), *node));
-            match counted.max().filter(|(count, ..)| *count >= witnesses_min) {
-                Some((.., worst)) => cut_off.push(worst),
+            let missed = counted.max().filter(|(count, ..)| *count >= witnesses_min).map(|(.., node)| node);
+            match missed.or_else(|| self.worst_end(&cut_off, majority)) {
+                Some(worst) => cut_off.push(worst),
                 None => {
                     let misses_rest = |node: &&NodeId| witness_count(node) > 0;
                     let well_count = self.seen.len() - cut_off.len() - suspects().filter(misses_rest).count() / 2;
@@ -123,6 +127,19 @@ impl<'a> Case<'a> {
                 }
             }
         }
+    }
+
+    /// Of the nodes that miss a node of the chain and are missed by it, the one with the most broken links, if those are a `majority`.
+    fn worst_end(&self, gone: &[NodeId], majority: usize) -> Option<NodeId> {
+        let reach = |node: &NodeId| Some(&self.seen.get(node)?.report.condition.reach).filter(|_| !gone.contains(node));
+        let misses = |one: &NodeId, other: &NodeId| reach(one).is_some_and(|reach| reach.unreached.contains(other));
+        let is_end = |node: &&NodeId| self.configuration.replicas().any(|it| misses(node, &it) && misses(&it, node));
+        let broken_count = |node: &NodeId| {
+            let lists = reach(node).map(|reach| [&reach.unreached, &reach.strained, &reach.detoured]);
+            self.configuration.replicas().filter(|it| lists.iter().flatten().any(|list| list.contains(it))).count()
+        };
+        let (count, worst) = self.seen.keys().filter(is_end).map(|node| (broken_count(node), *node)).max()?;
+        (count >= majority && self.mutant != Some(Mutant::KeepsBothEnds)).then_some(worst)
     }
 
     /// The medians of the other nodes that write what the chain writes, and their longest round trip to the swami.
@@ -150,7 +167,7 @@ impl<'a> Case<'a> {
         let follows = seen.was_unfit && !self.configuration.is_member(node);
         let own = pace.sync_sustained.max(follows.then_some(seen.longest_sync)).unwrap_or_default();
         self.usual_without(node).is_some_and(|usual| {
-            let busy = BUSY_SYNC_MAX.min(usual.longest_sync.saturating_mul(2));
+            let busy = if follows { BUSY_SYNC_MAX } else { BUSY_SYNC_MAX.min(usual.longest_sync.saturating_mul(2)) };
             let limit = hanging_sync_limit(usual.sync, usual.round_trip).max(busy);
             *sync_waited > limit.max(own.saturating_mul(OWN_SYNC_FACTOR))
         })

@@ -39,6 +39,8 @@ pub enum Mutant {
     HearsNoWitness,
     /// Blames the links of a node that only one other node misses.
     BelievesOneWitness,
+    /// Keeps two members that have no route to each other, if the others reach both.
+    KeepsBothEnds,
     /// Counts the small requests of a node that a majority does not reach.
     HearsTheUnreached,
 }
