@@ -176,6 +176,14 @@ const LOSES_LARGE: Ailment = Ailment::AllLinks(Flaw::LosesLarge);
 const LOSSY: Ailment = Ailment::AllLinks(Flaw::Lossy { per_mille: 250 });
 const THIN: Ailment = Ailment::AllLinks(Flaw::Thin { bytes_per_second: 125_000 });
 
+/// In these runs, an ill node refuses the candidate, an heir's call overtakes a message, and a member promises while it shuns the leader.
+#[test]
+fn no_election_is_delayed_by_an_ill_node_or_a_late_message() {
+    for (ailment, seed) in [(Ailment::AllLinks(Flaw::Cut), 43), (Ailment::FullDisk, 52), (THIN, 135)] {
+        assert_eq!(refuting_seed(Kind::Chain, 5, ailment, TODAY, seed..seed + 1), None);
+    }
+}
+
 #[test]
 fn the_previous_release_refutes_the_claim() {
     let previous = Code { level: mesh::LEVEL - 1, ..TODAY };
@@ -294,6 +302,34 @@ fn a_node_whose_fault_comes_and_goes_leaves_the_members_once() {
         assert_eq!(first(100).find(|seed| returns(ailment, TODAY, *seed)), None, "{ailment:?}");
         assert!((0..10).any(|seed| returns(ailment, hasty, seed)), "{ailment:?}: SkipsProbation is found");
     }
+}
+
+/// The disk of node 1 is full for a second, and node 2 stands still for good just after node 1 was asked to retire.
+#[test]
+fn a_member_of_two_that_was_asked_to_retire_goes_on_when_the_other_one_fails() {
+    let longest_wait = |swami, seed| {
+        let begins = Duration::from_secs(3);
+        let faults = vec![
+            (begins, Fault::FullDisk { node: 0, lasts: Duration::from_secs(1) }),
+            (begins + Duration::from_millis(2), Fault::Pause { node: 1, lasts: HEALS_AT }),
+        ];
+        let shape = cluster::Shape {
+            founders: [1, 2].map(NodeId).into(),
+            wanted_len: 2,
+            people: vec![(1, (0..ASK_COUNT).map(|item| ListRequest::Append(item / 8, item)).collect())],
+            alter: Alter { swami, ..Alter::default() },
+            ..cluster::Shape::production(5)
+        };
+        let asks_at = vec![(0..ASK_COUNT).map(|at| ASKED_EVERY * at).collect()];
+        let plan = Plan { heals_at: HEALS_AT, faults, asks_at, ..Plan::calm(5) };
+        let cast = cluster::hosted(cluster::lasting_cast(&shape), Linking::Mesh(TODAY.mesh));
+        let simulation = simulate::run(&cast, &plan, &bounds(), seed, false);
+        assert_eq!(simulation.failure, None, "seed {seed}");
+        simulation.longest_wait
+    };
+    let stalls = |swami, seed| longest_wait(swami, seed) > Duration::from_secs(3);
+    assert_eq!(first(50).find(|seed| stalls(TODAY.swami, *seed)), None);
+    assert!((0..10).any(|seed| stalls(|it| it.breaking(swami::Mutant::ReprievesNobody), seed)), "the mutant is found");
 }
 
 /// The greetings are small here, so nothing but the progress of the copy shows the fault.

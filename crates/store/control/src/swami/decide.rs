@@ -17,7 +17,7 @@
 //! | 13 | anything else | | none |
 //!
 //! A member that *retires* is asked to give up its lease, and leaves when it has done so. The chain then need not wait for the lease to expire.
-//! An unfit member of two leaves only when its lease has expired (2): by then it shows if the other one has lost its disk a moment before.
+//! But row 4 takes a member of two out only by way of row 2: when its lease has expired, it shows whether the other one has just lost its disk.
 //!
 //! A node is *wanted* if it is in service, has the role that the keyspace needs and, during a move, is one of the move's targets. So a member is replaced before it leaves, and
 //! the chain has at most one complete copy more than its wanted length. While writes wait, a node that is not wanted may join too,

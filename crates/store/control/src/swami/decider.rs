@@ -346,6 +346,10 @@ impl Swami {
             return;
         };
         let (revision, configuration) = (chain.revision, &chain.configuration);
+        let is_deserted = configuration.members().iter().all(|member| !observed.there.contains(member));
+        if is_deserted && self.mutant != Some(Mutant::ReprievesNobody) {
+            monitor.reprieve(); // it may be the only one that is left
+        }
         let decision = match self.mutant {
             Some(Mutant::IgnoresLeastCopies) => decide_keeping(1, state, number, &observed),
             _ => decide(state, number, &observed),

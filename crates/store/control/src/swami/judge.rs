@@ -7,7 +7,7 @@
 //! | says that its disk is full | `FullDisk` |
 //! | is not reached by a majority, and misses some node itself | `Links` |
 //! | has no route to a node of the chain, and no sound link to most of them | `Links` |
-//! | has waited 200 ms for one sync, and far longer than the others need | `HangingDisk` |
+//! | has waited 200 ms for one sync (a follower 1.5 s), and far longer than the others need | `HangingDisk` |
 //! | has needed far longer for its syncs than the others, for a second and a half | `SlowDisk` |
 //! | is invited as the joiner, and has received nothing for ten seconds | `NoProgress` |
 //! | is far from a majority whose nodes are near each other | `Distance` |
@@ -19,7 +19,7 @@
 //! majority reaches them all, and a node that misses one misses them all. So a majority bears witness against it, and only a minority
 //! against a healthy node. The two ends of one broken route prove nothing against each other. But two ill nodes may each reach the majority
 //! and have no relay in common. Then every other node has a broken link to one of them, so one of the two has broken links to a majority,
-//! which no healthy node has.
+//! while a majority has not.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
@@ -37,7 +37,7 @@ use super::picture::Trouble;
 use super::system::State;
 use crate::settings::{Setting, Value};
 
-/// A sync does not hang before it has taken twice as long as the longest recent ones of the others, up to this.
+/// A sync does not hang before it has taken twice as long as the longest recent ones of the others, up to this. A follower's has this long.
 const BUSY_SYNC_MAX: Duration = Duration::from_millis(1_500);
 
 /// Nor before it has taken this many times as long as the node's own syncs are known to take.
@@ -130,6 +130,7 @@ impl<'a> Case<'a> {
     }
 
     /// Of the nodes that miss a node of the chain and are missed by it, the one with the most broken links, if those are a `majority`.
+    /// Another majority must have fewer, or else the network is at fault.
     fn worst_end(&self, gone: &[NodeId], majority: usize) -> Option<NodeId> {
         let reach = |node: &NodeId| Some(&self.seen.get(node)?.report.condition.reach).filter(|_| !gone.contains(node));
         let misses = |one: &NodeId, other: &NodeId| reach(one).is_some_and(|reach| reach.unreached.contains(other));
@@ -138,8 +139,10 @@ impl<'a> Case<'a> {
             let lists = reach(node).map(|reach| [&reach.unreached, &reach.strained, &reach.detoured]);
             self.configuration.replicas().filter(|it| lists.iter().flatten().any(|list| list.contains(it))).count()
         };
-        let (count, worst) = self.seen.keys().filter(is_end).map(|node| (broken_count(node), *node)).max()?;
-        (count >= majority && self.mutant != Some(Mutant::KeepsBothEnds)).then_some(worst)
+        let rank = |node: &NodeId| (broken_count(node), !self.configuration.is_member(*node), *node);
+        let (count, _, worst) = self.seen.keys().filter(is_end).map(rank).max()?;
+        let sound = self.configuration.replicas().filter(|node| reach(node).is_some() && broken_count(node) < majority);
+        (count >= majority && sound.count() >= majority && self.mutant != Some(Mutant::KeepsBothEnds)).then_some(worst)
     }
 
     /// The medians of the other nodes that write what the chain writes, and their longest round trip to the swami.

@@ -25,8 +25,8 @@ pub(super) struct ChainMonitor {
     offer: Offer,
     /// The member that was asked to retire, the chain's revision then, and whether it did.
     retiring: Option<(NodeId, u64, bool)>,
-    /// The members that were asked before it at that revision. They may have got leases since, which a late answer does not cover.
-    reprieved: BTreeSet<NodeId>,
+    /// The members that were asked before, with the revision. They may have got leases since, which a late answer does not cover.
+    reprieved: BTreeSet<(NodeId, u64)>,
     /// Since when the joiner has been invited, under the current configuration.
     pub invited_since: Option<Instant>,
     /// The proposed change, until the log answers.
@@ -104,9 +104,7 @@ impl ChainMonitor {
         }
         self.caught_up = self.caught_up.filter(|prefix_len| *prefix_len == chain.configuration.prefix_len());
         self.retiring = self.retiring.filter(|(_, revision, _)| *revision == chain.revision);
-        if self.retiring.is_none() {
-            self.reprieved.clear();
-        }
+        self.reprieved.retain(|(_, revision)| *revision == chain.revision);
     }
 
     /// Records that a join has appeared in this lead.
@@ -205,15 +203,20 @@ impl ChainMonitor {
     /// Records that the swami asks the member to retire.
     pub fn retire(&mut self, node: NodeId, revision: u64) {
         if self.retiring.is_none_or(|(retiring, at, _)| (retiring, at) != (node, revision)) {
-            let earlier = self.retiring.replace((node, revision, false));
-            self.reprieved.extend(earlier.map(|(earlier, ..)| earlier));
+            self.reprieve();
+            self.retiring = Some((node, revision, false));
         }
+    }
+
+    /// Lets the member that was asked to retire have leases again.
+    pub fn reprieve(&mut self) {
+        self.reprieved.extend(self.retiring.take().map(|(node, revision, _)| (node, revision)));
     }
 
     /// Records that a member has retired, and returns whether that is news. Ignores an answer for another revision, and one that may be for an
     /// earlier request.
     pub fn on_retired(&mut self, node: NodeId, revision: u64) -> bool {
-        let is_news = self.retiring == Some((node, revision, false)) && !self.reprieved.contains(&node);
+        let is_news = self.retiring == Some((node, revision, false)) && !self.reprieved.contains(&(node, revision));
         if is_news {
             self.retiring = Some((node, revision, true));
         }
@@ -268,5 +271,12 @@ mod tests {
         };
         assert_eq!(retired_after(&[2, 3, 3]), Some(NodeId(3)));
         assert_eq!(retired_after(&[3, 2, 3]), None);
+    }
+
+    #[test]
+    fn only_the_first_answer_of_a_retired_member_is_news() {
+        let mut monitor = ChainMonitor::default();
+        monitor.retire(NodeId(3), 13);
+        assert_eq!([(); 2].map(|()| monitor.on_retired(NodeId(3), 13)), [true, false]);
     }
 }

@@ -41,6 +41,8 @@ pub enum Mutant {
     BelievesOneWitness,
     /// Keeps two members that have no route to each other, if the others reach both.
     KeepsBothEnds,
+    /// Refuses leases to a member that it has asked to retire, also when all others have fallen silent.
+    ReprievesNobody,
     /// Counts the small requests of a node that a majority does not reach.
     HearsTheUnreached,
 }

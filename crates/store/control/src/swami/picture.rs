@@ -45,7 +45,7 @@ pub enum Trouble {
     HangingDisk,
     /// Its syncs keep taking far longer than those of the others.
     SlowDisk,
-    /// Messages between it and the others are lost or late, on every route.
+    /// Messages between it and the others are lost or late, on most of its links.
     Links,
     /// It was paused or cut off. This is known only when it is over.
     Silence,
@@ -117,7 +117,7 @@ impl fmt::Display for Unfit {
             Trouble::FullDisk => ("has a full disk", "had a full disk"),
             Trouble::HangingDisk => ("has a disk that hangs or is very slow", "had a disk that hung"),
             Trouble::SlowDisk => ("has a slow disk", "had a slow disk"),
-            Trouble::Links => ("loses messages on every route to the others", "lost messages"),
+            Trouble::Links => ("loses messages on most of its links", "lost messages"),
             Trouble::Silence => ("is silent", "was paused or cut off"),
             Trouble::NoProgress => ("gets nowhere with its copy", "got nowhere with its copy"),
             Trouble::Distance => ("is far from the other nodes", "was far from the other nodes"),

@@ -37,7 +37,9 @@ impl Swami {
         let reports = self.patience.as_ref().filter(|_| !self.breaks(Mutant::HearsNoWitness)).map(|it| &it.reports);
         move |node| match timeout(node) {
             _ if is_retiring(node) && is_halting(node) => lease,
-            own if reports.is_some_and(|it| it.is_vouched_for(number, node, self.log.node, now)) => {
+            own if !is_retiring(node)
+                && reports.is_some_and(|it| it.is_vouched_for(number, node, self.log.node, now)) =>
+            {
                 own.max(FAST_TIMEOUT_MAX)
             }
             own => own,

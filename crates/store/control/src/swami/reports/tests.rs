@@ -161,6 +161,23 @@ fn the_node_that_misses_the_others_is_blamed_and_never_its_neighbours() {
 }
 
 #[test]
+fn an_end_of_a_broken_route_is_blamed_only_if_most_of_its_links_are_broken_and_those_of_a_majority_are_not() {
+    let everyone = &[1, 2, 3, 4, 5][..];
+    for (strained, blamed) in [
+        (&[&[3, 4][..], &[5], &[1], &[1], &[2]][..], &[1][..]),
+        (&[&[3], &[5], &[1], &[], &[2]], &[]), // node 4 will relay
+        (&[everyone; 5], &[]),                 // the whole network has just recovered
+        (&[&[3], &[3], &[]], &[]),             // their relay stands still
+    ] {
+        let found = Scene::new(strained.len() as u32).nodes_after(50, |node, report| {
+            missing(&[&[2], &[1], &[], &[], &[]])(node, report);
+            report.condition.reach.strained = strained[node as usize - 1].iter().copied().map(NodeId).collect();
+        });
+        assert_eq!(found, blamed, "{strained:?}");
+    }
+}
+
+#[test]
 fn the_requests_of_a_node_count_for_nothing_while_a_majority_that_reaches_a_majority_misses_it() {
     for (unreached, unheard) in [
         (&[&[3][..], &[3], &[]][..], &[3][..]),

@@ -152,9 +152,10 @@ impl<M: Machine> Node<M> {
         let Some(pace) = &self.pace else { return false };
         let round_trip = pace.rounds.usual();
         let is_quick = |(_, follower): &(NodeId, &Follower)| {
-            follower.is_measured() && took > limit(follower.vote_time(now).saturating_sub(round_trip), round_trip)
+            took > limit(follower.vote_time(now).saturating_sub(round_trip), round_trip)
         };
-        self.responsive(now).filter(is_quick).count() >= self.quorum()
+        let quick = || self.responsive(now).filter(is_quick);
+        quick().count() >= self.quorum() && quick().any(|(_, follower)| follower.is_measured())
     }
 
     /// The other members that have answered a round lately. None, unless we lead.

@@ -90,7 +90,7 @@ pub(super) struct Candidate {
 }
 
 impl Follower {
-    /// Whether a vote of it has been timed in this lead. Until then, its disk may be as slow as any.
+    /// Whether a vote of it has been timed in this lead. Until one has, all disks may be slow alike.
     pub fn is_measured(&self) -> bool {
         !self.newest_votes.is_zero()
     }
