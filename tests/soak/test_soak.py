@@ -133,7 +133,8 @@ def test_all_products_hold_under_one_fault_after_the_other(binary, folder, pytes
     for name in ("quorate", "quorate-chaos"):
         shutil.copy(os.path.join(os.path.dirname(binary), name), folder / "bin")
     with contextlib.ExitStack() as stack:
-        stage = Stage(str(folder / "bin/quorate"), previous, folder, stack)
+        program = str(folder / "bin/quorate")
+        stage = Stage(program, program if os.path.samefile(previous, binary) else previous, folder, stack)
         record = Record(results)
         stack.callback(record.over.set)
         soak = Soak(stage, record, seed)
