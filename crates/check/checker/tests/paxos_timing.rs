@@ -242,6 +242,25 @@ fn nothing_moves_when_the_majority_needs_a_slow_disk_anyway() {
 }
 
 #[test]
+fn a_leader_that_steps_aside_goes_on_serving_while_its_long_lease_runs_down() {
+    let longest_wait = |alter: fn(Node<Lists>) -> Node<Lists>, seed| {
+        let sites = [FAR; 3];
+        let shape = paced(Shape::new(3, vec![(1, vec![LogRequest::Read(0); 20])])).altered(alter);
+        let tells = [LocalMessage::StepAside.into()];
+        let cast = paxos_log::cast(&shape).tells(Pid::outside(3, 7), Pid::consensus(3, 0), tells);
+        let asks_at = vec![every(SECOND / 2, SECOND * 3, 20), vec![SECOND * 5]];
+        let (lead, simulation) = watched(cast, &sites, Vec::new(), asks_at, seed);
+        assert!(matches!(lead.leaders()[..], [3, 1 | 2]), "seed {seed}: {lead:?}");
+        simulation.longest_wait
+    };
+    for seed in first(20) {
+        let today = longest_wait(|it| it, seed);
+        let broken = longest_wait(|it| it.breaking(Mutant::LeavesLongLease), seed);
+        assert!(today + SECOND / 2 < broken, "seed {seed}: {today:?}, and {broken:?} without the rule");
+    }
+}
+
+#[test]
 fn a_leader_that_is_told_to_step_aside_is_followed_as_soon_as_its_lease_has_ended() {
     let sites = [NEAR; 3];
     let tells = [LocalMessage::StepAside.into()];

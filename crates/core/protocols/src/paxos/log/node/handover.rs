@@ -20,7 +20,7 @@
 //! 3. The leader's own grant passes too, so it does not lead again while its observer may still count on the old lease.
 //!
 //! A swami has granted leases of its own under the lease of the `_system` log. So that log's leader sends `Nudge`, and nobody leads until its
-//! lease has ended.
+//! lease has ended. If that lease is longer than the fixed term, the leader first lets it run down, and goes on serving meanwhile.
 //!
 //! Source: Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 3.10 (leadership transfer).
 
@@ -53,6 +53,8 @@ pub(super) struct Handover {
     hindered_at: Option<Instant>,
     /// The last ballot whose leader has given up its lease.
     given_up: Option<Ballot>,
+    /// The ballot in which we lead only until our lease has run down.
+    ending: Option<Ballot>,
 }
 
 impl<M: Machine> Node<M> {
@@ -172,6 +174,11 @@ impl<M: Machine> Node<M> {
             (Phase::Leading(leading), Some(heir)) if self.options.releases_lease && self.level >= mesh::LEVEL => {
                 self.hand_over(leading.ballot, heir, cx);
             }
+            (Phase::Leading(leading), Some(_))
+                if !self.has_short_lease(cx.now) && !self.breaks(Mutant::LeavesLongLease) =>
+            {
+                self.pace.iter_mut().for_each(|pace| pace.handover.ending = Some(leading.ballot));
+            }
             (Phase::Leading(_), Some(heir)) => {
                 let message = PeerMessage::Nudge { applied: self.replica.applied };
                 cx.send_without(self.newer_than(0), cx.peer(heir), message.into());
@@ -180,6 +187,11 @@ impl<M: Machine> Node<M> {
             (Phase::Following, _) if !self.is_alone() => self.stand_aside(cx.now),
             _ => {} // nobody else can lead now
         }
+    }
+
+    /// Whether we lead only until our lease has run down.
+    pub(super) fn is_ending(&self) -> bool {
+        self.pace.as_ref().and_then(|pace| pace.handover.ending).is_some_and(|it| self.phase.ballot() == Some(it))
     }
 
     fn heir(&self, now: Instant) -> Option<NodeId> {

@@ -35,6 +35,8 @@ pub enum Mutant {
     LeadsThoughSlow,
     /// Goes on leading although its links to a majority lose messages.
     LeadsThoughStrained,
+    /// Stops leading while a long lease keeps all others from it.
+    LeavesLongLease,
     /// Asks for a longer lease because of rounds that its own links have delayed.
     CountsHinderedRounds,
     /// Goes on leading although its node is stopping.

@@ -230,6 +230,9 @@ impl<M: Machine> Node<M> {
         if let Some(lease) = self.options.lease {
             cx.set(Timer::Confirm, lease.term / 3..lease.term / 3);
         }
+        if self.is_ending() {
+            self.step_aside(cx);
+        }
         self.ask_round(cx);
         if let Some(pace) = &self.pace {
             if let Some(since) = pace.sync.waiting_since() {

@@ -134,7 +134,7 @@ impl<M: Machine> Node<M> {
     pub(super) fn wanted_term(&self) -> Duration {
         let (Some(pace), Phase::Leading(leading)) = (&self.pace, &self.phase) else { return self.fixed_term() };
         let is_changing = leading.proposals.is_change_next() || self.pending_change(leading).is_some();
-        if !self.knows_terms() || is_changing || self.breaks(Mutant::KeepsFixedTerm) {
+        if !self.knows_terms() || is_changing || self.is_ending() || self.breaks(Mutant::KeepsFixedTerm) {
             return self.fixed_term();
         }
         (pace.rounds.usual() * ROUND_TRIPS_PER_TERM).clamp(self.fixed_term(), self.term_max())
@@ -142,7 +142,12 @@ impl<M: Machine> Node<M> {
 
     /// Step 5: whether our leases end soon enough for a change of members.
     pub(super) fn may_change_members(&self, now: Instant) -> bool {
-        self.terms.told_until <= now + self.fixed_term() || self.breaks(Mutant::ChangesUnderLongLease)
+        self.has_short_lease(now) || self.breaks(Mutant::ChangesUnderLongLease)
+    }
+
+    /// Whether no more than the fixed term is left of our leases.
+    pub(super) fn has_short_lease(&self, now: Instant) -> bool {
+        self.terms.told_until <= now + self.fixed_term()
     }
 
     /// Grants a lease of at most `wanted`, counted from now, and returns its term. While it lasts, we answer `Prepare` only for `holder`.
