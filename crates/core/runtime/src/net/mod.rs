@@ -26,6 +26,7 @@
 
 mod exchange;
 mod founding;
+mod hedge;
 mod hello;
 mod inbound;
 mod incoming;

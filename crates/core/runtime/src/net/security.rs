@@ -23,6 +23,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::hedge::hedged;
 use super::hello::{HELLO_TIMEOUT, HelloError};
 
 /// The protocol that nodes name in their handshakes.
@@ -169,7 +170,7 @@ impl Security {
     pub(super) async fn connect(&self, to: ExpectedNode<'_>) -> Result<Stream, HelloError> {
         let tls = self.tls().filter(|tls| tls.mode != TlsMode::Allow);
         let connecting = async {
-            let socket = crate::interference::connect(to.address).await?;
+            let socket = hedged(|| crate::interference::connect(to.address)).await?;
             Stream::over(socket, to.address, tls.as_ref().map(|tls| &tls.connector)).await
         };
         let stream = timeout(HELLO_TIMEOUT, connecting).await.map_err(|_| HelloError::Silent)??;
