@@ -247,6 +247,23 @@ fn a_rule_that_shortens_the_pause_for_a_thin_link_is_found() {
 }
 
 #[test]
+fn a_cluster_that_was_busy_a_moment_ago_does_not_wait_longer_for_a_dead_member() {
+    let longest_wait = |code, seed: u64| {
+        let dead = seed as usize % 3;
+        let busy = |node| (Duration::from_millis(1_500), Fault::Pause { node, lasts: Duration::from_millis(400) });
+        let dies = (Duration::from_secs(5), Fault::Crash { node: dead, down: HEALS_AT, tears: false });
+        let faults = (0..3).map(busy).chain([dies]).collect();
+        let healthy: Vec<_> = (1..=3).filter(|node| *node != dead as u32 + 1).collect();
+        run(Kind::Chain, 3, &healthy, Plan { heals_at: HEALS_AT, faults, ..Plan::calm(3) }, code, seed).longest_wait
+    };
+    let hearing = Code { swami: |it| it.breaking(swami::Mutant::HearsTheUnreached), ..TODAY };
+    for seed in first(30) {
+        let (today, broken) = (longest_wait(TODAY, seed), longest_wait(hearing, seed));
+        assert!(today <= PAUSE_MAX && broken > PAUSE_MAX, "seed {seed}: {today:?}, and {broken:?} without the rule");
+    }
+}
+
+#[test]
 fn cut_links_change_no_membership() {
     for seed in first(300) {
         assert_eq!(run_ill(Kind::Chain, 3, Ailment::SomeLinks, None, TODAY, seed).change_count, 0, "seed {seed}");

@@ -7,7 +7,8 @@
 //! may be removed at any time after its lease has expired ([`quorate_protocols::chain::membership`], rule 4).
 //!
 //! One unpunctual node must not make its chain wait for long. So a timeout exceeds [`FAST_TIMEOUT_MAX`] only if a majority of the chain's
-//! nodes has paused by its own clocks: then the cluster is busy, and removing a member would not help.
+//! nodes has paused by its own clocks: then the cluster is busy, and removing a member would not help. A node that a majority does not reach is
+//! not merely busy, since the mesh allows for that, and gets no such time.
 //!
 //! The swami tracks a node separately in each chain. The node has a disk, a thread and an epoch for each, so its health in one chain says
 //! nothing about another.
@@ -192,6 +193,10 @@ impl Patience {
         longest.min(of_majority.max(FAST_TIMEOUT_MAX)).max(self.min).min(self.max)
     }
 
+    fn is_unreached(&self, chain: u32, node: NodeId) -> bool {
+        self.last_step.is_some_and(|now| self.reports.is_unreached(chain, node, now))
+    }
+
     /// The term of a node's lease, where `usual` is that of a near node. The node counts from its request and renews every third of the
     /// usual term, so a longer round trip needs a longer term. The operator's minimum holds too: the swami waits that long anyway.
     pub fn term(&self, chain: u32, node: NodeId, usual: Duration) -> Duration {
@@ -213,6 +218,9 @@ pub(super) fn removal_timeout(
     move |node| match patience {
         Some((patience, _)) if unawaited == Some(node) || !patience.renewals.contains_key(&(chain, node)) => {
             lease.max(patience.max)
+        }
+        Some((patience, timeout)) if timeout > FAST_TIMEOUT_MAX && patience.is_unreached(chain, node) => {
+            patience.term(chain, node, lease).max(FAST_TIMEOUT_MAX)
         }
         Some((patience, timeout)) => patience.term(chain, node, lease).max(timeout),
         None => lease,
