@@ -104,6 +104,14 @@ fn a_former_member_of_the_log_is_answered() {
     is_found("KeepsFormerMembersWaiting", 0, severity(), |draw| electing(waiting, draw));
 }
 
+/// One of four members loses its disk while the chain shrinks to two, and another one is paused.
+#[test]
+fn several_members_do_not_leave_on_one_sign_of_life() {
+    let make = |draw: &mut Draw| cluster::cast(&cluster::drawn(draw));
+    let report = simulate(make, &seeds(678..679).severity(cluster::severity()).bounds(cluster::bounds()));
+    assert!(report.failure.is_none(), "{report}");
+}
+
 /// A chain must shrink while a member is down whose lease may still be valid. The swami must not remove the healthy members one after the
 /// other, which would leave only the member that is down.
 #[test]

@@ -95,6 +95,9 @@ impl ChainMonitor {
         }
         self.prefix_len = chain.configuration.prefix_len();
         let replicas: BTreeSet<_> = chain.configuration.replicas().collect();
+        if self.replicas.keys().any(|node| !replicas.contains(node)) {
+            self.replicas.values_mut().for_each(|replica| replica.asked = None); // each removal needs a new sign of life
+        }
         self.replicas.retain(|node, _| replicas.contains(node));
         for node in replicas {
             self.replicas.entry(node).or_insert_with(|| {
