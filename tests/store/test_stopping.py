@@ -131,3 +131,14 @@ def test_each_write_is_answered_or_was_never_sent(cluster, at):
     for name, count in zip(names, counts):
         assert int(witness.insist("get", name, "--print-value-only")) == count.result() - 1
     assert int(witness.call("kv/range", key=b64("a"))["kvs"][0]["version"]) == puts.result()
+
+
+def test_a_member_of_two_ends_only_when_it_has_left_however_long_its_lease_is(binary, folder):
+    cluster = Cluster(binary, folder, 3, settings="chain = [1, 2]\nsystem = [1, 2, 3]\nbounds.failover_min_ms = 2000")
+    head, tail, _ = cluster
+    for node in cluster:
+        node.found()
+    head.insist("put", "a", 1)
+    until("the chain is whole", lambda: "2 of 2 members" in head.attempt("chain", "show").stdout)
+    assert tail.stop() == 0
+    assert {"node": 2} not in head.do("GET /v1/chains").json()["chains"][0]["members"]

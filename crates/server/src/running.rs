@@ -16,7 +16,7 @@ use crate::journal;
 /// How long calls may go on after the node was told to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the node waits for others to take its places. Without a majority they never do.
+/// How long the node waits for others to take its places, beyond `failover_min_ms`, for which its leases last. Without a majority they never do.
 const RELIEF_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The parts that a node waits for.
@@ -27,6 +27,8 @@ pub(crate) struct Running {
     pub exchange: Exchange<Message>,
     pub directory: watch::Receiver<Directory>,
     pub membership: Membership,
+    /// What the node's own file says. The cluster's setting comes first.
+    pub failover_min: Duration,
     /// Ends only when gossip fails.
     pub gossip: LocalBoxFuture<'static, anyhow::Result<()>>,
     /// Ends only when the data folder is gone.
@@ -62,7 +64,9 @@ impl Running {
                     let _ = timeout(STOP_TIMEOUT, &mut self.gateway).await; // calls that are not done by then are cut off
                     self.exchange.announce_stop();
                     let me = self.membership.me();
-                    let _ = timeout(RELIEF_TIMEOUT, self.directory.wait_for(|it| !it.state.can_be_relieved(me))).await;
+                    let lease = self.directory.borrow().state.settings.failover_min().unwrap_or(self.failover_min);
+                    let relieved = self.directory.wait_for(|it| !it.state.can_be_relieved(me));
+                    let _ = timeout(RELIEF_TIMEOUT + lease, relieved).await;
                     self.membership.leave().await;
                     self.stop_loops.send_replace(true);
                 };

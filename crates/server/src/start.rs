@@ -107,6 +107,7 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
         exchange: node.exchange,
         directory: node.directory,
         membership,
+        failover_min: config.bounds.failover_min(),
         gossip,
         sampler,
         gateway,

@@ -30,13 +30,13 @@ impl Swami {
         let chain = deciding.state.chains.get(&number).filter(|chain| !self.awaits_joiner(number, chain));
         let (lease, unawaited) = (self.lease().bound(), chain.and_then(|chain| chain.configuration.joiner()));
         let timeout = removal_timeout(lease, self.patience.as_ref(), number, unawaited);
-        let is_halting = move |node| {
-            deciding.unfit.get(&number).and_then(|it| it.get(&node)).is_some_and(|it| it.harm() == Harm::Halt)
+        let is_going = move |node| {
+            deciding.unfit.get(&number).and_then(|it| it.get(&node)).is_some_and(|it| it.harm() >= Harm::Departure)
         };
         let is_retiring = move |node| deciding.monitors.get(&number).is_some_and(|monitor| monitor.is_retiring(node));
         let reports = self.patience.as_ref().filter(|_| !self.breaks(Mutant::HearsNoWitness)).map(|it| &it.reports);
         move |node| match timeout(node) {
-            _ if is_retiring(node) && is_halting(node) => lease,
+            _ if is_retiring(node) && is_going(node) => lease,
             own if !is_retiring(node)
                 && reports.is_some_and(|it| it.is_vouched_for(number, node, self.log.node, now)) =>
             {
