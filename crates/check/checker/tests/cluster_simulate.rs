@@ -107,9 +107,8 @@ fn a_former_member_of_the_log_is_answered() {
 /// One of four members loses its disk while the chain shrinks to two, and another one is paused.
 #[test]
 fn several_members_do_not_leave_on_one_sign_of_life() {
-    let make = |draw: &mut Draw| cluster::cast(&cluster::drawn(draw));
-    let report = simulate(make, &seeds(678..679).severity(cluster::severity()).bounds(cluster::bounds()));
-    assert!(report.failure.is_none(), "{report}");
+    let reusing = deciding(|it| it.breaking(swami::Mutant::ReusesSignOfLife));
+    is_found("ReusesSignOfLife", 678, severity(), |draw| Shape { alter: reusing, ..drawn(draw) });
 }
 
 /// A chain must shrink while a member is down whose lease may still be valid. The swami must not remove the healthy members one after the

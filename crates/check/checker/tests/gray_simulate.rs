@@ -11,7 +11,7 @@ use quorate_checker::casts::chain::{ListRequest, Seat as _};
 use quorate_checker::casts::cluster::{self, Alter};
 use quorate_checker::casts::paxos_log::{self, LogRequest};
 use quorate_checker::simulate::{self, Ailment, Bounds, Course, Draw, Fault, Flaw, Plan, Simulation, Site, simulate};
-use quorate_control::swami::{self, Swami, Trouble};
+use quorate_control::swami::{self, Swami, System, Trouble};
 use quorate_model::time::Probation;
 use quorate_model::{LEVEL_MAX, NodeId, Pid};
 use quorate_protocols::mesh;
@@ -40,10 +40,11 @@ struct Code {
     level: u32,
     mesh: fn(mesh::Mesh) -> mesh::Mesh,
     swami: fn(Swami) -> Swami,
+    system: fn(log::Node<System>) -> log::Node<System>,
     log: fn(log::Node<Lists>) -> log::Node<Lists>,
 }
 
-const TODAY: Code = Code { level: LEVEL_MAX, mesh: |it| it, swami: |it| it, log: |it| it };
+const TODAY: Code = Code { level: LEVEL_MAX, mesh: |it| it, swami: |it| it, system: |it| it, log: |it| it };
 
 /// What the healthy nodes saw of a run.
 #[derive(Debug)]
@@ -80,7 +81,7 @@ fn run(kind: Kind, node_count: u32, healthy: &[u32], mut plan: Plan, code: Code,
                 item.map_or(ListRequest::Read(key), |it| ListRequest::Append(key, it))
             };
             let people = healthy.iter().map(|node| (*node, wishes(*node).map(wish).collect())).collect();
-            let alter = Alter { swami: code.swami, ..Alter::default() };
+            let alter = Alter { swami: code.swami, log: code.system, ..Alter::default() };
             let shape = cluster::Shape { people, alter, level: code.level, ..cluster::Shape::production(node_count) };
             let (changes, outs, healthy) = (Arc::clone(&changes), Arc::clone(&outs), healthy.to_vec());
             let cast = cluster::hosted(cluster::lasting_cast(&shape), links).always("it is noted", move |view| {
@@ -176,11 +177,18 @@ const LOSES_LARGE: Ailment = Ailment::AllLinks(Flaw::LosesLarge);
 const LOSSY: Ailment = Ailment::AllLinks(Flaw::Lossy { per_mille: 250 });
 const THIN: Ailment = Ailment::AllLinks(Flaw::Thin { bytes_per_second: 125_000 });
 
-/// In these runs, an ill node refuses the candidate, an heir's call overtakes a message, and a member promises while it shuns the leader.
+/// Few runs need these rules, so each search begins at one that does.
 #[test]
-fn no_election_is_delayed_by_an_ill_node_or_a_late_message() {
-    for (ailment, seed) in [(Ailment::AllLinks(Flaw::Cut), 43), (Ailment::FullDisk, 52), (THIN, 135)] {
-        assert_eq!(refuting_seed(Kind::Chain, 5, ailment, TODAY, seed..seed + 1), None);
+fn a_rule_without_which_an_election_is_late_is_found() {
+    let electing = |system| Code { system, ..TODAY };
+    for (name, ailment, from, code) in [
+        ("HeedsUnreached", Ailment::AllLinks(Flaw::Cut), 43, electing(|it| it.breaking(log::Mutant::HeedsUnreached))),
+        ("ForgetsCall", Ailment::FullDisk, 52, electing(|it| it.breaking(log::Mutant::ForgetsCall))),
+        ("HurriesPastCandidate", THIN, 135, electing(|it| it.breaking(log::Mutant::HurriesPastCandidate))),
+    ] {
+        let refutes = |code, seed| refuting_seed(Kind::Chain, 5, ailment, code, seed..seed + 1).is_some();
+        let seed = (from..from + 200).find(|seed| refutes(code, *seed));
+        assert!(seed.is_some_and(|seed| !refutes(TODAY, seed)), "{name}: seed {seed:?}");
     }
 }
 

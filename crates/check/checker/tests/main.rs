@@ -47,3 +47,4 @@ mod swami_explore;
 mod swami_failover;
 mod swami_simulate;
 mod two_phase_commit;
+mod voters_explore;

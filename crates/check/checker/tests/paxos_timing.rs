@@ -1,5 +1,6 @@
 //! The Paxos log as production runs it, on slow links and disks: their speed decides how soon an answer comes, and never whether.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use quorate_checker::simulate::{Bounds, Draw, Fault, Geography, Plan, Severity, 
 use quorate_checker::{Cast, View, simulate};
 use quorate_control::swami::{LEASE, PATIENCE_MAX};
 use quorate_model::{Instant, LEVEL_MAX, Pid};
+use quorate_protocols::operation::Condition;
 use quorate_protocols::paxos::Ballot;
 use quorate_protocols::paxos::log::{ClientBounds, Lease, LocalMessage, Mutant, Node};
 
@@ -82,6 +84,8 @@ struct Lead {
     began: Option<Instant>,
     /// Each ballot that led, and from when on.
     ballots: Vec<(Ballot, Duration)>,
+    /// When each node led last.
+    led_until: BTreeMap<u32, Duration>,
     /// The least that was left of the lease from [`STEADY_AT`] on.
     left_min: Option<Duration>,
 }
@@ -93,6 +97,7 @@ impl Lead {
         let members = || view.processes().filter_map(|(pid, role)| Some((pid, role.node()?)));
         let leading = members().map(|(_, member)| member.status()).filter(|status| status.leads);
         let newest = leading.map(|status| status.promised).max();
+        self.led_until.extend(newest.map(|ballot| (ballot.node.0, elapsed)));
         if let Some(ballot) = newest.filter(|ballot| self.ballots.last().is_none_or(|(last, _)| last < ballot)) {
             self.ballots.push((ballot, elapsed));
         }
@@ -169,6 +174,13 @@ fn a_leader_stays_and_always_has_two_round_trips_of_its_lease_left() {
             assert!(lead.is_steady() && lead.left_min >= Some(left_min), "{sites:?}, seed {seed}: {lead:?}");
         }
     }
+}
+
+#[test]
+fn a_new_leader_that_takes_untimed_disks_for_quick_hands_over_among_slow_ones() {
+    let moves = |alter, seed| lead_on(&[FAR_AND_SLOW; 3], alter, seed).leaders().len() > 1;
+    assert_eq!(first(60).find(|seed| moves(|it| it, *seed)), None);
+    assert!((0..20).any(|seed| moves(|it| it.breaking(Mutant::TrustsUntimed), seed)));
 }
 
 /// The run itself asserts that every read is answered.
@@ -257,6 +269,20 @@ fn a_leader_that_steps_aside_goes_on_serving_while_its_long_lease_runs_down() {
         let today = longest_wait(|it| it, seed);
         let broken = longest_wait(|it| it.breaking(Mutant::LeavesLongLease), seed);
         assert!(today + SECOND / 2 < broken, "seed {seed}: {today:?}, and {broken:?} without the rule");
+    }
+}
+
+#[test]
+fn a_leader_that_is_stopping_steps_aside_at_once_however_long_its_lease_is() {
+    let (sites, told_at) = ([FAR; 3], SECOND * 5);
+    for seed in first(20) {
+        let stopping = Box::new(Condition { is_stopping: true, ..Condition::default() });
+        let tells = [LocalMessage::Condition(stopping).into(), LocalMessage::StepAside.into()];
+        let shape = paced(Shape::new(3, vec![(1, vec![LogRequest::Read(0)])]));
+        let cast = paxos_log::cast(&shape).tells(Pid::outside(3, 7), Pid::consensus(3, 0), tells);
+        let (lead, _) =
+            watched(cast, &sites, Vec::new(), vec![vec![SECOND * 3], vec![told_at - SECOND, told_at]], seed);
+        assert!(lead.led_until[&3] < told_at + Duration::from_millis(10), "seed {seed}: {lead:?}");
     }
 }
 

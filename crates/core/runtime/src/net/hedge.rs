@@ -35,6 +35,7 @@ mod tests {
                 if hangs && count.get() == 1 {
                     std::future::pending::<()>().await;
                 }
+                tokio::time::sleep(Duration::from_millis(20)).await;
             };
             hedged(attempt).await;
             assert_eq!(count.get(), expected);

@@ -35,8 +35,8 @@
 //! writes does not even follow, since a tail that restarts waits for its joiner. No spare replaces a node for its distance: where a copy lies
 //! is the operator's choice. During a move only halting and stopping nodes count as unfit, so that it ends.
 //!
-//! A member is *responsive* if it has just asked for a lease, and no node has left since. A lease that may still be valid is not enough to remove other members: its
-//! holder may have died or lost its disk a moment before them, and then no member with data would remain.
+//! A member is *responsive* if it has just asked for a lease, and this swami has seen no node leave since. A lease that may still be valid is
+//! not enough to remove other members: its holder may have died or lost its disk a moment before them, and then no member with data would remain.
 //!
 //! Suspicion by gossip only influences which spare joins; it never removes a member. If the leases of all members have expired (1), any
 //! member may come back with all committed entries, whereas a removed node has missed some. So the last member never leaves. The swami

@@ -74,6 +74,7 @@ struct Deciding {
     /// The picture that was proposed and is not in the state yet, and since when; and the earliest time for the next proposal.
     proposed: Option<(Picture, Instant)>,
     publishes_at: Instant,
+    mutant: Option<Mutant>,
 }
 
 impl Swami {
@@ -232,7 +233,7 @@ impl Swami {
             patience.reports.take_over(&state.picture, cx.now);
         }
         let (unfit, proposed, publishes_at) = (state.picture.unfit.clone(), None, cx.now);
-        let deciding = Deciding { until, state, monitors, asleep, unfit, proposed, publishes_at };
+        let deciding = Deciding { until, state, monitors, asleep, unfit, proposed, publishes_at, mutant: self.mutant };
         self.phase = Phase::Deciding(Box::new(deciding));
         self.on_look(cx);
     }
@@ -405,6 +406,9 @@ impl Deciding {
         let known = self.state.chains.get(&number);
         if known.is_none_or(|known| known.revision <= chain.revision) {
             let monitor = self.monitors.entry(number).or_default();
+            if self.mutant != Some(Mutant::ReusesSignOfLife) {
+                monitor.spend_signs_of_life(&chain.configuration);
+            }
             monitor.learn(&chain, |_| (Some(now), None));
             let is_same_join = known.is_some_and(|known| known.configuration.has_same_joiner(&chain.configuration));
             if !is_same_join && chain.configuration.joiner().is_some() && self.state.level >= membership::OFFER_LEVEL {

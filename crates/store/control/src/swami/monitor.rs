@@ -95,9 +95,6 @@ impl ChainMonitor {
         }
         self.prefix_len = chain.configuration.prefix_len();
         let replicas: BTreeSet<_> = chain.configuration.replicas().collect();
-        if self.replicas.keys().any(|node| !replicas.contains(node)) {
-            self.replicas.values_mut().for_each(|replica| replica.asked = None); // each removal needs a new sign of life
-        }
         self.replicas.retain(|node, _| replicas.contains(node));
         for node in replicas {
             self.replicas.entry(node).or_insert_with(|| {
@@ -108,6 +105,13 @@ impl ChainMonitor {
         self.caught_up = self.caught_up.filter(|prefix_len| *prefix_len == chain.configuration.prefix_len());
         self.retiring = self.retiring.filter(|(_, revision, _)| *revision == chain.revision);
         self.reprieved.retain(|(_, revision)| *revision == chain.revision);
+    }
+
+    /// Forgets all signs of life if a node is gone from `next`, since each removal needs new ones.
+    pub fn spend_signs_of_life(&mut self, next: &Configuration) {
+        if self.replicas.keys().any(|node| next.replicas().all(|stays| stays != *node)) {
+            self.replicas.values_mut().for_each(|replica| replica.asked = None);
+        }
     }
 
     /// Records that a join has appeared in this lead.

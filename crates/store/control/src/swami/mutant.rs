@@ -21,6 +21,8 @@ pub enum Mutant {
     TrustsItsPause,
     /// Treats every member that may hold a lease as responsive.
     TrustsTheSilent,
+    /// Removes several members on one request for a lease by a member that stays.
+    ReusesSignOfLife,
     /// Removes a member whose lease may still be valid.
     WaitsForNobody,
     /// Removes members although fewer than the least copies remain.

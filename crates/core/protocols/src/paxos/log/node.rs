@@ -306,6 +306,9 @@ impl<M: Machine> Node<M> {
     /// Handles a message from another member, or from this one.
     fn on_peer_message(&mut self, from: Pid, message: PeerMessage<M>, cx: &mut Context<'_, Self>) {
         match message {
+            PeerMessage::Refused { ballot, higher } if self.breaks(Mutant::HeedsUnreached) => {
+                self.on_refused(ballot, higher, cx);
+            }
             PeerMessage::Prepare { .. }
             | PeerMessage::Accept { .. }
             | PeerMessage::Chosen { .. }

@@ -20,7 +20,7 @@
 //! 3. The leader's own grant passes too, so it does not lead again while its observer may still count on the old lease.
 //!
 //! A swami has granted leases of its own under the lease of the `_system` log. So that log's leader sends `Nudge`, and nobody leads until its
-//! lease has ended. If that lease is longer than the fixed term, the leader first lets it run down, and goes on serving meanwhile.
+//! lease has ended. If that lease is longer than the fixed term, a leader that is not stopping first lets it run down, and serves meanwhile.
 //!
 //! Source: Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 3.10 (leadership transfer).
 
@@ -157,7 +157,8 @@ impl<M: Machine> Node<M> {
             took > limit(follower.vote_time(now).saturating_sub(round_trip), round_trip)
         };
         let quick = || self.responsive(now).filter(is_quick);
-        quick().count() >= self.quorum() && quick().any(|(_, follower)| follower.is_measured())
+        let is_known = quick().any(|(_, follower)| follower.is_measured()) || self.breaks(Mutant::TrustsUntimed);
+        quick().count() >= self.quorum() && is_known
     }
 
     /// The other members that have answered a round lately. None, unless we lead.
@@ -175,7 +176,9 @@ impl<M: Machine> Node<M> {
                 self.hand_over(leading.ballot, heir, cx);
             }
             (Phase::Leading(leading), Some(_))
-                if !self.has_short_lease(cx.now) && !self.breaks(Mutant::LeavesLongLease) =>
+                if !self.has_short_lease(cx.now)
+                    && !self.condition.is_stopping
+                    && !self.breaks(Mutant::LeavesLongLease) =>
             {
                 self.pace.iter_mut().for_each(|pace| pace.handover.ending = Some(leading.ballot));
             }

@@ -45,6 +45,14 @@ pub enum Mutant {
     LeadsAfterHandOver,
     /// Supports a leader from which only small messages arrive.
     FollowsUnreached,
+    /// Gives up its campaign when a node refuses that it does not reach well.
+    HeedsUnreached,
+    /// Forgets that it was called to lead when an earlier message of the leader arrives.
+    ForgetsCall,
+    /// Counts the silence of a leader that it shuns, although it has promised a candidate since.
+    HurriesPastCandidate,
+    /// Takes the disks of followers for quick before it has timed a vote.
+    TrustsUntimed,
     /// Says that it leads although a change of members is in flight, which may be chosen.
     LeadsDuringChange,
     /// Says that it leads as soon as new members have confirmed it, whatever the former ones granted.

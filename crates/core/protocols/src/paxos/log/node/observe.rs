@@ -112,6 +112,7 @@ impl<M: Machine> Node<M> {
     /// the message, and still holds.
     pub(super) fn note_leader(&mut self, ballot: Ballot, now: Instant) {
         let is_called = self.observer.is_some_and(|observer| observer.wait == Wait::Called);
+        let is_called = is_called && !self.breaks(Mutant::ForgetsCall);
         self.restart_wait();
         let (Some(observer), Some(pace)) = (&mut self.observer, &mut self.pace) else { return };
         pace.candidate = None;
@@ -168,6 +169,7 @@ impl<M: Machine> Node<M> {
             return self.options.patience..self.options.patience * 2; // it only asks again, which no grant forbids
         }
         let granted = self.grant.map_or(Duration::ZERO, |grant| grant.until - now);
+        let has_promised = self.pace.as_ref().is_none_or(|pace| pace.candidate.is_some());
         let least = match observer.wait {
             Wait::Called => return granted..granted + self.options.retry_after / CHANCE,
             Wait::Awoken => return self.options.retry_after / 2..self.options.retry_after,
@@ -176,7 +178,7 @@ impl<M: Machine> Node<M> {
                 patience.max(granted) + self.options.patience_max.unwrap_or_default()
             }
             Wait::Patient if doublings > 0 => return patience..patience * 2,
-            Wait::Patient if self.shuns_leader() && self.pace.as_ref().is_some_and(|it| it.candidate.is_none()) => {
+            Wait::Patient if self.shuns_leader() && (!has_promised || self.breaks(Mutant::HurriesPastCandidate)) => {
                 let silence = observer.leader.map_or(Duration::ZERO, |(_, leader)| now - leader.heard());
                 patience.saturating_sub(silence).max(granted)
             }
