@@ -174,3 +174,11 @@ def test_a_full_keyspace_is_an_alarm_and_shows_its_size_and_quota(binary, folder
     assert first.serves() and not first.etcdctl("alarm", "list")
     first.quorate("settings", "set", "quota_bytes", 20_000_000, "--keyspace", "small")
     until("it is over", lambda: first.quorate("alarm", "list") == "no alarm is raised")
+
+
+def test_a_removed_node_says_so_and_cannot_be_taken_back(cluster):
+    first, _, last = settled(cluster)
+    first.quorate("node", "remove", last.number)
+    until("it knows", lambda: "was removed from its cluster" in last.request("GET /readyz").text)
+    assert "no leader" not in last.request("GET /readyz").text
+    assert "has to join as a new one" in first.attempt("node", "undrain", last.number).stderr

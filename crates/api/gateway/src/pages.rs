@@ -221,7 +221,8 @@ impl Check {
                 Some("it is not known which permissions users have now".to_owned())
             }
             Self::LinearizableRead => {
-                frontend.keyspace.read(vec![Span::all()]).await.err().map(|refusal| refusal.to_string())
+                let refusal = frontend.keyspace.read(vec![Span::all()]).await.err()?;
+                Some(hindrance(frontend).await.unwrap_or_else(|| refusal.to_string()))
             }
             Self::ForwardedRead => {
                 let request = RangeRequest::new(Range::of(Span::Key("\0".into())));
@@ -266,8 +267,13 @@ fn is_spare(frontend: &Frontend) -> bool {
 
 /// Why this node does not answer from its own data.
 async fn why_behind(frontend: &Frontend) -> String {
-    let hindrance = frontend.topology.decided().await.ok().and_then(|cluster| cluster.hindrance(frontend.cluster.me()));
-    hindrance.map_or_else(|| Refusal::Behind.to_string(), |hindrance| hindrance.to_string())
+    let as_member = || format!("{}, or waits for other members: `quorate status` says which", Refusal::Behind);
+    hindrance(frontend).await.unwrap_or_else(as_member)
+}
+
+/// The same, if that is its own affair.
+async fn hindrance(frontend: &Frontend) -> Option<String> {
+    Some(frontend.topology.decided().await.ok()?.hindrance(frontend.cluster.me())?.to_string())
 }
 
 async fn checked(frontend: &Frontend, checks: &[Check], query: Query<'_>) -> Response<Body> {

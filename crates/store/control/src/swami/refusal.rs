@@ -21,7 +21,7 @@ pub enum Refusal {
     #[error("there are not as many nodes in service as it needs: ask for fewer, or add one with `quorate node join`")]
     Unfounded,
     /// There is no such node.
-    #[error("there is no node {}", .0.0)]
+    #[error("there is no node {}: `quorate node list` shows which there are, and one that was removed has to join as a new one", .0.0)]
     UnknownNode(NodeId),
     /// There is no such chain.
     #[error("there is no chain {0}")]

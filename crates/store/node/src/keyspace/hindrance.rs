@@ -25,6 +25,9 @@ pub enum Hindrance {
         numbers(.0)
     )]
     Unfounded(Vec<NodeId>),
+    /// An operator has removed it.
+    #[error("this node was removed from its cluster, and only passes requests on: stop it")]
+    Removed,
     /// It is no member, and its syncs take this long.
     #[error(
         "this node's disk is slow, a sync takes {} ms: while that is far longer than at the members, it stays out of the chain, and \
@@ -55,7 +58,7 @@ impl Hindrance {
         match self {
             Self::Joining | Self::Outside | Self::Spare => false,
             Self::Unfit(unfit) => unfit.is_fault() && !unfit.is_over,
-            Self::Unagreed(_) | Self::Unfounded(_) | Self::SlowDisk(_) => true,
+            Self::Unagreed(_) | Self::Unfounded(_) | Self::Removed | Self::SlowDisk(_) => true,
         }
     }
 
@@ -80,6 +83,8 @@ impl Cluster {
             Some(Hindrance::Unagreed(self.founders.clone()))
         } else if self.state.revision == 0 {
             Some(Hindrance::Unfounded(self.founders.clone()))
+        } else if self.state.was_removed(me) {
+            Some(Hindrance::Removed)
         } else if let Some(unfit) = unfit {
             Some(Hindrance::Unfit(unfit))
         } else if self.is_spare {

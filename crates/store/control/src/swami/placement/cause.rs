@@ -25,8 +25,8 @@ use super::Part;
 /// See the module. Its text is the advice, which names no keyspace, since that needs another right.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cause {
-    /// This node runs, and is in trouble.
-    Unfit(NodeId, Unfit),
+    /// This node runs, and is in trouble. These members are down besides.
+    Unfit(NodeId, Unfit, Vec<NodeId>),
     /// This node is about to have a copy.
     Copying(NodeId),
     /// This member is down, and keeps its place although another node could take it.
@@ -51,12 +51,12 @@ impl State {
             Part::System => (voters, Roles::STORE),
             Part::Keyspace(number) => (self.members(number), self.role_of(number)),
         };
+        let down: Vec<_> = members.iter().copied().filter(|node| !up.contains(node)).collect();
         if let Some((node, unfit)) = self.troubled(part, members, up) {
-            return Cause::Unfit(node, unfit);
+            return Cause::Unfit(node, unfit, down);
         }
         let outsiders = self.serving_as(role).filter(|node| !members.contains(node));
         let (spares, down_outsiders): (Vec<_>, Vec<_>) = outsiders.partition(|node| up.contains(node));
-        let down: Vec<_> = members.iter().copied().filter(|node| !up.contains(node)).collect();
         let Part::Keyspace(number) = part else {
             return match (down.first(), spares.first()) {
                 (Some(down), Some(_)) => Cause::Replaceable(*down),
@@ -116,7 +116,7 @@ impl Cause {
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Unfit(_, unfit) => unfit.trouble.name(),
+            Self::Unfit(_, unfit, _) => unfit.trouble.name(),
             Self::Copying(_) => "copying",
             Self::Replaceable(_) => "replaceable",
             Self::Down(_) => "down",
@@ -131,7 +131,12 @@ impl Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unfit(NodeId(node), unfit) => write!(f, "Node {node} {unfit}. {}", unfit.advice()),
+            Self::Unfit(NodeId(node), unfit, down) => {
+                for NodeId(node) in down {
+                    write!(f, "Node {node} is down or cut off: start it. ")?;
+                }
+                write!(f, "Node {node} {unfit}. {}", unfit.advice())
+            }
             Self::Copying(NodeId(node)) => write!(f, "Wait until node {node} has copied it"),
             Self::Replaceable(NodeId(node)) => write!(
                 f,
@@ -158,5 +163,30 @@ impl fmt::Display for Cause {
                  with `quorate chain copies`",
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString as _;
+    use alloc::{format, vec};
+
+    use quorate_model::Machine as _;
+
+    use super::super::super::system::{Addresses, Command, Founded, System};
+    use super::*;
+
+    #[test]
+    fn a_member_that_is_down_is_named_beside_a_node_in_trouble() {
+        let all = [1, 2, 3].map(NodeId);
+        let at = |node: NodeId| (node, Addresses { peer: format!("n{}:1", node.0), client: format!("n{}:2", node.0) });
+        let chain = Founded { wanted_len: 3, members: vec![NodeId(1), NodeId(3)] };
+        let mut system = System::default();
+        system.apply(0, &Command::Found { nodes: all.map(at).into(), chains: [(0, chain)].into() });
+        let mut state = system.snapshot();
+        state.picture.unfit.insert(0, [(NodeId(2), Unfit { trouble: Trouble::FullDisk, is_over: false })].into());
+
+        let advice = state.cause(Part::Keyspace(0), &all, &[1, 2].map(NodeId).into()).to_string();
+        assert!(advice.starts_with("Node 3 is down or cut off: start it. Node 2 has a full disk"), "{advice}");
     }
 }
