@@ -153,10 +153,49 @@ mod tests {
     use bytes::Bytes;
     use quorate_kv::Table as _;
 
-    use super::super::{Store, StoreOptions};
+    use super::super::{DiskTable, Store, StoreOptions};
     use super::*;
 
     static FREE_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
+
+    #[test]
+    fn a_full_disk_is_not_written_to_for_a_copy_nor_at_a_start() {
+        static FREE_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
+        let folder = tempfile::TempDir::new().expect("a temporary folder");
+        let open = || {
+            let disk_space = DiskSpace::measured_by(folder.path(), |_| FREE_BYTES.load(Ordering::Relaxed));
+            let store = Store::open_with(folder.path(), &StoreOptions::default(), disk_space).expect("it is ours");
+            store.table("t").expect("it is intact")
+        };
+        let copy = |table: &DiskTable, index: u64| {
+            let mut copy = table.blank();
+            copy.insert(Bytes::from(index.to_string()), Bytes::new());
+            copy.checkpoint(index, Bytes::new());
+            copy
+        };
+        let await_disk = |table: &DiskTable, index| {
+            let began = Instant::now();
+            while table.stored() != Some(index) {
+                assert!(began.elapsed().as_secs() < 60, "{:?}", table.failure());
+                std::thread::yield_now();
+            }
+        };
+        let generation_count = || std::fs::read_dir(folder.path().join("keyspaces")).expect("it exists").count() - 1;
+        await_disk(&copy(&open(), 1), 1);
+
+        FREE_BYTES.store(0, Ordering::Relaxed);
+        let table = open();
+        assert_eq!(generation_count(), 2, "the outdated one stays");
+        drop(copy(&table, 2));
+        let last = copy(&table, 3);
+        assert_eq!((generation_count(), last.count(&[], None)), (2, 1));
+
+        FREE_BYTES.store(u64::MAX, Ordering::Relaxed);
+        await_disk(&last, 3);
+        drop((table, last));
+        let table = open();
+        assert_eq!((table.stored(), table.count(&[], None), table.get(b"3")), (Some(3), 1, Some(Bytes::new())));
+    }
 
     #[test]
     fn a_small_checkpoint_does_not_overtake_a_large_one_when_the_store_is_closed() {

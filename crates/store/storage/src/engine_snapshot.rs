@@ -32,9 +32,10 @@ struct Files {
     _open: Keyspace,
 }
 
-/// The content of a table at one checkpoint.
+/// The content of a table at one checkpoint. The default is empty.
+#[derive(Default)]
 pub(super) struct EngineSnapshot {
-    /// `None` only while the value is dropped.
+    /// `None` for a blank table.
     files: Option<Files>,
     flusher: Weak<Shared>,
     pub(super) prefetched: Prefetched,
@@ -69,13 +70,9 @@ impl EngineSnapshot {
         Self { files: Some(files), flusher, prefetched: Prefetched::default() }
     }
 
-    fn files(&self) -> &Files {
-        self.files.as_ref().expect("only dropping the snapshot takes its files")
-    }
-
     /// The value of the engine's key `key`.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<UserValue>, fjall::Error> {
-        (self.files().get)(key).map_err(Into::into)
+        self.files.as_ref().map_or(Ok(None), |files| (files.get)(key)).map_err(Into::into)
     }
 
     /// The entries within `bounds`, in the order of their keys.
@@ -83,7 +80,8 @@ impl EngineSnapshot {
         &self,
         bounds: &Bounds,
     ) -> impl DoubleEndedIterator<Item = Result<(UserKey, UserValue), fjall::Error>> + use<> {
-        (self.files().range)(bounds).map(|entry| entry.map_err(Into::into))
+        let none = || Box::new(std::iter::empty()) as Entries;
+        self.files.as_ref().map_or_else(none, |files| (files.range)(bounds)).map(|entry| entry.map_err(Into::into))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use quorate_model::codec::Wire;
 use super::disk_space::{DiskSpace, POLL_INTERVAL};
 use super::early_sync::EarlySync;
 use super::engine_snapshot::EngineSnapshot;
+use super::generations::Generations;
 use super::merge::{BoxedSource, End, Merge};
 use super::prefetch::Coldness;
 use super::resident::Allowance;
@@ -47,7 +48,9 @@ pub(super) type Marker = (u64, Bytes);
 
 /// A table in the storage engine, and the progress of its checkpoints.
 pub(super) struct StoredTable {
-    pub(super) keyspace: Keyspace,
+    /// A blank table on a full disk has none yet. It gets one from its `origin`, where it is the generation with that number.
+    pub(super) keyspace: OnceLock<Keyspace>,
+    origin: Option<(Weak<Generations>, u64)>,
     /// The number of the last checkpoint that was started.
     pub(super) begun: AtomicU64,
     /// The number of the last checkpoint that is durable.
@@ -69,9 +72,16 @@ pub(super) struct Published {
 
 impl StoredTable {
     pub(super) fn new(keyspace: Keyspace, snapshot: Arc<EngineSnapshot>, marker: Option<Marker>) -> Self {
-        let published = Published { number: 0, snapshot, marker };
+        let published = Mutex::new(Published { number: 0, snapshot, marker });
+        Self { keyspace: keyspace.into(), origin: None, published, ..Self::blank(Weak::new(), 0) }
+    }
+
+    /// An empty table that is not in the engine yet.
+    pub(super) fn blank(generations: Weak<Generations>, generation: u64) -> Self {
+        let published = Published { number: 0, snapshot: Arc::default(), marker: None };
         Self {
-            keyspace,
+            keyspace: OnceLock::new(),
+            origin: Some((generations, generation)),
             begun: AtomicU64::new(0),
             flushed: AtomicU64::new(0),
             published: Mutex::new(published),
@@ -278,6 +288,14 @@ impl Shared {
     /// Writes `layers`, oldest first, as one sorted run with one marker. Returns whether it did: not if the store is being closed while the
     /// run waits for space or for merges.
     fn flush(self: &Arc<Self>, stored: &StoredTable, layers: &[Arc<Layer>]) -> Result<bool, fjall::Error> {
+        let bytes = layers.iter().map(|layer| layer.changes.bytes()).sum();
+        if let (None, Some((generations, generation))) = (stored.keyspace.get(), &stored.origin) {
+            if !self.wait_until(|| Ok(self.disk_space.has_for_checkpoint(bytes)))? {
+                return Ok(false);
+            }
+            generations.upgrade().map_or(Ok(()), |generations| generations.create(*generation, stored, self))?;
+        }
+        let Some(keyspace) = stored.keyspace.get() else { return Ok(true) }; // an abandoned copy
         let (oldest, newest) = (&layers[0], &layers[layers.len() - 1]);
         assert!(
             oldest.number == stored.flushed() + 1 && newest.number == stored.flushed() + layers.len() as u64,
@@ -286,13 +304,12 @@ impl Shared {
             newest.number,
             stored.flushed()
         );
-        let bytes = layers.iter().map(|layer| layer.changes.bytes()).sum();
-        let may_write = || Ok(self.disk_space.has_for_checkpoint(bytes) && self.may_add_run(&stored.keyspace)?);
+        let may_write = || Ok(self.disk_space.has_for_checkpoint(bytes) && self.may_add_run(keyspace)?);
         if !self.wait_until(may_write)? {
             return Ok(false);
         }
         self.early_sync.wake();
-        let mut run = stored.keyspace.start_ingestion()?;
+        let mut run = keyspace.start_ingestion()?;
         if let Some(marker) = &newest.marker {
             run.write(MARKER_KEY, marker.to_bytes())?;
         }
@@ -312,16 +329,15 @@ impl Shared {
         self.commit_time.observe(began.elapsed());
         // The engine drops old versions of the table only when it merges, and these versions keep obsolete files. So this drops them.
         let needed_from = self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
-        let table = &stored.keyspace;
-        table.tree.get_version_history_lock().maintenance(table.path(), needed_from)?;
-        let snapshot = self.snapshot(&stored.keyspace);
+        keyspace.tree.get_version_history_lock().maintenance(keyspace.path(), needed_from)?;
+        let snapshot = self.snapshot(keyspace);
         let published = Published { number: newest.number, snapshot, marker: newest.marker.clone() };
         *stored.published.lock().unwrap_or_else(PoisonError::into_inner) = published;
         // Release: a thread that reads the new number also sees what was published before.
         stored.flushed.store(newest.number, Ordering::Release);
-        self.run_count.store(stored.keyspace.tree.l0_run_count() as u64, Ordering::Relaxed);
-        self.disk_space.set_merge_bytes(stored.keyspace.disk_space());
-        self.reclaim_if_due(&stored.keyspace);
+        self.run_count.store(keyspace.tree.l0_run_count() as u64, Ordering::Relaxed);
+        self.disk_space.set_merge_bytes(keyspace.disk_space());
+        self.reclaim_if_due(keyspace);
         self.check_merges()?;
         Ok(true)
     }

@@ -4,6 +4,9 @@
 //! complete copy.* (1) When a table is opened, the newest generation with a marker is used, and all others are deleted. (2) A copy gets its
 //! marker with its last part, and both become durable together, as in any checkpoint. (3) The copy contains everything that may be written
 //! to the old table meanwhile, because it is a copy of a later state.
+//!
+//! To create or delete a generation is to write. So on a full disk both wait for the first checkpoint of a copy, which waits for space. Only a
+//! generation that could never become the table may stay that long.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -26,8 +29,11 @@ pub(super) struct Generations {
 
 struct Newest {
     generation: u64,
-    /// All generations that exist.
+    /// The generation beside which the newest one is.
+    current: u64,
+    /// The generations that exist: those that are in use, and those that wait for their deletion.
     kept: Vec<(u64, Keyspace)>,
+    outdated: Vec<Keyspace>,
     /// The newest generation, if it was created in this process.
     created: Option<Arc<StoredTable>>,
 }
@@ -40,22 +46,24 @@ impl Generations {
         let mut generations: Vec<u64> = names.iter().filter_map(|found| generation_of(found, name)).collect();
         generations.sort_unstable();
         let newest = generations.last().copied().unwrap_or(0);
-        let (mut table, snapshot) = (None, database.snapshot());
+        let (mut table, mut outdated, snapshot) = (None, Vec::new(), database.snapshot());
         for generation in generations.into_iter().rev() {
             let keyspace = database.keyspace(&keyspace_name(name, generation), partitions::options)?;
             let is_current = table.is_none() && (generation == 0 || snapshot.get(&keyspace, MARKER_KEY)?.is_some());
             if is_current {
                 table = Some((generation, keyspace));
-            } else {
+            } else if flusher.disk_space.has(0) {
                 drop(delete(&database, keyspace)?);
+            } else {
+                outdated.push(keyspace);
             }
         }
         let (generation, keyspace) = match table {
             Some(table) => table,
             None => (0, database.keyspace(name, partitions::options)?),
         };
-        let newest =
-            Mutex::new(Newest { generation: newest, kept: vec![(generation, keyspace.clone())], created: None });
+        let kept = vec![(generation, keyspace.clone())];
+        let newest = Mutex::new(Newest { generation: newest, current: generation, kept, outdated, created: None });
         let list = KeyspaceList::new(Path::new(&*flusher.folder), earlier, &keyspace);
         Ok((Self { database, list, name: name.to_owned(), newest }, generation, keyspace))
     }
@@ -65,30 +73,52 @@ impl Generations {
     ///
     /// A generation that nothing was written to is used again. The replay of a log asks for one at each join that the log records, and
     /// each new one costs several syncs.
-    pub(super) fn blank(&self, current: u64, flusher: &Arc<Shared>) -> Result<(u64, Arc<StoredTable>), fjall::Error> {
+    pub(super) fn blank(
+        self: &Arc<Self>,
+        current: u64,
+        flusher: &Arc<Shared>,
+    ) -> Result<(u64, Arc<StoredTable>), fjall::Error> {
         let mut newest = self.newest();
         let last = newest.generation;
+        newest.current = current;
         let unused = newest.created.take().filter(|table| last != current && table.begun.load(Ordering::Relaxed) == 0);
         for (generation, keyspace) in std::mem::take(&mut newest.kept) {
             if generation == current || (generation == last && unused.is_some()) {
                 newest.kept.push((generation, keyspace));
+            } else if generation < current {
+                newest.outdated.push(keyspace);
             } else {
                 flusher.free_later([delete(&self.database, keyspace)?]);
             }
         }
-        let table = match unused {
-            Some(table) => table,
-            None => {
-                newest.generation += 1;
-                let name = keyspace_name(&self.name, newest.generation);
-                let keyspace = self.database.keyspace(&name, partitions::options)?;
-                self.list.sweep();
-                newest.kept.push((last + 1, keyspace.clone()));
-                let snapshot = flusher.snapshot(&keyspace);
-                Arc::new(StoredTable::new(keyspace, snapshot, None))
-            }
-        };
-        Ok((newest.generation, Arc::clone(newest.created.insert(table))))
+        let table = unused.unwrap_or_else(|| {
+            newest.generation += 1;
+            Arc::new(StoredTable::blank(Arc::downgrade(self), newest.generation))
+        });
+        let generation = newest.generation;
+        newest.created = Some(Arc::clone(&table));
+        drop(newest);
+        if flusher.disk_space.has(0) {
+            self.create(generation, &table, flusher)?;
+        }
+        Ok((generation, table))
+    }
+
+    /// Gives `table` its keyspace, if it has none, and deletes the outdated ones first. Does nothing for a copy that was abandoned.
+    pub(super) fn create(&self, generation: u64, table: &StoredTable, flusher: &Shared) -> Result<(), fjall::Error> {
+        let mut newest = self.newest();
+        if ![newest.current, newest.generation].contains(&generation) {
+            return Ok(());
+        }
+        for keyspace in std::mem::take(&mut newest.outdated) {
+            flusher.free_later([delete(&self.database, keyspace)?]);
+        }
+        if table.keyspace.get().is_none() {
+            let keyspace = self.database.keyspace(&keyspace_name(&self.name, generation), partitions::options)?;
+            self.list.sweep();
+            newest.kept.push((generation, table.keyspace.get_or_init(|| keyspace).clone()));
+        }
+        Ok(())
     }
 
     fn newest(&self) -> MutexGuard<'_, Newest> {

@@ -407,7 +407,7 @@ mod tests {
         table.refresh();
         assert_eq!(table.change_count(), 0, "all is read from the engine");
 
-        let AnyTree::Standard(tree) = &table.stored.keyspace.tree else { unreachable!() };
+        let AnyTree::Standard(tree) = &table.stored.keyspace.get().expect("it is written").tree else { unreachable!() };
         let writing = tree.get_version_history_lock();
         assert_eq!(table.get(&kept).as_deref(), Some(&b"1"[..]));
         assert_eq!(table.get(&removed), None);
