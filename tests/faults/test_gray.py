@@ -1,8 +1,11 @@
 """The healthy nodes go on while one machine or link half fails. These are a few rows of `bench/gray`, which has the strict times."""
 
+import contextlib
+import re
+
 import pytest
 from rig import Cluster, Process, until
-from rig.disks import Syncs
+from rig.disks import Disk, Syncs
 
 from .gray.rows import ROWS
 from .gray.trial import perform
@@ -47,3 +50,44 @@ def test_a_node_without_a_keyspace_turns_away_from_the_member_whose_disk_hangs(b
         asked.do("PUT /v1/kv/far/a", "during", timeout=HANGING_PAUSE_S_MAX)
         assert asked.do("GET /v1/kv/far/a", timeout=HANGING_PAUSE_S_MAX).text == "during"
         watch.says("during")
+
+
+@pytest.mark.parametrize("kind", ["consensus", "quorum"])
+def test_a_disk_is_full_for_all_keyspaces_when_one_finds_it_so(binary, folder, kind):
+    """No chain is written to, so none needs room."""
+    asked, *_, ill = cluster = Cluster(binary, folder, 4)
+    with Disk(ill.data) as disk, contextlib.ExitStack() as stack:
+        stack.callback(cluster.kill)
+        cluster.up()
+        asked.insist("keyspace", "create", "far", "--prefix", "far/", "--replication", kind, "--on", "4,2,3")
+        ill.insist("put", "far/a", "before")
+        until("its log is open", lambda: re.search(r'quorate_keyspace_wal_bytes{keyspace="far"} [1-9]', ill.do("GET /metrics").text))
+
+        def is_named():
+            asked.request("PUT /v1/kv/far/a", "x" * 500_000, timeout=PAUSE_S_MAX)
+            return (ill.number, "full_disk") in [(it["node"], it["trouble"]) for it in asked.do("GET /v1/chains").json()["unfit"]]
+
+        with disk.full():
+            until("the cluster knows of the full disk", is_named, 20, pause_s=0)
+            until("writes go on", lambda: asked.request("PUT /v1/kv/far/a", "during").status == 200, PAUSE_S_MAX)
+            for value in range(20):
+                asked.do("PUT /v1/kv/far/a", str(value), timeout=PAUSE_S_MAX)
+        until("it has room again", lambda: not asked.do("GET /v1/chains").json()["unfit"])
+
+
+def test_a_node_that_joins_with_a_full_disk_runs_on_and_copies_when_it_has_room(binary, folder):
+    first, *_, ill = cluster = Cluster(binary, folder, 4, settings="chain = [1, 2, 3]\nsystem = [1, 2, 3]\nbounds.checkpoint_bytes = 1000000")
+    with Disk(ill.data) as disk, contextlib.ExitStack() as stack:
+        stack.callback(cluster.kill)
+        for node in cluster:
+            node.found()
+        ill.insist("put", "a", "before")
+        for _ in range(40):
+            first.do("PUT /v1/kv/large", "x" * 1_000_000)
+        with disk.full():
+            first.quorate("chain", "resize", 4)
+            until("it has no room for the copy", lambda: "has a full disk" in ill.request("GET /readyz").text, 20)
+            ill.kill()
+            ill.start()
+            assert ill.insist("get", "a", "--print-value-only") == "before"
+        until("it is a member", lambda: "4 of 4 members" in first.quorate("chain", "show"))

@@ -20,6 +20,7 @@ use quorate_runtime::clock;
 use quorate_runtime::host::{AdapterContext, HostAdapter};
 use tokio::sync::watch;
 
+use super::disk_shortage::DiskShortage;
 use super::metrics::put_wal_metrics;
 use super::processes::{Message, Role};
 use super::{KeyspaceEnd, KeyspaceRequest, Kv, LoopMetrics, MoveReporter, Refusal, Signals, Status, View};
@@ -71,6 +72,7 @@ pub struct GossipAdapter {
     clock_sent_at: Option<Instant>,
     /// Whether the replica was last told that its log has no space.
     is_full: bool,
+    disk_shortage: DiskShortage,
     reporter: MoveReporter,
     /// The nodes that the replica was last told to gossip with.
     nodes: Vec<NodeId>,
@@ -115,6 +117,7 @@ impl GossipAdapter {
             token_next: clock::wall_ms() << 20,
             clock_sent_at: None,
             is_full: false,
+            disk_shortage: DiskShortage::default(),
             reporter,
             nodes: Vec::new(),
             note_filled: None,
@@ -404,6 +407,7 @@ impl HostAdapter<Role> for GossipAdapter {
     }
 
     fn after_batch(&mut self, cx: &mut AdapterContext<'_, Role>) {
+        self.disk_shortage.set(cx.wal().is_short_of_space());
         let is_full = cx.wal().is_full();
         if is_full != self.is_full && self.tell(LocalMessage::HasSpace(!is_full), cx) {
             self.is_full = is_full;

@@ -4,6 +4,7 @@
 //! a snapshot that costs nothing to take, and does its work on the gateway's own thread.
 
 mod admission;
+mod disk_shortage;
 mod gossip;
 mod hindrance;
 mod lessor;

@@ -15,6 +15,7 @@ use quorate_runtime::host::{AdapterContext, HostAdapter};
 use tokio::sync::mpsc;
 
 use super::admission::Admission;
+use super::disk_shortage::DiskShortage;
 use super::metrics::put_wal_metrics;
 use super::processes::{Message, Role};
 use super::{LoopMetrics, MoveReporter, Refusal, ReplyTo, Usage};
@@ -98,6 +99,7 @@ pub struct RegisterAdapter {
     configured: u64,
     /// Whether the storage was last told that its log has no space.
     is_full: bool,
+    disk_shortage: DiskShortage,
     /// How many bytes the registers may take, unless the cluster has decided that; 0 means no limit.
     quota_bytes: u64,
     /// When the next warning about refused values is due.
@@ -120,6 +122,7 @@ impl RegisterAdapter {
             reporter,
             configured: 0,
             is_full: false,
+            disk_shortage: DiskShortage::default(),
             quota_bytes,
             warning_due: Instant::default(),
             metrics,
@@ -251,6 +254,7 @@ impl HostAdapter<Role> for RegisterAdapter {
     }
 
     fn after_batch(&mut self, cx: &mut AdapterContext<'_, Role>) {
+        self.disk_shortage.set(cx.wal().is_short_of_space());
         let is_full = cx.wal().is_full();
         if is_full != self.is_full && self.send(Pid::storage, Local(LocalMessage::HasSpace(!is_full)), cx) {
             self.is_full = is_full;

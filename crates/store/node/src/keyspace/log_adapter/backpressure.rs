@@ -22,6 +22,7 @@ impl LogAdapter {
         } else {
             cx.wal().is_short_of_space().then_some("the log has no room on its disk, which is full")
         };
+        self.disk_shortage.set(shortage.is_some());
         self.notice_disk(shortage); // the disk may fill or free itself while the log is at `log_bytes`
         let full = shortage.is_some() || cx.wal().is_full();
         if full == self.is_full {

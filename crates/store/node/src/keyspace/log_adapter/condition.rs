@@ -11,6 +11,7 @@ use quorate_protocols::operation::{Condition, Local, LocalMessage};
 use quorate_runtime::clock;
 use quorate_runtime::host::{AdapterContext, Busy};
 
+use super::super::disk_shortage;
 use super::{LogAdapter, Member, Role};
 
 /// What the adapter knows, and what it has yet to tell.
@@ -33,7 +34,7 @@ impl Default for Conditions {
 impl LogAdapter {
     /// After each batch: tells the members of this loop what has changed. The next batch repeats what they had no room for.
     pub(super) fn tell_condition(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        let (conditions, is_disk_full) = (&mut self.conditions, self.full_disk.is_some());
+        let (conditions, is_disk_full) = (&mut self.conditions, disk_shortage::is_disk_full());
         if let Some(of_links) = cx.take_condition() {
             (conditions.known, conditions.is_told) = (of_links, false);
         }

@@ -56,6 +56,7 @@ use quorate_runtime::host::{AdapterContext, Busy, HostAdapter};
 use quorate_runtime::net::Levels;
 use tokio::sync::watch;
 
+use super::disk_shortage::DiskShortage;
 use super::lessor::Lessor;
 use super::peer_rpc::{PeerRpc, PeerRpcBody, PeerRpcId};
 use super::processes::{Message, Role};
@@ -144,6 +145,7 @@ pub struct LogAdapter {
     /// Whether the member of the log was last told that there is no space.
     is_full: bool,
     full_disk: Option<full_disk::FullDisk>,
+    disk_shortage: DiskShortage,
     conditions: condition::Conditions,
     /// While the head refuses new work because too much is uncommitted: the last applied index, and since when it has not changed.
     backpressure_since: Option<(u64, Instant)>,
@@ -216,6 +218,7 @@ impl LogAdapter {
             fault: None,
             is_full: false,
             full_disk: None,
+            disk_shortage: DiskShortage::default(),
             conditions: condition::Conditions::default(),
             backpressure_since: None,
             reported_stall: false,
