@@ -1,11 +1,18 @@
 """The healthy nodes go on while one machine or link half fails. These are a few rows of `bench/gray`, which has the strict times."""
 
 import contextlib
+import itertools
+import json
 import re
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from rig import Cluster, Process, until
+from rig import Cluster, Network, Process, until
 from rig.disks import Disk, Syncs
+from rig.network import between
+from workflows.states import ARN, ROLE
 
 from .gray.rows import ROWS
 from .gray.trial import perform
@@ -91,3 +98,40 @@ def test_a_node_that_joins_with_a_full_disk_runs_on_and_copies_when_it_has_room(
             ill.start()
             assert ill.insist("get", "a", "--print-value-only") == "before"
         until("it is a member", lambda: "4 of 4 members" in first.quorate("chain", "show"))
+
+
+@pytest.mark.long
+def test_what_is_under_way_when_a_link_is_cut_goes_on_at_once_on_the_new_route(binary, folder):
+    """Node 4 holds nothing. Its grants of leases cannot be sent again, and must hold up nothing else."""
+    with Network(4) as network, ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+        *_, asked = cluster = Cluster(binary, folder, 4, network=network).up()
+        stack.callback(cluster.kill)
+        numbers, over = itertools.count(), threading.Event()
+        stack.callback(over.set)
+
+        def call(operation, **request):
+            return asked.request("POST /", request, {"x-amz-target": f"AWSStepFunctions.{operation}"})
+
+        def longest_s(ask):
+            longest = 0
+            while not over.is_set():
+                began = time.monotonic()
+                answer = ask()
+                longest = max(longest, time.monotonic() - began)
+                assert answer is None or answer.status == 200, answer
+            return longest
+
+        definition = json.dumps({"StartAt": "End", "States": {"End": {"Type": "Succeed"}}})
+        asked.insist("chain", "resize", 3)
+        asked.insist("node", "drain", 4, "--wait")
+        until("there is a machine", lambda: call("CreateStateMachine", name="m", definition=definition, roleArn=ROLE).status == 200)
+        pool.submit(longest_s, lambda: asked.request("POST /v1/leases", {"term_ms": 5_000}) and None)
+        puts = pool.submit(longest_s, lambda: asked.request("PUT /v1/kv/a", "1"))
+        starts = pool.submit(longest_s, lambda: call("StartExecution", stateMachineArn=f"{ARN}:stateMachine:m", name=str(next(numbers))))
+        for other in (0, 1):
+            time.sleep(5)
+            with network.losing(between([3], [other, 2])):
+                time.sleep(3)
+        over.set()
+        print(f"the longest put took {puts.result():.2f} s, and the longest start {starts.result():.2f} s")
+        assert max(puts.result(), starts.result()) < 1

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use quorate_kv::{Event, Part, Refused, Revision, Span, Table, View};
 
+use super::keys::with_id;
 use crate::declined::Declined;
-use crate::request::{InternalRequest, Reply, spans_of};
+use crate::request::{Call, InternalRequest, Reply, spans_of};
 use crate::stores::{Stores, read_txn};
 
 /// How long a request for changes waits for one.
@@ -16,7 +17,12 @@ const CHANGES_BYTES_MAX: usize = 4 << 20;
 /// How many parts of one revision are read. A deletion of a prefix can have any number.
 const PARTS_MAX: usize = 16;
 
-pub(super) async fn answer(stores: &Stores, number: u32, request: &InternalRequest) -> Result<Reply, Declined> {
+pub(super) async fn answer(
+    stores: &Stores,
+    call: &Call,
+    number: u32,
+    request: &InternalRequest,
+) -> Result<Reply, Declined> {
     let store = stores.for_mount_if(|mount| mount.number == number && mount.is_internal())?;
     let keyspace = &store.keyspace;
     match request {
@@ -26,7 +32,7 @@ pub(super) async fn answer(stores: &Stores, number: u32, request: &InternalReque
             Ok(Reply::Read(read_txn(&view, txn.clone()).await?))
         }
         InternalRequest::Change(command) => {
-            let answer = keyspace.propose(command.clone()).await?;
+            let answer = keyspace.propose(with_id(call.operation_id.as_ref(), command.clone())).await?;
             Ok(Reply::Changed(answer.revision, answer.outcome?))
         }
         InternalRequest::Changes(span, from) => {

@@ -79,7 +79,7 @@ impl Local {
 }
 
 /// Wraps a command so that it is applied only once, if it has an operation id. Only writes of keys take an id.
-fn with_id(id: Option<&Bytes>, command: Command) -> Command {
+pub(super) fn with_id(id: Option<&Bytes>, command: Command) -> Command {
     match id {
         Some(id) if matches!(command, Command::Put(_) | Command::Delete(_) | Command::Txn(_)) => {
             Command::Once { id: id.clone(), command: Box::new(command) }

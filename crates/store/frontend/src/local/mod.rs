@@ -75,7 +75,7 @@ impl Local {
             Request::Resign(place) => elections::resign(stores, place).boxed(),
             Request::Reshard(shard, request) => reshard::answer(stores, *shard, request).boxed(),
             Request::Branch(number, request) => branches::answer(stores, *number, request).boxed(),
-            Request::Internal(number, request) => internal::answer(stores, *number, request).boxed(),
+            Request::Internal(number, request) => internal::answer(stores, call, *number, request).boxed(),
             Request::Maintain(number, request) => maintenance::answer(stores, *number, *request).boxed(),
             Request::Versions(name, request) => versions::answer(stores, name, request).boxed(),
             Request::RefreshUsers => users::refresh(auth, topology).boxed(),

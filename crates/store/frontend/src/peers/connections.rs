@@ -3,11 +3,14 @@
 //! A request waits only briefly for a new connection, so that it soon turns to the next member if the first one is gone. But the dial runs
 //! in a task of its own and outlasts that wait, so a distant node is reached, too: by the request's next attempt.
 //!
+//! A connection ends when its route is bypassed, and its requests are sent again on the new one. Requests that cannot be sent again are better
+//! off waiting a moment, since TCP may still bring their answers. They have a connection of their own, so that no others wait with them.
+//!
 //! Rejected: the dialer of `quorate-http-client`. It opens a socket for gRPC by address, while only the [`Exchange`] can greet and verify a
 //! node on its port for nodes. And its channels do not hand back a request that they never sent.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
@@ -21,6 +24,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::messages::Body;
+use super::severable::Severable;
 use crate::cluster::SILENT_AFTER;
 use crate::limits::http2::client_of_nodes;
 use crate::lock;
@@ -34,9 +38,14 @@ pub(crate) const DIAL_MAX: Duration = Duration::from_secs(3);
 /// See the module.
 #[derive(Default)]
 pub(super) struct Connections {
-    dials: Mutex<BTreeMap<NodeId, Dial>>,
-    /// Each request under way that cannot be sent again holds a clone.
-    pub unrepeatable: Arc<()>,
+    dials: Mutex<BTreeMap<(NodeId, Traffic), Dial>>,
+}
+
+/// What a connection carries.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Traffic {
+    Repeatable,
+    Unrepeatable,
 }
 
 /// A connection from the moment at which it is dialed.
@@ -51,25 +60,27 @@ struct Dial {
 
 impl Connections {
     /// The connection to a node; `None` if there is none soon. Dials if need be.
-    pub async fn to(&self, node: NodeId, exchange: &Exchange<Message>) -> Option<SendRequest<Body>> {
+    pub async fn to(&self, node: NodeId, traffic: Traffic, exchange: &Exchange<Message>) -> Option<SendRequest<Body>> {
         let (connection, wait_until) = {
             let (route, mut dials) = (exchange.use_route(node), lock(&self.dials));
-            if !dials.get(&node).is_some_and(|dial| dial.route == route && dial.is_usable()) {
-                dials.insert(node, Dial::begin(node, route, exchange.clone(), Arc::downgrade(&self.unrepeatable)));
+            let key = (node, traffic);
+            if !dials.get(&key).is_some_and(|dial| dial.route == route && dial.is_usable()) {
+                dials.insert(key, Dial::begin(node, traffic, route, exchange.clone()));
             }
-            (dials[&node].connection.clone(), dials[&node].wait_until)
+            (dials[&key].connection.clone(), dials[&key].wait_until)
         };
         timeout_at(wait_until, connection).await.ok().flatten()
     }
 
-    /// Whether the connection to a node is open, or its dial still runs.
+    /// Whether a connection to a node is open, or its dial still runs.
     pub fn may_reach(&self, node: NodeId) -> bool {
-        lock(&self.dials).get(&node).is_some_and(Dial::is_usable)
+        let dials = lock(&self.dials);
+        dials.range((node, Traffic::Repeatable)..=(node, Traffic::Unrepeatable)).any(|(_, dial)| dial.is_usable())
     }
 }
 
 impl Dial {
-    fn begin(node: NodeId, route: Route, exchange: Exchange<Message>, unrepeatable: Weak<()>) -> Self {
+    fn begin(node: NodeId, traffic: Traffic, route: Route, exchange: Exchange<Message>) -> Self {
         let settings = exchange.security().changes();
         let wait = if settings.borrow().is_some() { DIAL_MAX } else { WAIT_MAX };
         let dialing = async move {
@@ -77,20 +88,16 @@ impl Dial {
                 dialed = timeout(DIAL_MAX, exchange.dial(node)) => dialed.ok()?.ok()?,
                 () = exchange.until_bypassed(node, route) => return None,
             };
-            let (connection, driver) = client_of_nodes().handshake(TokioIo::new(stream)).await.ok()?;
-            tokio::spawn(async move {
-                let bypassed = async {
+            let bypassed = async move {
+                exchange.until_bypassed(node, route).await;
+                if traffic == Traffic::Unrepeatable {
+                    sleep(SILENT_AFTER).await;
                     exchange.until_bypassed(node, route).await;
-                    if unrepeatable.strong_count() > 1 {
-                        sleep(SILENT_AFTER).await; // TCP may still bring its answer
-                        exchange.until_bypassed(node, route).await;
-                    }
-                };
-                tokio::select! {
-                    _ = driver => {} // the connection has broken, or is not used any more
-                    () = bypassed => {} // its requests end, and those that can be are sent again on the new route
                 }
-            });
+            };
+            let stream = TokioIo::new(Severable::new(stream, bypassed));
+            let (connection, driver) = client_of_nodes().handshake(stream).await.ok()?;
+            tokio::spawn(driver);
             Some(connection)
         };
         let connection = dialing.boxed().shared();

@@ -5,10 +5,12 @@
 //! |------|------|
 //! | `messages` | the paths and the encoding, for both sides |
 //! | `connections` | dialing, and how long a request waits for it |
+//! | `severable` | how the requests of a connection are ended |
 //! | `term` | etcd's term, which does not go back from one node to the next |
 
 mod connections;
 mod messages;
+mod severable;
 mod term;
 
 use std::sync::Arc;
@@ -34,8 +36,8 @@ use crate::limits::{LONG, MemoryPermit};
 use crate::request::{
     Call, LeaderEvent, Listener, RangeReply, Reply, Request, Retry, Shard, WatchAnswer, WatchRequest,
 };
-use connections::Connections;
 pub(crate) use connections::DIAL_MAX;
+use connections::{Connections, Traffic};
 pub(crate) use messages::{
     Body, EVENTS, EXPORT, Messages, OBSERVE, REQUEST, SURVEY, TERM, TERM_HEADER, TRACE_HEADER, TRACE_NAME, WATCH,
     encode_answer, message_stream, single_message,
@@ -104,9 +106,9 @@ impl Peers {
 
     /// The same for a request that the port for clients does not have.
     pub(crate) async fn send_to_node_port(&self, node: NodeId, call: &Call, request: &Request) -> Outcome {
-        let Some(mut connection) = self.connection(node).await else { return Outcome::Unsent };
         let retry = request.retry();
-        let _unrepeatable = (retry == Retry::Never).then(|| Arc::clone(&self.connections.unrepeatable));
+        let traffic = if retry == Retry::Never { Traffic::Unrepeatable } else { Traffic::Repeatable };
+        let Some(mut connection) = self.connection(node, traffic).await else { return Outcome::Unsent };
         let body = single_message(encode_message(&(call.clone(), request.clone())));
         let mut request = post(REQUEST, body);
         let traced = recorder::Call::send(TRACE_NAME, Some(node)).map(Box::new);
@@ -213,8 +215,8 @@ impl Peers {
         self.client_ports.as_deref().filter(|_| is_used)
     }
 
-    async fn connection(&self, node: NodeId) -> Option<SendRequest<Body>> {
-        self.connections.to(node, self.exchange.as_ref()?).await
+    async fn connection(&self, node: NodeId, traffic: Traffic) -> Option<SendRequest<Body>> {
+        self.connections.to(node, traffic, self.exchange.as_ref()?).await
     }
 
     async fn open_stream<T: Wire + Send + 'static>(
@@ -223,7 +225,8 @@ impl Peers {
         path: &str,
         body: Body,
     ) -> Result<AnswerStream<T>, Error> {
-        let mut connection = self.connection(node).await.ok_or(Error::NoLeader)?;
+        let traffic = if path == EXPORT { Traffic::Unrepeatable } else { Traffic::Repeatable };
+        let mut connection = self.connection(node, traffic).await.ok_or(Error::NoLeader)?;
         let response = connection.send_request(post(path, body)).await.map_err(|_| Error::NoLeader)?;
         Ok(Messages::of(response.into_body(), ANSWER_BYTES_MAX).answers())
     }

@@ -259,6 +259,7 @@ impl Request {
                 Maintenance::Alarms | Maintenance::Defragment | Maintenance::Hash | Maintenance::HashHistory(_),
             )
             | Self::CorruptAlarms(_) => Retry::Freely,
+            Self::Internal(_, InternalRequest::Change(Command::Txn(_))) => Retry::WithId,
             // A second copy of a Prepare could arrive after the commit, and be committed again.
             Self::Branch(_, BranchRequest::Prepare(_)) | Self::Internal(_, InternalRequest::Change(_)) => Retry::Never,
             Self::Branch(..) | Self::Internal(..) => Retry::Freely,

@@ -27,7 +27,7 @@ use crate::cluster::{Peer, REROUTE_WAIT_MAX, SILENT_AFTER};
 use crate::declined::Declined;
 use crate::error::Error;
 use crate::peers::{DIAL_MAX, Outcome};
-use crate::request::{Call, Reply, Request, Retry};
+use crate::request::{Call, ROUTED_LEVEL, Reply, Request, Retry};
 
 /// How long a request pauses between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -54,8 +54,12 @@ pub(super) struct Forwarding<'f> {
 
 impl<'f> Forwarding<'f> {
     pub fn new(router: &'f Router, call: &'f Call, request: Request) -> Self {
-        let may_have_id =
-            request.retry() == Retry::WithId && call.operation_id.is_none() && !router.topology.was_removed();
+        // Below that level, a member would ignore the id of a write to an internal keyspace.
+        let heeds_id = router.topology.level() >= ROUTED_LEVEL || !matches!(request, Request::Internal(..));
+        let may_have_id = request.retry() == Retry::WithId
+            && heeds_id
+            && call.operation_id.is_none()
+            && !router.topology.was_removed();
         Self {
             router,
             call,
