@@ -135,3 +135,19 @@ def test_what_is_under_way_when_a_link_is_cut_goes_on_at_once_on_the_new_route(b
         over.set()
         print(f"the longest put took {puts.result():.2f} s, and the longest start {starts.result():.2f} s")
         assert max(puts.result(), starts.result()) < 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("method", ["PUT", "GET"])
+def test_a_large_request_or_answer_that_is_lost_shows_the_fault_of_its_link_at_once(binary, folder, method):
+    """Nothing else that is large passes between node 4 and the members."""
+    with Network(4) as network, contextlib.ExitStack() as stack:
+        first, *_, asked = cluster = Cluster(binary, folder, 4, network=network).up()
+        stack.callback(cluster.kill)
+        asked.insist("chain", "resize", 3)
+        asked.insist("node", "drain", 4, "--wait")
+        first.insist("put", "a", "x" * 6_000)
+        asked.insist("put", "b", 1)
+        time.sleep(1)
+        with network.losing(between([3], [0, 2]), above_bytes=1400):
+            asked.do(f"{method} /v1/kv/a", "x" * 6_000 if method == "PUT" else None, timeout=1)

@@ -64,6 +64,7 @@ async fn serve_connection(
 ) {
     let stopping = frontend.stop.begun();
     let refused = exchange.until_refused(node, &stream);
+    let stream = exchange.metered(node, stream);
     let service = service_fn(move |request| {
         let (frontend, is_peer) = (frontend.clone(), exchange.is_peer(node));
         let respondent = respondent.clone();

@@ -33,6 +33,7 @@ mod incoming;
 mod lane;
 mod levels;
 mod mailbox;
+mod metered;
 mod metrics;
 mod outgoing;
 mod peer;

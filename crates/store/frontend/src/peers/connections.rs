@@ -88,6 +88,7 @@ impl Dial {
                 dialed = timeout(DIAL_MAX, exchange.dial(node)) => dialed.ok()?.ok()?,
                 () = exchange.until_bypassed(node, route) => return None,
             };
+            let stream = exchange.metered(node, stream);
             let bypassed = async move {
                 exchange.until_bypassed(node, route).await;
                 if traffic == Traffic::Unrepeatable {
