@@ -6,7 +6,7 @@
 //! to the old table meanwhile, because it is a copy of a later state.
 //!
 //! To create or delete a generation is to write. So on a full disk both wait for the first checkpoint of a copy, which waits for space. Only a
-//! generation that could never become the table may stay that long.
+//! copy that this process has abandoned is deleted at once in any case, since it may have a marker.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
