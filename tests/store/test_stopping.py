@@ -133,7 +133,7 @@ def test_each_write_is_answered_or_was_never_sent(cluster, at):
     assert int(witness.call("kv/range", key=b64("a"))["kvs"][0]["version"]) == puts.result()
 
 
-def test_a_member_of_two_ends_only_when_it_has_left_however_long_its_lease_is(binary, folder):
+def test_a_member_of_two_ends_only_when_it_has_left_however_patient_the_swami_is(binary, folder):
     cluster = Cluster(binary, folder, 3, settings="chain = [1, 2]\nsystem = [1, 2, 3]\nbounds.failover_min_ms = 2000")
     head, tail, _ = cluster
     for node in cluster:
