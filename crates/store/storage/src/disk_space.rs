@@ -15,6 +15,8 @@ use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAcces
 
 /// The space that a write must leave free, for lists of files and for the small files of the node.
 const RESERVE_BYTES: u64 = 8 << 20;
+/// The space that the deletion of a table needs. It may use the reserve, since it frees more than it takes.
+const DELETION_BYTES: u64 = 1 << 20;
 /// The pause between two checks while something waits for space.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How much a merge writes between two checks.
@@ -97,6 +99,11 @@ impl DiskSpace {
     /// Whether `bytes` are free in addition to the reserve.
     pub(super) fn has(&self, bytes: u64) -> bool {
         (self.free_bytes)(&self.folder) >= bytes.saturating_add(RESERVE_BYTES)
+    }
+
+    /// Whether there is space to record that a table is deleted.
+    pub(super) fn has_for_deletion(&self) -> bool {
+        (self.free_bytes)(&self.folder) >= DELETION_BYTES
     }
 
     /// Waits until `bytes` are free. Returns whether they are: not if the store is being closed.
@@ -190,11 +197,28 @@ mod tests {
         let last = copy(&table, 3);
         assert_eq!((generation_count(), last.count(&[], None)), (2, 1));
 
+        FREE_BYTES.store(DELETION_BYTES, Ordering::Relaxed);
+        let began = Instant::now();
+        while generation_count() > 1 {
+            assert!(began.elapsed().as_secs() < 60, "the outdated one must make room for the copy");
+            std::thread::yield_now();
+        }
         FREE_BYTES.store(u64::MAX, Ordering::Relaxed);
         await_disk(&last, 3);
         drop((table, last));
         let table = open();
         assert_eq!((table.stored(), table.count(&[], None), table.get(b"3")), (Some(3), 1, Some(Bytes::new())));
+
+        let discarded = table.blank();
+        drop((discarded.blank(), discarded, table));
+        FREE_BYTES.store(0, Ordering::Relaxed);
+        let mut table = open();
+        assert_eq!((generation_count(), table.recovered()), (2, None), "only two copies without a marker are left");
+        table.checkpoint(4, Bytes::new());
+        FREE_BYTES.store(u64::MAX, Ordering::Relaxed);
+        await_disk(&table, 4);
+        drop(table);
+        assert_eq!(open().stored(), Some(4));
     }
 
     #[test]

@@ -50,7 +50,7 @@ pub(super) type Marker = (u64, Bytes);
 pub(super) struct StoredTable {
     /// A blank table on a full disk has none yet. It gets one from its `origin`, where it is the generation with that number.
     pub(super) keyspace: OnceLock<Keyspace>,
-    origin: Option<(Weak<Generations>, u64)>,
+    origin: (Weak<Generations>, u64),
     /// The number of the last checkpoint that was started.
     pub(super) begun: AtomicU64,
     /// The number of the last checkpoint that is durable.
@@ -71,9 +71,9 @@ pub(super) struct Published {
 }
 
 impl StoredTable {
-    pub(super) fn new(keyspace: Keyspace, snapshot: Arc<EngineSnapshot>, marker: Option<Marker>) -> Self {
-        let published = Mutex::new(Published { number: 0, snapshot, marker });
-        Self { keyspace: keyspace.into(), origin: None, published, ..Self::blank(Weak::new(), 0) }
+    /// The same table with what the engine has for it.
+    pub(super) fn with(self, keyspace: Keyspace, snapshot: Arc<EngineSnapshot>, marker: Option<Marker>) -> Self {
+        Self { keyspace: keyspace.into(), published: Mutex::new(Published { number: 0, snapshot, marker }), ..self }
     }
 
     /// An empty table that is not in the engine yet.
@@ -81,7 +81,7 @@ impl StoredTable {
         let published = Published { number: 0, snapshot: Arc::default(), marker: None };
         Self {
             keyspace: OnceLock::new(),
-            origin: Some((generations, generation)),
+            origin: (generations, generation),
             begun: AtomicU64::new(0),
             flushed: AtomicU64::new(0),
             published: Mutex::new(published),
@@ -289,12 +289,15 @@ impl Shared {
     /// run waits for space or for merges.
     fn flush(self: &Arc<Self>, stored: &StoredTable, layers: &[Arc<Layer>]) -> Result<bool, fjall::Error> {
         let bytes = layers.iter().map(|layer| layer.changes.bytes()).sum();
-        if let (None, Some((generations, generation))) = (stored.keyspace.get(), &stored.origin) {
-            if !self.wait_until(|| Ok(self.disk_space.has_for_checkpoint(bytes)))? {
-                return Ok(false);
-            }
-            generations.upgrade().map_or(Ok(()), |generations| generations.create(*generation, stored, self))?;
+        let (generations, generation) = &stored.origin;
+        let has_space = || {
+            generations.upgrade().map_or(Ok(()), |generations| generations.delete_outdated(self))?;
+            Ok(self.disk_space.has_for_checkpoint(bytes))
+        };
+        if !self.wait_until(has_space)? {
+            return Ok(false);
         }
+        generations.upgrade().map_or(Ok(()), |generations| generations.create(*generation, stored))?;
         let Some(keyspace) = stored.keyspace.get() else { return Ok(true) }; // an abandoned copy
         let (oldest, newest) = (&layers[0], &layers[layers.len() - 1]);
         assert!(

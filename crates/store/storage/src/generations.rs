@@ -5,8 +5,8 @@
 //! marker with its last part, and both become durable together, as in any checkpoint. (3) The copy contains everything that may be written
 //! to the old table meanwhile, because it is a copy of a later state.
 //!
-//! To create or delete a generation is to write. So on a full disk both wait for the first checkpoint of a copy, which waits for space. Only a
-//! copy that this process has abandoned is deleted at once in any case, since it may have a marker.
+//! To create or delete a generation is to write. So on a full disk both wait for the next checkpoint, which deletes as soon as there is
+//! a little space. Only a copy that this process has abandoned is deleted at once in any case, since it may have a marker.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -39,8 +39,13 @@ struct Newest {
 }
 
 impl Generations {
-    /// Opens the table `name`. Returns its generations, and the number and keyspace of the current one. Deletes all others.
-    pub(super) fn open(flusher: &Shared, earlier: TreeId, name: &str) -> Result<(Self, u64, Keyspace), fjall::Error> {
+    /// Opens the table `name`. Returns its generations, and the number and keyspace of the current one. Deletes all others. On a full
+    /// disk, a table that has only incomplete copies gets no keyspace yet.
+    pub(super) fn open(
+        flusher: &Shared,
+        earlier: TreeId,
+        name: &str,
+    ) -> Result<(Self, u64, Option<Keyspace>), fjall::Error> {
         let database = flusher.database.clone();
         let names = database.list_keyspace_names();
         let mut generations: Vec<u64> = names.iter().filter_map(|found| generation_of(found, name)).collect();
@@ -52,19 +57,21 @@ impl Generations {
             let is_current = table.is_none() && (generation == 0 || snapshot.get(&keyspace, MARKER_KEY)?.is_some());
             if is_current {
                 table = Some((generation, keyspace));
-            } else if flusher.disk_space.has(0) {
+            } else if flusher.disk_space.has_for_deletion() {
                 drop(delete(&database, keyspace)?);
             } else {
                 outdated.push(keyspace);
             }
         }
         let (generation, keyspace) = match table {
-            Some(table) => table,
-            None => (0, database.keyspace(name, partitions::options)?),
+            Some((generation, keyspace)) => (generation, Some(keyspace)),
+            None if outdated.is_empty() => (0, Some(database.keyspace(name, partitions::options)?)),
+            None => (0, None),
         };
-        let kept = vec![(generation, keyspace.clone())];
+        let any = keyspace.as_ref().unwrap_or_else(|| &outdated[0]);
+        let list = KeyspaceList::new(Path::new(&*flusher.folder), earlier, any);
+        let kept = keyspace.iter().map(|keyspace| (generation, keyspace.clone())).collect();
         let newest = Mutex::new(Newest { generation: newest, current: generation, kept, outdated, created: None });
-        let list = KeyspaceList::new(Path::new(&*flusher.folder), earlier, &keyspace);
         Ok((Self { database, list, name: name.to_owned(), newest }, generation, keyspace))
     }
 
@@ -98,22 +105,28 @@ impl Generations {
         let generation = newest.generation;
         newest.created = Some(Arc::clone(&table));
         drop(newest);
+        self.delete_outdated(flusher)?;
         if flusher.disk_space.has(0) {
-            self.create(generation, &table, flusher)?;
+            self.create(generation, &table)?;
         }
         Ok((generation, table))
     }
 
-    /// Gives `table` its keyspace, if it has none, and deletes the outdated ones first. Does nothing for a copy that was abandoned.
-    pub(super) fn create(&self, generation: u64, table: &StoredTable, flusher: &Shared) -> Result<(), fjall::Error> {
+    /// Deletes the outdated generations, unless the disk is too full even for that.
+    pub(super) fn delete_outdated(&self, flusher: &Shared) -> Result<(), fjall::Error> {
         let mut newest = self.newest();
-        if ![newest.current, newest.generation].contains(&generation) {
-            return Ok(());
+        if !newest.outdated.is_empty() && flusher.disk_space.has_for_deletion() {
+            for keyspace in std::mem::take(&mut newest.outdated) {
+                flusher.free_later([delete(&self.database, keyspace)?]);
+            }
         }
-        for keyspace in std::mem::take(&mut newest.outdated) {
-            flusher.free_later([delete(&self.database, keyspace)?]);
-        }
-        if table.keyspace.get().is_none() {
+        Ok(())
+    }
+
+    /// Gives `table` its keyspace, if it has none. Does nothing for a copy that was abandoned.
+    pub(super) fn create(&self, generation: u64, table: &StoredTable) -> Result<(), fjall::Error> {
+        let mut newest = self.newest();
+        if [newest.current, newest.generation].contains(&generation) && table.keyspace.get().is_none() {
             let keyspace = self.database.keyspace(&keyspace_name(&self.name, generation), partitions::options)?;
             self.list.sweep();
             newest.kept.push((generation, table.keyspace.get_or_init(|| keyspace).clone()));

@@ -284,12 +284,16 @@ impl Store {
         let shared = &self.flusher.shared;
         let failed = |error| engine_error(&shared.folder, &error);
         let (generations, generation, keyspace) = Generations::open(shared, self.earlier_tree, name).map_err(failed)?;
-        let snapshot = shared.snapshot(&keyspace);
-        let marker = snapshot.get(MARKER_KEY).map_err(failed)?;
-        let marker = marker.map(|bytes| Marker::from_bytes(bytes.into())).transpose();
-        let marker = marker.map_err(|error| StoreError::Marker(shared.folder.to_string(), error))?;
-        let stored = Arc::new(StoredTable::new(keyspace, snapshot, marker));
-        Ok(DiskTable::new(Arc::clone(&self.flusher), Arc::new(generations), generation, stored))
+        let generations = Arc::new(generations);
+        let mut stored = StoredTable::blank(Arc::downgrade(&generations), generation);
+        if let Some(keyspace) = keyspace {
+            let snapshot = shared.snapshot(&keyspace);
+            let marker = snapshot.get(MARKER_KEY).map_err(failed)?;
+            let marker = marker.map(|bytes| Marker::from_bytes(bytes.into())).transpose();
+            let marker = marker.map_err(|error| StoreError::Marker(shared.folder.to_string(), error))?;
+            stored = stored.with(keyspace, snapshot, marker);
+        }
+        Ok(DiskTable::new(Arc::clone(&self.flusher), generations, generation, Arc::new(stored)))
     }
 }
 
