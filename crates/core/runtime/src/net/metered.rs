@@ -1,4 +1,6 @@
 //! Tells the mesh how much is written on a connection for requests, so that its greetings are as large as the requests and the answers.
+//!
+//! Rejected: `InspectWriter` of `tokio-util`. It shows each slice of a write alone, and their sum decides how large the packets are.
 
 use std::io;
 use std::pin::Pin;
